@@ -51,7 +51,7 @@ pub use limits::{LearnedLimit, Origin, TopicLimit};
 pub use link::Link;
 pub use probe::ProbeResponse;
 pub use producer::{NewRecord, NotWritten, PendingWrite, Producer, Written};
-pub use reader::{At, Batches, ReadError, StoredBatch, TopicReader};
+pub use reader::{Batches, Position, ReadError, StoredBatch, TopicReader};
 pub use registry::Node;
 pub use status::Status;
 pub use survey::Wanted;
@@ -159,7 +159,7 @@ impl Cluster {
     /// Polls, and answers what sessions ask, until `shutdown`. Call it once; questions asked elsewhere wait for it.
     ///
     /// Kafka may be down: it is said once, and tried again (0.2 to 5 s, with jitter). Decoding a large cluster's
-    /// answers takes tens of milliseconds at a time: give this a thread that serves no clients.
+    /// responses takes tens of milliseconds at a time: give this a thread that serves no clients.
     pub async fn run(&self, shutdown: CancellationToken) {
         let queues = self
             .0

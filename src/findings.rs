@@ -24,7 +24,7 @@ use serde::Serialize;
 pub use commands::{Commands, Resource};
 pub use configured::{Side, side_kind};
 pub use facts::{
-    BrokerFacts, Cleanup, ClusterFacts, Kept, Setting, SettingSource, Stay, Step, TopicFacts,
+    BrokerFacts, Cleanup, ClusterFacts, Kept, Setting, SettingSource, Stay, Synonym, TopicFacts,
     Unseen,
 };
 pub use ignored::{Acknowledged, acknowledge};

@@ -26,7 +26,7 @@ pub use library::Library;
 pub use linger::{Arrival, LingerWatch, SentBatch, Suspect};
 pub use loops::{LoopDetector, ResendKey};
 pub(crate) use refusal::batch_of;
-pub use refusal::{Blame, Place, Refusal};
+pub use refusal::{Enforcement, Refusal, TopicPartition};
 pub use rules::{ClaimRules, Learned, MemberBound, Offloading, Policy, TopicPolicy};
 pub use stuck::{ConsumerId, LARGE_BYTES, LargeServed, Pass, StuckWatch, Visits};
 pub use topic_config::{Change, GovernedKey, Manner, Op, Value};

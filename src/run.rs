@@ -1,7 +1,7 @@
 //! Builds, connects and starts everything for `sizegate run`, and takes it down again.
 //!
 //! Threads: this one accepts and serves the admin HTTP; the control plane has its own, because decoding a large
-//! cluster's answers takes tens of milliseconds; each worker runs sessions on a runtime of its own, so that no
+//! cluster's responses takes tens of milliseconds; each worker runs sessions on a runtime of its own, so that no
 //! session ever moves between cores.
 
 mod certificates;

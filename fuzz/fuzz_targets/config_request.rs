@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use sizegate::wire::config_response::{RefusedResource, merge};
-use sizegate::wire::config_requests::{Key, Kind, Layout, Operation};
+use sizegate::wire::config_requests::{Key, ConfigApi, Layout, Operation};
 use sizegate::wire::splice::Piece;
 
 type Told = Vec<(i8, Vec<u8>, Vec<(Key, Option<Vec<u8>>)>)>;
@@ -24,9 +24,9 @@ fn told(layout: &Layout, frame: &[u8]) -> Told {
 
 fuzz_target!(|input: (u8, u8, &[u8])| {
     let (kind, version) = match input.0 % 3 {
-        0 => (Kind::Create, input.1 % 8),
-        1 => (Kind::Replace, input.1 % 3),
-        _ => (Kind::Change, input.1 % 2),
+        0 => (ConfigApi::Create, input.1 % 8),
+        1 => (ConfigApi::Replace, input.1 % 3),
+        _ => (ConfigApi::Change, input.1 % 2),
     };
     let (version, frame) = (i16::from(version), input.2);
     let refused = [RefusedResource {

@@ -59,7 +59,7 @@ pub struct Replicas {
 }
 
 /// What one peer answered.
-struct Answer {
+struct PeerResponse {
     /// As the configuration or the name's look-up says.
     address: String,
     instance: Option<String>,
@@ -86,14 +86,14 @@ impl Replicas {
     }
 
     /// Every other replica's response, in the order of their addresses.
-    async fn ask(&self, path: &str) -> Vec<Answer> {
+    async fn ask(&self, path: &str) -> Vec<PeerResponse> {
         let found = join_all((self.peers)().into_iter().map(addresses)).await;
         let mut asked: BTreeSet<SocketAddr> = BTreeSet::new();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for (peer, addresses) in found {
             match addresses {
                 Ok(addresses) => asked.extend(addresses),
-                Err(why) => answers.push(Answer {
+                Err(why) => responses.push(PeerResponse {
                     address: peer.to_string(),
                     instance: None,
                     body: Err(why),
@@ -102,7 +102,7 @@ impl Replicas {
         }
         let left_out = asked.len().saturating_sub(MOST_PEERS);
         if left_out > 0 {
-            answers.push(Answer {
+            responses.push(PeerResponse {
                 address: format!("{left_out} more addresses"),
                 instance: None,
                 body: Err(format!("not asked: at most {MOST_PEERS} are")),
@@ -113,13 +113,16 @@ impl Replicas {
         let others = all
             .into_iter()
             .filter(|(run, _)| run.as_deref() != Some(&*self.run));
-        others.map(|(_, answer)| answer).chain(answers).collect()
+        others
+            .map(|(_, response)| response)
+            .chain(responses)
+            .collect()
     }
 
     /// The process that answered, and what.
-    async fn ask_one(&self, address: SocketAddr, path: &str) -> (Option<String>, Answer) {
+    async fn ask_one(&self, address: SocketAddr, path: &str) -> (Option<String>, PeerResponse) {
         if self.is_silent(address) {
-            return (None, Answer::none(address, no_answer()));
+            return (None, PeerResponse::none(address, no_response()));
         }
         let path = path.to_owned();
         let response = blocking(move || {
@@ -133,15 +136,15 @@ impl Replicas {
             get.ask(address)
         });
         match response.await {
-            Ok(Ok(response)) => Answer::of(address, response),
+            Ok(Ok(response)) => PeerResponse::of(address, response),
             Ok(Err(error)) if is_late(&error) => {
                 self.silent().insert(address, Instant::now());
-                (None, Answer::none(address, no_answer()))
+                (None, PeerResponse::none(address, no_response()))
             }
-            Ok(Err(error)) => (None, Answer::none(address, in_words(&error))),
+            Ok(Err(error)) => (None, PeerResponse::none(address, in_words(&error))),
             Err(_) => (
                 None,
-                Answer::none(address, "it could not be asked".to_owned()),
+                PeerResponse::none(address, "it could not be asked".to_owned()),
             ),
         }
     }
@@ -157,7 +160,7 @@ impl Replicas {
     }
 }
 
-impl Answer {
+impl PeerResponse {
     fn none(address: SocketAddr, why: String) -> Self {
         Self {
             address: address.to_string(),
@@ -173,12 +176,12 @@ impl Answer {
             .and_then(|who| who.split_once(' '));
         let (run, instance) = named.unzip();
         let (run, instance) = (run.map(str::to_owned), instance.map(name));
-        let answer = Self {
+        let response = Self {
             address: address.to_string(),
             instance,
             body: body_of(response),
         };
-        (run, answer)
+        (run, response)
     }
 }
 
@@ -215,8 +218,8 @@ fn is_late(error: &io::Error) -> bool {
     )
 }
 
-fn no_answer() -> String {
-    format!("no answer within {} s", PATIENCE.as_secs())
+fn no_response() -> String {
+    format!("no response within {} s", PATIENCE.as_secs())
 }
 
 fn in_words(error: &io::Error) -> String {
@@ -254,26 +257,31 @@ pub(super) async fn together(
     let Ok(_turn) = replicas.turns.acquire().await else {
         return failed();
     };
-    let (own, answers) = tokio::join!(to_bytes(own.into_body(), usize::MAX), replicas.ask(&path));
+    let (own, responses) = tokio::join!(to_bytes(own.into_body(), usize::MAX), replicas.ask(&path));
     let Ok(own) = own else { return failed() };
     let instance = Arc::clone(&replicas.instance);
-    let body = blocking(move || all_as_one(shape, &own, &instance, answers));
+    let body = blocking(move || all_as_one(shape, &own, &instance, responses));
     match body.await {
         Ok(body) => Json(body).into_response(),
         Err(response) => response,
     }
 }
 
-fn all_as_one(together: &Together, own: &[u8], instance: &str, answers: Vec<Answer>) -> Value {
+fn all_as_one(
+    together: &Together,
+    own: &[u8],
+    instance: &str,
+    responses: Vec<PeerResponse>,
+) -> Value {
     let own = serde_json::from_slice(own).unwrap_or_default();
     let mut told = vec![json!({"instance": instance, "address": null, "error": null})];
     let mut names = BTreeSet::from([instance.to_owned()]);
     let mut bodies = Vec::new();
-    for Answer {
+    for PeerResponse {
         address,
         instance,
         body,
-    } in answers
+    } in responses
     {
         let mut name = instance.unwrap_or_else(|| address.clone());
         if !names.insert(name.clone()) {

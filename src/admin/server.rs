@@ -27,7 +27,7 @@ use super::routes::{is_health_check, router};
 
 /// Connections at once: each holds a socket, and until its request is here at most [`HEAD_BYTES`].
 const CONNECTIONS: usize = 64;
-/// Answers at once, but for health checks: each is held in memory (a few MB) until its peer has read it.
+/// Responses at once, but for health checks: each is held in memory (a few MB) until its peer has read it.
 const RESPONSES: usize = 16;
 /// From the accept to the end of the request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use super::walk::read_fields;
 
 /// What comes next in the record that is being read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Field {
+enum RecordField {
     Length,
     Attributes,
     TimestampDelta,
@@ -34,7 +34,7 @@ enum Field {
 pub struct RecordStream {
     declared: u32,
     complete: u32,
-    field: Field,
+    field: RecordField,
     /// Bits gathered of the varint that is being read.
     varint: u32,
     varlong: u64,
@@ -52,7 +52,7 @@ impl RecordStream {
         Self {
             declared: count,
             complete: 0,
-            field: Field::Length,
+            field: RecordField::Length,
             varint: 0,
             varlong: 0,
             varint_bytes: 0,
@@ -77,9 +77,9 @@ impl RecordStream {
         let mut seen = self.current;
         let missing = u64::from(self.to_skip);
         match self.field {
-            Field::Key => seen.key_bytes = seen.key_bytes.saturating_sub(missing),
-            Field::Value => seen.value_bytes = seen.value_bytes.saturating_sub(missing),
-            Field::HeaderName | Field::HeaderValue => {
+            RecordField::Key => seen.key_bytes = seen.key_bytes.saturating_sub(missing),
+            RecordField::Value => seen.value_bytes = seen.value_bytes.saturating_sub(missing),
+            RecordField::HeaderName | RecordField::HeaderValue => {
                 seen.headers_bytes = seen.headers_bytes.saturating_sub(missing);
             }
             _ => {}
@@ -105,7 +105,7 @@ impl RecordStream {
             if self.is_complete() {
                 return Err(RecordError::TrailingBytes);
             }
-            let is_whole = self.field == Field::Length
+            let is_whole = self.field == RecordField::Length
                 && self.varint_bytes == 0
                 && self.read_whole(&mut piece)?;
             if !is_whole && self.read_part(&mut piece)?.is_continue() {
@@ -195,8 +195,8 @@ impl RecordStream {
     /// One byte of a field that is not skipped. Breaks at the end of a record.
     fn read_byte(&mut self, byte: u8) -> Result<ControlFlow<()>, RecordError> {
         match self.field {
-            Field::Attributes => self.field = Field::TimestampDelta,
-            Field::TimestampDelta => {
+            RecordField::Attributes => self.field = RecordField::TimestampDelta,
+            RecordField::TimestampDelta => {
                 self.varlong |=
                     u64::from(byte & 0x7f).wrapping_shl(self.varint_bytes.saturating_mul(7));
                 self.varint_bytes = self.varint_bytes.saturating_add(1);
@@ -204,7 +204,7 @@ impl RecordStream {
                     self.current.timestamp_delta = signed_long(self.varlong);
                     self.varlong = 0;
                     self.varint_bytes = 0;
-                    self.field = Field::OffsetDelta;
+                    self.field = RecordField::OffsetDelta;
                 } else if self.varint_bytes == 10 {
                     return Err(RecordError::OverlongVarint);
                 }
@@ -231,58 +231,62 @@ impl RecordStream {
     fn take_varint(&mut self, value: i32) -> Result<ControlFlow<()>, RecordError> {
         let length = value.max(0).unsigned_abs();
         match self.field {
-            Field::Length => self.field = Field::Attributes,
-            Field::OffsetDelta => self.field = Field::KeyLength,
-            Field::KeyLength => {
+            RecordField::Length => self.field = RecordField::Attributes,
+            RecordField::OffsetDelta => self.field = RecordField::KeyLength,
+            RecordField::KeyLength => {
                 self.current.key_bytes = u64::from(length);
-                self.enter_skipped(Field::Key, value);
+                self.enter_skipped(RecordField::Key, value);
             }
-            Field::ValueLength => {
+            RecordField::ValueLength => {
                 self.current.value_bytes = u64::from(length);
-                self.enter_skipped(Field::Value, value);
+                self.enter_skipped(RecordField::Value, value);
             }
-            Field::HeadersCount => {
+            RecordField::HeadersCount => {
                 self.headers_left =
                     u32::try_from(value).map_err(|_| RecordError::NegativeLength)?;
                 self.add_estimate(varint_bytes(self.headers_left));
-                self.field = Field::HeaderNameLength;
+                self.field = RecordField::HeaderNameLength;
                 if self.headers_left == 0 {
                     return Ok(self.end_record());
                 }
             }
-            Field::HeaderNameLength => {
+            RecordField::HeaderNameLength => {
                 if value < 0 {
                     return Err(RecordError::NegativeLength);
                 }
                 self.current.headers_bytes =
                     self.current.headers_bytes.saturating_add(u64::from(length));
-                self.enter_skipped(Field::HeaderName, value);
+                self.enter_skipped(RecordField::HeaderName, value);
             }
-            Field::HeaderValueLength => {
+            RecordField::HeaderValueLength => {
                 self.current.headers_bytes =
                     self.current.headers_bytes.saturating_add(u64::from(length));
-                self.enter_skipped(Field::HeaderValue, value);
+                self.enter_skipped(RecordField::HeaderValue, value);
                 if length == 0 && self.leave_skipped() {
                     return Ok(ControlFlow::Break(()));
                 }
                 return Ok(ControlFlow::Continue(()));
             }
             // Not varints; or skipped.
-            Field::Attributes
-            | Field::TimestampDelta
-            | Field::Key
-            | Field::Value
-            | Field::HeaderName
-            | Field::HeaderValue => {}
+            RecordField::Attributes
+            | RecordField::TimestampDelta
+            | RecordField::Key
+            | RecordField::Value
+            | RecordField::HeaderName
+            | RecordField::HeaderValue => {}
         }
-        if self.to_skip == 0 && matches!(self.field, Field::Key | Field::Value | Field::HeaderName)
+        if self.to_skip == 0
+            && matches!(
+                self.field,
+                RecordField::Key | RecordField::Value | RecordField::HeaderName
+            )
         {
             self.leave_skipped();
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    fn enter_skipped(&mut self, field: Field, length: i32) {
+    fn enter_skipped(&mut self, field: RecordField, length: i32) {
         self.field = field;
         self.to_skip = length.max(0).unsigned_abs();
         self.add_estimate(nullable_bytes(length));
@@ -291,15 +295,15 @@ impl RecordStream {
     /// The end of what was skipped; true at the end of a record.
     fn leave_skipped(&mut self) -> bool {
         self.field = match self.field {
-            Field::Key => Field::ValueLength,
-            Field::Value => Field::HeadersCount,
-            Field::HeaderName => Field::HeaderValueLength,
-            Field::HeaderValue => {
+            RecordField::Key => RecordField::ValueLength,
+            RecordField::Value => RecordField::HeadersCount,
+            RecordField::HeaderName => RecordField::HeaderValueLength,
+            RecordField::HeaderValue => {
                 self.headers_left = self.headers_left.saturating_sub(1);
                 if self.headers_left == 0 {
                     return self.end_record().is_break();
                 }
-                Field::HeaderNameLength
+                RecordField::HeaderNameLength
             }
             other => other,
         };
@@ -307,7 +311,7 @@ impl RecordStream {
     }
 
     fn end_record(&mut self) -> ControlFlow<()> {
-        self.field = Field::Length;
+        self.field = RecordField::Length;
         ControlFlow::Break(())
     }
 

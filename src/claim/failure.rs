@@ -91,7 +91,7 @@ impl Failure {
     /// What the store said.
     pub(super) fn of(error: &Error) -> Self {
         let text = error.to_string();
-        let said = Said::of(error, &text);
+        let said = ErrorDetails::of(error, &text);
         Self {
             class: class(error, &said),
             code: said.word(error),
@@ -109,13 +109,13 @@ impl Failure {
 }
 
 /// What can be read of an error.
-struct Said<'a> {
+struct ErrorDetails<'a> {
     status: Option<u16>,
     code: Option<&'a str>,
     connection: Option<HttpErrorKind>,
 }
 
-impl<'a> Said<'a> {
+impl<'a> ErrorDetails<'a> {
     fn of(error: &Error, text: &'a str) -> Self {
         let after = |mark: &str| text.split_once(mark).map(|(_, behind)| behind);
         let status = after("status code: ")
@@ -169,7 +169,7 @@ fn http_error(error: &Error) -> Option<HttpErrorKind> {
     None
 }
 
-fn class(error: &Error, said: &Said<'_>) -> Class {
+fn class(error: &Error, said: &ErrorDetails<'_>) -> Class {
     if let Some(class) = said.code.and_then(class_of_code) {
         return class;
     }

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 
 use super::keys::{Keys, MARK_HEADER};
-use super::place::{Layout, Namespace, Place};
+use super::object_key::{Layout, Namespace, ObjectKey};
 use super::ticket::{ContentType, Digest, ObjectForm, Ticket};
 use crate::batch::put_varint;
 
@@ -37,7 +37,7 @@ pub struct Issuer {
 
 impl Issuer {
     /// The place of a value that is written now.
-    pub fn place(&self, digest: &Digest, form: ObjectForm, now: SystemTime) -> Place {
+    pub fn place(&self, digest: &Digest, form: ObjectForm, now: SystemTime) -> ObjectKey {
         self.namespace
             .place(&self.topic, self.layout, form, digest, now)
     }
@@ -45,7 +45,7 @@ impl Issuer {
     /// The ticket for a value at `place`; `object_bytes` where the object is not the value itself.
     pub fn ticket(
         &self,
-        place: &Place,
+        place: &ObjectKey,
         digest: Digest,
         size: u64,
         content_type: &ContentType,

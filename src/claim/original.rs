@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::failure::{Class, Failure};
-use super::place::Place;
+use super::object_key::ObjectKey;
 use super::store::Store;
 use super::ticket::{Digest, ObjectForm, Ticket};
 use crate::codec::{Decoders, End, Output};
@@ -22,7 +22,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Class::Corrupt`] is certain: it was read once and is not what was promised.
-    pub async fn value(&self, ticket: &Ticket, place: &Place) -> Result<Bytes, Failure> {
+    pub async fn value(&self, ticket: &Ticket, place: &ObjectKey) -> Result<Bytes, Failure> {
         let object_bytes = ticket.object_bytes.unwrap_or(ticket.size);
         // No object is larger than its value: such a ticket would only have us read more than its size.
         if object_bytes > ticket.size {

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use super::chain::Chain;
 use super::issue::SignedTicket;
 use super::keys::{Keys, MARK_HEADER, Refuted};
+use super::object_key::{Namespace, ObjectKey};
 use super::open::OpenBatch;
-use super::place::{Namespace, Place};
 use super::plan::Plan;
 use super::ticket::Ticket;
 use crate::batch::{BatchHeader, Checksum, Headers, RecordParts, put_varint};
@@ -53,11 +53,11 @@ impl From<EncodeError> for RewriteError {
 
 /// A record that bears the mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct MarkedRecord {
     /// Its index in the batch.
     pub record: u32,
     /// Its ticket and where the object is, or why it is not one of ours.
-    pub ticket: Result<(Ticket, Place), Refuted>,
+    pub ticket: Result<(Ticket, ObjectKey), Refuted>,
 }
 
 /// All records that bear the mark, judged for their topic.
@@ -66,7 +66,7 @@ pub fn tickets<'a>(
     topic: &'a str,
     namespace: &'a Namespace,
     keys: &'a Keys,
-) -> impl Iterator<Item = Found> + 'a {
+) -> impl Iterator<Item = MarkedRecord> + 'a {
     tickets_from(0, batch, topic, namespace, keys)
 }
 
@@ -77,11 +77,11 @@ pub fn tickets_from<'a>(
     topic: &'a str,
     namespace: &'a Namespace,
     keys: &'a Keys,
-) -> impl Iterator<Item = Found> + 'a {
+) -> impl Iterator<Item = MarkedRecord> + 'a {
     let parts = batch.parts().filter(move |(record, _)| *record >= first);
     parts.filter_map(move |(record, parts)| {
         let ticket = judge(batch.records(), &parts, topic, namespace, keys).transpose()?;
-        Some(Found { record, ticket })
+        Some(MarkedRecord { record, ticket })
     })
 }
 
@@ -92,7 +92,7 @@ pub(super) fn judge(
     topic: &str,
     namespace: &Namespace,
     keys: &Keys,
-) -> Result<Option<(Ticket, Place)>, Refuted> {
+) -> Result<Option<(Ticket, ObjectKey)>, Refuted> {
     let Some(marked) = Marked::find(records, parts)? else {
         return Ok(None);
     };

@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::digests::Known;
 use super::failure::Failure;
 use super::issue::{Issuer, SignedTicket};
-use super::place::Place;
+use super::object_key::ObjectKey;
 use super::store::{Put, Store};
 use super::ticket::{ContentType, Digest, ObjectForm};
 use super::values::Values;
@@ -55,7 +55,7 @@ pub struct Uploaded {
     /// The ticket, which may now go out.
     pub ticket: SignedTicket,
     /// Where the object is.
-    pub place: Place,
+    pub place: ObjectKey,
     /// How it came to be there.
     pub put: Put,
 }
@@ -80,7 +80,7 @@ struct Inner {
     requests: Semaphore,
     preparing: Arc<Semaphore>,
     /// Who waits for an object that somebody writes.
-    writing: Mutex<HashMap<Place, Waiting>>,
+    writing: Mutex<HashMap<ObjectKey, Waiting>>,
 }
 
 impl Handle {
@@ -174,7 +174,7 @@ impl Inner {
     /// Writes an object, or waits for who writes it already.
     async fn put(
         &self,
-        place: &Place,
+        place: &ObjectKey,
         object: &Bytes,
         renew_after: Duration,
     ) -> Result<Put, Failure> {
@@ -200,7 +200,7 @@ impl Inner {
     }
 
     /// `None`: nobody writes it, and now the caller does.
-    fn join(&self, place: &Place) -> Option<oneshot::Receiver<Result<Put, Failure>>> {
+    fn join(&self, place: &ObjectKey) -> Option<oneshot::Receiver<Result<Put, Failure>>> {
         let mut writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(waiting) = writing.get_mut(place) else {
             writing.insert(place.clone(), Vec::new());
@@ -215,7 +215,7 @@ impl Inner {
 /// Who writes an object leaves its entry behind in no case: those who wait for it would wait for ever.
 struct Leaving<'a> {
     inner: &'a Inner,
-    place: &'a Place,
+    place: &'a ObjectKey,
 }
 
 impl Leaving<'_> {

@@ -18,8 +18,8 @@ use object_store::{
 };
 
 use super::failure::{Class, Failure};
+use super::object_key::ObjectKey;
 use super::patience::Patience;
-use super::place::Place;
 
 /// An object store, and the folder in it that is ours.
 #[derive(Clone)]
@@ -97,7 +97,7 @@ impl Store {
     /// It may or may not be there.
     pub async fn put(
         &self,
-        place: &Place,
+        place: &ObjectKey,
         object: &Bytes,
         renew_after: Duration,
     ) -> Result<Put, Failure> {
@@ -162,7 +162,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Class::Corrupt`] is certain at the first attempt; [`Class::Missing`] is what one look found.
-    pub async fn get(&self, place: &Place, bytes: u64) -> Result<Bytes, Failure> {
+    pub async fn get(&self, place: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
         self.get_made(place, bytes, |object| object).await
     }
 
@@ -173,7 +173,7 @@ impl Store {
     /// As [`Store::get`].
     pub(super) async fn get_made<T: Send + 'static>(
         &self,
-        place: &Place,
+        place: &ObjectKey,
         bytes: u64,
         make: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
     ) -> Result<T, Failure> {
@@ -215,7 +215,7 @@ impl Store {
     ///
     /// # Errors
     /// It could not be found out.
-    pub async fn head(&self, place: &Place) -> Result<Option<Listed>, Failure> {
+    pub async fn head(&self, place: &ObjectKey) -> Result<Option<Listed>, Failure> {
         let path = self.path(place.key());
         let looked = self
             .patience
@@ -235,7 +235,7 @@ impl Store {
     ///
     /// # Errors
     /// It may still be there.
-    pub async fn delete(&self, place: &Place) -> Result<(), Failure> {
+    pub async fn delete(&self, place: &ObjectKey) -> Result<(), Failure> {
         let path = self.path(place.key());
         let deleted = self
             .patience

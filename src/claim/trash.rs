@@ -11,7 +11,7 @@ use bytes::Bytes;
 use object_store::ObjectStoreExt as _;
 
 use super::failure::{Class, Failure};
-use super::place::Place;
+use super::object_key::ObjectKey;
 use super::store::{Listed, Store};
 
 /// What became of an object that was to be moved.
@@ -42,7 +42,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::get`]. [`Class::Missing`]: it is in neither.
-    pub async fn object(&self, place: &Place, bytes: u64) -> Result<Bytes, Failure> {
+    pub async fn object(&self, place: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
         self.object_made(place, bytes, |object| object).await
     }
 
@@ -52,7 +52,7 @@ impl Store {
     /// As [`Store::object`].
     pub(super) async fn object_made<T: Send + 'static>(
         &self,
-        place: &Place,
+        place: &ObjectKey,
         bytes: u64,
         make: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
     ) -> Result<T, Failure> {
@@ -71,7 +71,7 @@ impl Store {
     ///
     /// # Errors
     /// It could not be found out.
-    pub async fn look(&self, place: &Place) -> Result<Option<Listed>, Failure> {
+    pub async fn look(&self, place: &ObjectKey) -> Result<Option<Listed>, Failure> {
         match self.head(place).await? {
             Some(there) => Ok(Some(there)),
             None => self.head(&place.in_trash()).await,
@@ -82,7 +82,11 @@ impl Store {
     ///
     /// # Errors
     /// It may be in its place, in the trash, or in both.
-    pub async fn put_into_trash(&self, place: &Place, listed: &Listed) -> Result<Moved, Failure> {
+    pub async fn put_into_trash(
+        &self,
+        place: &ObjectKey,
+        listed: &Listed,
+    ) -> Result<Moved, Failure> {
         let is_same = |there: &Listed| is_same_writing(there, listed);
         match self.head(place).await? {
             None => return Ok(Moved::Gone),
@@ -104,7 +108,7 @@ impl Store {
     ///
     /// # Errors
     /// It may be in its place, in the trash, or in both.
-    pub async fn restore(&self, place: &Place) -> Result<Moved, Failure> {
+    pub async fn restore(&self, place: &ObjectKey) -> Result<Moved, Failure> {
         let trash = place.in_trash();
         let moved = match self.head(place).await? {
             Some(_) => Moved::Written,
@@ -121,7 +125,7 @@ impl Store {
     /// It may still be there.
     pub async fn remove_from_trash(
         &self,
-        place: &Place,
+        place: &ObjectKey,
         listed: &Listed,
     ) -> Result<Moved, Failure> {
         let trash = place.in_trash();
@@ -133,7 +137,7 @@ impl Store {
     }
 
     /// Copies an object; the copy is as young as any that is written now. `false`: there is nothing to copy.
-    async fn copy(&self, from: &Place, to: &Place) -> Result<bool, Failure> {
+    async fn copy(&self, from: &ObjectKey, to: &ObjectKey) -> Result<bool, Failure> {
         let (source, target) = (self.path(from.key()), self.path(to.key()));
         let copied = self
             .patience

@@ -19,9 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use self::hold_off::HoldOff;
 use self::kept::Kept;
 use super::failure::{Class, Failure};
+use super::object_key::ObjectKey;
 use super::open::held;
 use super::patience::random_share;
-use super::place::Place;
 use super::store::Store;
 use super::ticket::{Digest, Ticket};
 use crate::telemetry::{ClaimCounts, ClaimMetrics};
@@ -45,7 +45,7 @@ pub struct Wanted {
     /// Its ticket, found sound.
     pub ticket: Arc<Ticket>,
     /// Where it is.
-    pub place: Place,
+    pub place: ObjectKey,
     /// How long after it was written, or first found missing, it may still turn up.
     pub grace: Duration,
     /// For how long it counts as lost, once it is: then it is looked for again, as somebody may have put it back.
@@ -57,7 +57,7 @@ pub struct Wanted {
 /// Two tickets with the same key have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
-    place: Place,
+    place: ObjectKey,
     sha256: Digest,
     size: u64,
     object_bytes: Option<u64>,

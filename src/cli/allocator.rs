@@ -18,7 +18,7 @@ const SETTINGS: [(&str, &str); 2] = [
 
 /// Starts the program once more with what is not set. Returns where all is, where nothing need be, or where it cannot be
 /// started: then all that is missed is memory.
-pub(super) fn settle() {
+pub(super) fn set_thresholds() {
     let mut missing = SETTINGS.to_vec();
     missing.retain(|(name, _)| env::var_os(name).is_none());
     if !cfg!(target_env = "gnu") || missing.is_empty() {

@@ -133,11 +133,11 @@ struct Climbed {
     topic: String,
     is_own: bool,
     left_behind: Option<String>,
-    rungs: Vec<(Rung, Found, Found)>,
+    rungs: Vec<(Rung, Refuser, Refuser)>,
 }
 
 /// Who refused, with its words.
-enum Found {
+enum Refuser {
     Response(ProbeResponse),
     /// The way is not there, or broke.
     Unreachable(String),
@@ -184,7 +184,7 @@ async fn climb_all(
     shared: &Arc<Shared>,
     past: &Cluster,
     name: &str,
-) -> Result<Vec<(Rung, Found, Found)>, String> {
+) -> Result<Vec<(Rung, Refuser, Refuser)>, String> {
     let learned = shared.cluster.find_topic(name).await;
     if let Lookup::Found(topic) = &learned {
         // A topic of our own is known a moment before its limits are. Without the right to read them there are none.
@@ -205,20 +205,20 @@ async fn climb_all(
     for rung in rungs {
         let batch = rung.batch();
         let through = match shared.cluster.probe(name, &batch).await {
-            Ok(response) => Found::Response(response),
+            Ok(response) => Refuser::Response(response),
             Err(error) if climbed.is_empty() => {
                 return Err(format!("the proxy is not reached: {error}"));
             }
-            Err(error) => Found::Unreachable(error.to_string()),
+            Err(error) => Refuser::Unreachable(error.to_string()),
         };
         // One that is not reachable is not tried again.
         let past = match &past_fails {
-            Some(error) => Found::Unreachable(String::clone(error)),
+            Some(error) => Refuser::Unreachable(String::clone(error)),
             None => match past.probe(name, &batch).await {
-                Ok(response) => Found::Response(response),
+                Ok(response) => Refuser::Response(response),
                 Err(error) => {
                     past_fails = Some(error.to_string());
-                    Found::Unreachable(error.to_string())
+                    Refuser::Unreachable(error.to_string())
                 }
             },
         };
@@ -231,7 +231,7 @@ fn first_part(id: uuid::Uuid) -> String {
     id.simple().to_string().chars().take(8).collect()
 }
 
-impl Found {
+impl Refuser {
     /// `nobody`, `sizegate`, `broker`, or `unreachable`.
     fn refused_by(&self) -> &'static str {
         match self {

@@ -34,7 +34,7 @@ pub struct RunArgs {
 
 /// Runs the proxy until a signal ends it.
 pub fn run(args: RunArgs) -> ExitCode {
-    allocator::settle();
+    allocator::set_thresholds();
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => {

@@ -22,7 +22,7 @@ use self::pool::Pool;
 use self::tally::Tally;
 use super::check::Output;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_mistakes, print, suggest};
-use crate::cluster::{At, ReadError, StoredBatch, TopicReader};
+use crate::cluster::{Position, ReadError, StoredBatch, TopicReader};
 use crate::config;
 use crate::proxy::Shared;
 use crate::run::with_learned;
@@ -175,10 +175,10 @@ async fn ranges(
 ) -> Result<Vec<(i32, i64, i64)>, ReadError> {
     let mut ranges = Vec::new();
     for partition in reader.partitions() {
-        let end = reader.offset(partition, At::End).await?;
+        let end = reader.offset(partition, Position::End).await?;
         let start = match args.last {
-            Some(last) => At::Time(before(last)),
-            None => At::Start,
+            Some(last) => Position::Time(before(last)),
+            None => Position::Start,
         };
         let start = reader.offset(partition, start).await?;
         let from = args.from.map_or(start, |from| from.max(start));

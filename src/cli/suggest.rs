@@ -115,7 +115,7 @@ pub(super) struct Suggested {
 }
 
 /// What is said of one topic.
-struct Found {
+struct TopicSuggestions {
     limits: TopicLimits,
     gain: Option<Gain>,
 }
@@ -145,7 +145,7 @@ fn found(args: &SuggestArgs, topics: BTreeMap<String, Measured>, has_other: bool
         .partition(|(name, _)| side_kind(name, false).is_some());
     let kept: Vec<String> = kept.into_keys().collect();
     let found = |(name, measured): (String, Measured)| {
-        let found = Found {
+        let found = TopicSuggestions {
             limits: limits::suggest(&measured, &wish),
             gain: offload::gain(&measured.record, wish.least_measured),
         };
@@ -160,7 +160,7 @@ fn found(args: &SuggestArgs, topics: BTreeMap<String, Measured>, has_other: bool
 
 fn yaml(
     args: &SuggestArgs,
-    found: &BTreeMap<String, Found>,
+    found: &BTreeMap<String, TopicSuggestions>,
     kept: &[String],
     has_other: bool,
 ) -> String {
@@ -233,7 +233,7 @@ fn yaml(
         return out;
     }
     line(&mut out, format_args!("rules:"));
-    for (name, Found { limits, gain }) in ready {
+    for (name, TopicSuggestions { limits, gain }) in ready {
         let name = Value::from(name.as_str());
         line(&mut out, format_args!("  - name: {name}"));
         line(&mut out, format_args!("    topics: [{name}]"));
@@ -338,8 +338,12 @@ fn refusing(refuses: f64, measured: f64, what: &str) -> String {
     format!("refuses {refuses} of {all} ({percent} %)")
 }
 
-fn to_json(args: &SuggestArgs, found: &BTreeMap<String, Found>, kept: &[String]) -> Value {
-    let topics = found.iter().map(|(name, Found { limits, gain })| {
+fn to_json(
+    args: &SuggestArgs,
+    found: &BTreeMap<String, TopicSuggestions>,
+    kept: &[String],
+) -> Value {
+    let topics = found.iter().map(|(name, TopicSuggestions { limits, gain })| {
         let offload = gain.map(|gain| {
             json!({
                 "above": OFFLOAD_ABOVE_BYTES, "records": gain.records, "measured": gain.measured,

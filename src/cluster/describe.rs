@@ -16,7 +16,7 @@ use super::limits::{LearnedLimit, Origin};
 use super::link::Link;
 use super::registry::Registry;
 use super::responses::failure_name;
-use super::topic::{Reading, Topic};
+use super::topic::{Topic, TopicConfigs};
 use crate::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
 };
@@ -116,9 +116,9 @@ fn outcome(result: &DescribeConfigsResult) -> Described {
 }
 
 /// The topic's configs, and what it would inherit without overrides: the first synonym that is not its own.
-fn read(configs: &[DescribeConfigsResourceResult]) -> (Reading, Reading) {
-    let mut own = Reading::default();
-    let mut inherited = Reading::default();
+fn read(configs: &[DescribeConfigsResourceResult]) -> (TopicConfigs, TopicConfigs) {
+    let mut own = TopicConfigs::default();
+    let mut inherited = TopicConfigs::default();
     for config in configs {
         let value = config.value.as_ref().map(StrBytes::as_str);
         let origin = if config.config_source == SOURCE_TOPIC {
@@ -141,7 +141,7 @@ fn read(configs: &[DescribeConfigsResourceResult]) -> (Reading, Reading) {
     (own, inherited)
 }
 
-fn set(reading: &mut Reading, config: &str, value: Option<&str>, origin: Origin) {
+fn set(reading: &mut TopicConfigs, config: &str, value: Option<&str>, origin: Origin) {
     let Some(value) = value else { return };
     let limit = || {
         let bytes = value.parse().ok()?;

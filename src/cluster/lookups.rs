@@ -137,7 +137,7 @@ struct Questions {
 
 /// What a batch of questions brought.
 #[derive(Default)]
-struct Found {
+struct LookupResults {
     /// What the broker said of what was looked for.
     words: HashMap<Key, Word>,
     /// What became of the topics whose limits were asked.
@@ -177,7 +177,7 @@ impl LookupQueue {
         if open.is_empty() {
             return;
         }
-        let mut found = Found::default();
+        let mut found = LookupResults::default();
         if let Err(error) = self.ask(&Questions::of(&open), &mut found).await {
             tracing::debug!(%error, "a question to the cluster stays open");
         }
@@ -240,7 +240,11 @@ impl LookupQueue {
     }
 
     /// Over the kept connection, or a new one where that has gone stale.
-    async fn ask(&mut self, questions: &Questions, found: &mut Found) -> Result<(), CallError> {
+    async fn ask(
+        &mut self,
+        questions: &Questions,
+        found: &mut LookupResults,
+    ) -> Result<(), CallError> {
         let deadline = deadline_in(ASK_DEADLINE);
         let address = self.address();
         let kept = self
@@ -292,7 +296,7 @@ impl LookupQueue {
         &self,
         link: &mut Link,
         questions: &Questions,
-        found: &mut Found,
+        found: &mut LookupResults,
         deadline: tokio::time::Instant,
     ) -> Result<(), CallError> {
         let mut topics: Vec<Arc<Topic>> = questions.limits.values().cloned().collect();
@@ -333,7 +337,7 @@ impl LookupQueue {
         link: &mut Link,
         entries: Vec<MetadataRequestTopic>,
         keys: Vec<Key>,
-        found: &mut Found,
+        found: &mut LookupResults,
         deadline: tokio::time::Instant,
     ) -> Result<Vec<Arc<Topic>>, CallError> {
         let by_id = matches!(keys.first(), Some(Key::Id(_)));

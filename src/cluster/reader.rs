@@ -105,7 +105,7 @@ pub enum ReadError {
 
 /// A place in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum At {
+pub enum Position {
     /// The first offset that is kept.
     Start,
     /// Behind the last record: the high watermark.
@@ -226,11 +226,11 @@ impl TopicReader {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn offset(&mut self, partition: i32, at: At) -> Result<i64, ReadError> {
+    pub async fn offset(&mut self, partition: i32, at: Position) -> Result<i64, ReadError> {
         let timestamp = match at {
-            At::Start => -2,
-            At::End => -1,
-            At::Time(ms) => ms.max(0),
+            Position::Start => -2,
+            Position::End => -1,
+            Position::Time(ms) => ms.max(0),
         };
         let topic = ListOffsetsTopic::default()
             .with_name(self.topic_name())
@@ -255,7 +255,7 @@ impl TopicReader {
             .await?;
         match asked {
             // Nothing is that young.
-            Ok(..0) if timestamp >= 0 => Box::pin(self.offset(partition, At::End)).await,
+            Ok(..0) if timestamp >= 0 => Box::pin(self.offset(partition, Position::End)).await,
             Ok(offset) => Ok(offset),
             Err(code) => Err(self.stuck(partition, None, code)),
         }
@@ -524,7 +524,7 @@ impl Batches<'_> {
 
     /// The log no longer begins where it did.
     async fn follow_the_start(&mut self) -> Result<(), ReadError> {
-        let start = self.reader.offset(self.partition, At::Start).await?;
+        let start = self.reader.offset(self.partition, Position::Start).await?;
         let gone = start.min(self.end).saturating_sub(self.next);
         if let Ok(gone @ 1..) = u64::try_from(gone) {
             self.deleted = self.deleted.saturating_add(gone);

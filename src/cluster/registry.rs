@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::frame::FrameCell;
 use super::limits::{MomentCell, Origin, TopicLimit};
-use super::topic::{Reading, Settings, Topic};
+use super::topic::{Settings, Topic, TopicConfigs};
 use crate::config::HostPort;
 
 /// How long an absence is believed: new topics are usable within it, and a client that retries in a loop costs
@@ -150,7 +150,7 @@ impl Node {
         self.retired.store(true, Relaxed);
     }
 
-    pub(super) fn learn(&self, inherited: &Reading, at: Instant) {
+    pub(super) fn learn(&self, inherited: &TopicConfigs, at: Instant) {
         self.inherited.set(inherited);
         self.read_at.set(at);
     }
@@ -161,7 +161,7 @@ impl Node {
     }
 
     /// What a topic without overrides inherits here; `None` until it was read.
-    pub(super) fn inherited(&self) -> Option<Reading> {
+    pub(super) fn inherited(&self) -> Option<TopicConfigs> {
         self.is_read().then(|| self.inherited.get())
     }
 }
@@ -378,7 +378,7 @@ impl Registry {
     }
 
     /// What a topic without overrides inherits at the broker that was asked last.
-    pub(super) fn inherited(&self) -> Option<Reading> {
+    pub(super) fn inherited(&self) -> Option<TopicConfigs> {
         let nodes = self.read_nodes();
         let latest = nodes
             .values()
@@ -473,7 +473,7 @@ impl Node {
     }
 }
 
-impl Reading {
+impl TopicConfigs {
     /// Nothing that judges a batch is inherited, so every broker judges alike.
     fn is_all_its_own(&self) -> bool {
         let own = |origin: Option<Origin>| origin == Some(Origin::TopicOverride);

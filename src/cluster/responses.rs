@@ -65,7 +65,7 @@ pub(super) struct Metadata {
 
 /// One topic of a MetadataResponse.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct TopicEntry<'a> {
+pub(super) struct MetadataTopic<'a> {
     pub(super) error_code: i16,
     /// `None` when a topic asked for by id has no name that we may see.
     pub(super) name: Option<&'a str>,
@@ -76,7 +76,7 @@ pub(super) struct TopicEntry<'a> {
     listed: &'a [u8],
 }
 
-impl<'a> TopicEntry<'a> {
+impl<'a> MetadataTopic<'a> {
     /// Each partition with the id of its leader; negative where it has none now.
     pub(super) fn leaders(&self) -> impl Iterator<Item = (i32, i32)> + use<'a> {
         let mut r = Reader::new(self.listed);
@@ -148,7 +148,7 @@ impl Metadata {
         nodes
     }
 
-    pub(super) fn each_topic(&self, each: impl FnMut(TopicEntry<'_>)) {
+    pub(super) fn each_topic(&self, each: impl FnMut(MetadataTopic<'_>)) {
         let _ = read_metadata(&self.body, self.version, |_, _| {}, |_| {}, each);
     }
 }
@@ -159,7 +159,7 @@ fn read_metadata(
     version: i16,
     mut node: impl FnMut(i32, HostPort),
     cluster_id: impl FnOnce(Option<&str>),
-    mut topic: impl FnMut(TopicEntry<'_>),
+    mut topic: impl FnMut(MetadataTopic<'_>),
 ) -> Result<i16, Malformed> {
     if version < METADATA_VERSIONS.0 || version > METADATA_VERSIONS.1 {
         return Err(Malformed::new("api_version", Reason::UnsupportedVersion));
@@ -198,7 +198,7 @@ fn read_metadata(
     Ok(error_code)
 }
 
-fn read_topic<'a>(r: &mut Reader<'a>) -> Result<TopicEntry<'a>, Malformed> {
+fn read_topic<'a>(r: &mut Reader<'a>) -> Result<MetadataTopic<'a>, Malformed> {
     let error_code = r.int16("error_code")?;
     let name = text(r, "name")?;
     let id = Uuid::from_bytes(r.array("topic_id")?);
@@ -210,7 +210,7 @@ fn read_topic<'a>(r: &mut Reader<'a>) -> Result<TopicEntry<'a>, Malformed> {
     }
     r.int32("topic_authorized_operations")?;
     r.skip_tags("topic")?;
-    Ok(TopicEntry {
+    Ok(MetadataTopic {
         error_code,
         name,
         id,

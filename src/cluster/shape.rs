@@ -8,7 +8,7 @@ use kafka_protocol::messages::ApiKey;
 use crate::wire::{Malformed, Reader, Reason};
 
 /// One field of a message: its kind, and the versions that have it.
-struct Field {
+struct ShapeField {
     name: &'static str,
     kind: FieldType,
     versions: (i16, i16),
@@ -18,7 +18,7 @@ enum FieldType {
     Fixed(usize),
     Text,
     Bytes,
-    Array(&'static [Field]),
+    Array(&'static [ShapeField]),
 }
 
 /// The response of one API, its header excluded.
@@ -26,15 +26,15 @@ struct Shape {
     api: ApiKey,
     versions: (i16, i16),
     first_flexible: i16,
-    fields: &'static [Field],
+    fields: &'static [ShapeField],
 }
 
-const fn field(name: &'static str, kind: FieldType) -> Field {
+const fn field(name: &'static str, kind: FieldType) -> ShapeField {
     since(0, name, kind)
 }
 
-const fn since(version: i16, name: &'static str, kind: FieldType) -> Field {
-    Field {
+const fn since(version: i16, name: &'static str, kind: FieldType) -> ShapeField {
+    ShapeField {
         name,
         kind,
         versions: (version, i16::MAX),
@@ -246,7 +246,7 @@ fn shape(api: ApiKey) -> Option<&'static Shape> {
 
 fn walk(
     r: &mut Reader<'_>,
-    fields: &'static [Field],
+    fields: &'static [ShapeField],
     version: i16,
     flexible: bool,
 ) -> Result<(), Malformed> {

@@ -78,7 +78,7 @@ impl fmt::Display for OwnNode {
 pub(super) struct Condition {
     is_reached: AtomicBool,
     refreshed_at: MomentCell,
-    said: Mutex<Said>,
+    said: Mutex<LastLogged>,
     /// The configured node ids; `None` when every node has an address for clients.
     node_ids: Option<HashSet<i32>>,
     /// Writes the ACL to grant.
@@ -87,7 +87,7 @@ pub(super) struct Condition {
 
 /// What was logged last.
 #[derive(Debug, Default)]
-struct Said {
+struct LastLogged {
     error: Option<(&'static str, String)>,
     was_up: bool,
     /// DescribeConfigs.
@@ -267,7 +267,7 @@ impl Condition {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Said> {
+    fn lock(&self) -> MutexGuard<'_, LastLogged> {
         self.said.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

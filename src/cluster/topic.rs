@@ -27,7 +27,7 @@ pub struct Topic {
     pub is_internal: bool,
     partitions: AtomicI32,
     retired: AtomicBool,
-    /// Only answers to clients named it: our principal may not see it, or has not looked yet.
+    /// Only responses to clients named it: our principal may not see it, or has not looked yet.
     is_from_clients: AtomicBool,
     seen_at: MomentCell,
     read_at: MomentCell,
@@ -46,7 +46,7 @@ pub(super) struct Settings {
 
 /// The four configs, as one response gives them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Reading {
+pub(super) struct TopicConfigs {
     pub(super) max_message_bytes: Option<LearnedLimit>,
     pub(super) segment_bytes: Option<LearnedLimit>,
     pub(super) max_decompressed_message_bytes: Option<LearnedLimit>,
@@ -54,7 +54,7 @@ pub(super) struct Reading {
 }
 
 impl Settings {
-    pub(super) fn set(&self, reading: &Reading) {
+    pub(super) fn set(&self, reading: &TopicConfigs) {
         self.max_message_bytes.set(reading.max_message_bytes);
         self.segment_bytes.set(reading.segment_bytes);
         self.max_decompressed_message_bytes
@@ -62,8 +62,8 @@ impl Settings {
         self.compression_type.set(reading.compression_type);
     }
 
-    pub(super) fn get(&self) -> Reading {
-        Reading {
+    pub(super) fn get(&self) -> TopicConfigs {
+        TopicConfigs {
             max_message_bytes: self.max_message_bytes.get(),
             segment_bytes: self.segment_bytes.get(),
             max_decompressed_message_bytes: self.max_decompressed_message_bytes.get(),
@@ -72,9 +72,9 @@ impl Settings {
     }
 }
 
-impl Reading {
+impl TopicConfigs {
     /// This topic's own overrides, over what a topic without any inherits from one broker.
-    pub(super) fn over(self, inherited: Reading) -> Self {
+    pub(super) fn over(self, inherited: TopicConfigs) -> Self {
         let limit = |own: Option<LearnedLimit>, inherited| match own {
             Some(limit) if limit.origin == Origin::TopicOverride => own,
             _ => inherited,
@@ -205,7 +205,7 @@ impl Topic {
     }
 
     /// Takes a response to a request sent at `at`, unless a newer one is here already.
-    pub(super) fn learn(&self, reading: &Reading, at: Instant) {
+    pub(super) fn learn(&self, reading: &TopicConfigs, at: Instant) {
         if self.read_at.get().is_some_and(|known| known > at) {
             return;
         }
@@ -214,7 +214,7 @@ impl Topic {
         self.read_at.set(at);
     }
 
-    pub(super) fn reading(&self) -> Reading {
+    pub(super) fn reading(&self) -> TopicConfigs {
         self.settings.get()
     }
 

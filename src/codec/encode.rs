@@ -88,9 +88,9 @@ impl From<snap::Error> for EncodeError {
 /// Takes records in pieces of any size and gives what they are compressed to.
 ///
 /// Holds its output, and of raw snappy, which is one block, also its input.
-pub struct Encoder(Kind);
+pub struct Encoder(CodecWriter);
 
-enum Kind {
+enum CodecWriter {
     None(Vec<u8>),
     Gzip(GzEncoder<Vec<u8>>),
     Snappy(Snappy),
@@ -112,21 +112,21 @@ impl Encoder {
     /// The library has no memory for its context.
     pub fn new(encoding: Encoding) -> Result<Self, EncodeError> {
         Ok(Self(match encoding {
-            Encoding::None => Kind::None(Vec::new()),
-            Encoding::Gzip => Kind::Gzip(GzEncoder::new(
+            Encoding::None => CodecWriter::None(Vec::new()),
+            Encoding::Gzip => CodecWriter::Gzip(GzEncoder::new(
                 Vec::new(),
                 flate2::Compression::new(GZIP_LEVEL),
             )),
-            Encoding::SnappyXerial => Kind::Snappy(Snappy::xerial()),
-            Encoding::SnappyRaw => Kind::Snappy(Snappy::default()),
+            Encoding::SnappyXerial => CodecWriter::Snappy(Snappy::xerial()),
+            Encoding::SnappyRaw => CodecWriter::Snappy(Snappy::default()),
             Encoding::Lz4 => {
                 let info = FrameInfo::new()
                     .block_size(BlockSize::Max64KB)
                     .block_mode(BlockMode::Independent);
-                Kind::Lz4(Box::new(FrameEncoder::with_frame_info(info, Vec::new())))
+                CodecWriter::Lz4(Box::new(FrameEncoder::with_frame_info(info, Vec::new())))
             }
             Encoding::Zstd => {
-                Kind::Zstd(zstd::stream::write::Encoder::new(Vec::new(), ZSTD_LEVEL)?)
+                CodecWriter::Zstd(zstd::stream::write::Encoder::new(Vec::new(), ZSTD_LEVEL)?)
             }
         }))
     }
@@ -137,11 +137,11 @@ impl Encoder {
     /// See [`EncodeError`].
     pub fn write(&mut self, piece: &[u8]) -> Result<(), EncodeError> {
         match &mut self.0 {
-            Kind::None(out) => out.extend_from_slice(piece),
-            Kind::Gzip(encoder) => encoder.write_all(piece)?,
-            Kind::Snappy(encoder) => encoder.write(piece)?,
-            Kind::Lz4(encoder) => encoder.write_all(piece)?,
-            Kind::Zstd(encoder) => encoder.write_all(piece)?,
+            CodecWriter::None(out) => out.extend_from_slice(piece),
+            CodecWriter::Gzip(encoder) => encoder.write_all(piece)?,
+            CodecWriter::Snappy(encoder) => encoder.write(piece)?,
+            CodecWriter::Lz4(encoder) => encoder.write_all(piece)?,
+            CodecWriter::Zstd(encoder) => encoder.write_all(piece)?,
         }
         Ok(())
     }
@@ -152,11 +152,11 @@ impl Encoder {
     /// See [`EncodeError`].
     pub fn finish(self) -> Result<Vec<u8>, EncodeError> {
         match self.0 {
-            Kind::None(out) => Ok(out),
-            Kind::Gzip(encoder) => Ok(encoder.finish()?),
-            Kind::Snappy(encoder) => encoder.finish(),
-            Kind::Lz4(encoder) => encoder.finish().map_err(|_| EncodeError),
-            Kind::Zstd(encoder) => Ok(encoder.finish()?),
+            CodecWriter::None(out) => Ok(out),
+            CodecWriter::Gzip(encoder) => Ok(encoder.finish()?),
+            CodecWriter::Snappy(encoder) => encoder.finish(),
+            CodecWriter::Lz4(encoder) => encoder.finish().map_err(|_| EncodeError),
+            CodecWriter::Zstd(encoder) => Ok(encoder.finish()?),
         }
     }
 }

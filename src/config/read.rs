@@ -16,7 +16,7 @@ use super::mistakes::{Report, below, nearest, shown, unknown};
 use super::raw;
 
 /// What reading needs beside the values.
-pub(super) struct Reading<'a> {
+pub(super) struct ReadContext<'a> {
     pub(super) env: &'a Env,
     pub(super) report: RefCell<Report>,
     /// Every key there is, dotted: for keys written in the wrong section.
@@ -24,34 +24,34 @@ pub(super) struct Reading<'a> {
 }
 
 /// A value at a dotted path.
-pub(super) struct At<'a> {
+pub(super) struct ValueAt<'a> {
     pub(super) value: Cow<'a, Value>,
     pub(super) path: String,
     /// The text this is a piece of, where a list was written as one text: `${VAR}` is replaced in it already.
     pub(super) piece_of: Option<&'a str>,
-    pub(super) reading: &'a Reading<'a>,
+    pub(super) reading: &'a ReadContext<'a>,
 }
 
 /// A mistake already in the report; or, from a visitor, the text of one that will be.
 #[derive(Debug)]
-pub(super) struct Noted(String);
+pub(super) struct Reported(String);
 
-impl fmt::Display for Noted {
+impl fmt::Display for Reported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Noted {}
+impl std::error::Error for Reported {}
 
-impl serde::de::Error for Noted {
+impl serde::de::Error for Reported {
     fn custom<T: fmt::Display>(text: T) -> Self {
         Self(text.to_string())
     }
 }
 
-impl At<'_> {
-    fn note(&self, text: impl Into<String>) -> Noted {
+impl ValueAt<'_> {
+    fn note(&self, text: impl Into<String>) -> Reported {
         let text = text.into();
         let place = self.value.origin().unwrap_or_default();
         let mut report = self.reading.report.borrow_mut();
@@ -61,11 +61,11 @@ impl At<'_> {
             place.to_owned()
         };
         report.note_at(place, &self.path, text.clone());
-        Noted(text)
+        Reported(text)
     }
 
     /// Notes that the value is of another kind than the key takes.
-    fn wrong_kind(&self, expected: &dyn Expected) -> Noted {
+    fn wrong_kind(&self, expected: &dyn Expected) -> Reported {
         match &self.value.kind {
             ValueKind::Nil => self.note(format!("is empty: write {expected}, or remove the key")),
             ValueKind::Table(_) => self.note(format!("is a section, not {expected}")),
@@ -76,7 +76,7 @@ impl At<'_> {
     }
 
     /// One piece of text, `${VAR}` replaced where a file wrote it.
-    fn text(&self, expected: &dyn Expected) -> Result<String, Noted> {
+    fn text(&self, expected: &dyn Expected) -> Result<String, Reported> {
         let ValueKind::String(raw) = &self.value.kind else {
             return Err(self.wrong_kind(expected));
         };
@@ -97,17 +97,17 @@ impl At<'_> {
     }
 }
 
-impl<'a, 'de> Deserializer<'de> for At<'a> {
-    type Error = Noted;
+impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
+    type Error = Reported;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Noted> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
         let text = self.text(&visitor)?;
         visitor
             .visit_string(text)
-            .map_err(|Noted(text)| self.note(format!("{} {text}", self.shown())))
+            .map_err(|Reported(text)| self.note(format!("{} {text}", self.shown())))
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Noted> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
         let list = match &self.value.kind {
             ValueKind::Array(list) => list.iter().map(Cow::Borrowed).collect(),
             ValueKind::String(_) => self.split(&visitor)?,
@@ -131,7 +131,7 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
         _name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Noted> {
+    ) -> Result<V::Value, Reported> {
         let section = match &self.value.kind {
             ValueKind::Table(section) => section,
             _ => {
@@ -151,7 +151,7 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
                     let value = Cow::Borrowed(value);
                     entries.push((
                         Cow::Borrowed(*field),
-                        At {
+                        ValueAt {
                             value,
                             path,
                             piece_of: None,
@@ -167,7 +167,7 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
                             .borrow_mut()
                             .misspelt(below(&self.path, near));
                     }
-                    At {
+                    ValueAt {
                         value: Cow::Borrowed(value),
                         path,
                         piece_of: None,
@@ -184,7 +184,7 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
     }
 
     /// A section whose keys are not ours to know.
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Noted> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
         let ValueKind::Table(section) = &self.value.kind else {
             return Err(self.wrong_kind(&visitor));
         };
@@ -192,7 +192,7 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
         keys.sort_by_key(|(key, _)| *key);
         let mut entries = Vec::new();
         for (key, value) in keys {
-            let at = At {
+            let at = ValueAt {
                 value: Cow::Borrowed(value),
                 path: below(&self.path, key),
                 piece_of: None,
@@ -211,7 +211,7 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
         self,
         _name: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Noted> {
+    ) -> Result<V::Value, Reported> {
         match self.value.kind {
             ValueKind::Table(_) => visitor.visit_newtype_struct(self),
             _ => self.deserialize_any(visitor),
@@ -224,9 +224,9 @@ impl<'a, 'de> Deserializer<'de> for At<'a> {
     }
 }
 
-impl At<'_> {
+impl ValueAt<'_> {
     /// A list written as one text: comma-separated.
-    fn split(&self, expected: &dyn Expected) -> Result<Vec<Cow<'static, Value>>, Noted> {
+    fn split(&self, expected: &dyn Expected) -> Result<Vec<Cow<'static, Value>>, Reported> {
         let origin = self.value.origin().map(str::to_owned);
         let text = self.text(expected)?;
         Ok(text
@@ -240,21 +240,21 @@ struct List<'a> {
     list: std::iter::Enumerate<std::vec::IntoIter<Cow<'a, Value>>>,
     path: &'a str,
     piece_of: Option<&'a str>,
-    reading: &'a Reading<'a>,
+    reading: &'a ReadContext<'a>,
 }
 
 impl<'de> SeqAccess<'de> for List<'_> {
-    type Error = Noted;
+    type Error = Reported;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
-    ) -> Result<Option<T::Value>, Noted> {
+    ) -> Result<Option<T::Value>, Reported> {
         let Some((i, value)) = self.list.next() else {
             return Ok(None);
         };
         let path = format!("{}[{i}]", self.path);
-        seed.deserialize(At {
+        seed.deserialize(ValueAt {
             value,
             path,
             piece_of: self.piece_of,
@@ -265,17 +265,17 @@ impl<'de> SeqAccess<'de> for List<'_> {
 }
 
 struct Section<'a> {
-    entries: std::vec::IntoIter<(Cow<'static, str>, At<'a>)>,
-    value: Option<At<'a>>,
+    entries: std::vec::IntoIter<(Cow<'static, str>, ValueAt<'a>)>,
+    value: Option<ValueAt<'a>>,
 }
 
 impl<'de> MapAccess<'de> for Section<'_> {
-    type Error = Noted;
+    type Error = Reported;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Noted> {
+    ) -> Result<Option<K::Value>, Reported> {
         let Some((key, value)) = self.entries.next() else {
             return Ok(None);
         };
@@ -284,23 +284,23 @@ impl<'de> MapAccess<'de> for Section<'_> {
             .map(Some)
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Noted> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Reported> {
         let value = self
             .value
             .take()
-            .ok_or_else(|| Noted("a value without its key".to_owned()))?;
+            .ok_or_else(|| Reported("a value without its key".to_owned()))?;
         seed.deserialize(value)
     }
 }
 
 /// Reads the merged layers; every mistake in them is in the report afterwards.
 pub(super) fn read(merged: &Value, env: &Env, report: Report) -> (raw::RawConfig, Report) {
-    let reading = Reading {
+    let reading = ReadContext {
         env,
         report: RefCell::new(report),
         known: raw::known_keys(),
     };
-    let root = At {
+    let root = ValueAt {
         value: Cow::Borrowed(merged),
         path: String::new(),
         piece_of: None,

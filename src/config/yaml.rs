@@ -20,7 +20,7 @@ pub(super) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value>
     };
     match reader.document() {
         Ok(root) => Some(root),
-        Err(Stop { line, text: why }) => {
+        Err(YamlError { line, text: why }) => {
             let quote = unquoted(text, line);
             let quote = quote.map_or_else(String::new, |it| format!("; quote it: [\"{it}\"]"));
             let text = format!("{why}{quote}");
@@ -41,12 +41,12 @@ fn unquoted(text: &str, line: usize) -> Option<&str> {
 }
 
 /// Why reading cannot go on.
-struct Stop {
+struct YamlError {
     line: usize,
     text: String,
 }
 
-impl From<ScanError> for Stop {
+impl From<ScanError> for YamlError {
     fn from(error: ScanError) -> Self {
         Self {
             line: error.marker().line(),
@@ -62,7 +62,7 @@ struct YamlReader<'a> {
 }
 
 impl<'a> YamlReader<'a> {
-    fn next(&mut self) -> Result<(Event<'a>, usize), Stop> {
+    fn next(&mut self) -> Result<(Event<'a>, usize), YamlError> {
         match self.parser.next_event() {
             Some(Ok((event, Span { start, .. }))) => Ok((event, start.line())),
             Some(Err(error)) => Err(error.into()),
@@ -70,7 +70,7 @@ impl<'a> YamlReader<'a> {
         }
     }
 
-    fn document(&mut self) -> Result<Value, Stop> {
+    fn document(&mut self) -> Result<Value, YamlError> {
         let mut root = None;
         loop {
             let (event, line) = self.next()?;
@@ -81,7 +81,7 @@ impl<'a> YamlReader<'a> {
                 | Event::DocumentStart(_)
                 | Event::DocumentEnd => {}
                 _ if root.is_some() => {
-                    return Err(Stop {
+                    return Err(YamlError {
                         line,
                         text: "a second document begins here: one file is one document".into(),
                     });
@@ -91,7 +91,7 @@ impl<'a> YamlReader<'a> {
         }
         let root = root.unwrap_or(ValueKind::Nil);
         if !matches!(root, ValueKind::Nil | ValueKind::Table(_)) {
-            return Err(Stop {
+            return Err(YamlError {
                 line: 1,
                 text: "must hold keys, such as `cluster:`".into(),
             });
@@ -106,9 +106,9 @@ impl<'a> YamlReader<'a> {
         line: usize,
         path: &str,
         depth: usize,
-    ) -> Result<Value, Stop> {
+    ) -> Result<Value, YamlError> {
         if depth > DEEPEST {
-            return Err(Stop {
+            return Err(YamlError {
                 line,
                 text: format!("is nested deeper than {DEEPEST} levels"),
             });
@@ -125,7 +125,7 @@ impl<'a> YamlReader<'a> {
             Event::Scalar(_, _, _, Some(_))
             | Event::SequenceStart(_, Some(_))
             | Event::MappingStart(_, Some(_)) => {
-                return Err(Stop {
+                return Err(YamlError {
                     line,
                     text: "holds a YAML tag (`!…`), which means nothing here".into(),
                 });
@@ -138,7 +138,7 @@ impl<'a> YamlReader<'a> {
         Ok(Value::new(Some(&format!("{}:{line}", self.file)), kind))
     }
 
-    fn list(&mut self, path: &str, depth: usize) -> Result<ValueKind, Stop> {
+    fn list(&mut self, path: &str, depth: usize) -> Result<ValueKind, YamlError> {
         let mut list = Vec::new();
         loop {
             let (event, line) = self.next()?;
@@ -150,7 +150,7 @@ impl<'a> YamlReader<'a> {
         }
     }
 
-    fn section(&mut self, path: &str, depth: usize) -> Result<ValueKind, Stop> {
+    fn section(&mut self, path: &str, depth: usize) -> Result<ValueKind, YamlError> {
         let mut section = Map::<String, Value>::new();
         loop {
             let (event, line) = self.next()?;
@@ -158,7 +158,7 @@ impl<'a> YamlReader<'a> {
                 Event::MappingEnd | Event::StreamEnd => return Ok(ValueKind::Table(section)),
                 Event::Scalar(key, _, 0, None) => key.into_owned(),
                 _ => {
-                    return Err(Stop {
+                    return Err(YamlError {
                         line,
                         text: "a key must be a plain word".into(),
                     });
@@ -193,8 +193,8 @@ fn scalar(text: &str, style: ScalarStyle) -> ValueKind {
     }
 }
 
-fn shared(line: usize) -> Stop {
-    Stop {
+fn shared(line: usize) -> YamlError {
+    YamlError {
         line,
         text: format!(
             "holds an anchor or alias ({} or {}): write the value out",

@@ -283,7 +283,7 @@ fn batch(
             ),
             (SEGMENT_BYTES, "log.segment.bytes", &topic.segment_bytes),
         ] {
-            let steps = setting.iter().flat_map(Setting::steps).enumerate();
+            let steps = setting.iter().flat_map(Setting::synonyms).enumerate();
             chain.extend(steps.map(|(at, step)| {
                 let key = match step.source {
                     SettingSource::Topic => key,

@@ -1,6 +1,6 @@
 //! Holds a cluster's settings of sizes, as read by `cluster::survey` or as a running proxy knows it. Data only.
 //!
-//! Invariant: a setting's chain is never empty, and its first step is in force.
+//! Invariant: a setting's chain is never empty, and its first synonym is in force.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl SettingSource {
 
 /// A value and where it comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Step<T> {
+pub struct Synonym<T> {
     /// The value.
     pub value: T,
     /// Where it comes from.
@@ -67,25 +67,25 @@ pub struct Step<T> {
 /// before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting<T> {
-    first: Step<T>,
-    rest: Vec<Step<T>>,
+    first: Synonym<T>,
+    rest: Vec<Synonym<T>>,
 }
 
 impl<T: Copy> Setting<T> {
-    /// A setting; `None` without a step.
-    pub fn new(steps: Vec<Step<T>>) -> Option<Self> {
-        let mut steps = steps.into_iter();
-        let first = steps.next()?;
+    /// A setting; `None` without a synonym.
+    pub fn new(synonyms: Vec<Synonym<T>>) -> Option<Self> {
+        let mut synonyms = synonyms.into_iter();
+        let first = synonyms.next()?;
         Some(Self {
             first,
-            rest: steps.collect(),
+            rest: synonyms.collect(),
         })
     }
 
     /// One value without anything under it.
     pub const fn of(value: T, source: SettingSource) -> Self {
         Self {
-            first: Step { value, source },
+            first: Synonym { value, source },
             rest: Vec::new(),
         }
     }
@@ -100,8 +100,8 @@ impl<T: Copy> Setting<T> {
         self.first.source
     }
 
-    /// All steps, the one in force first.
-    pub fn steps(&self) -> impl Iterator<Item = &Step<T>> {
+    /// All synonyms, the one in force first.
+    pub fn synonyms(&self) -> impl Iterator<Item = &Synonym<T>> {
         std::iter::once(&self.first).chain(&self.rest)
     }
 
@@ -111,9 +111,9 @@ impl<T: Copy> Setting<T> {
     }
 
     /// What holds without the topic's override, where it is known.
-    pub fn inherited(&self) -> Option<&Step<T>> {
-        self.steps()
-            .find(|step| step.source != SettingSource::Topic)
+    pub fn inherited(&self) -> Option<&Synonym<T>> {
+        self.synonyms()
+            .find(|synonym| synonym.source != SettingSource::Topic)
     }
 }
 
@@ -122,7 +122,7 @@ impl<T: Copy + Serialize> Serialize for Setting<T> {
         let mut object = serializer.serialize_struct("Setting", 3)?;
         object.serialize_field("value", &self.value())?;
         object.serialize_field("source", &self.source())?;
-        let chain: Vec<&Step<T>> = self.steps().collect();
+        let chain: Vec<&Synonym<T>> = self.synonyms().collect();
         object.serialize_field("chain", &chain)?;
         object.end()
     }

@@ -5,7 +5,7 @@ use super::{
     BrokerFacts, ClusterFacts, Comparison, Finding, FindingRule, Setting, SettingSource, Severity,
     TopicFacts,
 };
-use crate::policy::families::opening::{InForce, Step};
+use crate::policy::families::opening::{InForce, TopicChange};
 use crate::policy::topic_config::{After, Breach, Fault, Held, Known, Op, after, breaches};
 use crate::policy::{Change, GovernedKey, Manner, Value};
 use crate::vocabulary::CompressionType;
@@ -110,7 +110,7 @@ pub fn known(change: &Change, facts: &ClusterFacts) -> Known {
 
 /// A topic before and after a change; `None`: nothing changes, or the broker refuses it (one that exists is not created,
 /// one that does not is not changed).
-pub fn step(change: &Change, facts: &ClusterFacts) -> Option<Step> {
+pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
     let topic = facts.topic(&change.name);
     if (change.manner == Manner::Create) == topic.is_some() {
         return None;
@@ -140,7 +140,7 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<Step> {
             _ => None,
         },
     };
-    (before.as_ref() != Some(&after)).then(|| Step {
+    (before.as_ref() != Some(&after)).then(|| TopicChange {
         topic: std::sync::Arc::clone(&change.name),
         before,
         after,
@@ -244,8 +244,8 @@ fn known_broker(name: &str, brokers: &[BrokerFacts]) -> Known {
     ) -> Held {
         let mut held = Held::default();
         for setting in settings {
-            held.is_override |= setting.steps().any(|step| step.source == level);
-            let below = setting.steps().find(|step| step.source != level);
+            held.is_override |= setting.synonyms().any(|step| step.source == level);
+            let below = setting.synonyms().find(|step| step.source != level);
             held.inherited.extend(below.map(|step| value(step.value)));
         }
         held

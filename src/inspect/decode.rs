@@ -42,7 +42,7 @@ pub(super) fn look(
         sizes,
         overs,
     } = scratch;
-    let mut reading = Reading {
+    let mut reading = RecordSink {
         stream: Ok(RecordStream::new(count)),
         needs_records: ceilings.limits_records,
         decoded: 0,
@@ -129,7 +129,7 @@ const fn uncompressed(records_bytes: u64) -> u64 {
 }
 
 /// Takes what the decoder produces and walks its records.
-struct Reading<'a> {
+struct RecordSink<'a> {
     /// The walk, or why it ended.
     stream: Result<RecordStream, RecordError>,
     needs_records: bool,
@@ -137,7 +137,7 @@ struct Reading<'a> {
     tally: Tally<'a>,
 }
 
-impl Output for Reading<'_> {
+impl Output for RecordSink<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded = self.decoded.saturating_add(bytes.len() as u64);
         let Ok(stream) = &mut self.stream else {
@@ -169,7 +169,7 @@ impl Output for Reading<'_> {
     }
 }
 
-impl Reading<'_> {
+impl RecordSink<'_> {
     /// Records cannot be told apart any more; bytes can still be counted, if that is all that the limits need.
     fn lose_records(&mut self, error: RecordError) -> ControlFlow<()> {
         self.stream = Err(error);

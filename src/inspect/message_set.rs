@@ -173,7 +173,7 @@ fn look(
         }
         return (within, 1);
     }
-    let mut reading = Reading {
+    let mut reading = MessageSink {
         stream: Ok(MessageStream::new(message.magic)),
         tally: Tally::new(ceilings, None, None).of_all_gates(overs),
         as_batch: Rewritten::default(),
@@ -204,7 +204,7 @@ fn look(
 }
 
 /// Takes what the decoder produces and walks its messages.
-struct Reading<'a> {
+struct MessageSink<'a> {
     stream: Result<MessageStream, RecordError>,
     tally: Tally<'a>,
     /// The batch that a broker makes of them.
@@ -212,7 +212,7 @@ struct Reading<'a> {
     decoded: u64,
 }
 
-impl Output for Reading<'_> {
+impl Output for MessageSink<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded = self.decoded.saturating_add(bytes.len() as u64);
         let Ok(stream) = &mut self.stream else {
@@ -236,7 +236,7 @@ impl Output for Reading<'_> {
     }
 }
 
-impl Reading<'_> {
+impl MessageSink<'_> {
     fn conclude(
         self,
         end: Result<End, DecodeError>,

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use super::refusal::{LONGEST_NAME, LONGEST_TEXT, LONGEST_TOPIC, one_word, shortened};
-use super::{BatchFacts, Blame, Limit, Place, Refusal, Size, Violation, batch_of};
+use super::{BatchFacts, Enforcement, Limit, Refusal, Size, TopicPartition, Violation, batch_of};
 use crate::config::{Codecs, Rule};
 use crate::text::grouped;
 use crate::vocabulary::{Codec, Gate, Source};
@@ -25,9 +25,9 @@ pub struct Refused<'a> {
     /// The refusal's.
     pub id: String,
     /// Who refuses.
-    pub blame: Blame,
+    pub enforcement: Enforcement,
     /// Where.
-    pub place: Place,
+    pub place: TopicPartition,
     /// What is known of it.
     pub facts: BatchFacts,
     /// What a sample of it saved, in hundredths, and with which codec.
@@ -132,13 +132,13 @@ impl CodecRule {
     pub fn refusal(&self, violation: Violation, refused: Refused<'_>) -> Refusal {
         let Refused {
             id,
-            blame,
+            enforcement,
             place,
             facts,
             gain,
             remedy,
         } = refused;
-        let verb = blame.verb();
+        let verb = enforcement.verb();
         let codec = facts.codec.map_or("unknown", Codec::label);
         let topic = shortened(place.topic.to_string(), LONGEST_TOPIC);
         let mut text = format!("sizegate {verb} {topic}-{}: ", place.partition);
@@ -185,7 +185,13 @@ impl CodecRule {
         }
     }
 
-    fn tail(&self, id: &str, place: &Place, violation: &Violation, facts: &BatchFacts) -> String {
+    fn tail(
+        &self,
+        id: &str,
+        place: &TopicPartition,
+        violation: &Violation,
+        facts: &BatchFacts,
+    ) -> String {
         let size = match (violation.unreadable, violation.size) {
             (Some(why), _) => format!("reason={why}"),
             (None, Size::Exact(bytes)) => format!("size_bytes={bytes}"),
@@ -306,7 +312,7 @@ mod tests {
             seen: None,
         };
         let violation = rule.violation(Size::Exact(70_112)).expect("a violation");
-        let place = Place {
+        let place = TopicPartition {
             topic: "orders".into(),
             partition: 3,
         };
@@ -316,7 +322,7 @@ mod tests {
         );
         let refused = Refused {
             id: "7f3a9c".into(),
-            blame: Blame::Sizegate,
+            enforcement: Enforcement::Refused,
             place,
             facts,
             gain: Some((Codec::Snappy, 61)),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::refusal::{LONGEST_NAME, one_word};
 use super::topic_config::{Fields, opening, written};
-use super::{Blame, Change, Manner, Op, Refusal, Value};
+use super::{Change, Enforcement, Manner, Op, Refusal, Value};
 use crate::claim::{Cover, Need};
 use crate::vocabulary::{Source, labelled};
 
@@ -128,7 +128,7 @@ pub fn outlives(before: Option<&Life>, after: &Life, kept: Duration) -> Option<N
 /// The refusal of such a change by the rule that offloads.
 pub fn refusal(
     id: String,
-    blame: Blame,
+    enforcement: Enforcement,
     change: &Change,
     ops: &[(LifeKey, Op)],
     need: &Need,
@@ -139,7 +139,7 @@ pub fn refusal(
         Op::Set(text) => Value::Word(text.clone()),
         Op::Delete => Value::Word("inherited".to_owned()),
     };
-    let mut text = opening(blame, change);
+    let mut text = opening(enforcement, change);
     let days = |time: Duration| format!("{}d", time.as_secs().div_ceil(86_400));
     let kept = days(need.kept);
     let needed = match need.needed {

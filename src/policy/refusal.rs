@@ -21,18 +21,18 @@ pub(super) const LONGEST_NAME: usize = 100;
 
 /// Which partition was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct TopicPartition {
     /// The topic's name, or its id where it has none.
     pub topic: Arc<str>,
     /// `index`
     pub partition: i32,
 }
 
-/// Who refuses, and whether it is told in hindsight.
+/// Whether a violation is refused, or only observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Blame {
+pub enum Enforcement {
     /// This product refuses.
-    Sizegate,
+    Refused,
     /// This product would refuse, but only observes.
     Observed,
     /// Likewise, and something else of the same batch was told of before.
@@ -43,11 +43,11 @@ pub enum Blame {
     AlsoWouldOffload,
 }
 
-impl Blame {
+impl Enforcement {
     /// What it does.
     pub(super) const fn verb(self) -> &'static str {
         match self {
-            Self::Sizegate => "refused",
+            Self::Refused => "refused",
             Self::Observed => "would refuse",
             Self::AlsoObserved => "would also refuse",
             Self::WouldOffload => "would offload",
@@ -66,7 +66,7 @@ pub struct Refusal {
     /// Stands in the text, in the log and in `/api/v1/refusals`.
     pub id: String,
     /// Where.
-    pub place: Place,
+    pub place: TopicPartition,
     /// What.
     pub violation: Violation,
     /// What is known of the batch; `None` for the frame gate, which keeps none of it.
@@ -79,8 +79,8 @@ impl Refusal {
     /// Writes the text. `remedy`: a rule's own; `library` and `framework`: what the client is, where it is known.
     pub fn new(
         id: String,
-        blame: Blame,
-        place: Place,
+        enforcement: Enforcement,
+        place: TopicPartition,
         violation: Violation,
         facts: Option<BatchFacts>,
         remedy: Option<&str>,
@@ -88,18 +88,19 @@ impl Refusal {
     ) -> Self {
         let facts = facts.map(BatchFacts::without_idle_bounds);
         let tail = tail(&id, &place, &violation, facts.as_ref());
-        let sentence = sentence(blame, &place, &violation, facts.as_ref(), library);
-        let remedy = match blame {
-            Blame::WouldOffload | Blame::AlsoWouldOffload => WOULD_OFFLOAD.to_owned(),
-            Blame::Sizegate | Blame::Observed | Blame::AlsoObserved => remedy.map_or_else(
-                || {
-                    placed(
-                        default_remedy(&violation, facts.as_ref(), library),
-                        framework,
-                    )
-                },
-                str::to_owned,
-            ),
+        let sentence = sentence(enforcement, &place, &violation, facts.as_ref(), library);
+        let remedy = match enforcement {
+            Enforcement::WouldOffload | Enforcement::AlsoWouldOffload => WOULD_OFFLOAD.to_owned(),
+            Enforcement::Refused | Enforcement::Observed | Enforcement::AlsoObserved => remedy
+                .map_or_else(
+                    || {
+                        placed(
+                            default_remedy(&violation, facts.as_ref(), library),
+                            framework,
+                        )
+                    },
+                    str::to_owned,
+                ),
         };
         let room = LONGEST_TEXT.saturating_sub(tail.len()).saturating_sub(1);
         let text = format!("{} {tail}", shortened(format!("{sentence} {remedy}"), room));
@@ -131,14 +132,14 @@ pub(super) fn shortened(mut text: String, room: usize) -> String {
 }
 
 fn sentence(
-    blame: Blame,
-    place: &Place,
+    enforcement: Enforcement,
+    place: &TopicPartition,
     violation: &Violation,
     facts: Option<&BatchFacts>,
     library: Option<Library>,
 ) -> String {
     let mut s = String::with_capacity(256);
-    let verb = blame.verb();
+    let verb = enforcement.verb();
     let topic = shortened(place.topic.to_string(), LONGEST_TOPIC);
     let _ = write!(s, "sizegate {verb} {topic}-{}: ", place.partition);
     let limit = &violation.limit;
@@ -540,7 +541,12 @@ impl BatchFacts {
     }
 }
 
-fn tail(id: &str, place: &Place, violation: &Violation, facts: Option<&BatchFacts>) -> String {
+fn tail(
+    id: &str,
+    place: &TopicPartition,
+    violation: &Violation,
+    facts: Option<&BatchFacts>,
+) -> String {
     let limit = &violation.limit;
     let mut s = format!(
         "[gate={} {} limit_bytes={} source={}",

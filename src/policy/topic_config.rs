@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use super::refusal::{LONGEST_NAME, LONGEST_TEXT, one_word, shortened};
-use super::{Blame, Limit, Place, Refusal, Size, Violation};
+use super::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
 use crate::config::{Bounds, Compression, Rule, TopicConfig};
 use crate::text::grouped;
 use crate::vocabulary::{Gate, Source, labelled};
@@ -258,13 +258,13 @@ fn fault(bound: Bound<'_>, value: &Value) -> Option<Fault> {
 /// The refusal of a change that breaks `rule`; `None` where there is no breach.
 pub fn refusal(
     id: String,
-    blame: Blame,
+    enforcement: Enforcement,
     change: &Change,
     breaches: &[Breach],
     rule: &Rule,
 ) -> Option<Refusal> {
     let first = breaches.first()?;
-    let mut text = opening(blame, change);
+    let mut text = opening(enforcement, change);
     for (at, breach) in breaches.iter().enumerate() {
         if at > 0 {
             text.push_str(" And ");
@@ -316,8 +316,8 @@ pub(super) struct Fields<'a> {
 }
 
 /// `sizegate refused the configs of orders: `
-pub(super) fn opening(blame: Blame, change: &Change) -> String {
-    let verb = blame.verb();
+pub(super) fn opening(enforcement: Enforcement, change: &Change) -> String {
+    let verb = enforcement.verb();
     let whose = match (change.is_broker, change.manner, &*change.name) {
         (true, _, "") => "the configs of all brokers".to_owned(),
         (true, _, id) => format!("the configs of broker {}", shortened(id.to_owned(), 20)),
@@ -368,7 +368,7 @@ pub(super) fn written(
     let text = format!("{} {tail}", shortened(text, room));
     Refusal {
         id,
-        place: Place {
+        place: TopicPartition {
             topic: if change.is_broker {
                 format!("(broker {of})").into()
             } else {

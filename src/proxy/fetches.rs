@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use self::returns::{At, Partition, Positions, Returns};
+use self::returns::{Partition, Positions, Returns, ServedTo};
 use super::session::RESPONSE_RUN_BYTES;
 use super::topics::{Resolved, TopicCache, TopicHandle};
 use super::{ClientInfo, Shared};
@@ -45,7 +45,7 @@ const LONGEST_NAME: usize = 249;
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     /// The request that is being read.
-    request: Option<Reading>,
+    request: Option<RequestInPieces>,
     asked: Remembered,
     /// Requests whose responses are to come. With more than one, what was asked last is not what is served next.
     in_flight: usize,
@@ -89,7 +89,7 @@ impl Looks {
 
 /// A request that is being read.
 #[derive(Debug)]
-enum Reading {
+enum RequestInPieces {
     Fetch(RequestReader),
     /// It tells how the consumer came to an offset.
     Position(ConsumerRequest),
@@ -153,7 +153,10 @@ struct FetchRequestReader {
 impl Fetches {
     /// A request of so many bytes begins, in one of [`crate::wire::fetch::VERSIONS`].
     pub(super) fn begin_request(&mut self, version: i16, frame_bytes: usize) {
-        self.request = Some(Reading::Fetch(RequestReader::new(version, frame_bytes)));
+        self.request = Some(RequestInPieces::Fetch(RequestReader::new(
+            version,
+            frame_bytes,
+        )));
         self.in_flight = self.in_flight.saturating_add(1);
     }
 
@@ -179,13 +182,13 @@ impl Fetches {
 
     /// Another request begins that tells how the consumer came to an offset.
     pub(super) fn begin_position(&mut self, request: ConsumerRequest) {
-        self.request = Some(Reading::Position(request));
+        self.request = Some(RequestInPieces::Position(request));
     }
 
     /// The next bytes of the request that is being read, if one is.
     pub(super) fn read_request(&mut self, chunk: &[u8], shared: &Shared, client: &mut ClientInfo) {
         match &mut self.request {
-            Some(Reading::Fetch(request)) => {
+            Some(RequestInPieces::Fetch(request)) => {
                 let asked = &mut self.asked;
                 let asks = &mut Asks { asked, client };
                 if let Err(malformed) = request.read(chunk, asks) {
@@ -194,7 +197,7 @@ impl Fetches {
                     self.asked = Remembered::default();
                 }
             }
-            Some(Reading::Position(request)) => {
+            Some(RequestInPieces::Position(request)) => {
                 let positions = &mut Positions {
                     returns: &mut self.returns,
                     shared,
@@ -409,7 +412,7 @@ impl Serves<'_> {
                 .report_oversized(handle, at, wire_bytes, setting, self.client);
         }
         let is_large = wire_bytes >= LARGE_BYTES || exceeded.is_some();
-        let here = At {
+        let here = ServedTo {
             shared: self.shared,
             client: self.client,
             topic: handle,
@@ -468,7 +471,7 @@ impl ResponseVisitor for Serves<'_> {
         let Some(asking) = asked.find(topic, partition) else {
             return;
         };
-        let here = At {
+        let here = ServedTo {
             shared: self.shared,
             client: self.client,
             topic: handle,

@@ -16,12 +16,12 @@ use crate::findings::{self, ClusterFacts, Commands, Setting, TopicFacts};
 use crate::policy::families::opening;
 use crate::policy::lifetime::{self, Life, LifeKey, OwnSettings};
 use crate::policy::topic_config::{self, Breach, Known, Op};
-use crate::policy::{Blame, Change, ClientRules, GovernedKey, Manner, Policy, Refusal};
+use crate::policy::{Change, ClientRules, Enforcement, GovernedKey, Manner, Policy, Refusal};
 use crate::telemetry;
 use crate::text::printable;
 use crate::vocabulary::Action;
 use crate::wire::config_requests::{
-    Key, Kind, Layout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
+    ConfigApi, Key, Layout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
 };
 use crate::wire::config_response::RefusedResource;
 
@@ -59,7 +59,7 @@ pub(super) struct Facts {
 
 /// What to read.
 #[derive(Debug)]
-pub(super) struct Wish {
+pub(super) struct ToRead {
     /// Topics that the request changes or creates.
     topics: Vec<Arc<str>>,
     /// Waited for before.
@@ -78,15 +78,15 @@ pub(super) struct Decision {
 
 /// A decision, or what it needs.
 #[derive(Debug)]
-pub(super) enum Look {
+pub(super) enum Deciding {
     /// Read this first.
-    Wish(Wish),
+    ToRead(ToRead),
     /// It is decided, counted and told.
     Decided(Decision),
 }
 
 /// What is wrong with one entry.
-struct Found {
+struct Objection {
     refusal: Refusal,
     /// It rests on what was read.
     is_read: bool,
@@ -94,13 +94,13 @@ struct Found {
 }
 
 /// Reads what a decision wishes for.
-pub(super) async fn gather(shared: Arc<Shared>, wish: Wish) -> Facts {
-    tokio::time::sleep(wish.delay).await;
+pub(super) async fn gather(shared: Arc<Shared>, to_read: ToRead) -> Facts {
+    tokio::time::sleep(to_read.delay).await;
     let policy = shared.policy.load_full();
-    let readings = wish.readings.saturating_add(1);
+    let readings = to_read.readings.saturating_add(1);
     let read = async {
         let _turn = shared.governing.acquire().await.ok()?;
-        let (enlarged, names) = relatives(&shared, &policy, wish.topics).await?;
+        let (enlarged, names) = relatives(&shared, &policy, to_read.topics).await?;
         let commands = Commands::default();
         let cluster = shared
             .cluster
@@ -170,7 +170,7 @@ pub(super) fn decide(
     layout: &Layout,
     frame: &[u8],
     facts: Option<&Facts>,
-) -> Look {
+) -> Deciding {
     let policy = shared.policy.load_full();
     let rules = if policy.asks_for_clients() {
         client.rules(&policy)
@@ -185,16 +185,16 @@ pub(super) fn decide(
         changes: changes(layout, frame),
         lives: lives(layout, frame),
     };
-    if let Some(wish) = case.wish() {
-        return Look::Wish(wish);
+    if let Some(to_read) = case.to_read() {
+        return Deciding::ToRead(to_read);
     }
     let (mut found, is_governed) = case.find();
-    let is_read = |found: &Found| found.is_read && found.action != Action::Observe;
+    let is_read = |found: &Objection| found.is_read && found.action != Action::Observe;
     if let Some(facts) = facts.filter(|facts| facts.cluster.is_some())
         && found.values().any(is_read)
         && let Some(delay) = AGAIN.get(facts.readings.saturating_sub(1))
     {
-        return Look::Wish(Wish {
+        return Deciding::ToRead(ToRead {
             delay: *delay,
             ..case.wished(facts.readings)
         });
@@ -211,7 +211,7 @@ pub(super) fn decide(
                 _ => "partial",
             });
     }
-    Look::Decided(decision)
+    Deciding::Decided(decision)
 }
 
 /// One request being judged.
@@ -227,7 +227,7 @@ struct Case<'a> {
 }
 
 /// What was found, by entry.
-type ByEntry = HashMap<usize, Found>;
+type ByEntry = HashMap<usize, Objection>;
 
 /// Something of the request is governed.
 struct Governed;
@@ -258,7 +258,7 @@ impl<'a> Case<'a> {
     }
 
     /// What must be read before anything is decided.
-    fn wish(&self) -> Option<Wish> {
+    fn to_read(&self) -> Option<ToRead> {
         if self.facts.is_some() {
             return None;
         }
@@ -280,9 +280,9 @@ impl<'a> Case<'a> {
         needed.then(|| self.wished(0))
     }
 
-    fn wished(&self, readings: usize) -> Wish {
+    fn wished(&self, readings: usize) -> ToRead {
         let topics = self.all().filter(|(_, change)| !change.is_broker);
-        Wish {
+        ToRead {
             topics: topics.map(|(_, change)| Arc::clone(&change.name)).collect(),
             delay: SETTLED,
             readings,
@@ -335,13 +335,13 @@ impl<'a> Case<'a> {
         breaches: &[Breach],
         rule: &Rule,
         action: Action,
-    ) -> Option<Found> {
+    ) -> Option<Objection> {
         if breaches.is_empty() {
             return None;
         }
         let id = self.shared.next_refusal_id();
-        let refusal = topic_config::refusal(id, blame(action), change, breaches, rule)?;
-        Some(Found {
+        let refusal = topic_config::refusal(id, enforcement(action), change, breaches, rule)?;
+        Some(Objection {
             refusal,
             is_read: breaches.iter().all(|breach| breach.is_inherited),
             action,
@@ -393,10 +393,10 @@ impl<'a> Case<'a> {
                 None => self.action(action),
             };
             let id = self.shared.next_refusal_id();
-            let refusal = opening::refusal(id, blame(action), change, step, opened, headroom);
+            let refusal = opening::refusal(id, enforcement(action), change, step, opened, headroom);
             if let Some(refusal) = refusal {
                 let found = found.entry(*at);
-                found.or_insert(Found {
+                found.or_insert(Objection {
                     refusal,
                     is_read: true,
                     action,
@@ -424,7 +424,7 @@ impl<'a> Case<'a> {
                 continue;
             };
             is_concerned = true;
-            let is_refused = |found: &Found| found.action != Action::Observe;
+            let is_refused = |found: &Objection| found.action != Action::Observe;
             let topic = self.topic(&change.name);
             // What is not known is not judged, and a topic that is there is not created.
             if found.get(&at).is_some_and(is_refused)
@@ -440,10 +440,11 @@ impl<'a> Case<'a> {
             };
             let action = self.action(Action::Reject);
             let id = self.shared.next_refusal_id();
-            let refusal = lifetime::refusal(id, blame(action), change, ops, &need, &rule.name);
+            let refusal =
+                lifetime::refusal(id, enforcement(action), change, ops, &need, &rule.name);
             if let Some(refusal) = refusal {
                 let found = found.entry(at);
-                found.or_insert(Found {
+                found.or_insert(Objection {
                     refusal,
                     is_read: true,
                     action,
@@ -473,7 +474,7 @@ impl<'a> Case<'a> {
             };
             let (refusal, action) = (guilty.refusal.clone(), guilty.action);
             for at in entries {
-                found.entry(at).or_insert_with(|| Found {
+                found.entry(at).or_insert_with(|| Objection {
                     refusal: refusal.clone(),
                     is_read: false,
                     action,
@@ -550,7 +551,7 @@ impl<'a> Case<'a> {
         (decision, has_observed)
     }
 
-    fn count(&self, found: &Found) {
+    fn count(&self, found: &Objection) {
         let topic = &found.refusal.place.topic;
         let known = self.shared.cluster.topic(topic);
         let label = known.as_ref().map_or(telemetry::OTHER, |known| &known.name);
@@ -564,10 +565,10 @@ impl<'a> Case<'a> {
 const SHORT: &str =
     "sizegate refused it as it did the first topics of this request: see their error messages.";
 
-const fn blame(action: Action) -> Blame {
+const fn enforcement(action: Action) -> Enforcement {
     match action {
-        Action::Observe => Blame::Observed,
-        Action::Reject | Action::Offload => Blame::Sizegate,
+        Action::Observe => Enforcement::Observed,
+        Action::Reject | Action::Offload => Enforcement::Refused,
     }
 }
 
@@ -590,9 +591,9 @@ fn changes(layout: &Layout, frame: &[u8]) -> Vec<Option<Change>> {
             name: name.into(),
             is_broker,
             manner: match layout.kind {
-                Kind::Create => Manner::Create,
-                Kind::Replace => Manner::Replace,
-                Kind::Change => Manner::Change,
+                ConfigApi::Create => Manner::Create,
+                ConfigApi::Replace => Manner::Replace,
+                ConfigApi::Change => Manner::Change,
             },
             // The last counts, and the internal one stands over the other.
             ops: ops(false).chain(ops(true)).collect(),

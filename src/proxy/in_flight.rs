@@ -54,14 +54,14 @@ pub(super) enum Response {
     /// By the broker; refusals are put into its response.
     Configs(Vec<RefusedResource>),
     /// By the broker; if it says yes, the client is who it claims to be.
-    Authenticate(Claim),
+    Authenticate(SaslIdentity),
     /// Here, with these bytes.
     Made(Bytes),
 }
 
 /// Who a client says it is, in a SASL exchange.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct SaslIdentity {
     /// How it proves that.
     pub mechanism: Mechanism,
     /// Its user name.

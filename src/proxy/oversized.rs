@@ -21,12 +21,12 @@ pub(super) struct OversizedFrame {
     /// Bytes of the head still at the front of what comes.
     head_left: usize,
     walker: Walker,
-    found: Found,
+    found: OversizedContents,
 }
 
 /// What a response must name.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct OversizedContents {
     flexible: bool,
     /// `acks`
     pub acks: i16,
@@ -48,9 +48,9 @@ impl OversizedFrame {
             left: head.frame_bytes(),
             head_left: HEAD_BYTES,
             walker: Walker::new(&walk::PRODUCE_REQUEST, head.api_version, body as u64),
-            found: Found {
+            found: OversizedContents {
                 flexible: head.api_version >= FIRST_FLEXIBLE_VERSION,
-                ..Found::default()
+                ..OversizedContents::default()
             },
         }
     }
@@ -82,12 +82,12 @@ impl OversizedFrame {
     }
 
     /// What was found, once all of it was read.
-    pub(super) fn into_found(self) -> Found {
+    pub(super) fn into_found(self) -> OversizedContents {
         self.found
     }
 }
 
-impl Visitor for Found {
+impl Visitor for OversizedContents {
     fn fixed(&mut self, field: &'static str, bytes: &[u8]) {
         match field {
             "acks" => self.acks = bytes.first_chunk().map_or(0, |b| i16::from_be_bytes(*b)),

@@ -10,8 +10,8 @@ use super::{ClientInfo, Shared};
 use crate::count::Count as _;
 use crate::error_code::INVALID_RECORD;
 use crate::policy::{
-    BatchFacts, Blame, Client, ClientRules, Framework, Library, Place, Policy, Refusal, Size,
-    Suspect, Violation,
+    BatchFacts, Client, ClientRules, Enforcement, Framework, Library, Policy, Refusal, Size,
+    Suspect, TopicPartition, Violation,
 };
 use crate::telemetry::{
     BrokerRefusal, FetchSetting, Lingering, OVERSIZED_NOTE, OversizedFetch, Peer, RefusalRecord,
@@ -31,17 +31,17 @@ impl Shared {
         facts: BatchFacts,
         violation: Violation,
         partition: i32,
-        blame: Blame,
+        enforcement: Enforcement,
         client: &ClientInfo,
     ) -> Refusal {
-        let place = Place {
+        let place = TopicPartition {
             topic: Arc::clone(&topic.name),
             partition,
         };
         let to_compress = self.remedy_for_uncompressed(&topic.name, &facts, &violation);
         Refusal::new(
             self.next_refusal_id(),
-            blame,
+            enforcement,
             place,
             violation,
             Some(facts),

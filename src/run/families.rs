@@ -33,7 +33,7 @@ const FRESH: Duration = Duration::from_secs(1);
 /// Follows the topics of the cluster until shutdown. Takes a tenth of a core at most: with very many topics it looks
 /// less often.
 pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
-    let mut told = Told::default();
+    let mut told = Logged::default();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -323,9 +323,9 @@ struct Misfit {
 
 /// What the log was told already.
 #[derive(Default)]
-struct Told(HashMap<(Arc<str>, Arc<str>), usize>);
+struct Logged(HashMap<(Arc<str>, Arc<str>), usize>);
 
-impl Told {
+impl Logged {
     /// Says each misfit once, and again when more is wrong with it; and when it is over.
     fn tell(&mut self, misfits: &[Misfit]) {
         let before = std::mem::take(&mut self.0);

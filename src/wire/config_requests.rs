@@ -26,7 +26,7 @@ const SUBTRACT: i8 = 3;
 
 /// Which of the three.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ConfigApi {
     /// Topics come into being; what is not given is inherited.
     Create,
     /// All overrides of a resource are replaced: what is not given is inherited again.
@@ -35,7 +35,7 @@ pub enum Kind {
     Change,
 }
 
-impl Kind {
+impl ConfigApi {
     /// The kind of a request in a version that is read here.
     pub fn of(api_key: i16, version: i16) -> Option<Self> {
         let kind = match api_key {
@@ -128,7 +128,7 @@ pub struct Resource {
 #[derive(Debug)]
 pub struct Layout {
     /// Which request.
-    pub kind: Kind,
+    pub kind: ConfigApi,
     version: i16,
     /// The topics or brokers, in their order.
     pub resources: Vec<Resource>,
@@ -144,7 +144,7 @@ impl Layout {
     ///
     /// # Errors
     /// [`Malformed`] where Kafka itself would close the connection, and where there are more than [`MOST_ENTRIES`].
-    pub fn read(frame: &[u8], kind: Kind, version: i16) -> Result<Self, Malformed> {
+    pub fn read(frame: &[u8], kind: ConfigApi, version: i16) -> Result<Self, Malformed> {
         let flexible = kind.is_flexible(version);
         let r = &mut Reader::new(frame);
         r.take(api::HEAD_BYTES, "request_header")?;
@@ -167,10 +167,10 @@ impl Layout {
             }
         }
         let rest_at = r.position();
-        if kind == Kind::Create {
+        if kind == ConfigApi::Create {
             r.int32("timeout_ms")?;
         }
-        if kind != Kind::Create || version >= 1 {
+        if kind != ConfigApi::Create || version >= 1 {
             r.int8("validate_only")?;
         }
         if flexible {
@@ -183,14 +183,14 @@ impl Layout {
     fn read_resource(&mut self, r: &mut Reader<'_>, flexible: bool) -> Result<(), Malformed> {
         let entry_at = r.position();
         let resource_type = match self.kind {
-            Kind::Create => RESOURCE_TOPIC,
-            Kind::Replace | Kind::Change => r.int8("resource_type")?,
+            ConfigApi::Create => RESOURCE_TOPIC,
+            ConfigApi::Replace | ConfigApi::Change => r.int8("resource_type")?,
         };
         let name = r
             .string(flexible, "name")?
             .ok_or(Malformed::new("name", Reason::NegativeLength))?;
         let name = r.position().saturating_sub(name.len())..r.position();
-        if self.kind == Kind::Create {
+        if self.kind == ConfigApi::Create {
             pass_assignments(r, flexible)?;
         }
         let first = self.configs.len();
@@ -257,7 +257,7 @@ fn pass_assignments(r: &mut Reader<'_>, flexible: bool) -> Result<(), Malformed>
 /// One config of an entry; `None`: nobody governs it.
 fn read_config(
     r: &mut Reader<'_>,
-    kind: Kind,
+    kind: ConfigApi,
     resource_type: i8,
     flexible: bool,
 ) -> Result<Option<(Key, Operation)>, Malformed> {
@@ -265,8 +265,8 @@ fn read_config(
         .string(flexible, "config_name")?
         .ok_or(Malformed::new("config_name", Reason::NegativeLength))?;
     let operation = match kind {
-        Kind::Change => r.int8("config_operation")?,
-        Kind::Create | Kind::Replace => SET,
+        ConfigApi::Change => r.int8("config_operation")?,
+        ConfigApi::Create | ConfigApi::Replace => SET,
     };
     let value = r
         .string(flexible, "config_value")?

@@ -1,7 +1,7 @@
 //! Makes the response to CreateTopics, AlterConfigs and IncrementalAlterConfigs, or puts refusals in front of the
 //! entries of a broker's. Clients match entries by name; the broker keeps no order.
 
-use super::config_requests::Kind;
+use super::config_requests::ConfigApi;
 use super::{Malformed, Reader, Writer};
 
 /// The entry of a topic or broker that was not forwarded.
@@ -19,7 +19,7 @@ pub struct RefusedResource {
 
 /// A response with these entries and nothing else.
 pub fn response(
-    kind: Kind,
+    kind: ConfigApi,
     version: i16,
     correlation_id: i32,
     refused: &[RefusedResource],
@@ -46,7 +46,7 @@ pub fn response(
 /// A broker's whole response frame with these entries added; all of its own bytes stay as they came.
 pub fn merge(
     frame: &[u8],
-    kind: Kind,
+    kind: ConfigApi,
     version: i16,
     refused: &[RefusedResource],
 ) -> Result<Vec<u8>, Malformed> {
@@ -73,17 +73,17 @@ pub fn merge(
     Ok(w.into_frame())
 }
 
-const fn has_throttle(kind: Kind, version: i16) -> bool {
+const fn has_throttle(kind: ConfigApi, version: i16) -> bool {
     match kind {
-        Kind::Create => version >= 2,
-        Kind::Replace | Kind::Change => true,
+        ConfigApi::Create => version >= 2,
+        ConfigApi::Replace | ConfigApi::Change => true,
     }
 }
 
-fn write(w: &mut Writer, kind: Kind, version: i16, resource: &RefusedResource) {
+fn write(w: &mut Writer, kind: ConfigApi, version: i16, resource: &RefusedResource) {
     let flexible = kind.is_flexible(version);
     let message = Some(resource.message.as_bytes());
-    if kind == Kind::Create {
+    if kind == ConfigApi::Create {
         w.string(flexible, Some(&resource.name));
         if version >= 7 {
             // topic_id: none came into being.

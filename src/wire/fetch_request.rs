@@ -24,14 +24,14 @@ pub const INITIAL_EPOCH: i32 = 0;
 
 /// One topic entry of a request, or of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicEntry {
+pub struct FetchTopicEntry {
     /// The name or the id, as encoded (length included).
     pub(super) key: Range<usize>,
     /// Its partitions in its layout's `partitions`, or in [`Layout::forgotten_partitions`].
     pub partitions: Range<usize>,
 }
 
-impl TopicEntry {
+impl FetchTopicEntry {
     /// How `frame`, of this version, names it.
     ///
     /// # Errors
@@ -75,11 +75,11 @@ pub struct Layout {
     /// `session_epoch`: 0 begins a session, −1 ends it or goes without; both name everything.
     pub session_epoch: i32,
     /// All topic entries, in their order.
-    pub topics: Vec<TopicEntry>,
+    pub topics: Vec<FetchTopicEntry>,
     /// All partition entries, in their order.
     pub partitions: Vec<PartitionEntry>,
     /// Topics of which partitions are no longer asked for.
-    pub forgotten: Vec<TopicEntry>,
+    pub forgotten: Vec<FetchTopicEntry>,
     /// These partitions.
     pub forgotten_partitions: Vec<i32>,
 }
@@ -190,7 +190,7 @@ impl Layout {
         if flexible {
             r.skip_tags("topic_tags")?;
         }
-        self.topics.push(TopicEntry {
+        self.topics.push(FetchTopicEntry {
             key,
             partitions: first..self.partitions.len(),
         });
@@ -208,7 +208,7 @@ impl Layout {
         if self.version >= FIRST_FLEXIBLE_VERSION {
             r.skip_tags("forgotten_topic_tags")?;
         }
-        self.forgotten.push(TopicEntry {
+        self.forgotten.push(FetchTopicEntry {
             key,
             partitions: first..self.forgotten_partitions.len(),
         });
@@ -235,13 +235,13 @@ impl Layout {
     pub fn topic_key<'a>(
         &self,
         frame: &'a [u8],
-        topic: &TopicEntry,
+        topic: &FetchTopicEntry,
     ) -> Result<TopicKey<'a>, Malformed> {
         topic.key(frame, self.version)
     }
 
     /// What is asked of a topic of [`Layout::topics`].
-    pub fn partitions_of(&self, topic: &TopicEntry) -> &[PartitionEntry] {
+    pub fn partitions_of(&self, topic: &FetchTopicEntry) -> &[PartitionEntry] {
         let partitions = self.partitions.get(topic.partitions.clone());
         partitions.unwrap_or_default()
     }
@@ -373,7 +373,7 @@ mod tests {
             assert_eq!(layout.replica_id, -1, "{version}");
             assert_eq!(layout.max_bytes, 50 << 20);
             assert_eq!(layout.isolation_level, 1);
-            let of = |topic: &TopicEntry| layout.topic_key(&original, topic).unwrap();
+            let of = |topic: &FetchTopicEntry| layout.topic_key(&original, topic).unwrap();
             let expected = |n: u8| match version {
                 13.. => TopicKey::Id([n; 16]),
                 _ => TopicKey::Name(match n {

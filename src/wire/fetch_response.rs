@@ -8,7 +8,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::addresses::{self, AddressBook, TailKind};
-use super::fetch_request::{FIRST_FLEXIBLE_VERSION, FIRST_SESSION_VERSION, TopicEntry, read_key};
+use super::fetch_request::{
+    FIRST_FLEXIBLE_VERSION, FIRST_SESSION_VERSION, FetchTopicEntry, read_key,
+};
 use super::produce::{MOST_ENTRIES, TopicKey};
 use super::splice::{Piece, Pieces, chain_bytes};
 use super::{Malformed, Reader, Reason, Writer, api};
@@ -60,7 +62,7 @@ pub struct Layout {
     /// `session_id`; 0 where there is none.
     pub session_id: i32,
     /// All topic entries, in their order.
-    pub topics: Vec<TopicEntry>,
+    pub topics: Vec<FetchTopicEntry>,
     /// All partition entries, in their order.
     pub partitions: Vec<PartitionEntry>,
     /// All aborted transactions.
@@ -124,7 +126,7 @@ impl Layout {
         if self.version >= FIRST_FLEXIBLE_VERSION {
             r.skip_tags("topic_tags")?;
         }
-        self.topics.push(TopicEntry {
+        self.topics.push(FetchTopicEntry {
             key,
             partitions: first..self.partitions.len(),
         });
@@ -179,7 +181,7 @@ impl Layout {
     pub fn topic_key<'a>(
         &self,
         frame: &'a [u8],
-        topic: &TopicEntry,
+        topic: &FetchTopicEntry,
     ) -> Result<TopicKey<'a>, Malformed> {
         topic.key(frame, self.version)
     }

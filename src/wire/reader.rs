@@ -47,7 +47,7 @@ impl Reason {
             Self::InvalidValue => "invalid_value",
             Self::UnsupportedVersion => "unsupported_version",
             Self::UnexpectedCorrelationId => "unexpected_correlation_id",
-            Self::UnexpectedResponse => "unexpected_answer",
+            Self::UnexpectedResponse => "unexpected_response",
             Self::TooLong => "too_long",
         }
     }

@@ -7,7 +7,7 @@ use super::{Malformed, Reader, Reason, Writer, api};
 
 /// What is asked of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicEntry {
+pub struct ShareTopic {
     /// `topic_id`
     pub id: [u8; 16],
     /// `partition_index` of each.
@@ -16,7 +16,7 @@ pub struct TopicEntry {
 
 /// A partition that is refused.
 #[derive(Debug, Clone, Copy)]
-pub struct Refusal<'a> {
+pub struct ShareRefusal<'a> {
     /// `error_code`
     pub error_code: i16,
     /// `error_message`
@@ -27,7 +27,7 @@ pub struct Refusal<'a> {
 ///
 /// # Errors
 /// [`Malformed`] where Kafka itself would close the connection.
-pub fn topics(frame: &[u8], version: i16) -> Result<Vec<TopicEntry>, Malformed> {
+pub fn topics(frame: &[u8], version: i16) -> Result<Vec<ShareTopic>, Malformed> {
     let r = &mut Reader::new(frame);
     r.take(api::HEAD_BYTES, "request_header")?;
     api::client_id(r)?;
@@ -55,7 +55,7 @@ pub fn topics(frame: &[u8], version: i16) -> Result<Vec<TopicEntry>, Malformed> 
         if entries > MOST_ENTRIES {
             return Err(Malformed::new("topics", Reason::TooLong));
         }
-        topics.push(TopicEntry { id, partitions });
+        topics.push(ShareTopic { id, partitions });
     }
     Ok(topics)
 }
@@ -75,7 +75,7 @@ fn partition(r: &mut Reader<'_>) -> Result<i32, Malformed> {
 /// A response in which every partition of these topics is refused, and nothing else is.
 pub fn refusing<'a>(
     correlation_id: i32,
-    topics: impl ExactSizeIterator<Item = (&'a TopicEntry, Refusal<'a>)>,
+    topics: impl ExactSizeIterator<Item = (&'a ShareTopic, ShareRefusal<'a>)>,
 ) -> Vec<u8> {
     let mut w = Writer::frame(256);
     w.int32(correlation_id);
@@ -155,12 +155,12 @@ mod tests {
     #[test]
     fn topics_are_read_and_refused_so_that_a_decoder_reads_it() {
         let topics = topics(&frame(), 1).unwrap();
-        let expected = [1, 2].map(|n| TopicEntry {
+        let expected = [1, 2].map(|n| ShareTopic {
             id: [n; 16],
             partitions: vec![0, 2],
         });
         assert_eq!(topics, expected);
-        let refusal = Refusal {
+        let refusal = ShareRefusal {
             error_code: 29,
             text: "no",
         };

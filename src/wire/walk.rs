@@ -27,16 +27,16 @@ pub enum FieldKind {
     /// ARRAY or COMPACT ARRAY of INT32: passed over.
     Int32s,
     /// ARRAY or COMPACT ARRAY of structs.
-    Array(&'static [Field]),
+    Array(&'static [MessageField]),
     /// A struct of its own: in flexible versions its tagged fields follow.
-    Struct(&'static [Field]),
+    Struct(&'static [MessageField]),
     /// The walk ends before this field.
     Tail,
 }
 
 /// A field and the versions that have it.
 #[derive(Debug, Clone, Copy)]
-pub struct Field {
+pub struct MessageField {
     /// Its name in the message definition.
     pub name: &'static str,
     kind: FieldKind,
@@ -44,8 +44,8 @@ pub struct Field {
     until: i16,
 }
 
-const fn field(name: &'static str, kind: FieldKind) -> Field {
-    Field {
+const fn field(name: &'static str, kind: FieldKind) -> MessageField {
+    MessageField {
         name,
         kind,
         since: 0,
@@ -53,7 +53,7 @@ const fn field(name: &'static str, kind: FieldKind) -> Field {
     }
 }
 
-impl Field {
+impl MessageField {
     const fn since(mut self, version: i16) -> Self {
         self.since = version;
         self
@@ -70,7 +70,7 @@ impl Field {
 pub struct Message {
     /// First flexible version (KIP-482).
     flexible_since: i16,
-    fields: &'static [Field],
+    fields: &'static [MessageField],
 }
 
 /// Sees the fields in their order. Every method may be left out.
@@ -93,7 +93,7 @@ const LONGEST_TEXT: usize = i16::MAX as usize;
 /// One struct being walked.
 #[derive(Debug, Clone, Copy)]
 struct Level {
-    fields: &'static [Field],
+    fields: &'static [MessageField],
     next: usize,
     /// Structs of this array still to come behind this one.
     more: u64,
@@ -111,7 +111,7 @@ enum Expect {
     Bytes(u64),
     Int32sCount,
     Skip(u64),
-    Count(&'static [Field]),
+    Count(&'static [MessageField]),
     TagCount,
     Tag(u32),
     TagSize(u32),
@@ -262,7 +262,7 @@ impl Walker {
             Expect::Fixed(n) => {
                 if self.gather(rest, n)? {
                     visitor.fixed(self.name, &self.partial);
-                    self.settle(Expect::Field);
+                    self.expect_next(Expect::Field);
                 }
             }
             Expect::TextLength => {
@@ -270,28 +270,28 @@ impl Walker {
                     match length {
                         None => {
                             visitor.text(self.name, None);
-                            self.settle(Expect::Field);
+                            self.expect_next(Expect::Field);
                         }
                         Some(0) => {
                             visitor.text(self.name, Some(&[]));
-                            self.settle(Expect::Field);
+                            self.expect_next(Expect::Field);
                         }
                         Some(n) if n > LONGEST_TEXT => {
                             return Err(Malformed::new(self.name, Reason::TooLong));
                         }
-                        Some(n) => self.settle(Expect::Text(n)),
+                        Some(n) => self.expect_next(Expect::Text(n)),
                     }
                 }
             }
             Expect::Text(n) => {
                 if self.gather(rest, n)? {
                     visitor.text(self.name, Some(&self.partial));
-                    self.settle(Expect::Field);
+                    self.expect_next(Expect::Field);
                 }
             }
             Expect::BytesLength => {
                 if let Some(length) = self.length(rest)? {
-                    self.settle(match length {
+                    self.expect_next(match length {
                         None | Some(0) => Expect::Field,
                         Some(n) => Expect::Bytes(n),
                     });
@@ -305,7 +305,7 @@ impl Walker {
             }
             Expect::Int32sCount => {
                 if let Some(count) = self.length(rest)? {
-                    self.settle(match count {
+                    self.expect_next(match count {
                         None | Some(0) => Expect::Field,
                         Some(n) => Expect::Skip(n.saturating_mul(4)),
                     });
@@ -331,17 +331,17 @@ impl Walker {
             }
             Expect::TagCount => {
                 if let Some(count) = self.varint(rest)? {
-                    self.settle(Expect::Tag(count));
+                    self.expect_next(Expect::Tag(count));
                 }
             }
             Expect::Tag(count) => {
                 if self.varint(rest)?.is_some() {
-                    self.settle(Expect::TagSize(count.saturating_sub(1)));
+                    self.expect_next(Expect::TagSize(count.saturating_sub(1)));
                 }
             }
             Expect::TagSize(count) => {
                 if let Some(size) = self.varint(rest)? {
-                    self.settle(Expect::TagContent(count, u64::from(size)));
+                    self.expect_next(Expect::TagContent(count, u64::from(size)));
                 }
             }
             Expect::TagContent(count, n) => {
@@ -356,7 +356,7 @@ impl Walker {
         Ok(())
     }
 
-    fn settle(&mut self, next: Expect) {
+    fn expect_next(&mut self, next: Expect) {
         self.partial.clear();
         self.expect = next;
     }

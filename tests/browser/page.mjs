@@ -324,7 +324,7 @@ await run({
     await page.getByRole("button", { name: "Pause updates" }).click();
     await page.getByRole("button", { name: "Pause updates" }).click();
     await page.getByText("sizegate does not answer.").waitFor();
-    assert.match(await page.locator("#summary").innerText(), /^No answer/);
+    assert.match(await page.locator("#summary").innerText(), /^No response/);
     assert.equal(await page.locator("#updated").innerText(), "not up to date");
     await row(page, topic).waitFor();
     await page.context().unroute("**/api/**");

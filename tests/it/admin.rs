@@ -631,10 +631,10 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
         "this one is left out of its peers: {body}"
     );
     for (address, error) in [
-        (silent_at, "no answer within 3 s"),
+        (silent_at, "no response within 3 s"),
         (endless, "it answers more than 8388608 bytes"),
         (foreign, "it does not speak HTTP"),
-        (wrong, "its answer is not understood"),
+        (wrong, "its response is not understood"),
         (honest, ""),
         (refused, "Connection refused"),
     ] {
@@ -670,7 +670,7 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
     let again = replicas
         .iter()
         .find(|replica| replica["address"] == silent_at.to_string().as_str());
-    assert_eq!(again.unwrap()["error"], "no answer within 3 s");
+    assert_eq!(again.unwrap()["error"], "no response within 3 s");
     let silent = silent.into_std().unwrap();
     silent.set_nonblocking(true).unwrap();
     assert!(silent.accept().is_ok(), "asked once");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use sizegate::claim::{Namespace, OpenBatch, Ticket};
-use sizegate::cluster::At;
+use sizegate::cluster::Position;
 use sizegate::codec::Decoders;
 use tokio_util::sync::CancellationToken;
 
@@ -288,8 +288,8 @@ fn named(kafka: &Kafka, store: &Store, topic: &Topic) -> BTreeSet<String> {
             .await
             .unwrap();
         for partition in reader.partitions() {
-            let start = reader.offset(partition, At::Start).await.unwrap();
-            let end = reader.offset(partition, At::End).await.unwrap();
+            let start = reader.offset(partition, Position::Start).await.unwrap();
+            let end = reader.offset(partition, Position::End).await.unwrap();
             let mut batches = reader.batches(partition, start, end);
             while let Some(stored) = batches.next().await.unwrap() {
                 let batch = OpenBatch::open(&stored.bytes, u64::MAX, &mut Decoders::new()).unwrap();

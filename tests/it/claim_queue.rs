@@ -423,7 +423,7 @@ fn after_a_refusal_that_closes_nothing_that_waited_behind_it_is_forwarded() {
     assert_closed(&mut connection);
     setting.proxy.log_line(
         &connection,
-        &["connection closed", "refused_without_answer"],
+        &["connection closed", "refused_without_response"],
     );
     assert_eq!(setting.forwarded("closes"), [(first, false)]);
     setting.proxy.wait_until_nothing_is_held();

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crate::support::stores::files_below;
 use bytes::Bytes;
 use sizegate::claim::{
-    Class, ContentType, Digest, Issuer, Key, Keys, Layout, Namespace, ObjectForm, Patience, Place,
-    Put, Service, Store, Ticket, Upload,
+    Class, ContentType, Digest, Issuer, Key, Keys, Layout, Namespace, ObjectForm, ObjectKey,
+    Patience, Put, Service, Store, Ticket, Upload,
 };
 use sizegate::telemetry::ClaimMetrics;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ fn namespace(base: &str) -> Namespace {
     Namespace::new(base, "cluster-1")
 }
 
-fn place(topic: &str, value: &[u8]) -> Place {
+fn place(topic: &str, value: &[u8]) -> ObjectKey {
     namespace("x://y").place(
         topic,
         Layout::Content,
@@ -307,13 +307,13 @@ impl S3 {
         self.bucket.lock().unwrap().objects.len()
     }
 
-    fn put(&self, place: &Place, object: &[u8], written: SystemTime) {
+    fn put(&self, place: &ObjectKey, object: &[u8], written: SystemTime) {
         let key = format!("/bucket/claims/{}", place.key());
         let mut bucket = self.bucket.lock().unwrap();
         bucket.objects.insert(key, (object.to_vec(), written));
     }
 
-    fn object(&self, place: &Place) -> Option<Vec<u8>> {
+    fn object(&self, place: &ObjectKey) -> Option<Vec<u8>> {
         let key = format!("/bucket/claims/{}", place.key());
         let bucket = self.bucket.lock().unwrap();
         bucket.objects.get(&key).map(|(object, _)| object.clone())
@@ -709,7 +709,7 @@ fn a_body_cut_short_is_read_again_and_another_size_is_not() {
 }
 
 /// The ticket and the object of a value.
-fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, Place, Vec<u8>) {
+fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
     let issuer = issuer("s3://bucket/claims");
     let digest = Digest::of(value);
     let now = SystemTime::now();

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use proptest::prelude::*;
-use sizegate::wire::config_requests::{Key, Kind, Layout, Operation};
+use sizegate::wire::config_requests::{ConfigApi, Key, Layout, Operation};
 use sizegate::wire::config_response::{RefusedResource, merge, response};
 use sizegate::wire::splice::Piece;
 
@@ -151,7 +151,7 @@ fn create_topics_is_laid_out_and_spliced_in_every_version() {
             .with_timeout_ms(1234)
             .with_validate_only(version % 2 == 0);
         let frame = frame(&request, version);
-        let layout = Layout::read(&frame, Kind::Create, version).unwrap();
+        let layout = Layout::read(&frame, ConfigApi::Create, version).unwrap();
         let all: Vec<_> = ["a", "bb", "ccc"]
             .map(|name| (2, name.to_owned(), expected()))
             .into();
@@ -188,7 +188,7 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
             .with_resources(vec![resource(2, "a"), resource(8, "1"), resource(4, "")])
             .with_validate_only(true);
         let frame = frame(&request, version);
-        let layout = Layout::read(&frame, Kind::Replace, version).unwrap();
+        let layout = Layout::read(&frame, ConfigApi::Replace, version).unwrap();
         let of_broker = vec![
             (Key::CompressionType, "zstd".to_owned()),
             (Key::MaxMessageBytes, "1".to_owned()),
@@ -230,7 +230,7 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
             resource.clone().with_resource_name(text("u")),
         ]);
         let frame = frame(&request, version);
-        let layout = Layout::read(&frame, Kind::Change, version).unwrap();
+        let layout = Layout::read(&frame, ConfigApi::Change, version).unwrap();
         let configs = vec![
             (Key::MaxMessageBytes, "1".to_owned()),
             (Key::SegmentBytes, "(delete)".to_owned()),
@@ -269,11 +269,11 @@ fn the_oldest_create_topics_is_read_too() {
         }
         let mut frame = (body.len() as u32).to_be_bytes().to_vec();
         frame.extend(&body);
-        let layout = Layout::read(&frame, Kind::Create, version).unwrap();
+        let layout = Layout::read(&frame, ConfigApi::Create, version).unwrap();
         let configs = vec![(Key::SegmentBytes, "14".to_owned())];
         assert_eq!(told(&layout, &frame), [(2, "t".to_owned(), configs)]);
         assert_eq!(spliced(&layout, &frame, &[0]), frame);
-        let refused = response(Kind::Create, version, 7, &refused(&["t"]));
+        let refused = response(ConfigApi::Create, version, 7, &refused(&["t"]));
         let mut wanted = vec![0, 0, 0, 7, 0, 0, 0, 1, 0, 1, b't', 0, 44];
         if version == 1 {
             wanted.extend([0, 6]);
@@ -327,12 +327,12 @@ fn refusals_are_merged_into_the_brokers_response_in_every_version() {
                 .with_num_partitions(if version >= 5 { 3 } else { -1 }),
         );
         let alone: CreateTopicsResponse = received(
-            &response(Kind::Create, version, 7, &refused(&["a", "b"])),
+            &response(ConfigApi::Create, version, 7, &refused(&["a", "b"])),
             version,
         );
         let frame = encoded(&theirs, version);
         let merged: CreateTopicsResponse = received(
-            &merge(&frame, Kind::Create, version, &refused(&["a", "b"])).unwrap(),
+            &merge(&frame, ConfigApi::Create, version, &refused(&["a", "b"])).unwrap(),
             version,
         );
         assert_eq!(merged.throttle_time_ms, 5);
@@ -347,7 +347,7 @@ fn refusals_are_merged_into_the_brokers_response_in_every_version() {
             assert_eq!(first.configs.as_ref().map(Vec::len), Some(0));
         }
         let into_empty: CreateTopicsResponse = received(
-            &merge(&empty, Kind::Create, version, &refused(&["a"])).unwrap(),
+            &merge(&empty, ConfigApi::Create, version, &refused(&["a"])).unwrap(),
             version,
         );
         assert_eq!(into_empty.topics.len(), 1);
@@ -360,7 +360,7 @@ fn refusals_are_merged_into_the_brokers_response_in_every_version() {
         ]);
         let frame = encoded(&theirs, version);
         let merged: AlterConfigsResponse = received(
-            &merge(&frame, Kind::Replace, version, &refused(&["a"])).unwrap(),
+            &merge(&frame, ConfigApi::Replace, version, &refused(&["a"])).unwrap(),
             version,
         );
         let first = &merged.responses[0];
@@ -376,29 +376,29 @@ fn refusals_are_merged_into_the_brokers_response_in_every_version() {
     }
     for version in 0..=1 {
         let alone: IncrementalAlterConfigsResponse = received(
-            &response(Kind::Change, version, 7, &refused(&["a", "b"])),
+            &response(ConfigApi::Change, version, 7, &refused(&["a", "b"])),
             version,
         );
         assert_eq!(alone.responses.len(), 2);
         let frame = encoded(&alone, version);
         let merged: IncrementalAlterConfigsResponse = received(
-            &merge(&frame, Kind::Change, version, &refused(&["c"])).unwrap(),
+            &merge(&frame, ConfigApi::Change, version, &refused(&["c"])).unwrap(),
             version,
         );
         assert_eq!(merged.responses.len(), 3);
     }
-    assert_eq!(Kind::of(ApiKey::CreateTopics as i16, 8), None);
-    assert_eq!(Kind::of(ApiKey::AlterConfigs as i16, -1), None);
-    assert_eq!(Kind::of(ApiKey::Metadata as i16, 1), None);
+    assert_eq!(ConfigApi::of(ApiKey::CreateTopics as i16, 8), None);
+    assert_eq!(ConfigApi::of(ApiKey::AlterConfigs as i16, -1), None);
+    assert_eq!(ConfigApi::of(ApiKey::Metadata as i16, 1), None);
 }
 
 #[test]
 fn a_request_that_claims_more_than_it_has_is_malformed_and_allocates_nothing() {
     let head = |key: u8, version: u8| vec![0, 0, 0, 0, 0, key, 0, version, 0, 0, 0, 7, 0, 0];
     for (kind, key, version) in [
-        (Kind::Create, 19, 2),
-        (Kind::Replace, 33, 1),
-        (Kind::Change, 44, 0),
+        (ConfigApi::Create, 19, 2),
+        (ConfigApi::Replace, 33, 1),
+        (ConfigApi::Change, 44, 0),
     ] {
         let mut frame = head(key, version);
         frame.extend(i32::MAX.to_be_bytes());
@@ -414,7 +414,7 @@ fn a_request_that_claims_more_than_it_has_is_malformed_and_allocates_nothing() {
         frame.extend([2, 0, 1, b't', 0, 0, 0, 0]);
     }
     frame.push(0);
-    assert!(Layout::read(&frame, Kind::Change, 0).is_err());
+    assert!(Layout::read(&frame, ConfigApi::Change, 0).is_err());
 }
 
 proptest! {
@@ -424,7 +424,7 @@ proptest! {
         count in 0u8..4,
         version in 0i16..8,
     ) {
-        for kind in [Kind::Create, Kind::Replace, Kind::Change] {
+        for kind in [ConfigApi::Create, ConfigApi::Replace, ConfigApi::Change] {
             let mut frame = vec![0; 12];
             // No client id, no tags, few entries: it comes further than pure noise.
             frame.extend([0xff, 0xff, 0, count]);

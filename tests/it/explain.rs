@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sizegate::config::{self, Config, Overrides};
 use sizegate::explain::{BadQuestion, Explanation, Facts, Party, Question, State, explain};
 use sizegate::findings::{
-    BrokerFacts, ClusterFacts, Comparison, Setting, SettingSource, Step, TopicFacts,
+    BrokerFacts, ClusterFacts, Comparison, Setting, SettingSource, Synonym, TopicFacts,
 };
 use sizegate::policy::Policy;
 use sizegate::vocabulary::{Codec, CompressionType, Gate};
@@ -44,11 +44,11 @@ fn topic(name: &str) -> TopicFacts {
 /// With `max.message.bytes` of its own.
 fn own(name: &str, bytes: u64) -> TopicFacts {
     let chain = vec![
-        Step {
+        Synonym {
             value: bytes,
             source: SettingSource::Topic,
         },
-        Step {
+        Synonym {
             value: 1_048_588,
             source: SettingSource::Default,
         },
@@ -204,11 +204,11 @@ fn cases() -> Vec<Case> {
             yaml: "",
             topics: vec![TopicFacts {
                 max_message_bytes: Setting::new(vec![
-                    Step {
+                    Synonym {
                         value: 1_000_012,
                         source: SettingSource::Topic,
                     },
-                    Step {
+                    Synonym {
                         value: 10 * MIB,
                         source: SettingSource::Static,
                     },

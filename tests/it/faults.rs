@@ -197,7 +197,7 @@ fn a_response_with_a_correlation_id_nobody_asked_for_closes_one_connection() {
 
 #[test]
 fn a_response_sent_twice_closes_one_connection() {
-    assert_rubbish_closes("unexpected_answer", |request, cluster| {
+    assert_rubbish_closes("unexpected_response", |request, cluster| {
         let response = scripted::sound(request, cluster).unwrap();
         vec![Step::Send([response.clone(), response].concat())]
     });
@@ -296,7 +296,7 @@ fn a_broker_that_speaks_unasked_loses_its_connection() {
     let mut connection = proxy.connect();
     assert_works(&mut connection, &broker);
     assert_closed(&mut connection);
-    proxy.wait_for_metric("malformed_total", &[("reason", "unexpected_answer")], 1.0);
+    proxy.wait_for_metric("malformed_total", &[("reason", "unexpected_response")], 1.0);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sizegate::cluster::{At, ReadError, StoredBatch, TopicReader};
+use sizegate::cluster::{Position, ReadError, StoredBatch, TopicReader};
 use sizegate::vocabulary::Codec;
 
 use crate::control_plane::{runtime, unpolled};
@@ -17,7 +17,7 @@ async fn reader(bootstrap: &str, topic: &str) -> TopicReader {
 
 /// All batches of a partition from `from` up to its end now.
 async fn read(reader: &mut TopicReader, partition: i32, from: i64) -> Vec<StoredBatch> {
-    let end = reader.offset(partition, At::End).await.unwrap();
+    let end = reader.offset(partition, Position::End).await.unwrap();
     let mut batches = reader.batches(partition, from, end);
     let mut read = Vec::new();
     while let Some(batch) = batches.next().await.unwrap() {
@@ -67,8 +67,8 @@ fn every_batch_comes_once_in_order_and_as_it_is_stored() {
                     .await
                     .fetch_bytes(fetch_bytes);
                 assert_eq!(reader.partitions(), [0, 1]);
-                assert_eq!(reader.offset(0, At::Start).await.unwrap(), 0);
-                assert_eq!(reader.offset(0, At::End).await.unwrap(), 15);
+                assert_eq!(reader.offset(0, Position::Start).await.unwrap(), 0);
+                assert_eq!(reader.offset(0, Position::End).await.unwrap(), 15);
                 let all = read(&mut reader, 0, 0).await;
                 let first: Vec<i64> = all.iter().map(|batch| batch.base_offset).collect();
                 let last: Vec<i64> = all.iter().map(|batch| batch.last_offset).collect();
@@ -104,7 +104,7 @@ fn an_offset_is_found_by_time() {
     runtime().block_on(async {
         let mut reader = reader(&kafka.bootstrap(), &topic.name).await;
         for (ms, offset) in [(0, 0), (10_000, 0), (15_000, 2), (29_999, 4), (40_000, 6)] {
-            let found = reader.offset(0, At::Time(ms)).await.unwrap();
+            let found = reader.offset(0, Position::Time(ms)).await.unwrap();
             assert_eq!(found, offset, "{ms}");
         }
     });
@@ -121,7 +121,7 @@ fn what_cannot_be_read_is_said_with_its_place() {
         assert!(matches!(error, Some(ReadError::NoTopic(_))), "{error:?}");
         let bootstrap = kafka.bootstrap();
         let reader = || reader(&bootstrap, &topic.name);
-        let error = reader().await.offset(1, At::End).await;
+        let error = reader().await.offset(1, Position::End).await;
         assert!(
             matches!(error, Err(ReadError::NoPartition { partition: 1, .. })),
             "{error:?}"

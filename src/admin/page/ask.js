@@ -6,10 +6,10 @@ const PATIENCE_MS = 15_000;
 export class Missing extends Error {}
 
 async function json(path, options) {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(PATIENCE_MS), cache: "no-store", ...options });
-  if (answer.status === 404) throw new Missing(path);
-  const text = await answer.text();
-  if (!answer.ok) throw new Error(sentence(text) ?? `${path} answered ${answer.status}`);
+  const response = await fetch(path, { signal: AbortSignal.timeout(PATIENCE_MS), cache: "no-store", ...options });
+  if (response.status === 404) throw new Missing(path);
+  const text = await response.text();
+  if (!response.ok) throw new Error(sentence(text) ?? `${path} answered ${response.status}`);
   return JSON.parse(text);
 }
 
@@ -24,10 +24,10 @@ function sentence(text) {
 /** Of all replicas together, where there are any (`admin.peers`): the server asks them. */
 const ofAll = (path) => `${path}${path.includes("?") ? "&" : "?"}peers=1`;
 
-/** The answer, or the error: a view decides what it can show without. */
+/** The response, or the error: a view decides what it can show without. */
 const attempt = (path) => json(ofAll(path)).catch((error) => error);
 
-const usable = (answer) => (answer instanceof Error ? null : answer);
+const usable = (response) => (response instanceof Error ? null : response);
 
 export const ask = {
   path: attempt,

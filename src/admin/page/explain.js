@@ -41,13 +41,13 @@ export function toolbar(params, choose) {
     choose(Object.fromEntries(["topic", ...FIELDS.map(([name]) => name)].map((name) => [name, form.elements[name].value.trim() || null])));
     show(result, el("p", { class: "quiet" }, "Asking…"));
     try {
-      show(result, answer(await ask.post("/api/v1/explain", question)));
+      show(result, explained(await ask.post("/api/v1/explain", question)));
     } catch (error) {
       show(result, el("p", { class: "outcome over" }, error instanceof Missing ? "This sizegate cannot explain yet." : error.message));
     }
   });
-  ask.path("/api/v1/topics").then((answer) => {
-    if (!(answer instanceof Error)) show(topics, answer.topics.map(({ topic }) => el("option", { value: topic })));
+  ask.path("/api/v1/topics").then((response) => {
+    if (!(response instanceof Error)) show(topics, response.topics.map(({ topic }) => el("option", { value: topic })));
   });
   return el("div", {},
     el("p", { class: "facts above" }, "Would a record of these sizes pass, and who would refuse it: the client, sizegate or the broker? Nothing is sent."),
@@ -77,7 +77,7 @@ function read(form) {
   return wrong ? null : question;
 }
 
-function answer(explanation) {
+function explained(explanation) {
   const { verdict, checks, remedy, limits, unseen, passes } = explanation;
   return [
     el("div", { class: passes === false ? "outcome over" : "outcome" },

@@ -105,17 +105,17 @@ async function refresh() {
   const { view, name, params } = current;
   const mine = ++asked;
   const asks = view.asks?.(name, params) ?? {};
-  const [state, ...answers] = await Promise.all([
+  const [state, ...responses] = await Promise.all([
     ask.state(),
     ...Object.values(asks).map((path) => ask.path(path)),
   ]);
   // Someone went elsewhere meanwhile: their own question is under way.
   if (mine !== asked) return;
-  state.failed = answers.find((answer) => answer instanceof Error && !(answer instanceof Missing)) ?? state.failed;
+  state.failed = responses.find((response) => response instanceof Error && !(response instanceof Missing)) ?? state.failed;
   paintState(state);
   // What was shown before is worth more than nothing; the line above says that it is not up to date.
-  const kept = (key, answer) => (answer instanceof Error && !(answer instanceof Missing) ? current.data?.[key] ?? answer : answer);
-  current.data = { ...Object.fromEntries(Object.keys(asks).map((key, i) => [key, kept(key, answers[i])])), state };
+  const kept = (key, response) => (response instanceof Error && !(response instanceof Missing) ? current.data?.[key] ?? response : response);
+  current.data = { ...Object.fromEntries(Object.keys(asks).map((key, i) => [key, kept(key, responses[i])])), state };
   paint();
   if (!isPaused) timer = setTimeout(refresh, EVERY_MS);
 }
@@ -140,7 +140,7 @@ function paintState(state) {
 function paint() {
   const { view, region, data, name, params } = current;
   if (!data) return;
-  const failed = Object.values(data).find((answer) => answer instanceof Error);
+  const failed = Object.values(data).find((response) => response instanceof Error);
   region.setAttribute("aria-busy", "false");
   if (failed instanceof Missing) {
     show(region, el("p", { class: "quiet" }, "This sizegate does not have that yet."));

@@ -86,7 +86,7 @@ export function entry(refusal) {
       refusal.principal ? fact("principal", refusal.principal) : null,
       refusal.record_key ? fact("record key", refusal.record_key) : null,
       refusal.member ? fact("kept for", refusal.member) : null,
-      fact("answer", refusal.action === "observe" ? "observed only: forwarded" : errorText(refusal.error_code)),
+      fact("response", refusal.action === "observe" ? "observed only: forwarded" : errorText(refusal.error_code)),
       refusal.refused_by === "broker" ? fact("refused by", "the broker") : null,
       refusal.is_loop ? fact("loop", "sent again and again; ended") : null),
     whose(refusal),

@@ -17,7 +17,7 @@ const MOST_WORDS: usize = 1_000;
 const TEXT_CHARS: usize = 8_192;
 
 /// An object's fields. A field that is left out is null.
-pub(super) type Fields = &'static [(&'static str, Kind)];
+pub(super) type Fields = &'static [(&'static str, MergeRule)];
 
 /// How the responses for a path become one.
 pub(super) enum Together {
@@ -28,7 +28,7 @@ pub(super) enum Together {
 }
 
 /// What a value is, and what becomes of two of them. Where nothing is said, the first stays.
-pub(super) enum Kind {
+pub(super) enum MergeRule {
     Text,
     Count,
     Number,
@@ -48,7 +48,7 @@ pub(super) enum Kind {
     Texts,
     /// Of this process alone.
     Own,
-    Maybe(&'static Kind),
+    Maybe(&'static MergeRule),
     Object(Fields),
     Rows(&'static Rows),
 }
@@ -83,7 +83,7 @@ pub(super) fn merged(
     let (name, mut body) = own;
     match together {
         Together::One(fields) => {
-            let kind = Kind::Object(fields);
+            let kind = MergeRule::Object(fields);
             mark(&kind, &mut body, &name);
             for (name, other) in others {
                 match kind.fit(other) {
@@ -97,7 +97,7 @@ pub(super) fn merged(
             arrange(&kind, &mut body);
         }
         Together::Each(fields) => {
-            let kind = Kind::Object(fields);
+            let kind = MergeRule::Object(fields);
             for (name, state) in others.into_iter().chain([(name, body.clone())]) {
                 let state = match kind.fit(state) {
                     Some(Value::Object(state)) => state,
@@ -114,7 +114,7 @@ pub(super) fn merged(
 }
 
 /// Of another version, most likely.
-const NOT_UNDERSTOOD: &str = "its answer is not understood";
+const NOT_UNDERSTOOD: &str = "its response is not understood";
 
 fn not_understood() -> Map<String, Value> {
     Map::from_iter([("error".to_owned(), NOT_UNDERSTOOD.into())])
@@ -131,7 +131,7 @@ fn tell(told: &mut [Value], name: &str, more: Map<String, Value>) {
     }
 }
 
-impl Kind {
+impl MergeRule {
     /// A peer's value, or none if it is something else.
     fn fit(&self, value: Value) -> Option<Value> {
         match (self, value) {
@@ -237,7 +237,7 @@ impl Rows {
         for (place, row) in rows.iter().enumerate() {
             places.insert(self.key_of(row), place);
         }
-        let kind = Kind::Object(self.fields);
+        let kind = MergeRule::Object(self.fields);
         for mut other in others {
             let place = *places.entry(self.key_of(&other)).or_insert(rows.len());
             let Some(row) = rows.get_mut(place) else {
@@ -288,7 +288,7 @@ impl Rows {
     }
 }
 
-fn list(kind: &Kind, value: Value, most: usize) -> Option<Value> {
+fn list(kind: &MergeRule, value: Value, most: usize) -> Option<Value> {
     let Value::Array(values) = value else {
         return None;
     };
@@ -313,7 +313,7 @@ fn rank<'a>(row: &'a Value, field: &str) -> (i64, &'a str) {
 }
 
 /// Says of every row whose it is.
-fn mark(kind: &Kind, value: &mut Value, name: &str) {
+fn mark(kind: &MergeRule, value: &mut Value, name: &str) {
     each_list(kind, value, &mut |rows, list| {
         for row in list {
             rows.mark(row, name);
@@ -321,21 +321,21 @@ fn mark(kind: &Kind, value: &mut Value, name: &str) {
     });
 }
 
-fn arrange(kind: &Kind, value: &mut Value) {
+fn arrange(kind: &MergeRule, value: &mut Value) {
     each_list(kind, value, &mut |rows, list| rows.arrange(list));
 }
 
 /// The lists that a response consists of.
-fn each_list(kind: &Kind, value: &mut Value, act: &mut impl FnMut(&Rows, &mut Vec<Value>)) {
+fn each_list(kind: &MergeRule, value: &mut Value, act: &mut impl FnMut(&Rows, &mut Vec<Value>)) {
     match (kind, value) {
-        (Kind::Object(fields), Value::Object(object)) => {
+        (MergeRule::Object(fields), Value::Object(object)) => {
             for (name, kind) in *fields {
                 if let Some(value) = object.get_mut(*name) {
                     each_list(kind, value, act);
                 }
             }
         }
-        (Kind::Rows(rows), Value::Array(list)) => act(rows, list),
+        (MergeRule::Rows(rows), Value::Array(list)) => act(rows, list),
         _ => {}
     }
 }

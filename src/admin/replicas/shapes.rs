@@ -2,12 +2,12 @@
 //!
 //! Invariant: a field of a response that is not here is not taken from a peer.
 
-use super::merge::Kind::{
+use super::merge::MergeRule::{
     Count, First, Flag, Last, Least, Maybe, Most, Number, Object, Own, Rows as List, Sum,
     SumByWord, SumEach, Text, Texts,
 };
 use super::merge::Order::{AsTheyCame, Down, Up};
-use super::merge::{Fields, Kind, Rows, Together};
+use super::merge::{Fields, MergeRule, Rows, Together};
 
 /// How the responses for a path become one; `None`: each replica says the same, or it is a question.
 pub(super) fn together_of(path: &str) -> Option<&'static Together> {
@@ -57,8 +57,8 @@ const PATHS: [(&str, Together); 9] = [
     ),
 ];
 
-const MAYBE_TEXT: Kind = Maybe(&Text);
-const MAYBE_COUNT: Kind = Maybe(&Count);
+const MAYBE_TEXT: MergeRule = Maybe(&Text);
+const MAYBE_COUNT: MergeRule = Maybe(&Count);
 
 /// A list whose entries stay each their own.
 const fn each(order: super::merge::Order, who: &'static str, fields: Fields) -> Rows {

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::super::failure::{Class, Failure};
+use super::super::object_key::{ObjectKey, prefix_of};
 use super::super::patience::random_share;
-use super::super::place::{Place, prefix_of};
 use super::{FIRST_PAUSE, LONGEST_PAUSE};
 
 /// Different objects of one prefix that are denied one after the other, until the prefix is.
@@ -56,7 +56,7 @@ fn reach(failure: &Failure) -> Reach {
 #[derive(Debug, Default)]
 struct Gate {
     /// Objects that were denied since the last that was not.
-    denied: Vec<Place>,
+    denied: Vec<ObjectKey>,
     /// Since it is closed: why, when it is tried again, and after how long if that is in vain.
     closed: Option<Closed>,
 }
@@ -82,7 +82,7 @@ const STORE: &str = "";
 
 impl HoldOff {
     /// Why a request must wait; `None`: it may be made now, and what came of it is then [told](HoldOff::tell).
-    pub(super) fn waits(&self, place: &Place) -> Option<Failure> {
+    pub(super) fn waits(&self, place: &ObjectKey) -> Option<Failure> {
         let mut gates = self.lock();
         for scope in [STORE, prefix(place)] {
             let Some(closed) = gates.get_mut(scope).and_then(|gate| gate.closed.as_mut()) else {
@@ -97,7 +97,7 @@ impl HoldOff {
     }
 
     /// Until it is worth asking again.
-    pub(super) async fn changed(&self, place: &Place) {
+    pub(super) async fn changed(&self, place: &ObjectKey) {
         let changed = self.changed.notified();
         let until = {
             let gates = self.lock();
@@ -121,7 +121,7 @@ impl HoldOff {
     }
 
     /// What came of a request.
-    pub(super) fn tell(&self, place: &Place, failure: Option<&Failure>) {
+    pub(super) fn tell(&self, place: &ObjectKey, failure: Option<&Failure>) {
         let reach = failure.map_or(Reach::Object, reach);
         let mut gates = self.lock();
         if gates.len() > MOST_PREFIXES {
@@ -168,7 +168,7 @@ impl HoldOff {
 
 impl Gate {
     /// One more object is denied.
-    fn deny(&mut self, place: &Place, failure: &Failure) {
+    fn deny(&mut self, place: &ObjectKey, failure: &Failure) {
         if self.closed.is_some() {
             self.close(failure);
             return;
@@ -211,7 +211,7 @@ fn open(gates: &mut HashMap<String, Gate>, scope: &str) -> bool {
     gate.is_some_and(|gate| gate.closed.is_some())
 }
 
-fn prefix(place: &Place) -> &str {
+fn prefix(place: &ObjectKey) -> &str {
     prefix_of(place.key())
 }
 
@@ -219,11 +219,11 @@ fn prefix(place: &Place) -> &str {
 mod tests {
     use std::time::SystemTime;
 
-    use super::super::super::place::{Layout, Namespace};
+    use super::super::super::object_key::{Layout, Namespace};
     use super::super::super::ticket::{Digest, ObjectForm};
     use super::*;
 
-    fn place(topic: &str, n: u8) -> Place {
+    fn place(topic: &str, n: u8) -> ObjectKey {
         let namespace = Namespace::new("s3://b", "c");
         namespace.place(
             topic,

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::super::{FINDINGS, FINE};
 use super::{ClaimContext, CommandOutput, Common, with_context};
-use crate::claim::{Class, Failure, Namespace, Place, Put};
+use crate::claim::{Class, Failure, Namespace, ObjectKey, Put};
 use crate::cluster::{Cluster, Wanted};
 use crate::findings::claims::holders;
 use crate::findings::{Commands, Comparison, find};
@@ -37,7 +37,7 @@ pub struct DoctorArgs {
 /// What came of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Verdict {
+enum Diagnosis {
     /// As it should be.
     Fine,
     /// It works, and something else will not.
@@ -48,7 +48,7 @@ enum Verdict {
     Skipped,
 }
 
-impl Verdict {
+impl Diagnosis {
     const fn label(self) -> &'static str {
         match self {
             Self::Fine => "fine",
@@ -62,7 +62,7 @@ impl Verdict {
 #[derive(Debug, Serialize)]
 struct Check {
     name: &'static str,
-    verdict: Verdict,
+    verdict: Diagnosis,
     said: String,
     remedy: Option<String>,
 }
@@ -71,11 +71,17 @@ struct Check {
 struct Checks(Vec<Check>);
 
 impl Checks {
-    fn add(&mut self, name: &'static str, verdict: Verdict, said: impl Into<String>) {
+    fn add(&mut self, name: &'static str, verdict: Diagnosis, said: impl Into<String>) {
         self.push(name, verdict, said.into(), None);
     }
 
-    fn push(&mut self, name: &'static str, verdict: Verdict, said: String, remedy: Option<String>) {
+    fn push(
+        &mut self,
+        name: &'static str,
+        verdict: Diagnosis,
+        said: String,
+        remedy: Option<String>,
+    ) {
         self.0.push(Check {
             name,
             verdict,
@@ -84,7 +90,7 @@ impl Checks {
         });
     }
 
-    fn failed(&mut self, name: &'static str, verdict: Verdict, failure: &Failure, right: &str) {
+    fn failed(&mut self, name: &'static str, verdict: Diagnosis, failure: &Failure, right: &str) {
         let remedy = remedy(failure, right);
         self.push(name, verdict, failure.to_string(), Some(remedy));
     }
@@ -110,68 +116,68 @@ async fn try_store(context: &ClaimContext<'_>, namespace: &Namespace, checks: &m
     let bytes = object.len() as u64;
     let written = context.store.put(&place, &object, Duration::MAX).await;
     if let Err(failure) = written {
-        checks.failed("write", Verdict::Error, &failure, "s3:PutObject");
+        checks.failed("write", Diagnosis::Error, &failure, "s3:PutObject");
         for name in ["read", "again", "missing", "list", "clock", "delete"] {
-            checks.add(name, Verdict::Skipped, "nothing could be written");
+            checks.add(name, Diagnosis::Skipped, "nothing could be written");
         }
         return;
     }
     checks.add(
         "write",
-        Verdict::Fine,
+        Diagnosis::Fine,
         format!("{} was written", namespace.uri(&place)),
     );
     match context.store.get(&place, bytes).await {
         Ok(read) if read == object => {
-            checks.add("read", Verdict::Fine, "what was written is read, at once")
+            checks.add("read", Diagnosis::Fine, "what was written is read, at once")
         }
         Ok(_) => checks.push(
             "read",
-            Verdict::Error,
+            Diagnosis::Error,
             "the store gives back other bytes than it was given".to_owned(),
             Some(
                 "Something between here and the store changes objects: a proxy, a gateway"
                     .to_owned(),
             ),
         ),
-        Err(failure) => checks.failed("read", Verdict::Error, &failure, "s3:GetObject"),
+        Err(failure) => checks.failed("read", Diagnosis::Error, &failure, "s3:GetObject"),
     }
     again(context, &place, &object, checks).await;
     missing(context, &namespace.trial(), checks).await;
     clock_and_list(context, &place, checks).await;
     match context.store.delete(&place).await {
-        Ok(()) => checks.add("delete", Verdict::Fine, "the trial object was deleted"),
-        Err(failure) => checks.failed("delete", Verdict::Warning, &failure, "s3:DeleteObject"),
+        Ok(()) => checks.add("delete", Diagnosis::Fine, "the trial object was deleted"),
+        Err(failure) => checks.failed("delete", Diagnosis::Warning, &failure, "s3:DeleteObject"),
     }
 }
 
 /// A second write of the same object must find the first.
-async fn again(context: &ClaimContext<'_>, place: &Place, object: &Bytes, checks: &mut Checks) {
+async fn again(context: &ClaimContext<'_>, place: &ObjectKey, object: &Bytes, checks: &mut Checks) {
     match context.store.put(place, object, Duration::MAX).await {
-        Ok(Put::There) => checks.add("again", Verdict::Fine, "an object that is there is not written twice"),
+        Ok(Put::There) => checks.add("again", Diagnosis::Fine, "an object that is there is not written twice"),
         Ok(put) => checks.push(
             "again",
-            Verdict::Warning,
+            Diagnosis::Warning,
             format!("an object that is there is written again ({})", put.label()),
             Some("The store takes no conditional writes (If-None-Match): what is sent twice is uploaded twice".to_owned()),
         ),
-        Err(failure) => checks.failed("again", Verdict::Error, &failure, "s3:GetObject"),
+        Err(failure) => checks.failed("again", Diagnosis::Error, &failure, "s3:GetObject"),
     }
 }
 
 /// Without the right to list, S3 says 403 for what is not there: a lost object would look like a lost right.
-async fn missing(context: &ClaimContext<'_>, nowhere: &Place, checks: &mut Checks) {
+async fn missing(context: &ClaimContext<'_>, nowhere: &ObjectKey, checks: &mut Checks) {
     match context.store.get(nowhere, 1).await {
         Err(failure) if failure.class == Class::Missing => {
             let said = format!(
                 "an object that is not there is said to be missing ({})",
                 failure.code
             );
-            checks.add("missing", Verdict::Fine, said);
+            checks.add("missing", Diagnosis::Fine, said);
         }
         Ok(_) => checks.add(
             "missing",
-            Verdict::Error,
+            Diagnosis::Error,
             "the store gives an object that nobody wrote",
         ),
         Err(failure) => {
@@ -180,7 +186,7 @@ async fn missing(context: &ClaimContext<'_>, nowhere: &Place, checks: &mut Check
             let right = "s3:ListBucket on the bucket itself";
             checks.push(
                 "missing",
-                Verdict::Error,
+                Diagnosis::Error,
                 said,
                 Some(remedy(&failure, right)),
             );
@@ -188,7 +194,7 @@ async fn missing(context: &ClaimContext<'_>, nowhere: &Place, checks: &mut Check
     }
 }
 
-async fn clock_and_list(context: &ClaimContext<'_>, place: &Place, checks: &mut Checks) {
+async fn clock_and_list(context: &ClaimContext<'_>, place: &ObjectKey, checks: &mut Checks) {
     match context.store.head(place).await {
         Ok(Some(object)) => {
             let now = SystemTime::now();
@@ -196,11 +202,11 @@ async fn clock_and_list(context: &ClaimContext<'_>, place: &Place, checks: &mut 
                 .duration_since(object.written)
                 .unwrap_or_else(|ahead| ahead.duration());
             if apart <= CLOCKS {
-                checks.add("clock", Verdict::Fine, "the store's clock is ours");
+                checks.add("clock", Diagnosis::Fine, "the store's clock is ours");
             } else {
                 checks.push(
                     "clock",
-                    Verdict::Warning,
+                    Diagnosis::Warning,
                     format!("the store's clock and ours are {} s apart", apart.as_secs()),
                     Some(
                         "Set both by NTP: an object's age decides whether it is written again"
@@ -211,10 +217,10 @@ async fn clock_and_list(context: &ClaimContext<'_>, place: &Place, checks: &mut 
         }
         Ok(None) => checks.add(
             "clock",
-            Verdict::Error,
+            Diagnosis::Error,
             "what was just written is not there",
         ),
-        Err(failure) => checks.failed("clock", Verdict::Error, &failure, "s3:GetObject"),
+        Err(failure) => checks.failed("clock", Diagnosis::Error, &failure, "s3:GetObject"),
     }
     let folder = place
         .key()
@@ -226,16 +232,16 @@ async fn clock_and_list(context: &ClaimContext<'_>, place: &Place, checks: &mut 
         .list(folder, |object| is_listed |= object.key == place.key())
         .await;
     match listed {
-        Ok(()) if is_listed => checks.add("list", Verdict::Fine, "objects can be listed"),
+        Ok(()) if is_listed => checks.add("list", Diagnosis::Fine, "objects can be listed"),
         Ok(()) => checks.add(
             "list",
-            Verdict::Warning,
+            Diagnosis::Warning,
             "what was just written is not listed yet",
         ),
         Err(failure) => {
             checks.failed(
                 "list",
-                Verdict::Warning,
+                Diagnosis::Warning,
                 &failure,
                 "s3:ListBucket on the bucket itself",
             );
@@ -285,14 +291,14 @@ fn keys(context: &ClaimContext<'_>, checks: &mut Checks) {
     if secrets.len() < ids.len() {
         checks.push(
             "keys",
-            Verdict::Warning,
+            Diagnosis::Warning,
             "two keys have the same secret".to_owned(),
             Some("A key is rotated by a new secret under a new id".to_owned()),
         );
     } else {
         checks.add(
             "keys",
-            Verdict::Fine,
+            Diagnosis::Fine,
             format!("`{first}` signs; accepted: {}", ids.join(", ")),
         );
     }
@@ -319,14 +325,14 @@ async fn topics(
     if offloaded.is_empty() {
         checks.push(
             "topics",
-            Verdict::Warning,
+            Diagnosis::Warning,
             "no topic of the cluster is offloaded by the configuration's rules".to_owned(),
             Some("A rule with `action: offload` whose `topics` match".to_owned()),
         );
     } else {
         checks.add(
             "topics",
-            Verdict::Fine,
+            Diagnosis::Fine,
             format!("offloaded: {}", offloaded.join(" ")),
         );
     }
@@ -340,8 +346,8 @@ async fn topics(
             _ => continue,
         };
         let verdict = match finding.severity {
-            crate::findings::Severity::Error => Verdict::Error,
-            crate::findings::Severity::Warning => Verdict::Warning,
+            crate::findings::Severity::Error => Diagnosis::Error,
+            crate::findings::Severity::Warning => Diagnosis::Warning,
         };
         let said = format!("{}: {}", finding.topics.join(" "), finding.why);
         checks.push(name, verdict, said, Some(finding.fix));
@@ -355,7 +361,7 @@ async fn topics(
             "{}: how long it keeps records cannot be read",
             holder.holder
         );
-        checks.push("retention", Verdict::Warning, said, Some(grant));
+        checks.push("retention", Diagnosis::Warning, said, Some(grant));
     }
     Ok(Namespace::new(
         &context.claim.store.to_string(),
@@ -364,7 +370,7 @@ async fn topics(
 }
 
 fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
-    let is_bad = |check: &&Check| matches!(check.verdict, Verdict::Warning | Verdict::Error);
+    let is_bad = |check: &&Check| matches!(check.verdict, Diagnosis::Warning | Diagnosis::Error);
     let count = checks.iter().filter(is_bad).count();
     let mut rows = vec![row(["CHECK", "VERDICT", "WHAT"])];
     rows.extend(

@@ -14,8 +14,8 @@ use crate::batch::{Headers, RecordParts};
 use crate::claim::fallen::{
     ERROR, ERROR_MESSAGE, FALLEN_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
 };
-use crate::claim::{Namespace, OpenBatch, Place, Ticket, Unopened, offset_delta, tickets_from};
-use crate::cluster::{At, Cluster, ReadError};
+use crate::claim::{Namespace, ObjectKey, OpenBatch, Ticket, Unopened, offset_delta, tickets_from};
+use crate::cluster::{Cluster, Position, ReadError};
 use crate::codec::Decoders;
 use crate::findings::Commands;
 use crate::text::{grouped, row, table};
@@ -55,7 +55,7 @@ pub(super) struct Fallen {
     /// The record's own, the ticket's mark included.
     pub headers: Vec<(String, Option<Bytes>)>,
     /// The ticket and its place; `None`: none of ours.
-    pub ticket: Option<(Ticket, Place)>,
+    pub ticket: Option<(Ticket, ObjectKey)>,
 }
 
 /// What lies in the fallback topic of `topic`; other topics' records are left out.
@@ -73,8 +73,14 @@ pub(super) async fn read(
     let mut decoders = Decoders::new();
     let mut all = Vec::new();
     for partition in reader.partitions() {
-        let from = reader.offset(partition, At::Start).await.map_err(told)?;
-        let end = reader.offset(partition, At::End).await.map_err(told)?;
+        let from = reader
+            .offset(partition, Position::Start)
+            .await
+            .map_err(told)?;
+        let end = reader
+            .offset(partition, Position::End)
+            .await
+            .map_err(told)?;
         let mut batches = reader.batches(partition, from, end);
         while let Some(stored) = batches.next().await.map_err(told)? {
             let batch = match OpenBatch::open(&stored.bytes, MOST_BATCH_BYTES, &mut decoders) {

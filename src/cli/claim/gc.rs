@@ -21,7 +21,7 @@ use super::progress::Progress;
 use super::references::{Names, References};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
-use crate::claim::{Failure, Listed, Moved, Namespace, Place};
+use crate::claim::{Failure, Listed, Moved, Namespace, ObjectKey};
 use crate::config::duration;
 use crate::text::{counted, grouped, row, table};
 
@@ -98,16 +98,16 @@ struct OfTopic {
 
 /// What is done with one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum GcAction {
     IntoTrash,
     Restore,
     Remove,
 }
 
 struct Planned {
-    step: Step,
+    step: GcAction,
     topic: String,
-    place: Place,
+    place: ObjectKey,
     listed: Listed,
 }
 
@@ -151,7 +151,7 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             }
         };
         drop(progress);
-        let found = Found {
+        let found = GcReport {
             of,
             unreadable: read.tickets.unreadable_batches,
             read: read.topics,
@@ -203,9 +203,9 @@ impl GcPlan<'_> {
         let may_go = is_read && self.read.tickets.unreadable_batches == 0 && !self.args.restore;
         let claim = self.context.claim;
         let step = match own.is_trash {
-            true if is_named || self.args.restore => Step::Restore,
+            true if is_named || self.args.restore => GcAction::Restore,
             true if may_go && age > self.args.trash_for.max(claim.grace).max(YOUNGEST) => {
-                Step::Remove
+                GcAction::Remove
             }
             true => return,
             false if is_named => {
@@ -226,7 +226,7 @@ impl GcPlan<'_> {
                 of.young = of.young.saturating_add(1);
                 return;
             }
-            false => Step::IntoTrash,
+            false => GcAction::IntoTrash,
         };
         if self.steps.len() >= MOST_STEPS {
             self.is_full = true;
@@ -245,12 +245,12 @@ impl GcPlan<'_> {
 fn count(of: &mut BTreeMap<String, OfTopic>, planned: &Planned, moved: Moved) {
     let of = of.entry(planned.topic.clone()).or_default();
     let (objects, bytes) = match (planned.step, moved) {
-        (_, Moved::Gone) | (Step::Remove, Moved::Written) => return,
-        (Step::IntoTrash, Moved::Moved) => (&mut of.into_trash, Some(&mut of.into_trash_bytes)),
-        (Step::IntoTrash, Moved::Written) => (&mut of.written_again, None),
+        (_, Moved::Gone) | (GcAction::Remove, Moved::Written) => return,
+        (GcAction::IntoTrash, Moved::Moved) => (&mut of.into_trash, Some(&mut of.into_trash_bytes)),
+        (GcAction::IntoTrash, Moved::Written) => (&mut of.written_again, None),
         // It was in its place again, or is now.
-        (Step::Restore, Moved::Moved | Moved::Written) => (&mut of.restored, None),
-        (Step::Remove, Moved::Moved) => (&mut of.removed, Some(&mut of.removed_bytes)),
+        (GcAction::Restore, Moved::Moved | Moved::Written) => (&mut of.restored, None),
+        (GcAction::Remove, Moved::Moved) => (&mut of.removed, Some(&mut of.removed_bytes)),
     };
     *objects = objects.saturating_add(1);
     if let Some(bytes) = bytes {
@@ -293,13 +293,13 @@ async fn apply(
 async fn one(context: &ClaimContext<'_>, planned: &Planned) -> Result<Moved, Failure> {
     let Planned { place, listed, .. } = planned;
     match planned.step {
-        Step::IntoTrash => context.store.put_into_trash(place, listed).await,
-        Step::Restore => context.store.restore(place).await,
-        Step::Remove => context.store.remove_from_trash(place, listed).await,
+        GcAction::IntoTrash => context.store.put_into_trash(place, listed).await,
+        GcAction::Restore => context.store.restore(place).await,
+        GcAction::Remove => context.store.remove_from_trash(place, listed).await,
     }
 }
 
-struct Found {
+struct GcReport {
     of: BTreeMap<String, OfTopic>,
     read: BTreeSet<String>,
     unreadable: u64,
@@ -308,7 +308,7 @@ struct Found {
     failures: Vec<(String, Failure)>,
 }
 
-impl Found {
+impl GcReport {
     fn outcome(&self, args: &GcArgs) -> CommandOutput {
         let of = self.of.values();
         let is_any = of

@@ -17,8 +17,8 @@ use super::progress::Progress;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::batch::Headers;
-use crate::claim::{Class, OpenBatch, Place, Ticket, Unopened};
-use crate::cluster::{At, Cluster, NewRecord, Producer};
+use crate::claim::{Class, ObjectKey, OpenBatch, Ticket, Unopened};
+use crate::cluster::{Cluster, NewRecord, Position, Producer};
 use crate::codec::Decoders;
 use crate::findings::Commands;
 use crate::text::{counted, grouped, row, table};
@@ -137,8 +137,14 @@ async fn redriven(
     let mut decoders = Decoders::new();
     let mut found = HashSet::new();
     for partition in reader.partitions() {
-        let start = reader.offset(partition, At::Start).await.map_err(told)?;
-        let end = reader.offset(partition, At::End).await.map_err(told)?;
+        let start = reader
+            .offset(partition, Position::Start)
+            .await
+            .map_err(told)?;
+        let end = reader
+            .offset(partition, Position::End)
+            .await
+            .map_err(told)?;
         let mut batches = reader.batches(partition, start, end);
         while let Some(stored) = batches.next().await.map_err(told)? {
             match OpenBatch::open(&stored.bytes, MOST_BATCH_BYTES, &mut decoders) {
@@ -211,7 +217,11 @@ async fn one(
 }
 
 /// The object must outlive a record that begins again.
-async fn renew(context: &ClaimContext<'_>, ticket: &Ticket, place: &Place) -> Result<(), String> {
+async fn renew(
+    context: &ClaimContext<'_>,
+    ticket: &Ticket,
+    place: &ObjectKey,
+) -> Result<(), String> {
     let told = |failure| format!("the store: {failure}");
     let bytes = ticket.object_bytes.unwrap_or(ticket.size);
     let object = context.store.object(place, bytes).await.map_err(told)?;

@@ -13,10 +13,10 @@ use super::super::{FAILED, FINDINGS, FINE};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::batch::{Headers, RecordParts};
 use crate::claim::{
-    Class, Listed, MARK_HEADER, Namespace, OpenBatch, Place, Refuted, Ticket, Unopened, tickets,
+    Class, Listed, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket, Unopened, tickets,
 };
 use crate::cli::check::Output;
-use crate::cluster::{At, Cluster};
+use crate::cluster::{Cluster, Position};
 use crate::codec::Decoders;
 use crate::config::time_text;
 use crate::findings::Commands;
@@ -78,11 +78,11 @@ pub struct RedeemArgs {
 }
 
 /// A record that was found.
-struct Found {
+struct StoredRecord {
     batch: OpenBatch,
     parts: RecordParts,
     /// `None`: it does not bear the mark.
-    ticket: Option<Result<(Ticket, Place), Refuted>>,
+    ticket: Option<Result<(Ticket, ObjectKey), Refuted>>,
 }
 
 pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
@@ -165,7 +165,7 @@ async fn find(
     context: &ClaimContext<'_>,
     cluster: &Cluster,
     commands: &Commands,
-) -> Result<Found, String> {
+) -> Result<StoredRecord, String> {
     let told = |error| read_error(&error, commands);
     let Record {
         topic,
@@ -173,8 +173,14 @@ async fn find(
         offset,
     } = wanted;
     let mut reader = cluster.reader(topic).await.map_err(told)?;
-    let start = reader.offset(*partition, At::Start).await.map_err(told)?;
-    let end = reader.offset(*partition, At::End).await.map_err(told)?;
+    let start = reader
+        .offset(*partition, Position::Start)
+        .await
+        .map_err(told)?;
+    let end = reader
+        .offset(*partition, Position::End)
+        .await
+        .map_err(told)?;
     if !(start..end).contains(offset) {
         return Err(format!(
             "{topic}-{partition} holds offsets from {start} up to, not including, {end}"
@@ -199,7 +205,7 @@ async fn find(
     let (record, parts) = found.ok_or_else(gone)?;
     let namespace = context.namespace(&reader)?;
     let ticket = ticket(&batch, record, topic, &namespace, context);
-    Ok(Found {
+    Ok(StoredRecord {
         ticket,
         parts,
         batch,
@@ -212,14 +218,14 @@ fn ticket(
     topic: &str,
     namespace: &Namespace,
     context: &ClaimContext<'_>,
-) -> Option<Result<(Ticket, Place), Refuted>> {
+) -> Option<Result<(Ticket, ObjectKey), Refuted>> {
     tickets(batch, topic, namespace, &context.keys)
         .find(|found| found.record == record)
         .map(|found| found.ticket)
 }
 
 /// The id of the key that a record's mark names.
-fn signed_by(found: &Found) -> Option<String> {
+fn signed_by(found: &StoredRecord) -> Option<String> {
     let headers = Headers::of(&found.parts, found.batch.records());
     let bytes = headers.clone();
     let mut marks = headers.filter(|header| bytes.bytes(&header.name) == MARK_HEADER.as_bytes());
@@ -230,7 +236,7 @@ fn signed_by(found: &Found) -> Option<String> {
 fn inspected(
     wanted: &Record,
     context: &ClaimContext<'_>,
-    found: &Found,
+    found: &StoredRecord,
     object: Option<Option<Listed>>,
 ) -> CommandOutput {
     let length =

@@ -12,8 +12,8 @@ use serde_json::json;
 use super::progress::Progress;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
-use crate::claim::{Class, Failure, Namespace, OpenBatch, Place, Ticket, Unopened, tickets};
-use crate::cluster::{At, ReadError, TopicReader};
+use crate::claim::{Class, Failure, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
+use crate::cluster::{Position, ReadError, TopicReader};
 use crate::codec::Decoders;
 use crate::text::{counted, grouped, row, table};
 
@@ -125,8 +125,8 @@ impl Verifying<'_> {
         reader: &mut TopicReader,
         partition: i32,
     ) -> Result<(), ReadError> {
-        let from = reader.offset(partition, At::Start).await?;
-        let end = reader.offset(partition, At::End).await?;
+        let from = reader.offset(partition, Position::Start).await?;
+        let end = reader.offset(partition, Position::End).await?;
         let context = self.context;
         let sizes_only = self.args.sizes_only;
         let mut looking = FuturesUnordered::new();
@@ -175,7 +175,7 @@ impl Verifying<'_> {
         batch: &bytes::Bytes,
         partition: i32,
         decoders: &mut Decoders,
-    ) -> Vec<(i64, Ticket, Place)> {
+    ) -> Vec<(i64, Ticket, ObjectKey)> {
         let batch = match OpenBatch::open(batch, MOST_BATCH_BYTES, decoders) {
             Ok(batch) => batch,
             // No client's records, or all of them gone by compaction.
@@ -249,7 +249,7 @@ impl Verifying<'_> {
 async fn look(
     context: &ClaimContext<'_>,
     ticket: &Ticket,
-    place: &Place,
+    place: &ObjectKey,
     sizes_only: bool,
 ) -> Result<(), Failure> {
     if !sizes_only {

@@ -8,9 +8,9 @@ use super::super::check::Output;
 use super::super::{FAILED, FINDINGS, FINE, print};
 use crate::config::Config;
 use crate::findings::{self, ClusterFacts};
-use crate::policy::families::opening::{self, Step};
+use crate::policy::families::opening::{self, TopicChange};
 use crate::policy::topic_config::{self, Op};
-use crate::policy::{Blame, Change, GovernedKey, Manner, Policy, Refusal};
+use crate::policy::{Change, Enforcement, GovernedKey, Manner, Policy, Refusal};
 use crate::vocabulary::Action;
 
 /// What is to be set, by config; of one that nobody governs its name alone.
@@ -115,20 +115,20 @@ fn judge(config: &Config, facts: &ClusterFacts, change: &Change) -> Result<Confi
     let policy = policy.among(topics.chain([&change.name])).unwrap_or(policy);
     let rule = policy.rule_for(&change.name);
     let observes = policy.observes() || rule.is_some_and(|rule| rule.action == Action::Observe);
-    let blame = if observes {
-        Blame::Observed
+    let enforcement = if observes {
+        Enforcement::Observed
     } else {
-        Blame::Sizegate
+        Enforcement::Refused
     };
     let known = findings::governed::known(change, facts);
     let refusal = rule.and_then(|rule| {
         let breaches = topic_config::breaches(change, rule.topic_config.as_ref()?, Some(&known));
-        topic_config::refusal(String::new(), blame, change, &breaches, rule)
+        topic_config::refusal(String::new(), enforcement, change, &breaches, rule)
     });
     if let Some(refusal) = refusal {
         return Ok(outcome(observes, &refusal));
     }
-    let steps: Vec<Step> = findings::governed::step(change, facts)
+    let steps: Vec<TopicChange> = findings::governed::step(change, facts)
         .filter(|_| policy.names_families())
         .into_iter()
         .collect();
@@ -139,12 +139,13 @@ fn judge(config: &Config, facts: &ClusterFacts, change: &Change) -> Result<Confi
         for (at, opened) in found {
             let Some(step) = steps.get(*at) else { continue };
             let is_observed = observes || is_warning;
-            let blame = if is_observed {
-                Blame::Observed
+            let enforcement = if is_observed {
+                Enforcement::Observed
             } else {
-                Blame::Sizegate
+                Enforcement::Refused
             };
-            let refusal = opening::refusal(String::new(), blame, change, step, opened, headroom);
+            let refusal =
+                opening::refusal(String::new(), enforcement, change, step, opened, headroom);
             if let Some(refusal) = refusal {
                 return Ok(outcome(is_observed, &refusal));
             }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::tally::{Example, Found, ScanFinding, Tally, What};
+use super::tally::{Example, Occurrences, ScanFinding, Tally, What};
 use crate::policy::Size;
 use crate::text::{counted, grouped, row, table};
 use crate::vocabulary::Source;
@@ -100,7 +100,7 @@ fn sizes(tally: &Tally) -> String {
     table(&rows)
 }
 
-fn told(finding: &ScanFinding, found: &Found) -> String {
+fn told(finding: &ScanFinding, found: &Occurrences) -> String {
     let batches = counted(found.batches, "batch");
     let mut told = format!("{batches} at gate {}", finding.gate);
     if let Some(limit) = found.limit_bytes {

@@ -61,7 +61,7 @@ impl What {
 
 /// How often something was found, and where. A batch is counted once for each finding.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Found {
+pub(super) struct Occurrences {
     pub(super) batches: u64,
     pub(super) largest: Option<Size>,
     pub(super) limit_bytes: Option<u64>,
@@ -97,7 +97,7 @@ pub(super) struct Tally {
     pub(super) offloaded_bytes: u64,
     /// In the order of [`MEASURED`].
     sizes: [Sketch; MEASURED.len()],
-    pub(super) found: BTreeMap<ScanFinding, Found>,
+    pub(super) found: BTreeMap<ScanFinding, Occurrences>,
     /// What is inside one batch in so many is measured.
     pub(super) sample: u64,
     most_examples: usize,
@@ -336,7 +336,7 @@ impl Tally {
     }
 }
 
-impl Found {
+impl Occurrences {
     /// Each has the first places of those it saw, so that the first of both are among them.
     fn merge(&mut self, other: Self, most_examples: usize) {
         self.batches.increase_by(other.batches);
@@ -423,14 +423,14 @@ impl Output for Walk<'_> {
 mod tests {
     use super::*;
 
-    fn found(partition: i32, offsets: &[i64], largest: u64) -> Found {
+    fn found(partition: i32, offsets: &[i64], largest: u64) -> Occurrences {
         let example = |offset: &i64| Example {
             partition,
             offset: *offset,
             record: None,
             size: None,
         };
-        Found {
+        Occurrences {
             batches: offsets.len() as u64,
             largest: Some(Size::Exact(largest)),
             limit_bytes: Some(10),

@@ -9,8 +9,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::cluster::Topic;
 use crate::cluster::limits::{LearnedLimit, Origin};
-use crate::cluster::topic::Reading;
-use crate::findings::{BrokerFacts, Cleanup, Kept, Setting, SettingSource, Step, TopicFacts};
+use crate::cluster::topic::TopicConfigs;
+use crate::findings::{BrokerFacts, Cleanup, Kept, Setting, SettingSource, Synonym, TopicFacts};
 use crate::vocabulary::{
     CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
     MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
@@ -103,7 +103,7 @@ fn setting<T: Copy>(
     read: fn(&str) -> Option<T>,
 ) -> Option<Setting<T>> {
     let step = |value: Option<&StrBytes>, source: i8| {
-        Some(Step {
+        Some(Synonym {
             value: read(value?.as_str())?,
             source: SettingSource::from_protocol(source)?,
         })
@@ -112,7 +112,7 @@ fn setting<T: Copy>(
         .synonyms
         .iter()
         .filter_map(|synonym| step(synonym.value.as_ref(), synonym.source));
-    let chain: Vec<Step<T>> = chain.collect();
+    let chain: Vec<Synonym<T>> = chain.collect();
     if chain.is_empty() {
         return Setting::new(
             step(config.value.as_ref(), config.config_source)
@@ -124,7 +124,10 @@ fn setting<T: Copy>(
 }
 
 /// The facts of a topic as the running control plane knows them: without the chain behind the broker's value.
-pub(in crate::cluster) fn known_facts(topic: &Topic, inherited: Option<Reading>) -> TopicFacts {
+pub(in crate::cluster) fn known_facts(
+    topic: &Topic,
+    inherited: Option<TopicConfigs>,
+) -> TopicFacts {
     let own = topic.reading();
     let inherited = inherited.unwrap_or_default();
     let setting = |limit: Option<LearnedLimit>, below: Option<LearnedLimit>| {
@@ -132,11 +135,11 @@ pub(in crate::cluster) fn known_facts(topic: &Topic, inherited: Option<Reading>)
         if limit.origin == Origin::BrokerDefault {
             return Some(Setting::of(limit.bytes, SettingSource::Broker));
         }
-        let below = below.map(|below| Step {
+        let below = below.map(|below| Synonym {
             value: below.bytes,
             source: SettingSource::Broker,
         });
-        let own = Step {
+        let own = Synonym {
             value: limit.bytes,
             source: SettingSource::Topic,
         };

@@ -21,9 +21,9 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
         ("closes at the configs", ApiKey::DescribeConfigs, || {
             Reply::Close
         }),
-        ("is gone in mid-answer", ApiKey::Metadata, half),
+        ("is gone in mid-response", ApiKey::Metadata, half),
         (
-            "is gone in mid-answer of the configs",
+            "is gone in mid-response of the configs",
             ApiKey::DescribeConfigs,
             half,
         ),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::gaps;
 use crate::families::{Alignment, Family, Member, Membership};
 use crate::policy::topic_config::{Fields, key_name, opening, written};
-use crate::policy::{Blame, Change, GovernedKey, Learned, Manner, Policy, Refusal, Value};
+use crate::policy::{Change, Enforcement, GovernedKey, Learned, Manner, Policy, Refusal, Value};
 use crate::text::grouped;
 use crate::vocabulary::{Gate, Source};
 
@@ -31,7 +31,7 @@ pub struct InForce {
 
 /// A topic of a request: before and after.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct TopicChange {
     /// The topic.
     pub topic: Arc<str>,
     /// `None`: it comes into being.
@@ -74,7 +74,7 @@ pub enum Opening {
 
 /// What a request would do to families.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct FamilyVerdict {
     /// Steps that are to be refused, by their number, each with what it would open.
     pub refused: BTreeMap<usize, Vec<Opened>>,
     /// Steps that pass and are worth a word.
@@ -83,8 +83,12 @@ pub struct Verdict {
 
 /// Judges the steps of one request together: what one would open another may close. `policy` has the families with all
 /// topics that would come into being; `known` is what is in force for every other topic.
-pub fn judge(policy: &Policy, steps: &[Step], known: &dyn Fn(&str) -> Option<InForce>) -> Verdict {
-    let mut verdict = Verdict::default();
+pub fn judge(
+    policy: &Policy,
+    steps: &[TopicChange],
+    known: &dyn Fn(&str) -> Option<InForce>,
+) -> FamilyVerdict {
+    let mut verdict = FamilyVerdict::default();
     let mut active: BTreeSet<usize> = (0..steps.len()).collect();
     let topics = steps.iter().enumerate();
     let by_topic: HashMap<&str, usize> = topics.map(|(at, step)| (&*step.topic, at)).collect();
@@ -112,7 +116,7 @@ pub fn judge(policy: &Policy, steps: &[Step], known: &dyn Fn(&str) -> Option<InF
 /// The topics as they would be with the steps that are still active.
 struct World<'a> {
     policy: &'a Policy,
-    steps: &'a [Step],
+    steps: &'a [TopicChange],
     by_topic: &'a HashMap<&'a str, usize>,
     active: &'a BTreeSet<usize>,
     known: &'a dyn Fn(&str) -> Option<InForce>,
@@ -259,14 +263,14 @@ impl World<'_> {
 /// The refusal of a change that would open gaps; `None` where it opens none.
 pub fn refusal(
     id: String,
-    blame: Blame,
+    enforcement: Enforcement,
     change: &Change,
-    step: &Step,
+    step: &TopicChange,
     opened: &[Opened],
     headroom_bytes: u64,
 ) -> Option<Refusal> {
     let first = opened.first()?;
-    let mut text = opening(blame, change);
+    let mut text = opening(enforcement, change);
     let is_main = first.main == step.topic;
     let other = if is_main { &first.member } else { &first.main };
     let (key, value, limit_bytes) = match &first.kind {

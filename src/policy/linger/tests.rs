@@ -217,7 +217,7 @@ fn slow_responses_throttling_full_pipelines_and_slow_lines_explain_a_wait() {
     let mut line = Line::used(0);
     line.in_flight = 4;
     line.sends(1_000, 2_000, 1, LARGE);
-    assert!(line.found.is_empty(), "one more answer to wait for");
+    assert!(line.found.is_empty(), "one more response to wait for");
 
     let mut line = Line::used(0);
     line.request(100, 1_990);

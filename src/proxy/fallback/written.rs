@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::LostAt;
 use crate::claim::OpenBatch;
 use crate::claim::fallen::FallenFrom;
-use crate::cluster::{At, Cluster, ReadError};
+use crate::cluster::{Cluster, Position, ReadError};
 use crate::codec::Decoders;
 
 /// No batch of ours is larger uncompressed.
@@ -41,8 +41,14 @@ async fn read(cluster: &Cluster, topic: &str, most: usize) -> Result<HashSet<Los
     let mut decoders = Decoders::new();
     let mut found = HashSet::new();
     for partition in partitions {
-        let start = reader.offset(partition, At::Start).await.map_err(told)?;
-        let end = reader.offset(partition, At::End).await.map_err(told)?;
+        let start = reader
+            .offset(partition, Position::Start)
+            .await
+            .map_err(told)?;
+        let end = reader
+            .offset(partition, Position::End)
+            .await
+            .map_err(told)?;
         let from = start.max(end.saturating_sub(each));
         let mut batches = reader.batches(partition, from, end);
         while let Some(stored) = batches.next().await.map_err(told)? {

@@ -55,7 +55,7 @@ impl Partition {
 }
 
 /// Where something is served, and to whom.
-pub(super) struct At<'a> {
+pub(super) struct ServedTo<'a> {
     pub shared: &'a Shared,
     pub client: &'a ClientInfo,
     pub topic: &'a TopicHandle,
@@ -67,7 +67,12 @@ pub(super) struct At<'a> {
 
 impl Returns {
     /// The first batch of a partition is served. `Some`: for the how manieth time, to a consumer that is stuck.
-    pub(super) fn first(&mut self, at: &At<'_>, of: &mut Partition, is_large: bool) -> Option<u64> {
+    pub(super) fn first(
+        &mut self,
+        at: &ServedTo<'_>,
+        of: &mut Partition,
+        is_large: bool,
+    ) -> Option<u64> {
         let consumer = self.consumer(at.shared, at.client);
         let joins = at.shared.stuck.groups.joins_of(consumer);
         let is_reset = || !self.resets.is_empty() && self.resets.remove(&partition(at));
@@ -79,7 +84,7 @@ impl Returns {
     /// A large batch behind the first one is served.
     pub(super) fn behind(
         &mut self,
-        at: &At<'_>,
+        at: &ServedTo<'_>,
         of: &mut Partition,
         base_offset: i64,
     ) -> Option<u64> {
@@ -90,7 +95,7 @@ impl Returns {
 
     fn large(
         &mut self,
-        at: &At<'_>,
+        at: &ServedTo<'_>,
         of: &mut Partition,
         begins: bool,
         behind: Option<i64>,
@@ -134,7 +139,7 @@ impl Returns {
     }
 }
 
-fn partition(at: &At<'_>) -> u64 {
+fn partition(at: &ServedTo<'_>) -> u64 {
     at.shared
         .stuck
         .partition(at.topic.name.as_bytes(), at.partition)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::choose::{Chosen, Settlement, State, Ticket};
+use super::choose::{Chosen, ChosenTicket, Settlement, State};
 use super::scan::Batch;
 use super::{FAILED, Job};
 use crate::claim::fallen::ERROR;
@@ -161,7 +161,7 @@ fn replacement(job: &Job, of: &Chosen) -> Replacement {
     }
 }
 
-fn fate(ticket: &Ticket) -> Option<Delivery> {
+fn fate(ticket: &ChosenTicket) -> Option<Delivery> {
     let State::Settled(outcome) = &ticket.state else {
         return None;
     };

@@ -25,11 +25,11 @@ pub(super) struct Chosen {
     pub batches: usize,
     /// Records of the batch behind them.
     pub records: u32,
-    pub tickets: Vec<Ticket>,
+    pub tickets: Vec<ChosenTicket>,
 }
 
 /// A ticket that is to be redeemed.
-pub(super) struct Ticket {
+pub(super) struct ChosenTicket {
     /// Its batch.
     pub batch: usize,
     /// Its record.
@@ -154,7 +154,7 @@ fn choose_records(
     of: &Opened,
     (at, batch): (usize, &WithTickets),
     room: &mut Room<'_>,
-    chosen: &mut Vec<Ticket>,
+    chosen: &mut Vec<ChosenTicket>,
 ) -> (bool, u32) {
     let mut tickets = batch.tickets.iter().peekable();
     for (record, parts) in batch.batch.parts() {
@@ -173,7 +173,7 @@ fn choose_records(
                 room.is_any |= is_asked;
             }
             Some((_, Judged::Unclear(failure))) => {
-                chosen.push(Ticket {
+                chosen.push(ChosenTicket {
                     batch: at,
                     record,
                     at: place(of, batch, &parts, None),
@@ -184,7 +184,7 @@ fn choose_records(
             Some((_, Judged::Sound(wanted))) => {
                 let lost = place(of, batch, &parts, Some(wanted));
                 if let Some(state) = room.fallen(&lost) {
-                    chosen.push(Ticket {
+                    chosen.push(ChosenTicket {
                         batch: at,
                         record,
                         at: lost,
@@ -203,7 +203,7 @@ fn choose_records(
                 room.was_must |= must;
                 room.spend(bytes);
                 let is_failing = waiting.failing().is_some();
-                chosen.push(Ticket {
+                chosen.push(ChosenTicket {
                     batch: at,
                     record,
                     at: lost,

@@ -65,11 +65,11 @@ pub(crate) struct Candidate {
 struct Stored {
     range: Range<usize>,
     header: Option<BatchHeader>,
-    kind: Kind,
+    kind: TicketSign,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum TicketSign {
     /// It holds no ticket, or none that anybody may redeem.
     Opaque,
     /// The mark's name is among its bytes.
@@ -117,7 +117,7 @@ fn candidate(
     let aborted = layout.aborted.get(partition.aborted.clone());
     let aborted = aborted.filter(|_| is_committed).unwrap_or_default();
     let batches = batches(frame, records, aborted);
-    if batches.iter().all(|batch| batch.kind == Kind::Opaque) {
+    if batches.iter().all(|batch| batch.kind == TicketSign::Opaque) {
         return None;
     }
     let of_partition = of_topic.partitions.get(&partition.index);
@@ -146,9 +146,9 @@ fn batches(frame: &[u8], records: Range<usize>, aborted: &[Aborted]) -> Vec<Stor
         let header = BatchHeader::read(batch)
             .ok()
             .filter(|header| header.magic == 2);
-        let kind = header.map_or(Kind::Opaque, |header| {
+        let kind = header.map_or(TicketSign::Opaque, |header| {
             if open.is_aborted(&header, batch) {
-                Kind::Opaque
+                TicketSign::Opaque
             } else {
                 kind(&header, batch)
             }
@@ -172,20 +172,20 @@ fn batch_bytes(rest: &[u8]) -> Option<usize> {
     (bytes >= UP_TO_MAGIC_BYTES && bytes <= rest.len()).then_some(bytes)
 }
 
-fn kind(header: &BatchHeader, batch: &[u8]) -> Kind {
+fn kind(header: &BatchHeader, batch: &[u8]) -> TicketSign {
     if header.is_control() {
-        return Kind::Opaque;
+        return TicketSign::Opaque;
     }
     match header.codec() {
-        None => Kind::Opaque,
+        None => TicketSign::Opaque,
         Some(Codec::None) => {
             let payload = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
             match memmem::find(payload, MARK_HEADER.as_bytes()) {
-                Some(_) => Kind::Marked,
-                None => Kind::Opaque,
+                Some(_) => TicketSign::Marked,
+                None => TicketSign::Opaque,
             }
         }
-        Some(_) => Kind::Compressed,
+        Some(_) => TicketSign::Compressed,
     }
 }
 
@@ -287,9 +287,11 @@ pub(super) enum Judged {
 pub(super) async fn open(job: &mut Job, deadline: Instant) -> Option<Vec<Opened>> {
     let candidates = std::mem::take(&mut job.candidates);
     let all = candidates.iter().flat_map(|of| &of.batches);
-    let compressed = all.clone().any(|batch| batch.kind == Kind::Compressed);
+    let compressed = all
+        .clone()
+        .any(|batch| batch.kind == TicketSign::Compressed);
     let bytes: usize = all
-        .filter(|batch| batch.kind != Kind::Opaque)
+        .filter(|batch| batch.kind != TicketSign::Opaque)
         .map(|batch| batch.range.len())
         .sum();
     let (shared, frame) = (Arc::clone(&job.shared), job.frame.clone());
@@ -322,11 +324,11 @@ fn most_bytes(shared: &Shared) -> u64 {
 /// What opening each batch makes.
 fn needs(frame: &[u8], of: &Candidate, most_bytes: u64, decoders: &mut Decoders) -> Vec<u64> {
     let need = |batch: &Stored| match batch.kind {
-        Kind::Compressed => {
+        TicketSign::Compressed => {
             let bytes = frame.get(batch.range.clone()).unwrap_or_default();
             OpenBatch::made_bytes(bytes, most_bytes, decoders).unwrap_or(0)
         }
-        Kind::Opaque | Kind::Marked => 0,
+        TicketSign::Opaque | TicketSign::Marked => 0,
     };
     of.batches.iter().map(need).collect()
 }
@@ -410,9 +412,9 @@ fn open_one(
             .get(stored.range.clone())
             .map(|part| frame.slice_ref(part));
         let made = match (stored.kind, &bytes) {
-            (Kind::Opaque, _) | (_, None) => None,
-            (Kind::Marked, Some(bytes)) => OpenBatch::open(bytes, u64::MAX, decoders).ok(),
-            (Kind::Compressed, Some(bytes)) => match room {
+            (TicketSign::Opaque, _) | (_, None) => None,
+            (TicketSign::Marked, Some(bytes)) => OpenBatch::open(bytes, u64::MAX, decoders).ok(),
+            (TicketSign::Compressed, Some(bytes)) => match room {
                 Some(room) => {
                     let batch = OpenBatch::open(bytes, most_bytes, decoders).ok();
                     batch.map(|batch| batch.held_by(room))

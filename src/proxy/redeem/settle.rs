@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::choose::{Chosen, Settlement, State, Ticket};
+use super::choose::{Chosen, ChosenTicket, Settlement, State};
 use super::scan::{Batch, Judged};
 use super::{Job, Times};
 use crate::batch::{Headers, RecordParts};
@@ -66,7 +66,7 @@ fn others(job: &Job, chosen: &[Chosen]) -> bool {
 
 /// What the partition waits for was tried in vain.
 fn is_failing(of: &Chosen) -> bool {
-    let waits = |ticket: &&Ticket| match &ticket.state {
+    let waits = |ticket: &&ChosenTicket| match &ticket.state {
         State::Waits(waiting) => waiting.failing().is_none(),
         State::Falls => true,
         State::Unclear(_) | State::Settled(_) => false,
@@ -89,7 +89,7 @@ fn goes_out(chosen: &[Chosen]) -> bool {
 fn one(
     job: &Job,
     of: &Chosen,
-    ticket: &Ticket,
+    ticket: &ChosenTicket,
     which: Which,
 ) -> Option<impl Future<Output = (Which, Settlement)> + use<>> {
     let waiting = match &ticket.state {

@@ -46,7 +46,7 @@ pub(in crate::proxy) enum Close {
         /// Its bytes.
         request_bytes: u32,
     },
-    /// A refused Produce with acks 0: closing is the only answer it can have.
+    /// A refused Produce with acks 0: closing is the only response it can have.
     RefusedWithoutResponse,
     /// No broker to talk to.
     Unreachable(io::Error),
@@ -80,12 +80,12 @@ impl Close {
             Self::ByClient => "client_closed",
             Self::ByBroker => "broker_closed",
             Self::MalformedRequest(_) => "malformed_request",
-            Self::MalformedResponse(_) => "malformed_answer",
+            Self::MalformedResponse(_) => "malformed_response",
             Self::Foreign(_) => "foreign_protocol",
             Self::Plaintext(_) => "plaintext",
             Self::NoTls(_) => "tls",
             Self::FrameTooLarge { .. } => "frame_too_large",
-            Self::RefusedWithoutResponse => "refused_without_answer",
+            Self::RefusedWithoutResponse => "refused_without_response",
             Self::Unreachable(_) => "broker_unreachable",
             Self::Idle => "idle",
             Self::HeadLate => "head_late",

@@ -10,8 +10,10 @@ use crate::error_code::{
     DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
     is_retriable,
 };
-use crate::policy::{Blame, Library, Limit, Place, Refusal, Size, Violation, batch_of};
-use crate::proxy::oversized::Found;
+use crate::policy::{
+    Enforcement, Library, Limit, Refusal, Size, TopicPartition, Violation, batch_of,
+};
+use crate::proxy::oversized::OversizedContents;
 use crate::proxy::topics::TopicHandle;
 use crate::proxy::verdict::{Refused, Sent};
 use crate::proxy::{ClientInfo, Shared};
@@ -39,15 +41,15 @@ impl Explainer<'_> {
         &self,
         head: &FrameHead,
         passes: bool,
-        found: Found,
+        found: OversizedContents,
     ) -> Option<Vec<Refused>> {
         let (request_bytes, version) = (head.request_bytes, head.api_version);
-        let (action, blame, error_code, reason) = if passes {
-            (Action::Observe, Blame::Observed, 0, "observed")
+        let (action, enforcement, error_code, reason) = if passes {
+            (Action::Observe, Enforcement::Observed, 0, "observed")
         } else {
             (
                 Action::Reject,
-                Blame::Sizegate,
+                Enforcement::Refused,
                 MESSAGE_TOO_LARGE,
                 "answered",
             )
@@ -81,13 +83,13 @@ impl Explainer<'_> {
                 .metrics
                 .topic(known.as_ref().map_or(telemetry::OTHER, |known| &known.name));
             metrics.violation(Gate::Frame, Source::Rule, action);
-            let place = Place {
+            let place = TopicPartition {
                 topic: topic.into(),
                 partition,
             };
             let refusal = Refusal::new(
                 self.shared.next_refusal_id(),
-                blame,
+                enforcement,
                 place,
                 violation,
                 None,

@@ -114,7 +114,7 @@ enum Waiting {
         admission: Admission,
     },
     /// What the verdict on a request that sets configs needs to know.
-    Configs(configs::Pending),
+    Configs(configs::PendingConfigs),
 }
 
 /// A request in hand: whole, and not judged yet.

@@ -29,7 +29,7 @@ use crate::wire::{Malformed, Reader, Reason, api, api_versions, fetch};
 
 /// Length prefix and correlation id.
 pub(super) const HEAD_BYTES: usize = 8;
-/// The largest answer that is held to be rewritten: a Produce response for 100,000 partitions has 4 MB.
+/// The largest response that is held to be rewritten: a Produce response for 100,000 partitions has 4 MB.
 const LONGEST_HELD: usize = 64 * 1024 * 1024;
 /// The longest broker list, and the longest tail of a Fetch response.
 const LONGEST_ADDRESSES: usize = 4 * 1024 * 1024;
@@ -291,7 +291,7 @@ impl Session {
         }
     }
 
-    /// Answers made here go out as soon as everything before them has.
+    /// Responses made here go out as soon as everything before them has.
     fn place_made(&mut self) {
         while !self.responses.is_busy() {
             let Some((expected, bytes)) = self.in_flight.take_made() else {
@@ -366,7 +366,7 @@ impl Session {
         Ok(())
     }
 
-    /// The response in hand is over: count it, and let answers made here follow.
+    /// The response in hand is over: count it, and let responses made here follow.
     fn end_response(&mut self) {
         self.to_client.set_more(false);
         match std::mem::take(&mut self.responses.intake) {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::proxy::ClientInfo;
-use crate::proxy::in_flight::{Claim, Response};
+use crate::proxy::in_flight::{Response, SaslIdentity};
 use crate::wire::Malformed;
 use crate::wire::api::{self, FrameHead};
 use crate::wire::sasl::{self, Mechanism};
@@ -43,7 +43,7 @@ impl Exchange {
         }
     }
 
-    fn claim(&mut self, head: &FrameHead, frame: &[u8]) -> Result<Option<Claim>, Malformed> {
+    fn claim(&mut self, head: &FrameHead, frame: &[u8]) -> Result<Option<SaslIdentity>, Malformed> {
         let Some(mechanism) = self.mechanism else {
             return Ok(None);
         };
@@ -54,12 +54,17 @@ impl Exchange {
                 self.claimed.insert(name).clone()
             }
         };
-        Ok(name.map(|name| Claim { mechanism, name }))
+        Ok(name.map(|name| SaslIdentity { mechanism, name }))
     }
 }
 
 /// The broker's response to a claim.
-pub(super) fn on_authenticated(who: &mut ClientInfo, frame: &[u8], version: i16, claim: Claim) {
+pub(super) fn on_authenticated(
+    who: &mut ClientInfo,
+    frame: &[u8],
+    version: i16,
+    claim: SaslIdentity,
+) {
     match sasl::is_authenticated(frame, version, claim.mechanism) {
         Ok(true) => who.learn_principal(claim.name),
         Ok(false) => {}

@@ -10,7 +10,9 @@ use super::measure::with_scratch;
 use super::{Judge, Measured, Outcome};
 use crate::batch::BATCH_HEADER_BYTES;
 use crate::inspect::{DeepLimits, Judgement};
-use crate::policy::{Blame, CodecRefused, CodecRule, Place, Refusal, Size, Violation, setting_for};
+use crate::policy::{
+    CodecRefused, CodecRule, Enforcement, Refusal, Size, TopicPartition, Violation, setting_for,
+};
 use crate::proxy::ClientInfo;
 use crate::vocabulary::{Action, Codec, Gate};
 
@@ -18,7 +20,7 @@ use crate::vocabulary::{Action, Codec, Gate};
 const LEAST_GAIN_PERCENT: u64 = 5;
 
 /// What the gate says of a batch.
-enum Found {
+enum CodecVerdict {
     Within,
     /// The broker refuses it for something else, or it must be decoded first.
     Left,
@@ -35,9 +37,9 @@ impl Evaluation<'_> {
         bytes: &[u8],
     ) -> Outcome {
         match self.judge_codec(&mut measured, partition_entry, records, bytes) {
-            Found::Within => Outcome::Within(measured),
-            Found::Left => Outcome::Pass,
-            Found::Over(violation) => Outcome::Over(measured, violation),
+            CodecVerdict::Within => Outcome::Within(measured),
+            CodecVerdict::Left => Outcome::Pass,
+            CodecVerdict::Over(violation) => Outcome::Over(measured, violation),
         }
     }
 
@@ -54,7 +56,8 @@ impl Evaluation<'_> {
             return;
         }
         let proof = measured.proof;
-        if let Found::Over(violation) = self.judge_codec(measured, partition_entry, records, bytes)
+        if let CodecVerdict::Over(violation) =
+            self.judge_codec(measured, partition_entry, records, bytes)
         {
             measured.also.push(violation);
         }
@@ -68,14 +71,14 @@ impl Evaluation<'_> {
         partition_entry: usize,
         records: Range<usize>,
         bytes: &[u8],
-    ) -> Found {
+    ) -> CodecVerdict {
         let topic = Arc::clone(&measured.topic);
         let Some(rule) = &topic.policy.codecs else {
-            return Found::Within;
+            return CodecVerdict::Within;
         };
         let is_small = |size| matches!(size, Some(Size::Exact(bytes)) if bytes <= rule.above_bytes);
         if rule.allows(measured.facts.codec) || is_small(measured.facts.uncompressed) {
-            return Found::Within;
+            return CodecVerdict::Within;
         }
         let entry = partition_entry.saturating_add(self.partitions());
         let limits = limits(rule);
@@ -89,9 +92,9 @@ impl Evaluation<'_> {
         measured.proof = Some(inspection.proof);
         let known = measured.facts.uncompressed;
         let violation = match inspection.finding {
-            Judgement::Within => return Found::Within,
+            Judgement::Within => return CodecVerdict::Within,
             // The broker refuses it for its checksum.
-            Judgement::BadCrc => return Found::Left,
+            Judgement::BadCrc => return CodecVerdict::Left,
             Judgement::Over(over) => {
                 let size = known.unwrap_or(over.size);
                 measured.facts.uncompressed = Some(size);
@@ -111,11 +114,11 @@ impl Evaluation<'_> {
                     limits,
                     look: Look::VERDICT,
                 });
-                return Found::Left;
+                return CodecVerdict::Left;
             }
         };
         let Some(violation) = violation else {
-            return Found::Within;
+            return CodecVerdict::Within;
         };
         measured.gain = gain(rule, measured, bytes);
         let is_pointless = violation.unreadable.is_none()
@@ -123,9 +126,9 @@ impl Evaluation<'_> {
                 .gain
                 .is_some_and(|(_, percent)| percent < LEAST_GAIN_PERCENT);
         if rule.unless_incompressible && is_pointless {
-            return Found::Within;
+            return CodecVerdict::Within;
         }
-        Found::Over(violation)
+        CodecVerdict::Over(violation)
     }
 }
 
@@ -160,7 +163,7 @@ impl Judge {
         measured: &Measured,
         violation: Violation,
         partition: i32,
-        blame: Blame,
+        enforcement: Enforcement,
         client: &ClientInfo,
     ) -> Refusal {
         let Measured { topic, facts, .. } = measured;
@@ -168,10 +171,10 @@ impl Judge {
             Some(rule) if violation.limit.gate == Gate::Codec => rule,
             _ => {
                 let shared = &self.shared;
-                return shared.refusal(topic, *facts, violation, partition, blame, client);
+                return shared.refusal(topic, *facts, violation, partition, enforcement, client);
             }
         };
-        let place = Place {
+        let place = TopicPartition {
             topic: Arc::clone(&topic.name),
             partition,
         };
@@ -182,7 +185,7 @@ impl Judge {
             .map_or_else(|| remedy(rule, client), str::to_owned);
         let refused = CodecRefused {
             id: self.shared.next_refusal_id(),
-            blame,
+            enforcement,
             place,
             facts: *facts,
             gain: measured.gain,

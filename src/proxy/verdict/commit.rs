@@ -14,7 +14,7 @@ use crate::batch::BatchHeader;
 use crate::claim::{Class, Failure, MARK_HEADER};
 use crate::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
 use crate::inspect::key_of;
-use crate::policy::{self, Arrival, Blame, LoopDetector, ResendKey, Violation};
+use crate::policy::{self, Arrival, Enforcement, LoopDetector, ResendKey, Violation};
 use crate::proxy::ClientInfo;
 use crate::proxy::refusal_topic::shown;
 use crate::proxy::topics::TopicHandle;
@@ -324,7 +324,7 @@ impl Judge {
             .metrics
             .violation(violation.limit.gate, violation.limit.source, Action::Reject);
         let key = self.key_of_record(measured, &violation, batch);
-        let refusal = self.refusal(measured, violation, partition, Blame::Sizegate, client);
+        let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
         self.shared
             .report(&refusal, error_code, is_loop, key, client);
         PartitionResult::refused(partition, error_code, refusal.text, flagged)
@@ -347,18 +347,18 @@ impl Judge {
         };
         let also = also.into_iter().map(|violation| (violation, true));
         for (violation, is_beside) in std::iter::once((violation, false)).chain(also) {
-            let blame = match (would_offload(&violation), is_beside) {
-                (false, false) => Blame::Observed,
-                (false, true) => Blame::AlsoObserved,
-                (true, false) => Blame::WouldOffload,
-                (true, true) => Blame::AlsoWouldOffload,
+            let enforcement = match (would_offload(&violation), is_beside) {
+                (false, false) => Enforcement::Observed,
+                (false, true) => Enforcement::AlsoObserved,
+                (true, false) => Enforcement::WouldOffload,
+                (true, true) => Enforcement::AlsoWouldOffload,
             };
             let limit = &violation.limit;
             topic
                 .metrics
                 .violation(limit.gate, limit.source, Action::Observe);
             let key = self.key_of_record(measured, &violation, batch);
-            let refusal = self.refusal(measured, violation, partition, blame, client);
+            let refusal = self.refusal(measured, violation, partition, enforcement, client);
             if is_beside {
                 self.shared.report_beside(&refusal, key, client);
             } else {

@@ -20,7 +20,7 @@ pub(crate) struct Gathered {
     pub names: bool,
     /// Topics and learned limits were confirmed.
     pub limits: bool,
-    said: Option<Box<Said>>,
+    said: Option<Box<Confirmations>>,
     /// The broker's limit of a whole request was read.
     pub frame: bool,
     /// What it is, where it may be read.
@@ -34,7 +34,7 @@ pub(crate) struct Gathered {
 
 /// What was said of topics that were asked for.
 #[derive(Debug, Default)]
-struct Said {
+struct Confirmations {
     /// Topics that could not be confirmed: the cluster did not answer, or does not let us see them.
     unseen: BTreeSet<Arc<str>>,
     /// Topics that the broker says it does not have.

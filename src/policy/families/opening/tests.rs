@@ -39,16 +39,16 @@ fn stores(word: &str) -> InForce {
     }
 }
 
-fn changed(topic: &str, before: InForce, after: InForce) -> Step {
-    Step {
+fn changed(topic: &str, before: InForce, after: InForce) -> TopicChange {
+    TopicChange {
         topic: topic.into(),
         before: Some(before),
         after,
     }
 }
 
-fn created(topic: &str, after: InForce) -> Step {
-    Step {
+fn created(topic: &str, after: InForce) -> TopicChange {
+    TopicChange {
         topic: topic.into(),
         before: None,
         after,
@@ -65,7 +65,7 @@ fn aligned(topic: &str) -> Option<InForce> {
 }
 
 /// The steps refused, and those warned of, each with the members that would not fit.
-fn judged(alignment: &str, steps: &[Step]) -> [Vec<(usize, Vec<String>)>; 2] {
+fn judged(alignment: &str, steps: &[TopicChange]) -> [Vec<(usize, Vec<String>)>; 2] {
     let verdict = judge(&policy(alignment), steps, &aligned);
     [verdict.refused, verdict.warned].map(|by_step| {
         let members = |found: Vec<Opened>| found.iter().map(|gap| gap.member.to_string()).collect();
@@ -186,7 +186,7 @@ fn nothing_is_said_of_what_is_not_known_or_of_no_family() {
     assert_eq!(judged("enforce", &[stranger]), [vec![], vec![]]);
 }
 
-fn told(step: &Step, manner: Manner) -> Option<String> {
+fn told(step: &TopicChange, manner: Manner) -> Option<String> {
     let policy = policy("enforce");
     let verdict = judge(&policy, std::slice::from_ref(step), &aligned);
     let change = Change {
@@ -197,7 +197,7 @@ fn told(step: &Step, manner: Manner) -> Option<String> {
     };
     let opened = verdict.refused.get(&0).cloned().unwrap_or_default();
     let id = "0f3a".to_owned();
-    refusal(id, Blame::Sizegate, &change, step, &opened, HEADROOM).map(|refusal| refusal.text)
+    refusal(id, Enforcement::Refused, &change, step, &opened, HEADROOM).map(|refusal| refusal.text)
 }
 
 #[test]

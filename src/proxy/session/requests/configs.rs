@@ -9,25 +9,25 @@ use bytes::Bytes;
 
 use super::{Session, Waiting};
 use crate::proxy::budget::Lease;
-use crate::proxy::governed::{self, Decision, Facts, Look};
+use crate::proxy::governed::{self, Deciding, Decision, Facts};
 use crate::proxy::in_flight::Response;
 use crate::proxy::session::Close;
 use crate::proxy::session::buffers::BUFFER_BYTES;
 use crate::wire::Malformed;
 use crate::wire::api::{self, FrameHead};
-use crate::wire::config_requests::{Kind, Layout};
+use crate::wire::config_requests::{ConfigApi, Layout};
 use crate::wire::config_response::{self, RefusedResource};
 use crate::wire::splice::Piece;
 
 /// A request whose verdict waits for what the cluster says.
-pub(crate) struct Pending {
+pub(crate) struct PendingConfigs {
     head: FrameHead,
     frame: Bytes,
     lease: Lease,
     gathering: Pin<Box<dyn Future<Output = Facts> + Send>>,
 }
 
-impl Pending {
+impl PendingConfigs {
     /// What was read, once it was.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Facts> {
         self.gathering.as_mut().poll(cx)
@@ -41,7 +41,7 @@ pub(crate) fn merged(
     version: i16,
     refused: &[RefusedResource],
 ) -> Result<Bytes, Malformed> {
-    match Kind::of(api_key, version) {
+    match ConfigApi::of(api_key, version) {
         Some(kind) => config_response::merge(&frame, kind, version, refused).map(Bytes::from),
         None => Ok(frame),
     }
@@ -50,7 +50,7 @@ pub(crate) fn merged(
 impl Session {
     /// The request sets configs, and something governs them. One in a version that no broker has passes.
     pub(super) fn governs(&self, head: &FrameHead) -> bool {
-        Kind::of(head.api_key, head.api_version).is_some()
+        ConfigApi::of(head.api_key, head.api_version).is_some()
             && self.shared.policy.load().governs_configs()
     }
 
@@ -62,7 +62,7 @@ impl Session {
         mut lease: Lease,
         facts: Option<&Facts>,
     ) {
-        let Some(kind) = Kind::of(head.api_key, head.api_version) else {
+        let Some(kind) = ConfigApi::of(head.api_key, head.api_version) else {
             return;
         };
         let layout = match Layout::read(&frame, kind, head.api_version) {
@@ -71,20 +71,20 @@ impl Session {
         };
         self.who.learn_client_id(api::frame_client_id(&frame));
         match governed::decide(&self.shared, &self.who, &layout, &frame, facts) {
-            Look::Wish(wish) => {
+            Deciding::ToRead(to_read) => {
                 // The frame keeps the worker's buffer meanwhile.
                 if lease.is_empty() {
                     lease = self.shared.budget.charge(BUFFER_BYTES);
                 }
-                let gathering = Box::pin(governed::gather(Arc::clone(&self.shared), wish));
-                self.requests.waiting = Some(Waiting::Configs(Pending {
+                let gathering = Box::pin(governed::gather(Arc::clone(&self.shared), to_read));
+                self.requests.waiting = Some(Waiting::Configs(PendingConfigs {
                     head,
                     frame,
                     lease,
                     gathering,
                 }));
             }
-            Look::Decided(decision) => {
+            Deciding::Decided(decision) => {
                 self.carry_out_configs(head, frame, &layout, decision);
                 self.to_upstream.hold(lease);
             }
@@ -92,8 +92,8 @@ impl Session {
     }
 
     /// What was waited for is here.
-    pub(super) fn on_configs_known(&mut self, pending: Pending, facts: Facts) {
-        let Pending {
+    pub(super) fn on_configs_known(&mut self, pending: PendingConfigs, facts: Facts) {
+        let PendingConfigs {
             head, frame, lease, ..
         } = pending;
         self.on_configs(head, frame, lease, Some(&facts));

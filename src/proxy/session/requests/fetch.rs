@@ -19,7 +19,7 @@ use crate::wire::api::{self, FrameHead};
 use crate::wire::fetch_request::Layout;
 use crate::wire::fetch_response::error_response;
 use crate::wire::produce::TopicKey;
-use crate::wire::share_fetch::{Refusal, TopicEntry, refusing, topics};
+use crate::wire::share_fetch::{ShareRefusal, ShareTopic, refusing, topics};
 use crate::wire::{Malformed, fetch};
 
 const NO_SHARE_GROUPS: &str = "sizegate: large values of this topic lie in an object store, and share groups cannot be \
@@ -113,7 +113,7 @@ impl Session {
         };
         let policy = self.shared.policy.load();
         self.judge.topics.follow(&policy, &self.who);
-        let refused: Vec<(&TopicEntry, Refusal<'_>)> = asked
+        let refused: Vec<(&ShareTopic, ShareRefusal<'_>)> = asked
             .iter()
             .filter_map(|topic| Some((topic, self.share_refusal(topic)?)))
             .collect();
@@ -127,13 +127,13 @@ impl Session {
         self.expect(&head, Response::Made(made.into()));
     }
 
-    fn share_refusal(&mut self, topic: &TopicEntry) -> Option<Refusal<'static>> {
+    fn share_refusal(&mut self, topic: &ShareTopic) -> Option<ShareRefusal<'static>> {
         match self
             .judge
             .topics
             .resolve(&self.shared, TopicKey::Id(topic.id))
         {
-            Resolved::Topic(handle) => handle.policy.redeem.is_some().then_some(Refusal {
+            Resolved::Topic(handle) => handle.policy.redeem.is_some().then_some(ShareRefusal {
                 error_code: TOPIC_AUTHORIZATION_FAILED,
                 text: NO_SHARE_GROUPS,
             }),
@@ -145,7 +145,7 @@ impl Session {
                 claims.handle().spawn(async move {
                     let _ = shared.cluster.find_topic_at(TopicName::Id(id), None).await;
                 });
-                Some(Refusal {
+                Some(ShareRefusal {
                     error_code: UNKNOWN_TOPIC_ID,
                     text: "sizegate: which topic has this id is not known yet",
                 })

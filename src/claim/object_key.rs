@@ -38,9 +38,9 @@ labelled! {
 
 /// Where one object lies, below the store's own folder.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Place(String);
+pub struct ObjectKey(String);
 
-impl Place {
+impl ObjectKey {
     /// The key below the store's folder, with `/` between its parts.
     pub fn key(&self) -> &str {
         &self.0
@@ -67,7 +67,7 @@ pub fn prefix_of(key: &str) -> &str {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnKey {
     /// Where it is, or was before it was put into the trash.
-    pub place: Place,
+    pub place: ObjectKey,
     /// It lies in the trash.
     pub is_trash: bool,
 }
@@ -133,7 +133,7 @@ impl Namespace {
             .and_then(|name| name.strip_prefix('/'));
         let name = kept.unwrap_or(name);
         is_name(name).then(|| OwnKey {
-            place: Place(format!("{}{topic}/{name}", self.root())),
+            place: ObjectKey(format!("{}{topic}/{name}", self.root())),
             is_trash: kept.is_some(),
         })
     }
@@ -151,10 +151,10 @@ impl Namespace {
         form: ObjectForm,
         digest: &Digest,
         now: SystemTime,
-    ) -> Place {
+    ) -> ObjectKey {
         let prefix = self.prefix(topic);
         let suffix = form.suffix();
-        Place(match layout {
+        ObjectKey(match layout {
             Layout::Day => format!("{prefix}dt={}/{digest}{suffix}", day(now)),
             Layout::Content => format!("{prefix}{digest}{suffix}"),
             Layout::Event => format!("{prefix}{}{suffix}", Uuid::new_v4()),
@@ -162,13 +162,13 @@ impl Namespace {
     }
 
     /// A place for trying the store, which no topic has.
-    pub fn trial(&self) -> Place {
+    pub fn trial(&self) -> ObjectKey {
         let cluster = encoded(&self.cluster);
-        Place(format!("{cluster}/{TRIAL}/{}", Uuid::new_v4()))
+        ObjectKey(format!("{cluster}/{TRIAL}/{}", Uuid::new_v4()))
     }
 
     /// What a ticket says of a place.
-    pub fn uri(&self, place: &Place) -> String {
+    pub fn uri(&self, place: &ObjectKey) -> String {
         format!("{}/{}", self.base, place.0)
     }
 
@@ -182,7 +182,7 @@ impl Namespace {
         uri: &str,
         form: ObjectForm,
         digest: &Digest,
-    ) -> Result<Place, ForeignUri> {
+    ) -> Result<ObjectKey, ForeignUri> {
         let key = uri
             .strip_prefix(&self.base)
             .and_then(|rest| rest.strip_prefix('/'))
@@ -196,7 +196,7 @@ impl Namespace {
             None => name == digest.hex() || is_uuid(name),
         };
         if is_ours {
-            Ok(Place(key.to_owned()))
+            Ok(ObjectKey(key.to_owned()))
         } else {
             Err(ForeignUri)
         }
