@@ -4,7 +4,7 @@
 //! spent, sessions wait in order; nobody is refused for it. Small frames have a queue and a share of their own,
 //! so that a few clients that are slow over large ones do not stop everybody. Where waiting could never end
 //! (every byte is held by somebody who waits), the first in a queue is let in over the budget: one frame of each
-//! kind at most.
+//! lane at most.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use prometheus::IntCounter;
 use tokio::sync::oneshot;
 
-use crate::count::{Count as _, total};
+use crate::count::Count as _;
 
 #[cfg(test)]
 mod tests;
@@ -37,18 +37,22 @@ pub struct Budget {
     waits: IntCounter,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     used: usize,
-    small: Lane,
-    large: Lane,
+    /// From small frames to large ones: a frame goes into the first that takes it.
+    lanes: [Lane; 2],
     /// Numbers those who come to wait.
     next_ticket: u64,
 }
 
-/// Frames of one kind.
-#[derive(Debug, Default)]
+/// Frames up to one size.
+#[derive(Debug)]
 struct Lane {
+    /// The largest frame that it takes.
+    frame_bytes: usize,
+    /// Its frames are let in while no more than this is used, by anybody.
+    room_bytes: usize,
     /// Let in and not yet given back.
     admitted: usize,
     /// By ticket: the first in line is the first here, and whoever gives up leaves without a search.
@@ -64,19 +68,27 @@ struct Turn {
 
 /// What a lease is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum Purpose {
     /// Bytes that are here already.
     Backlog,
-    SmallFrame,
-    LargeFrame,
+    /// A frame that its lane has let in.
+    Frame,
 }
 
 impl Budget {
     /// A budget of `limit` bytes that counts how often somebody waited.
     pub fn new(limit: usize, waits: IntCounter) -> Arc<Self> {
+        let lanes = [
+            Lane::new(limit / SMALL, limit),
+            Lane::new(usize::MAX, limit.saturating_sub(limit / RESERVE)),
+        ];
         Arc::new(Self {
             limit,
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                used: 0,
+                lanes,
+                next_ticket: 0,
+            }),
             used: AtomicUsize::new(0),
             waiting: AtomicUsize::new(0),
             waits,
@@ -103,65 +115,45 @@ impl Budget {
         let mut state = self.lock();
         state.used.increase_by(bytes);
         self.publish(&state);
-        Lease::new(self, bytes, Kind::Backlog)
+        Lease::new(self, bytes, Purpose::Backlog)
     }
 
     /// Spends the bytes of a frame before they are read, if nobody waits and they fit.
     pub fn try_admit(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
-        let kind = self.kind(bytes);
         let mut state = self.lock();
-        if !state.lane(kind).queue.is_empty() || !self.fits(&mut state, bytes, kind) {
+        let State { used, lanes, .. } = &mut *state;
+        let lane = lane_for(lanes, bytes);
+        if !lane.queue.is_empty() || !lane.take(bytes, used) {
             return None;
         }
-        Some(self.take(&mut state, bytes, kind))
+        self.publish(&state);
+        Some(Lease::new(self, bytes, Purpose::Frame))
     }
 
     /// Waits in turn for the bytes of a frame.
     pub fn admit(self: &Arc<Self>, bytes: usize) -> Admission {
         self.waits.inc();
         let (admit, lease) = oneshot::channel();
-        let kind = self.kind(bytes);
         let mut state = self.lock();
         let ticket = state.next_ticket;
         state.next_ticket = ticket.wrapping_add(1);
-        state.lane(kind).queue.insert(ticket, Turn { bytes, admit });
+        lane_for(&mut state.lanes, bytes)
+            .queue
+            .insert(ticket, Turn { bytes, admit });
         // Bytes may have come back between the attempt and the place in the queue.
         self.let_in(state);
         Admission {
             budget: Arc::clone(self),
             lease,
-            place: Some((kind, ticket)),
+            place: Some((bytes, ticket)),
         }
     }
 
-    const fn kind(&self, bytes: usize) -> Kind {
-        if bytes <= self.limit / SMALL {
-            Kind::SmallFrame
-        } else {
-            Kind::LargeFrame
-        }
-    }
-
-    fn fits(&self, state: &mut State, bytes: usize, kind: Kind) -> bool {
-        let room = match kind {
-            Kind::LargeFrame => self.limit.saturating_sub(self.limit / RESERVE),
-            Kind::SmallFrame | Kind::Backlog => self.limit,
-        };
-        state.used.saturating_add(bytes) <= room || state.lane(kind).admitted == 0
-    }
-
-    fn take(self: &Arc<Self>, state: &mut State, bytes: usize, kind: Kind) -> Lease {
-        state.used.increase_by(bytes);
-        state.lane(kind).admitted.increment();
-        self.publish(state);
-        Lease::new(self, bytes, kind)
-    }
-
-    fn give_back(self: &Arc<Self>, bytes: usize, kind: Kind) {
+    fn give_back(self: &Arc<Self>, bytes: usize, purpose: Purpose) {
         let mut state = self.lock();
         state.used.decrease_by(bytes);
-        if kind != Kind::Backlog {
-            state.lane(kind).admitted.decrement();
+        if purpose == Purpose::Frame {
+            lane_for(&mut state.lanes, bytes).admitted.decrement();
         }
         self.let_in(state);
     }
@@ -169,13 +161,14 @@ impl Budget {
     /// Admits from the front of each queue what now fits.
     fn let_in(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
-        for kind in [Kind::SmallFrame, Kind::LargeFrame] {
-            while let Some((ticket, turn)) = state.lane(kind).queue.pop_first() {
-                if !self.fits(&mut state, turn.bytes, kind) {
-                    state.lane(kind).queue.insert(ticket, turn);
+        let State { used, lanes, .. } = &mut *state;
+        for lane in lanes {
+            while let Some((ticket, turn)) = lane.queue.pop_first() {
+                if !lane.take(turn.bytes, used) {
+                    lane.queue.insert(ticket, turn);
                     break;
                 }
-                admitted.push((turn.admit, self.take(&mut state, turn.bytes, kind)));
+                admitted.push((turn.admit, Lease::new(self, turn.bytes, Purpose::Frame)));
             }
         }
         self.publish(&state);
@@ -188,7 +181,7 @@ impl Budget {
 
     fn publish(&self, state: &State) {
         self.used.store(state.used, Ordering::Relaxed);
-        let waiting = total([state.small.queue.len(), state.large.queue.len()]);
+        let waiting = state.lanes.iter().map(|lane| lane.queue.len()).sum();
         self.waiting.store(waiting, Ordering::Relaxed);
     }
 
@@ -197,12 +190,30 @@ impl Budget {
     }
 }
 
-impl State {
-    fn lane(&mut self, kind: Kind) -> &mut Lane {
-        match kind {
-            Kind::SmallFrame | Kind::Backlog => &mut self.small,
-            Kind::LargeFrame => &mut self.large,
+/// The lane of a frame of so many bytes.
+fn lane_for([narrower @ .., widest]: &mut [Lane; 2], bytes: usize) -> &mut Lane {
+    let narrow = narrower.iter_mut().find(|lane| bytes <= lane.frame_bytes);
+    narrow.unwrap_or(widest)
+}
+
+impl Lane {
+    const fn new(frame_bytes: usize, room_bytes: usize) -> Self {
+        Self {
+            frame_bytes,
+            room_bytes,
+            admitted: 0,
+            queue: BTreeMap::new(),
         }
+    }
+
+    /// Lets a frame in and adds it to what is `used`, if there is room or it is the only one of this lane.
+    fn take(&mut self, bytes: usize, used: &mut usize) -> bool {
+        let fits = used.saturating_add(bytes) <= self.room_bytes || self.admitted == 0;
+        if fits {
+            used.increase_by(bytes);
+            self.admitted.increment();
+        }
+        fits
     }
 }
 
@@ -212,22 +223,22 @@ pub struct Lease {
     parts: Vec<Part>,
 }
 
-/// Bytes of one kind.
+/// Bytes for one purpose.
 #[derive(Debug)]
 struct Part {
     budget: Arc<Budget>,
     bytes: usize,
-    kind: Kind,
+    purpose: Purpose,
 }
 
 impl Lease {
-    fn new(budget: &Arc<Budget>, bytes: usize, kind: Kind) -> Self {
+    fn new(budget: &Arc<Budget>, bytes: usize, purpose: Purpose) -> Self {
         let budget = Arc::clone(budget);
         Self {
             parts: vec![Part {
                 budget,
                 bytes,
-                kind,
+                purpose,
             }],
         }
     }
@@ -250,7 +261,7 @@ impl Lease {
 
 impl Drop for Part {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes, self.kind);
+        self.budget.give_back(self.bytes, self.purpose);
     }
 }
 
@@ -259,8 +270,8 @@ impl Drop for Part {
 pub struct Admission {
     budget: Arc<Budget>,
     lease: oneshot::Receiver<Lease>,
-    /// Where it waits; `None` once it has been served.
-    place: Option<(Kind, u64)>,
+    /// Its bytes and its ticket; `None` once it has been served.
+    place: Option<(usize, u64)>,
 }
 
 impl Future for Admission {
@@ -276,12 +287,16 @@ impl Future for Admission {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let Some((kind, ticket)) = self.place else {
+        let Some((bytes, ticket)) = self.place else {
             return;
         };
         self.lease.close();
         let mut state = self.budget.lock();
-        if state.lane(kind).queue.remove(&ticket).is_some() {
+        if lane_for(&mut state.lanes, bytes)
+            .queue
+            .remove(&ticket)
+            .is_some()
+        {
             // The next in line may fit where this one did not.
             self.budget.let_in(state);
         }
