@@ -30,7 +30,7 @@ use crate::error_code::{
 use crate::findings::{BrokerFacts, ClusterFacts, Commands, Resource, TopicFacts, Unseen};
 use crate::net::deadline_in;
 use crate::vocabulary::SOCKET_REQUEST_MAX_BYTES;
-use settings::{BROKER_KEYS, TOPIC_KEYS, fill, fill_broker};
+use settings::{BROKER, TOPIC};
 
 pub(super) use settings::known_facts;
 
@@ -201,7 +201,7 @@ async fn describe_topics(
     for page in facts.topics.chunks_mut(PAGE) {
         let resources = page
             .iter()
-            .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &TOPIC_KEYS));
+            .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &TOPIC.names()));
         let results = describe(link, resources.collect()).await?;
         let by_name: HashMap<&str, &DescribeConfigsResult> = results
             .iter()
@@ -215,7 +215,7 @@ async fn describe_topics(
             {
                 0 => {
                     if let Some(result) = by_name.get(&*topic.name) {
-                        fill(topic, &result.configs);
+                        TOPIC.fill(topic, &result.configs);
                     }
                 }
                 // Deleted since it was listed.
@@ -267,7 +267,7 @@ async fn describe_brokers(
             let deadline = deadline_in(OPEN_DEADLINE);
             let response = match shared.open(&address, deadline).await {
                 Ok(mut link) => {
-                    let wanted = resource(RESOURCE_BROKER, &node_id.to_string(), &BROKER_KEYS);
+                    let wanted = resource(RESOURCE_BROKER, &node_id.to_string(), &BROKER.names());
                     describe(&mut link, vec![wanted]).await
                 }
                 Err(error) => Err(error),
@@ -283,7 +283,7 @@ async fn describe_brokers(
             ..BrokerFacts::default()
         };
         match response.as_deref().map(<[_]>::first) {
-            Ok(Some(result)) if result.error_code == 0 => fill_broker(&mut broker, &result.configs),
+            Ok(Some(result)) if result.error_code == 0 => BROKER.fill(&mut broker, &result.configs),
             Ok(Some(result)) if FORBIDDEN.contains(&result.error_code) => forbidden.push(node_id),
             Ok(result) => unseen.push(Unseen {
                 what: format!(
@@ -330,7 +330,7 @@ pub(super) async fn read_socket_limit(
         .results
         .iter()
         .filter(|result| result.error_code == 0);
-    read.for_each(|result| fill_broker(&mut broker, &result.configs));
+    read.for_each(|result| BROKER.fill(&mut broker, &result.configs));
     Ok(broker
         .socket_request_max_bytes
         .map(|setting| setting.value()))

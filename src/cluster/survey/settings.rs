@@ -2,6 +2,7 @@
 //!
 //! Invariant: a setting keeps the whole chain it was chosen from, as far as it is told.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -17,73 +18,54 @@ use crate::vocabulary::{
     SOCKET_REQUEST_MAX_BYTES,
 };
 
-pub(super) const TOPIC_KEYS: [&str; 7] = [
-    MAX_MESSAGE_BYTES,
-    SEGMENT_BYTES,
-    COMPRESSION_TYPE,
-    MAX_DECOMPRESSED_MESSAGE_BYTES,
-    RETENTION_MS,
-    SEGMENT_MS,
-    CLEANUP_POLICY,
-];
+/// The configs that are asked of a topic or a broker: each by its name, with what it sets of the facts.
+pub(super) struct Table<Facts: 'static>(&'static [Row<Facts>]);
 
-const REPLICA_FETCH_MAX_BYTES: &str = "replica.fetch.max.bytes";
-const REPLICA_FETCH_RESPONSE_MAX_BYTES: &str = "replica.fetch.response.max.bytes";
-const FETCH_MAX_BYTES: &str = "fetch.max.bytes";
-const LOG_SEGMENT_BYTES: &str = "log.segment.bytes";
-pub(super) const BROKER_KEYS: [&str; 7] = [
-    MESSAGE_MAX_BYTES,
-    LOG_SEGMENT_BYTES,
-    COMPRESSION_TYPE,
-    SOCKET_REQUEST_MAX_BYTES,
-    REPLICA_FETCH_MAX_BYTES,
-    REPLICA_FETCH_RESPONSE_MAX_BYTES,
-    FETCH_MAX_BYTES,
-];
+type Row<Facts> = (&'static str, fn(&mut Facts, &DescribeConfigsResourceResult));
 
-pub(super) fn fill(topic: &mut TopicFacts, configs: &[DescribeConfigsResourceResult]) {
-    for config in configs {
-        match config.name.as_str() {
-            MAX_MESSAGE_BYTES => topic.max_message_bytes = setting(config, number),
-            SEGMENT_BYTES => topic.segment_bytes = setting(config, number),
-            MAX_DECOMPRESSED_MESSAGE_BYTES => {
-                topic.max_decompressed_message_bytes = setting(config, number);
+#[rustfmt::skip]
+pub(super) const TOPIC: Table<TopicFacts> = Table(&[
+    (MAX_MESSAGE_BYTES, |topic, config| topic.max_message_bytes = setting(config, number)),
+    (SEGMENT_BYTES, |topic, config| topic.segment_bytes = setting(config, number)),
+    (COMPRESSION_TYPE, |topic, config| topic.compression_type = setting(config, CompressionType::from_label)),
+    (MAX_DECOMPRESSED_MESSAGE_BYTES, |topic, config| topic.max_decompressed_message_bytes = setting(config, number)),
+    (RETENTION_MS, |topic, config| topic.kept.retention_ms = in_force(config, number)),
+    (SEGMENT_MS, |topic, config| topic.kept.segment_ms = in_force(config, number)),
+    (CLEANUP_POLICY, |topic, config| topic.kept.cleanup = in_force(config, Cleanup::read)),
+]);
+
+#[rustfmt::skip]
+pub(super) const BROKER: Table<BrokerFacts> = Table(&[
+    (MESSAGE_MAX_BYTES, |broker, config| broker.message_max_bytes = setting(config, number)),
+    ("log.segment.bytes", |broker, config| broker.log_segment_bytes = setting(config, number)),
+    (COMPRESSION_TYPE, |broker, config| broker.compression_type = setting(config, CompressionType::from_label)),
+    (SOCKET_REQUEST_MAX_BYTES, |broker, config| broker.socket_request_max_bytes = setting(config, number)),
+    ("replica.fetch.max.bytes", |broker, config| broker.replica_fetch_max_bytes = setting(config, number)),
+    ("replica.fetch.response.max.bytes", |broker, config| broker.replica_fetch_response_max_bytes = setting(config, number)),
+    ("fetch.max.bytes", |broker, config| broker.fetch_max_bytes = setting(config, number)),
+]);
+
+impl<Facts> Table<Facts> {
+    /// What is asked for.
+    pub(super) fn names(&self) -> Vec<&'static str> {
+        self.0.iter().map(|(name, _)| *name).collect()
+    }
+
+    /// Takes what a response says.
+    pub(super) fn fill(&self, facts: &mut Facts, configs: &[DescribeConfigsResourceResult]) {
+        for config in configs {
+            if let Some((_, set)) = self
+                .0
+                .iter()
+                .find(|(name, _)| *name == config.name.as_str())
+            {
+                set(facts, config);
             }
-            COMPRESSION_TYPE => {
-                topic.compression_type = setting(config, CompressionType::from_label)
-            }
-            RETENTION_MS => topic.kept.retention_ms = in_force(config, milliseconds),
-            SEGMENT_MS => topic.kept.segment_ms = in_force(config, milliseconds),
-            CLEANUP_POLICY => topic.kept.cleanup = in_force(config, Cleanup::read),
-            _ => {}
         }
     }
 }
 
-pub(super) fn fill_broker(broker: &mut BrokerFacts, configs: &[DescribeConfigsResourceResult]) {
-    for config in configs {
-        let place = match config.name.as_str() {
-            MESSAGE_MAX_BYTES => &mut broker.message_max_bytes,
-            LOG_SEGMENT_BYTES => &mut broker.log_segment_bytes,
-            SOCKET_REQUEST_MAX_BYTES => &mut broker.socket_request_max_bytes,
-            REPLICA_FETCH_MAX_BYTES => &mut broker.replica_fetch_max_bytes,
-            REPLICA_FETCH_RESPONSE_MAX_BYTES => &mut broker.replica_fetch_response_max_bytes,
-            FETCH_MAX_BYTES => &mut broker.fetch_max_bytes,
-            COMPRESSION_TYPE => {
-                broker.compression_type = setting(config, CompressionType::from_label);
-                continue;
-            }
-            _ => continue,
-        };
-        *place = setting(config, number);
-    }
-}
-
-fn number(value: &str) -> Option<u64> {
-    value.parse().ok()
-}
-
-fn milliseconds(value: &str) -> Option<i64> {
+fn number<T: FromStr>(value: &str) -> Option<T> {
     value.parse().ok()
 }
 
