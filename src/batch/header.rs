@@ -37,6 +37,7 @@ pub struct BatchHeader {
 
 impl BatchHeader {
     /// Reads the 61 bytes; says nothing of what follows them.
+    #[inline]
     pub fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         let r = &mut Reader::new(bytes);
         Ok(Self {

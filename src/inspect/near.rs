@@ -28,10 +28,9 @@ impl NearGates {
 
     /// The gates, in their order.
     pub fn gates(self) -> impl Iterator<Item = Gate> {
-        Gate::ALL
-            .iter()
-            .copied()
-            .filter(move |gate| self.has(*gate))
+        // Nearly always there is none.
+        let all = if self == Self::NONE { &[] } else { Gate::ALL };
+        all.iter().copied().filter(move |gate| self.has(*gate))
     }
 }
 

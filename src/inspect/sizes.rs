@@ -77,12 +77,11 @@ impl SizesTally {
         self.largest
     }
 
-    /// Each bound with the number of sizes above the bound before and not above it; none for what exceeds all.
-    pub fn by_bound(&self) -> impl Iterator<Item = (Option<u64>, u32)> {
+    /// How many are in each bucket, up to that of the largest.
+    pub fn by_bucket(&self) -> &[u32] {
         self.under
-            .into_iter()
-            .enumerate()
-            .map(|(at, count)| (SIZE_BOUNDS_BYTES.get(at).copied(), count))
+            .get(..=size_bucket(self.largest))
+            .unwrap_or_default()
     }
 
     /// One more.
@@ -108,6 +107,11 @@ impl SizesTally {
 mod tests {
     use super::*;
 
+    fn by_bound(tally: &SizesTally) -> impl Iterator<Item = (Option<u64>, u32)> {
+        let buckets = tally.by_bucket().iter().enumerate();
+        buckets.map(|(at, count)| (SIZE_BOUNDS_BYTES.get(at).copied(), *count))
+    }
+
     #[test]
     fn a_size_falls_under_the_smallest_bound_that_it_does_not_exceed() {
         for (bytes, bound) in [
@@ -124,17 +128,16 @@ mod tests {
         ] {
             let mut tally = SizesTally::default();
             tally.add(bytes);
-            let under: Vec<_> = tally.by_bound().filter(|(_, count)| *count > 0).collect();
+            let under: Vec<_> = by_bound(&tally).filter(|(_, count)| *count > 0).collect();
             assert_eq!(under, [(bound, 1)], "{bytes}");
         }
     }
 
     #[test]
     fn bounds_of_size_classes_ascend() {
-        let bounds: Vec<_> = SizesTally::default()
-            .by_bound()
-            .map_while(|(bound, _)| bound)
-            .collect();
+        let mut tally = SizesTally::default();
+        tally.add(u64::MAX);
+        let bounds: Vec<_> = by_bound(&tally).map_while(|(bound, _)| bound).collect();
         assert_eq!(bounds.len(), BOUNDS);
         assert!(bounds.is_sorted_by(|a, b| a < b));
     }

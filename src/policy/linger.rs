@@ -231,14 +231,14 @@ impl<T> LingerWatch<T> {
         throttled: Duration,
     ) -> Option<Suspect<T>> {
         self.epoch?;
-        let now_ms = self.ms(now);
-        let is_slow = now_ms.saturating_sub(self.ms(asked)) > SLACK_MS;
+        let (asked_ms, now_ms) = (self.ms(asked), self.ms(now));
+        let is_slow = now_ms.saturating_sub(asked_ms) > SLACK_MS;
         if is_slow || !throttled.is_zero() {
             let throttled_ms = i64::try_from(throttled.as_millis()).unwrap_or(i64::MAX);
             self.kept_until_ms = self.kept_until_ms.max(now_ms.saturating_add(throttled_ms));
         }
         // The response to an earlier request says nothing about the one that is pending.
-        if self.ms(asked) < self.begun_ms {
+        if asked_ms < self.begun_ms {
             return None;
         }
         self.pending.take()

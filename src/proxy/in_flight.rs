@@ -10,8 +10,9 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::claim_fetches::FetchAsked;
-use super::verdict::{Refused, SentBatches};
+use super::verdict::{Refused, SentBatches, Stored};
 use crate::count::{Count as _, total};
+use crate::wire::api::FrameHead;
 use crate::wire::config_response::RefusedResource;
 use crate::wire::sasl::Mechanism;
 use crate::wire::{Malformed, Reason};
@@ -38,6 +39,20 @@ pub(super) struct Expected {
     pub since: Instant,
     /// How it is answered.
     pub response: Response,
+}
+
+impl Expected {
+    /// The response to a request that was read at `since`.
+    pub(super) const fn new(head: &FrameHead, since: Instant, response: Response) -> Self {
+        Self {
+            correlation_id: head.correlation_id,
+            api_key: head.api_key,
+            api_version: head.api_version,
+            request_bytes: head.request_bytes,
+            since,
+            response,
+        }
+    }
 }
 
 /// How a request is answered.
@@ -78,6 +93,14 @@ pub(super) struct Produced {
 }
 
 impl Produced {
+    /// Of a request of which nothing was refused.
+    pub(super) const fn whole(sent: SentBatches) -> Self {
+        Self {
+            sent,
+            refused: Vec::new(),
+        }
+    }
+
     /// About the memory it takes.
     fn remembered_bytes(&self) -> usize {
         let refused = self.refused.iter().map(Refused::remembered_bytes);
@@ -156,6 +179,7 @@ impl InFlight {
     }
 
     /// A request was read.
+    #[inline]
     pub(super) fn expect(&mut self, expected: Expected) {
         match &expected.response {
             Response::Made(bytes) => self.made_bytes.increase_by(bytes.len()),
@@ -171,6 +195,27 @@ impl InFlight {
             Response::Forwarded | Response::Token | Response::Authenticate(_) => {}
         }
         self.expected.push_back(expected);
+    }
+
+    /// The next response, if it is to a Produce of which nothing was refused.
+    pub(super) fn next_unrefused(&self) -> Option<&Expected> {
+        self.expected.front().filter(|next| {
+            matches!(&next.response, Response::Produce(produced) if produced.refused.is_empty())
+        })
+    }
+
+    /// That response has come, and tells of no error.
+    pub(super) fn end_produce(&mut self, stored: &mut Stored) {
+        if let Some(Expected {
+            response: Response::Produce(produced),
+            ..
+        }) = &mut self.expected.pop_front()
+        {
+            self.remembered_bytes
+                .decrease_by(produced.remembered_bytes());
+            stored.take(&mut produced.sent);
+        }
+        self.shrink();
     }
 
     /// The next response, if it was made here.

@@ -16,6 +16,7 @@ mod measure;
 mod offload;
 mod outcome;
 mod repeated;
+mod same_shape;
 mod sampling;
 mod sent;
 mod trial;
@@ -35,7 +36,7 @@ pub(super) use self::gathered::{Confirmed, Gathered, Question, Step, Work};
 pub(super) use self::offload::{Offload, Ready, Stage, ToOffload};
 use self::outcome::{Evaluated, Measured, Outcome};
 use self::repeated::Repeated;
-pub(super) use self::sent::{Sent, SentBatches};
+pub(super) use self::sent::{Sent, SentBatches, Stored};
 pub use self::trial::{Fate, SharedConfirmed, Trial, Tried};
 use super::topics::{Resolved, TopicCache, TopicHandle};
 use super::{ClientInfo, Shared};
@@ -64,7 +65,7 @@ const MOST_ASKED: usize = 1000;
 /// Partitions for which a session keeps room between requests.
 const KEPT_PARTITIONS: usize = 256;
 
-/// A partition that was not.
+/// A partition that is not forwarded.
 #[derive(Debug)]
 pub(super) struct Refused {
     /// The topic as the request encodes it.

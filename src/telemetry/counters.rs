@@ -75,8 +75,9 @@ impl SizeHistogram {
     /// Counts the sizes of one batch's records at once.
     pub fn observe_tally(&self, tally: &SizesTally) {
         if tally.count() > 0 {
-            for (bound, count) in tally.by_bound().filter(|(_, count)| *count > 0) {
-                self.buckets.count_at(bound.unwrap_or(u64::MAX), count);
+            let buckets = self.buckets.counts.iter().zip(tally.by_bucket());
+            for (counted, count) in buckets.filter(|(_, count)| **count > 0) {
+                counted.fetch_add((*count).into(), Relaxed);
             }
             self.buckets.sum.fetch_add(tally.sum_bytes(), Relaxed);
             self.last.store(tally.last_bytes(), Relaxed);

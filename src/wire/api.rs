@@ -107,6 +107,14 @@ impl FrameHead {
     }
 }
 
+/// The response at the front of `here`, its length prefix included, if it is whole and bears this correlation id.
+pub fn whole_response(here: &[u8], correlation_id: i32) -> Option<&[u8]> {
+    let r = &mut Reader::new(here);
+    let response = r.bytes(false, "response").ok()??;
+    let is_expected = response.starts_with(&correlation_id.to_be_bytes());
+    here.get(..r.position()).filter(|_| is_expected)
+}
+
 /// A request's declared length, if a request can have it: Kafka closes on anything below a header.
 pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     match u32::try_from(declared) {

@@ -4,12 +4,14 @@
 //! Versions 0–13. Version 13 names topics by id instead of by name (KIP-516).
 
 mod ahead;
+mod shape;
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
 pub use self::ahead::Ahead;
+pub use self::shape::SameShape;
 use super::splice::{Piece, Pieces, chain_bytes};
 use super::{Malformed, Reader, Reason, api};
 
@@ -101,6 +103,8 @@ pub struct Layout {
     pub topics: Vec<TopicEntry>,
     /// All partition entries, in their order.
     pub partitions: Vec<PartitionEntry>,
+    /// The bytes between the correlation id and the only partition, where they are kept.
+    shape: Vec<u8>,
 }
 
 impl Layout {
@@ -126,6 +130,7 @@ impl Layout {
 
     /// Up to the count of topics.
     fn read_start(&mut self, r: &mut Reader<'_>, version: i16) -> Result<(), Malformed> {
+        self.shape.clear();
         self.topics.clear();
         self.partitions.clear();
         self.version = version;

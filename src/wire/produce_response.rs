@@ -108,7 +108,9 @@ pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malf
             }
             r.take(offsets_bytes(version), "offsets")?;
             if version >= FIRST_MESSAGE_VERSION {
-                read_record_errors(r, flexible)?;
+                if r.count(flexible, "record_errors")?.unwrap_or(0) > 0 {
+                    return Ok(None);
+                }
                 r.string(flexible, "error_message")?;
             }
             if flexible {

@@ -124,26 +124,31 @@ impl<'a> Reader<'a> {
     }
 
     /// INT8
+    #[inline]
     pub fn int8(&mut self, field: &'static str) -> Result<i8> {
         self.array(field).map(i8::from_be_bytes)
     }
 
     /// INT16
+    #[inline]
     pub fn int16(&mut self, field: &'static str) -> Result<i16> {
         self.array(field).map(i16::from_be_bytes)
     }
 
     /// INT32
+    #[inline]
     pub fn int32(&mut self, field: &'static str) -> Result<i32> {
         self.array(field).map(i32::from_be_bytes)
     }
 
     /// UINT32
+    #[inline]
     pub fn uint32(&mut self, field: &'static str) -> Result<u32> {
         self.array(field).map(u32::from_be_bytes)
     }
 
     /// INT64
+    #[inline]
     pub fn int64(&mut self, field: &'static str) -> Result<i64> {
         self.array(field).map(i64::from_be_bytes)
     }
@@ -159,6 +164,7 @@ impl<'a> Reader<'a> {
         self.long_unsigned_varint(field)
     }
 
+    #[inline(never)]
     fn long_unsigned_varint(&mut self, field: &'static str) -> Result<u32> {
         let mut value = 0u32;
         for shift in [0u32, 7, 14, 21, 28] {
@@ -178,6 +184,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A count of items that take at least one byte each: NULLABLE ARRAY or COMPACT NULLABLE ARRAY, null is `None`.
+    #[inline]
     pub fn count(&mut self, flexible: bool, field: &'static str) -> Result<Option<usize>> {
         let count = self.length(flexible, field)?;
         match count {
@@ -187,6 +194,7 @@ impl<'a> Reader<'a> {
     }
 
     /// BYTES or COMPACT BYTES, nullable.
+    #[inline]
     pub fn bytes(&mut self, flexible: bool, field: &'static str) -> Result<Option<&'a [u8]>> {
         match self.length(flexible, field)? {
             None => Ok(None),
@@ -195,6 +203,7 @@ impl<'a> Reader<'a> {
     }
 
     /// STRING or COMPACT STRING, nullable, as bytes: brokers take invalid UTF-8 in some places.
+    #[inline]
     pub fn string(&mut self, flexible: bool, field: &'static str) -> Result<Option<&'a [u8]>> {
         if flexible {
             return self.bytes(true, field);
@@ -215,6 +224,7 @@ impl<'a> Reader<'a> {
         Ok(tags)
     }
 
+    #[cold]
     fn skip_some_tags(&mut self, tags: u32, field: &'static str) -> Result<()> {
         for _ in 0..tags {
             self.unsigned_varint(field)?;

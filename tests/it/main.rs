@@ -88,6 +88,7 @@ mod reload;
 mod remedies;
 mod replicas;
 mod rules_hold;
+mod same_shape;
 mod scan;
 mod soak;
 mod spring_chain;

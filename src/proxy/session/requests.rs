@@ -419,13 +419,6 @@ impl Session {
 
     /// `since`: when the request was read.
     pub(super) fn expect_since(&mut self, head: &FrameHead, since: Instant, response: Response) {
-        self.in_flight.expect(Expected {
-            correlation_id: head.correlation_id,
-            api_key: head.api_key,
-            api_version: head.api_version,
-            request_bytes: head.request_bytes,
-            since,
-            response,
-        });
+        self.in_flight.expect(Expected::new(head, since, response));
     }
 }

@@ -2,12 +2,12 @@
 //! carry addresses, merges refusals in, and passes everything else on as it comes.
 
 mod fetched;
+mod produced;
 mod redeemed;
 mod runs;
 
 use std::io;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -19,11 +19,9 @@ use super::runs::PEEK_BYTES;
 use super::{Close, Session, sasl};
 use crate::count::Count as _;
 use crate::net::Stream;
-use crate::proxy::in_flight::{Expected, InFlight, Produced, Response};
-use crate::proxy::verdict::by_topic;
+use crate::proxy::in_flight::{Expected, InFlight, Response};
 use crate::wire::addresses::{self, TailKind};
 use crate::wire::api::PREFIX_BYTES;
-use crate::wire::produce_response::{self, ProduceResponse};
 use crate::wire::walk::Walker;
 use crate::wire::{Malformed, Reader, Reason, api, api_versions, fetch};
 
@@ -305,7 +303,8 @@ impl Session {
     fn answered(&mut self, expected: &Expected) {
         let (api_key, version) = (expected.api_key, expected.api_version);
         if api_key == api::PRODUCE {
-            self.produce_answered(expected.since);
+            let throttle_ms = std::mem::take(&mut self.responses.throttle_ms);
+            self.produce_answered(expected.since, throttle_ms);
         } else if self.consumer.end_response(api_key, version) {
             self.judge.topics.release();
         }
@@ -313,20 +312,13 @@ impl Session {
         self.shared.metrics.request_seconds(api_key).observe(took);
     }
 
-    /// A record of that request which lingered in its producer is certain by now.
-    fn produce_answered(&mut self, asked: Instant) {
-        let throttle_ms = std::mem::take(&mut self.responses.throttle_ms);
-        let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
-        let linger = &mut self.judge.linger;
-        if let Some(suspect) = linger.answered(asked, self.clock.read_at, throttled) {
-            self.shared.report_linger(suspect, &self.who);
-        }
-    }
-
     fn consume_responses(&mut self) -> Result<(), Malformed> {
         while !self.responses.rest.is_empty() {
             match &mut self.responses.intake {
-                Intake::Head(_) => {
+                Intake::Head(begun) => {
+                    if begun.is_empty() && self.pass_plain_produced() {
+                        continue;
+                    }
                     let head = self.responses.next_head(&self.in_flight)?;
                     let Some((frame_bytes, correlation_id)) = head else {
                         continue;
@@ -526,26 +518,5 @@ impl Session {
         self.to_client.push(rewritten);
         self.answered(&expected);
         Ok(())
-    }
-
-    fn produce_response(
-        &mut self,
-        frame: Bytes,
-        version: i16,
-        produced: Produced,
-    ) -> Result<Bytes, Malformed> {
-        if produced.refused.is_empty()
-            && let Some(throttle_ms) = produce_response::plain_throttle_ms(&frame, version)?
-        {
-            self.responses.throttle_ms = throttle_ms;
-            return Ok(frame);
-        }
-        let mut response = ProduceResponse::read(&frame, version)?;
-        self.responses.throttle_ms = response.throttle_time_ms;
-        self.explainer()
-            .explain_broker_refusals(&mut response, version, produced.sent.all())?;
-        response.rewrite_addresses(&self.shared.advertised)?;
-        response.merge(by_topic(produced.refused));
-        Ok(response.encode(version).into())
     }
 }

@@ -36,6 +36,7 @@ impl Judge {
         if let Some(limit_bytes) = asked.frame_limit {
             self.over_frame(request_bytes(frame), limit_bytes);
         }
+        self.keep_shape(frame);
         let now = arrival.ended;
         let mut verdict = Verdict {
             sent: SentBatches::with_capacity(self.evaluated.len()),
@@ -261,7 +262,7 @@ impl Judge {
     }
 
     /// Counts what was measured of a batch that goes on to the broker.
-    fn count(&self, measured: &mut Measured, batch: &[u8], now: Instant) {
+    pub(super) fn count(&self, measured: &mut Measured, batch: &[u8], now: Instant) {
         self.count_proof(measured);
         if measured.facts.codec.is_none() {
             return;

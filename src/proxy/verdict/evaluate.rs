@@ -503,6 +503,7 @@ impl<'a> Evaluation<'a> {
 }
 
 impl Measured {
+    #[inline]
     pub(super) fn new(
         topic: &Arc<TopicHandle>,
         header: BatchHeader,

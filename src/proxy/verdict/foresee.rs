@@ -15,7 +15,7 @@ use super::sent::Forwarded;
 use super::{Judge, Measured, SentBatches, TopicHandle, sampling};
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::inspect::{DeepLimits, Effort, within_by_header};
-use crate::policy::{Arrival, Policy};
+use crate::policy::{Arrival, Learned, Policy};
 use crate::proxy::ClientInfo;
 use crate::proxy::topics::Resolved;
 use crate::vocabulary::Codec;
@@ -96,37 +96,56 @@ impl Judge {
             return None;
         }
         let mut parts = SmallVec::with_capacity(self.layout.partitions.len());
-        for topic in &self.layout.topics {
-            let key = self.layout.topic_key(here, topic).ok()?;
-            let Resolved::Topic(handle) = self.topics.resolve(&self.shared, key) else {
-                return None;
-            };
-            if handle.known.is_none() || handle.may_want_looking_up() {
-                return None;
-            }
-            for entry in self.layout.partitions.get(topic.partitions.clone())? {
+        for topic_entry in 0..self.layout.topics.len() {
+            let topic = self.known_topic(here, topic_entry)?;
+            let learned = topic.learned();
+            let entries = self.layout.topics.get(topic_entry)?.partitions.clone();
+            for entry in self.layout.partitions.get(entries)? {
                 let records = entry.records.clone()?;
-                let head = here.get(records.start..)?.get(..BATCH_HEADER_BYTES)?;
-                let header = BatchHeader::read(head).ok()?;
-                let is_exact = header.wire_bytes() == records.len() as u64;
-                let measured = self.foresee_batch(&handle, header).filter(|_| is_exact)?;
+                let batch = here.get(records.start..)?;
+                let mut measured = self.foresee_batch(&topic, learned, batch, records.len())?;
+                if measured.facts.codec == Some(Codec::None) {
+                    measured.uncompressed_bytes = Some(measured.facts.wire_bytes);
+                }
                 parts.push((measured, entry.index));
             }
         }
         Some(parts)
     }
 
-    /// One batch of which only the head is known, and that nothing stands behind it.
-    fn foresee_batch(&self, topic: &Arc<TopicHandle>, header: BatchHeader) -> Option<Measured> {
+    /// A topic of the layout, if nothing has to be asked about it.
+    pub(super) fn known_topic(
+        &mut self,
+        here: &[u8],
+        topic_entry: usize,
+    ) -> Option<Arc<TopicHandle>> {
+        let topic = self.layout.topics.get(topic_entry)?;
+        let key = self.layout.topic_key(here, topic).ok()?;
+        let Resolved::Topic(handle) = self.topics.resolve(&self.shared, key) else {
+            return None;
+        };
+        (handle.known.is_some() && !handle.may_want_looking_up()).then_some(handle)
+    }
+
+    /// A partition's records, of which only the first bytes need to be `here`, if they are one batch that is certain to pass.
+    #[inline]
+    pub(super) fn foresee_batch(
+        &self,
+        topic: &Arc<TopicHandle>,
+        learned: Option<Learned>,
+        here: &[u8],
+        records_bytes: usize,
+    ) -> Option<Measured> {
+        let header = BatchHeader::read(here.first_chunk::<BATCH_HEADER_BYTES>()?).ok()?;
         let policy = &topic.policy;
         let codec = header.codec()?;
-        if !is_judged_by_size(&self.layout, &header)
+        if header.wire_bytes() != records_bytes as u64
+            || !is_judged_by_size(&self.layout, &header)
             || policy.codecs.is_some()
             || policy.offload.is_some()
         {
             return None;
         }
-        let learned = topic.learned();
         let mut measured = Measured::new(topic, header, learned);
         let learned = learned.filter(|_| !header.is_transactional());
         if policy.judge_batch(&measured.facts, learned).is_some() {
@@ -139,9 +158,6 @@ impl Judge {
             };
             let effort = Effort::VERDICT.noticing_near(policy.near_limit);
             measured.inspected(&within_by_header(&header, &limits, effort)?);
-        }
-        if codec == Codec::None {
-            measured.uncompressed_bytes = Some(header.wire_bytes());
         }
         Some(measured)
     }

@@ -96,6 +96,11 @@ impl SentBatches {
         Self(SmallVec::with_capacity(partitions))
     }
 
+    /// Of a request for one partition.
+    pub(super) fn of(sent: Sent) -> Self {
+        Self(SmallVec::from_buf([sent]))
+    }
+
     pub(super) fn push(&mut self, sent: Sent) {
         self.0.push(sent);
     }
@@ -128,28 +133,42 @@ impl SentBatches {
 
 impl Drop for SentBatches {
     fn drop(&mut self) {
-        let is_same = |a: &Sent, b: &Sent| Arc::ptr_eq(&a.topic, &b.topic) && a.codec == b.codec;
-        self.0.chunk_by(is_same).for_each(count);
+        if !self.0.is_empty() {
+            Stored::default().take(self);
+        }
     }
 }
 
-/// Counts batches of one topic and codec.
-fn count(same: &[Sent]) {
-    let Some(first) = same.first() else { return };
-    let (metrics, Some(codec)) = (&first.topic.metrics, first.codec) else {
-        return;
-    };
-    let stored = || same.iter().filter(|sent| !sent.is_refused.get());
-    let records = |sent: &Sent| u64::from(sent.records.max(0).unsigned_abs());
-    match same {
-        [sent] if !sent.is_refused.get() => metrics.batch(codec, sent.wire_bytes, records(sent)),
-        _ => {
-            let mut sizes = SizesTally::default();
-            stored().for_each(|sent| sizes.add(sent.wire_bytes));
-            metrics.batches(codec, &sizes, stored().map(records).sum());
-        }
+/// Batches that the broker stored, added up while they are of one topic and codec.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    of: Option<(Arc<TopicHandle>, Codec)>,
+    wire_bytes: SizesTally,
+    records: u64,
+}
+
+impl Stored {
+    /// Takes over the counting of a request's batches.
+    pub(crate) fn take(&mut self, sent: &mut SentBatches) {
+        sent.0.iter().for_each(|sent| self.add(sent));
+        sent.0.clear();
     }
-    for sent in stored() {
+
+    fn add(&mut self, sent: &Sent) {
+        let Some(codec) = sent.codec.filter(|_| !sent.is_refused.get()) else {
+            return;
+        };
+        if let Some((topic, of_codec)) = &self.of
+            && !(Arc::ptr_eq(topic, &sent.topic) && *of_codec == codec)
+        {
+            *self = Self::default();
+        }
+        self.of
+            .get_or_insert_with(|| (Arc::clone(&sent.topic), codec));
+        self.wire_bytes.add(sent.wire_bytes);
+        self.records
+            .increase_by(sent.records.max(0).unsigned_abs().into());
+        let metrics = &sent.topic.metrics;
         if let Some(bytes) = sent.uncompressed_bytes {
             metrics.uncompressed(codec, bytes);
         }
@@ -157,6 +176,19 @@ fn count(same: &[Sent]) {
             metrics.record_bytes.observe_tally(&sizes.record_bytes);
             metrics.estimate_bytes.observe_tally(&sizes.estimate_bytes);
             metrics.largest_parts(&sizes.largest);
+        }
+    }
+}
+
+impl Drop for Stored {
+    fn drop(&mut self) {
+        let Some((topic, codec)) = &self.of else {
+            return;
+        };
+        let (metrics, sizes) = (&topic.metrics, &self.wire_bytes);
+        match sizes.count() {
+            1 => metrics.batch(*codec, sizes.sum_bytes(), self.records),
+            _ => metrics.batches(*codec, sizes, self.records),
         }
     }
 }

@@ -12,7 +12,13 @@ use crate::wire::record_batch::BATCH_HEADER_BYTES;
 use crate::wire::{Malformed, Reader, Reason};
 
 /// Tagged fields of the last partition, its topic and the request: an empty section takes one byte.
-const EMPTY_TAGS_BYTES: usize = 3;
+pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
+    if version >= FIRST_FLEXIBLE_VERSION {
+        &[0; 3]
+    } else {
+        &[]
+    }
+}
 
 /// A request for more partitions is held: what is remembered of them is not worth less than their records, and a front is
 /// laid out again whenever more of it comes.
@@ -92,10 +98,7 @@ impl Layout {
 
     /// The last partition's records are all that is left, and the head of their batch is here.
     fn is_known(&self, last: &Range<usize>, here: usize, frame_bytes: usize) -> Ahead {
-        let tags_bytes = match self.version >= FIRST_FLEXIBLE_VERSION {
-            true => EMPTY_TAGS_BYTES,
-            false => 0,
-        };
+        let tags_bytes = empty_tags(self.version).len();
         let head_end = last.start.saturating_add(BATCH_HEADER_BYTES);
         if last.end.saturating_add(tags_bytes) != frame_bytes
             || head_end > last.end
@@ -237,7 +240,7 @@ mod tests {
     #[test]
     fn no_other_bytes_than_empty_tags_fit_behind_the_last_records() {
         let sound = frame(13, [&[100], &[200]]);
-        for at in sound.len() - EMPTY_TAGS_BYTES..sound.len() {
+        for at in sound.len() - 3..sound.len() {
             for byte in 1..=u8::MAX {
                 let mut frame = sound.clone();
                 frame[at] = byte;

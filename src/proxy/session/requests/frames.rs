@@ -155,6 +155,9 @@ impl Session {
                 Intake::Passing(_) => self.pass_on(),
                 Intake::Drain(_) => self.drain(),
                 Intake::Frame => {
+                    if self.pass_same_shape() {
+                        continue;
+                    }
                     let is_begun = match self.requests.next_start(self.shared.frame_bytes) {
                         Ok(Some(Start::Frame(head))) => self.start(head)?,
                         Ok(Some(Start::Token(bytes))) if self.requests.queue.is_empty() => {

@@ -196,10 +196,7 @@ impl Session {
             .judge
             .commit_passing(*frame.verdict, &self.who, &arrival);
         if wants_response {
-            let produced = Produced {
-                sent,
-                refused: Vec::new(),
-            };
+            let produced = Produced::whole(sent);
             self.expect_since(&frame.head, arrival.ended, Response::Produce(produced));
         }
         self.judge.release();

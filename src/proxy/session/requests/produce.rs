@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::passing::Foreseen;
 use super::{Intake, Pending, Requests, Session};
 use crate::count::Count as _;
 use crate::policy::Arrival;
-use crate::proxy::in_flight::{Produced, Response};
+use crate::proxy::in_flight::{Expected, Produced, Response};
 use crate::proxy::session::Close;
 use crate::proxy::verdict::{Forward, Step, Verdict, by_topic};
 use crate::wire::Malformed;
@@ -20,6 +21,36 @@ use crate::wire::splice::Piece;
 const MOST_UNKNOWN_SENT: usize = 256;
 
 impl Session {
+    /// Whole requests at the front of `rest` that have the shape of the one before and pass leave in one piece. `false`: there is
+    /// none.
+    pub(super) fn pass_same_shape(&mut self) -> bool {
+        let (requests, now) = (&mut self.requests, self.clock.read_at);
+        // What waits is committed first; what is large or was half here has more to be seen to.
+        if !requests.queue.is_empty() || requests.half.is_some() || requests.usual_bytes > 0 {
+            return false;
+        }
+        let arrival = Arrival {
+            begun: now,
+            ended: now,
+            in_flight: self.in_flight.len(),
+        };
+        let expect = |head: &FrameHead, sent| {
+            let response = Response::Produce(Produced::whole(sent));
+            self.in_flight.expect(Expected::new(head, now, response));
+        };
+        let committed =
+            self.judge
+                .commit_same_shape(&requests.rest, &mut self.who, arrival, expect);
+        let Some((count, bytes)) = committed else {
+            return false;
+        };
+        (requests.head_begun, requests.foreseen) = (None, Foreseen::Nothing);
+        requests.judged.increase_by(count);
+        self.to_upstream
+            .push(requests.rest.split_to(bytes).freeze());
+        true
+    }
+
     /// A whole request, as it came.
     pub(super) fn on_produce(&mut self, mut pending: Pending) {
         match self.evaluate(&mut pending) {

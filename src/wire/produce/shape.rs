@@ -1,0 +1,122 @@
+//! Reads a Produce request by the shape of the one before: a producer that sends small requests sends one batch in each, and
+//! the same heads again and again.
+//!
+//! Invariant: [`Layout::read`] would read such a request alike. Every byte that it goes by is compared or read here.
+
+use super::ahead::empty_tags;
+use super::{FIRST_FLEXIBLE_VERSION, Layout};
+use crate::wire::Reader;
+use crate::wire::api::{self, FrameHead};
+
+/// Longer heads are not kept: a topic's name has 249 bytes at most, and ids are mostly shorter.
+const LONGEST_SHAPE: usize = 512;
+
+/// A request that differs from the one laid out in its correlation id, its partition and its records only.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SameShape<'a> {
+    /// Its first bytes.
+    pub head: FrameHead,
+    /// `index`
+    pub partition: i32,
+    /// `records`
+    pub records: &'a [u8],
+}
+
+impl Layout {
+    /// Keeps the heads of the frame that was read last, until another is read; if it is for one partition.
+    pub fn keep_shape(&mut self, frame: &[u8]) {
+        self.shape.clear();
+        if let ([_], [partition]) = (self.topics.as_slice(), self.partitions.as_slice())
+            && let Some(heads) = frame.get(api::HEAD_BYTES..partition.entry.start)
+            && heads.len() <= LONGEST_SHAPE
+        {
+            self.shape.extend_from_slice(heads);
+        }
+    }
+
+    /// The frame at the front of `here`, if it is whole and has the shape that was kept. What this layout says of the client,
+    /// the acks and the topic holds for it too.
+    #[inline]
+    pub fn read_same_shape<'a>(&self, here: &'a [u8]) -> Option<SameShape<'a>> {
+        let head = FrameHead::read(here).ok()?;
+        if self.shape.is_empty() || (head.api_key, head.api_version) != (api::PRODUCE, self.version)
+        {
+            return None;
+        }
+        let request = here.get(api::HEAD_BYTES..head.frame_bytes())?;
+        let r = &mut Reader::new(request.strip_prefix(self.shape.as_slice())?);
+        let partition = r.int32("index").ok()?;
+        let records = r
+            .bytes(self.version >= FIRST_FLEXIBLE_VERSION, "records")
+            .ok()??;
+        (r.rest() == empty_tags(self.version)).then_some(SameShape {
+            head,
+            partition,
+            records,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+    use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName};
+    use kafka_protocol::protocol::{Encodable as _, HeaderVersion as _};
+
+    use super::*;
+
+    /// As another library writes it.
+    fn frame(version: i16, partitions: &[i32], records: &[u8]) -> Vec<u8> {
+        let records = Some(Bytes::copy_from_slice(records));
+        let data = PartitionProduceData::default().with_records(records);
+        let data = partitions.iter().map(|at| data.clone().with_index(*at));
+        let topic = TopicProduceData::default()
+            .with_name(TopicName("orders".into()))
+            .with_partition_data(data.collect());
+        let request = ProduceRequest::default().with_topic_data(vec![topic]);
+        let header = RequestHeader::default().with_request_api_version(version);
+        let mut body = Vec::new();
+        header
+            .encode(&mut body, ProduceRequest::header_version(version))
+            .unwrap();
+        request.encode(&mut body, version).unwrap();
+        [&(body.len() as u32).to_be_bytes()[..], &body].concat()
+    }
+
+    fn kept(frame: &[u8], version: i16) -> Layout {
+        let mut layout = Layout::default();
+        layout.read(frame, version).unwrap();
+        layout.keep_shape(frame);
+        layout
+    }
+
+    #[test]
+    fn only_the_correlation_id_the_partition_and_the_records_may_differ() {
+        for version in 3..=13 {
+            let layout = kept(&frame(version, &[0], b"first"), version);
+            let next = frame(version, &[7], &[b'x'; 300]);
+            let two = next.repeat(2);
+            let read = layout.read_same_shape(&two).unwrap();
+            assert_eq!((read.partition, read.records), (7, &[b'x'; 300][..]));
+            assert_eq!(read.head.frame_bytes(), next.len());
+            let is_free = |at: &usize| {
+                assert_eq!(layout.read_same_shape(&next[..*at]), None);
+                let mut changed = two.clone();
+                changed[*at] ^= 1;
+                layout.read_same_shape(&changed).is_some()
+            };
+            assert_eq!((0..next.len()).filter(is_free).count(), 4 + 4 + 300);
+        }
+    }
+
+    #[test]
+    fn a_shape_is_of_one_partition_and_ends_with_the_next_layout() {
+        let (one, two) = (frame(9, &[0], b"x"), frame(9, &[0, 1], b"x"));
+        assert_eq!(kept(&two, 9).read_same_shape(&two), None);
+        let mut layout = kept(&one, 9);
+        assert_eq!(layout.read_same_shape(&two), None);
+        layout.read_ahead(&two[..20], two.len(), 9);
+        assert_eq!(layout.read_same_shape(&one), None);
+    }
+}
