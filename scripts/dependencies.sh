@@ -13,7 +13,7 @@ tool() {
   if [ ! -x "$root/bin/$1" ]; then
     echo "building $1 $2" >&2
     # They run for a second: building them as for a release would take minutes to save none.
-    CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
+    CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
       cargo install --debug --quiet --locked --root "$root" --version "$2" "$1" >&2 </dev/null
   fi
   echo "$root/bin/$1"
