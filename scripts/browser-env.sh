@@ -5,5 +5,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-need chromium chromium
+# Chromium without its own windows and toolbars, where the system has that: it opens a page for a fraction of the CPU.
+command -v chromium-headless-shell >/dev/null || install_packages chromium-headless-shell || need chromium chromium
 npm_modules browser tests/browser

@@ -2,6 +2,7 @@
 // content security policy, a dialog, or a request to anywhere else fails the check that opened it.
 
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 
 const require = createRequire(`${process.env.NODE_PATH}/`);
@@ -18,9 +19,16 @@ const FLAGS = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", 
 /** A guard against hanging, no measure. */
 const PATIENCE_MS = 60_000;
 
+/** The browser that scripts/browser-env.sh has seen to. */
+export function launch() {
+  const onPath = (name) => process.env.PATH.split(":").map((folder) => `${folder}/${name}`);
+  const executablePath = ["chromium-headless-shell", "chromium"].flatMap(onPath).find(existsSync);
+  return chromium.launch({ executablePath, args: FLAGS, timeout: 3 * PATIENCE_MS });
+}
+
 /** Runs the checks one after the other, each with what it asks for; prints one JSON line for each. */
 export async function run(checks) {
-  const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: FLAGS, timeout: 3 * PATIENCE_MS });
+  const browser = await launch();
   try {
     for (const [name, check] of Object.entries(checks)) {
       const opened = [];

@@ -3,17 +3,10 @@
 //
 // prometheus= dashboards= topic= gate= folder= [names=overview,topic,gate,claims]
 
-import { createRequire } from "node:module";
 import { readFileSync } from "node:fs";
 import { chart } from "./charts.mjs";
+import { OPTIONS, launch } from "./driver.mjs";
 
-const require = createRequire(`${process.env.NODE_PATH}/`);
-const { chromium } = require("playwright-core");
-
-const OPTIONS = Object.fromEntries(process.argv.slice(2).map((arg) => {
-  const at = arg.indexOf("=");
-  return [arg.slice(0, at), arg.slice(at + 1)];
-}));
 const STEP_S = 2;
 const SPAN_S = 60;
 /** Grafana's grid: 24 columns, a row of a panel is 30 pixels high. */
@@ -78,7 +71,7 @@ const STYLE = `
   td:last-child, th:last-child { text-align: right; }
   .none { color: #5a646e; text-align: center; padding-top: 40px; }`;
 
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"] });
+const browser = await launch();
 for (const name of ["overview", "topic", "gate", "claims"]) {
   const board = JSON.parse(readFileSync(`${OPTIONS.dashboards}/${name}.json`, "utf8"));
   const panels = await Promise.all(board.panels.map(drawn));
