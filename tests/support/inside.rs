@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, Once, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, Once, mpsc};
 use std::time::Duration;
 
 use sizegate::config::Config;
@@ -17,7 +17,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use super::process::new_dir;
 use super::scripted::Broker;
 use super::sizegate::Metrics;
-use super::{Connection, eventually, ports};
+use super::{Connection, eventually, lock, ports};
 
 /// A guard against hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -33,6 +33,8 @@ pub struct Inside {
     /// Its configuration but for what a test adds.
     addresses: String,
     address: SocketAddr,
+    /// Those before are of other proxies, whose clients may have had the same ports.
+    first_log_line: usize,
     /// Ends as at SIGTERM.
     accepting: CancellationToken,
     stop: CancellationToken,
@@ -92,6 +94,7 @@ impl Inside {
             workers,
             addresses,
             address: SocketAddr::from(([127, 0, 0, 1], first_port)),
+            first_log_line: lock(&LOG).len(),
             accepting,
             stop,
         };
@@ -157,10 +160,10 @@ impl Inside {
     pub fn log_line(&self, connection: &Connection, words: &[&str]) -> String {
         let client = format!("client={}", connection.stream().local_addr().unwrap());
         eventually(PATIENCE, &format!("a log line with {words:?}"), || {
-            let log = log();
-            log.lines()
+            lock(&LOG)[self.first_log_line..]
+                .iter()
                 .find(|line| line.contains(&client) && words.iter().all(|word| line.contains(word)))
-                .map(str::to_owned)
+                .cloned()
         })
     }
 }
@@ -194,12 +197,8 @@ fn worker(stop: CancellationToken) -> Handle {
     handle
 }
 
-static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
-
-/// Everything this process logged so far; tests find their own lines by their client's address.
-pub fn log() -> String {
-    String::from_utf8_lossy(&LOG.lock().unwrap_or_else(PoisonError::into_inner)).into_owned()
-}
+/// The lines that this process logged so far; tests find their own by their client's address.
+static LOG: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 fn capture_log() {
     static ONCE: Once = Once::new();
@@ -224,9 +223,8 @@ impl<'a> MakeWriter<'a> for ToLog {
 
 impl io::Write for ToLog {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        LOG.lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .extend_from_slice(bytes);
+        let text = String::from_utf8_lossy(bytes);
+        lock(&LOG).extend(text.lines().map(str::to_owned));
         Ok(bytes.len())
     }
 
