@@ -37,7 +37,7 @@ framework() {
   javac --release 17 -proc:none -cp "$jars/*" -d "$dir/java-$1" tests/clients/java/Cli.java "tests/compatibility/java/$1"/*.java
   echo "$dir/java-$1:$jars/*"
 }
-java_quiet=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dorg.slf4j.simpleLogger.defaultLogLevel=off)
+java_quiet=(java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off)
 
 java_client() {
   one kafka-clients "$1" "${java_quiet[@]}" \

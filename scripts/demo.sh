@@ -117,7 +117,7 @@ start_sizegate() {
 
 # ladder   needs listener_port and admin_port
 ladder() {
-  java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
+  java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
     -cp "$(scripts/java-classes.sh):$(scripts/kafka-libs.sh "$version" client)/*" SizeLadder \
     "bootstrap=localhost:$listener_port" "metrics=http://127.0.0.1:$admin_port/metrics" "columns=$(columns)" </dev/null
 }
@@ -136,7 +136,7 @@ TEXT
 
 # originals [from=OFFSET …]   what a consumer gets of that topic, a JSON line a record, and where it ends
 originals() {
-  java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
+  java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
     -cp "$(scripts/java-classes.sh):$(scripts/kafka-libs.sh "$version" client)/*" Originals \
     "bootstrap=localhost:$listener_port" topic=ladder.claims records=1 "$@" </dev/null
 }

@@ -2,8 +2,8 @@
 # java-classes.sh [SET] [VERSION]   compiles the client programs in tests/clients/java once; prints their folder
 #
 # SET is client (the default: what every kafka-clients since 3.9 can run), kafka4 (needs kafka-clients 4),
-# streams (needs kafka-streams), spring (needs Spring Kafka), connect (plugins of Kafka Connect) or soak (`make soak`). Each is
-# compiled against 4.3.0 and runs with the jars of other releases too.
+# streams (needs kafka-streams), spring (needs Spring Kafka), connect (plugins of Kafka Connect), reference (a broker's own
+# reader of batches) or soak (`make soak`). Each is compiled against 4.3.0 and runs with the jars of other releases too.
 #
 # With VERSION, for client only, it prints a jar of them instead. Beside it, JAR.VERSION.jsa is an archive of the classes
 # that clients of that release load: with -XX:SharedArchiveFile a program takes half the CPU to start. No archive is no
@@ -22,7 +22,8 @@ case $set_name in
   spring) jars=$(scripts/kafka-libs.sh 4.3.0 spring) && sources+=(tests/clients/java/spring/*.java) ;;
   soak) jars=$(scripts/kafka-libs.sh 4.3.0 client) && sources=(tests/clients/java/Cli.java tests/clients/java/soak/*.java) ;;
   connect) jars=$(scripts/kafka-libs.sh 4.3.0 connect) && sources=(tests/clients/java/connect/*.java) ;;
-  *) echo "no such set: $set_name (client, kafka4, streams, spring, connect, soak)" >&2 && exit 64 ;;
+  reference) jars=$(scripts/kafka-libs.sh 4.3.0 broker) && sources=(tests/clients/reference/*.java) ;;
+  *) echo "no such set: $set_name (client, kafka4, streams, spring, connect, reference, soak)" >&2 && exit 64 ;;
 esac
 
 # By content, not by date: a fresh clone of an unchanged program finds its classes.
@@ -43,7 +44,7 @@ if [ ! -f "$jar.$version.jsa" ]; then
   flock 9
   [ -f "$jar" ] || { jar --create --file "$jar.$$" -C "$classes" . && mv "$jar.$$" "$jar"; }
   if [ ! -f "$jar.$version.jsa" ]; then
-    java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
+    java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
       -XX:ArchiveClassesAtExit="$jar.$$.jsa" \
       -cp "$jar:$(scripts/kafka-libs.sh "$version" client)/*" LoadClasses >&2 </dev/null 9>&-
     mv "$jar.$$.jsa" "$jar.$version.jsa" 2>/dev/null || true

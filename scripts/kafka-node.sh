@@ -10,10 +10,8 @@ dir=${2:?usage: kafka-node.sh VERSION DIR}
 here=$(cd "$(dirname "$0")" && pwd)
 jars=$("$here/kafka-libs.sh" "$version" broker)
 
-# Short starts matter more than speed later on: one compiler, one collector, and the classes from an archive
-# that kafka-libs.sh made (without it, or for another JVM, Java just loads them one by one).
-flags=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xlog:disable -Xlog:all=error:stderr "-Djava.io.tmpdir=$dir"
-  "-Dlog4j2.configurationFile=file:$here/kafka/log4j2.xml")
+flags=("@$here/kafka/jvm.options" "-Djava.io.tmpdir=$dir" "-Dlog4j2.configurationFile=file:$here/kafka/log4j2.xml")
+# The classes come from an archive that kafka-libs.sh made (without it, or for another JVM, Java loads them one by one).
 [ -f "$jars.jsa" ] && flags+=("-XX:SharedArchiveFile=$jars.jsa")
 
 # What a format writes is the same for every node but for three ids, so a JVM makes it once for each release and

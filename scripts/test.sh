@@ -8,10 +8,10 @@ cd "$(dirname "$0")/.."
 need_rust
 
 if [ -e .cache/node ] && [ -e target/debug/sizegate ]; then
-  echo "On two cores this takes about nine minutes; .cache and target are filled and may grow a little." >&2
+  echo "On two cores this takes about six minutes; .cache and target are filled and may grow a little." >&2
 else
-  echo "The first time, on two cores, this takes about fifteen minutes and 5 GB of disk: 1.5 GB of downloads and clients in" >&2
-  echo ".cache, 3.5 GB of build in target. After that about nine minutes." >&2
+  echo "The first time, on two cores, this takes about twenty minutes and 5 GB of disk: 2 GB of downloads and clients in" >&2
+  echo ".cache, 3 GB of build in target. After that about six minutes." >&2
 fi
 
 scripts/setup-tests.sh &
@@ -21,6 +21,6 @@ cargo test --locked --no-run </dev/null
 wait $setup
 trap - EXIT
 
-# Tests wait for brokers and clients more than they compute: three for a core fill the waits.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) * 3))}
+# Tests wait for brokers and clients more than they compute: four for a core fill the waits.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) * 4))}
 exec cargo test --locked --no-fail-fast "$@" </dev/null

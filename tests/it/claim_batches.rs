@@ -5,8 +5,6 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::fs;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -359,32 +357,9 @@ fn kafka_reads_a_batch_with_tickets() {
             corpus.push((kept, joined(offload(&opened, &plan, &signed).unwrap())));
         }
     }
-    let mut framed = Vec::new();
-    for (_, batch) in &corpus {
-        framed.extend((batch.len() as u32).to_be_bytes());
-        framed.extend(batch);
-    }
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), framed).unwrap();
+    let batches: Vec<&Bytes> = corpus.iter().map(|(_, batch)| batch).collect();
     for version in crate::support::KAFKA_VERSIONS {
-        let libs = crate::support::programs::script("kafka-libs.sh", &[version, "broker"]);
-        let program =
-            crate::support::programs::repo().join("tests/clients/reference/Reference.java");
-        let output = Command::new("java")
-            .args(["-Xmx1g", "-XX:TieredStopAtLevel=1", "-cp"])
-            .arg(format!("{}/*", libs.display()))
-            .arg(program)
-            .arg(file.path())
-            .output()
-            .expect("java");
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{errors}");
-        let lines: Vec<Kafka> = String::from_utf8(output.stdout)
-            .unwrap()
-            .lines()
-            .map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}")))
-            .collect();
-        assert_eq!(lines.len(), corpus.len());
+        let lines: Vec<Kafka> = crate::support::programs::read_by_kafka(version, &batches);
         for (at, (kafka, (kept, batch))) in lines.iter().zip(&corpus).enumerate() {
             if at.is_multiple_of(2) {
                 assert_eq!(kafka.broker, None, "Kafka {version}: {kept:?}");

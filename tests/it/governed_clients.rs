@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::programs::script;
+use crate::support::programs::{JVM_OPTIONS, script};
 use crate::support::{KAFKA_VERSIONS, Kafka, Program, Sizegate, unique};
 
 const RULE: &str = "\
@@ -132,12 +132,7 @@ fn kafkas_own_tools_show_why_a_config_was_not_set() {
     let jars = script("kafka-libs.sh", &[version, "tools"]);
     let tool = |main: &str, args: &[&str]| {
         let output = Command::new("java")
-            .args([
-                "-XX:TieredStopAtLevel=1",
-                "-XX:+UseSerialGC",
-                "-Xshare:auto",
-                "-cp",
-            ])
+            .args([JVM_OPTIONS, "-cp"])
             .arg(format!("{}/*", jars.display()))
             .arg(main)
             .args(["--bootstrap-server", &sizegate.bootstrap()])

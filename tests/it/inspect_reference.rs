@@ -6,12 +6,12 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::ops::ControlFlow;
-use std::process::Command;
 
 use crate::inspect::make::{
     COMPRESSED, Record, XERIAL_HEADER, batch_of, compress, gzip, lz4, lz4_claiming, lz4_with,
     noise, records, seal, snappy_raw, text, value, varint, xerial, xerial_chunk, zstd, zstd_sized,
 };
+use crate::support::programs::read_by_kafka;
 use sizegate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordStream, walk_records};
 use sizegate::codec::{Decoders, End, Output, scanned_bound, upper_bound};
 use sizegate::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
@@ -443,34 +443,8 @@ fn corpus() -> Vec<Vec<u8>> {
 #[test]
 fn what_a_broker_accepts_we_read_and_every_size_is_the_same() {
     let corpus = corpus();
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let framed: Vec<u8> = corpus
-        .iter()
-        .flat_map(|batch| [&(batch.len() as u32).to_be_bytes()[..], batch].concat())
-        .collect();
-    fs::write(file.path(), framed).unwrap();
     for version in crate::support::KAFKA_VERSIONS {
-        let libs = crate::support::programs::script("kafka-libs.sh", &[version, "broker"]);
-        let program =
-            crate::support::programs::repo().join("tests/clients/reference/Reference.java");
-        let output = Command::new("java")
-            .args(["-Xmx1g", "-XX:TieredStopAtLevel=1", "-cp"])
-            .arg(format!("{}/*", libs.display()))
-            .arg(program)
-            .arg(file.path())
-            .output()
-            .expect("java");
-        assert!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        let lines: Vec<Kafka> = String::from_utf8(output.stdout)
-            .unwrap()
-            .lines()
-            .map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}")))
-            .collect();
-        assert_eq!(lines.len(), corpus.len());
+        let lines = read_by_kafka(version, &corpus);
         compare(version, &corpus, &lines);
     }
 }

@@ -283,11 +283,12 @@ fn what_it_prints(line: &str) -> String {
     let kcat = programs::script("kcat.sh", &[]);
     let folders = [python, kcat].map(|program| folder_of(&program));
     let script = format!(
-        "kafka() {{ java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m -XX:-UsePerfData -cp '{}/*' \
+        "kafka() {{ java '{}' -Xmx256m -cp '{}/*' \
          \"org.apache.kafka.tools.$@\"; }}\n\
          kafka-topics.sh() {{ kafka TopicCommand \"$@\"; }}\n\
          kafka-console-producer.sh() {{ kafka ConsoleProducer \"$@\"; }}\n\
          export PATH='{}':$PATH\n{line}\n",
+        programs::JVM_OPTIONS,
         jars.display(),
         folders.join(":"),
     );

@@ -71,8 +71,8 @@ pub fn kafka_tool(line: &str) -> Ran {
          kafka-configs.sh() {{ note org.apache.kafka.tools.ConfigCommand \"$@\"; }}\n\
          kafka-acls.sh() {{ note org.apache.kafka.tools.AclCommand \"$@\"; }}\n\
          {line}\n\
-         exec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto -Xmx256m -XX:-UsePerfData \
-         -cp '{}:{}/*' Mains commands\n",
+         exec java '{}' -Xmx256m -cp '{}:{}/*' Mains commands\n",
+        programs::JVM_OPTIONS,
         classes.display(),
         jars.display()
     );

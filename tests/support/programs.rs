@@ -9,9 +9,17 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::process::{Supervised, new_dir};
+
+/// The first argument of every `java`.
+pub const JVM_OPTIONS: &str = concat!(
+    "@",
+    env!("CARGO_MANIFEST_DIR"),
+    "/scripts/kafka/jvm.options"
+);
 
 /// The repository.
 pub fn repo() -> &'static Path {
@@ -40,6 +48,21 @@ pub fn script(name: &str, args: &[&str]) -> PathBuf {
     let path = PathBuf::from(said);
     done.insert(key, path.clone());
     path
+}
+
+/// What Kafka's own reader makes of each batch (`tests/clients/reference`).
+pub fn read_by_kafka<T: DeserializeOwned>(version: &str, batches: &[impl AsRef<[u8]>]) -> Vec<T> {
+    let program = Program::java_class("Reference", version, "reference", "broker");
+    let mut framed = Vec::new();
+    for batch in batches {
+        framed.extend((batch.as_ref().len() as u32).to_be_bytes());
+        framed.extend(batch.as_ref());
+    }
+    let file = program.dir().join("batches");
+    std::fs::write(&file, framed).unwrap();
+    let lines = program.raw_arg(file).run().lines;
+    assert_eq!(lines.len(), batches.len());
+    serde_json::from_value(lines.into()).unwrap()
 }
 
 /// Writes `NAME.properties` into a folder.
@@ -160,14 +183,8 @@ impl Program {
     fn jvm(name: &str) -> Self {
         let mut program = Self::new(name, "java");
         program.command.args([
-            "-XX:TieredStopAtLevel=1",
-            "-XX:+UseSerialGC",
-            "-Xlog:disable",
-            "-Xlog:all=error:stderr",
-            "-Xmx512m",
-        ]);
-        program.command.args([
-            "-XX:-UsePerfData",
+            JVM_OPTIONS,
+            "-Xmx1g",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
         ]);
         // Native libraries are uncompressed there.
