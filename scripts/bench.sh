@@ -28,12 +28,13 @@ case $command in
 esac
 
 case ${BENCH_PROFILE:=release} in
-    release) built=target/release ;;
-    dev) built=target/debug ;;
+    release) built=target/release && build=(build --release --bin sizegate) ;;
+    # The tests' dependencies add features: without them half of everything would be built a second time.
+    dev) built=target/debug && build=(test --no-run) ;;
     *) echo "BENCH_PROFILE: $BENCH_PROFILE is not release or dev" >&2 && exit 2 ;;
 esac
 if [[ -z ${SIZEGATE_BIN:-} ]]; then
-    cargo build --profile "$BENCH_PROFILE" --locked --bin sizegate
+    cargo "${build[@]}" --locked
     SIZEGATE_BIN=$built/sizegate
 fi
 [[ -x $SIZEGATE_BIN ]] || { echo "SIZEGATE_BIN: $SIZEGATE_BIN is not a program" >&2 && exit 2; }

@@ -447,9 +447,7 @@ impl Rig {
                 if value?.len() != FIRST_BYTES {
                     return Err(io::Error::other("another object"));
                 }
-                by_hand
-                    .latencies_ns
-                    .push(began.elapsed().as_nanos() as u64);
+                by_hand.latencies_ns.push(began.elapsed().as_nanos() as u64);
             }
             redeemed.latencies_ns.sort_unstable();
             by_hand.latencies_ns.sort_unstable();
@@ -462,9 +460,16 @@ impl Rig {
         }
         let spreads = [0.5, 0.99].map(|q| {
             let us = |which: usize| Spread::of(rounds.iter().map(|of| of[which].latency_us(q)));
-            let ratios = rounds.iter().map(|of| of[0].latency_us(q) / of[1].latency_us(q));
+            let ratios = rounds
+                .iter()
+                .map(|of| of[0].latency_us(q) / of[1].latency_us(q));
             let (redeemed, by_hand, ratio) = (us(0), us(1), Spread::of(ratios));
-            format!("{} | {} | {}", redeemed.text(0), by_hand.text(0), ratio.text(2))
+            format!(
+                "{} | {} | {}",
+                redeemed.text(0),
+                by_hand.text(0),
+                ratio.text(2)
+            )
         });
         println!("| {} | {} |", store.label, spreads.join(" | "));
         self.broker.clear();

@@ -100,6 +100,8 @@ impl Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Produce(Version),
+    /// A batch of the size for each of twenty partitions: no shape serves it.
+    ProduceToMany,
     /// One batch of the size.
     Fetch,
 }
@@ -108,6 +110,7 @@ impl Request {
     fn label(self) -> String {
         match self {
             Self::Produce(version) => format!("{version:?}"),
+            Self::ProduceToMany => "V13, 20 partitions".to_owned(),
             Self::Fetch => "Fetch".to_owned(),
         }
     }
@@ -115,6 +118,9 @@ impl Request {
     fn ring(self, batch_bytes: usize) -> Ring {
         match self {
             Self::Produce(version) => Ring::produce(8, batch_bytes, version, Content::Json),
+            Self::ProduceToMany => {
+                Ring::produce_to_many(8, 20, batch_bytes, Version::V13, Content::Json)
+            }
             Self::Fetch => Ring::fetch(8, 1, batch_bytes, batch_bytes),
         }
     }
@@ -148,19 +154,24 @@ impl Count {
     /// Says by how much it is above the figure, where that is more than is let pass.
     pub fn above(&self, name: &str, figure: u64) -> Option<String> {
         let least = self.least();
-        (least * 100 > figure * (100 + MOST_ABOVE_PERCENT)).then(|| {
+        is_above(least, figure).then(|| {
             format!("{name}: {least} instructions per request, {figure} before. If it is worth it, record the new figure")
         })
     }
 }
 
-/// Counts `runs` times for one size and request.
+const fn is_above(count: u64, figure: u64) -> bool {
+    count * 100 > figure * (100 + MOST_ABOVE_PERCENT)
+}
+
+/// Counts `runs` times for one size and request; where there is a `figure`, only until a run is not above it.
 pub fn count(
     programs: &Programs,
     sink: &Sink,
     (batch, batch_bytes): (&'static str, usize),
     (request, rule): (Request, Rule),
     runs: usize,
+    figure: Option<u64>,
 ) -> io::Result<Count> {
     let ring = Arc::new(request.ring(batch_bytes));
     let share = if batch_bytes > LARGE_BYTES { 10 } else { 1 };
@@ -169,7 +180,11 @@ pub fn count(
     for _ in 0..runs {
         let shorter = instructions(programs, sink, (&ring, rule), few)?;
         let longer = instructions(programs, sink, (&ring, rule), few + more)?;
-        instructions_per_request.push(longer.saturating_sub(shorter) / more);
+        let count = longer.saturating_sub(shorter) / more;
+        instructions_per_request.push(count);
+        if figure.is_some_and(|figure| !is_above(count, figure)) {
+            break;
+        }
     }
     Ok(Count {
         batch,

@@ -305,12 +305,13 @@ fn run(args: RunArgs) -> io::Result<()> {
 
 fn count(args: CountArgs) -> io::Result<()> {
     use count::{Request, Rule};
-    const CASES: [(Request, Rule); 7] = [
+    const CASES: [(Request, Rule); 8] = [
         (Request::Produce(Version::V9), Rule::Plain),
         (Request::Produce(Version::V13), Rule::Plain),
         (Request::Produce(Version::V13), Rule::Governed),
         (Request::Produce(Version::V13), Rule::Decoding),
         (Request::Produce(Version::V13), Rule::ClaimsElsewhere),
+        (Request::ProduceToMany, Rule::Plain),
         (Request::Fetch, Rule::Decoding),
         (Request::Fetch, Rule::ClaimsElsewhere),
     ];
@@ -344,10 +345,11 @@ fn count(args: CountArgs) -> io::Result<()> {
         for case in CASES {
             let name = count::name(size.0, case);
             let figure = baseline.as_ref().map(|figures| figures.get(&name).copied());
-            if figure == Some(None) {
+            let is_too_long = case.0 == Request::ProduceToMany && size.1 > 16 << 10;
+            if figure == Some(None) || is_too_long {
                 continue;
             }
-            let count = count::count(&programs, &sink, size, case, args.runs)?;
+            let count = count::count(&programs, &sink, size, case, args.runs, figure.flatten())?;
             let counts: Vec<String> = count
                 .instructions_per_request
                 .iter()
