@@ -139,6 +139,7 @@ impl WriteQueue {
         ready!(self.poll_drain(to, cx))?;
         while !self.pieces.is_empty() {
             let written = match self.pieces.front() {
+                // One piece only: among several a whole message may be, which must not wait for the next.
                 Some(single) if self.pieces.len() == 1 && self.is_more => {
                     ready!(to.poll_write_more(cx, single))?
                 }

@@ -82,6 +82,8 @@ enum Intake {
     /// A response streams through up to its tail, which is held.
     Tail {
         walker: Walker,
+        /// As in `Watch`.
+        head_left: usize,
         left: usize,
         tail: Vec<u8>,
         kind: TailKind,
@@ -400,11 +402,10 @@ impl Session {
             }
             Treatment::Tail(kind) => {
                 let walker = self.begin_walk(kind, &expected, frame_bytes);
-                self.to_client
-                    .push(self.responses.rest.split_to(HEAD_BYTES));
                 self.responses.intake = Intake::Tail {
                     walker,
-                    left: frame_bytes.saturating_sub(HEAD_BYTES),
+                    head_left: HEAD_BYTES,
+                    left: frame_bytes,
                     tail: Vec::new(),
                     kind,
                     expected,

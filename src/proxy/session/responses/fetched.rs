@@ -95,6 +95,7 @@ impl Session {
     pub(super) fn walk_tail(&mut self) -> Result<(), Malformed> {
         let Intake::Tail {
             walker,
+            head_left,
             left,
             tail,
             kind,
@@ -107,13 +108,15 @@ impl Session {
         let mut chunk = self.responses.rest.split_to(here);
         left.decrease_by(here);
         let is_over = *left == 0;
+        let head_bytes = std::mem::take(head_left);
         let walked = self.consumer.read_response(
             walker,
-            Next::Here(&chunk),
+            Next::Here(chunk.get(head_bytes..).unwrap_or_default()),
             &mut self.judge.topics,
             (&self.shared, &self.who, self.clock.read_at),
         )?;
-        self.to_client.push(chunk.split_to(walked));
+        self.to_client
+            .push(chunk.split_to(total([head_bytes, walked])));
         tail.extend_from_slice(&chunk);
         if tail.len() > LONGEST_ADDRESSES {
             return Err(Malformed::new("node_endpoints", Reason::TooLong));
