@@ -105,8 +105,16 @@ impl TopicHandle {
     }
 
     /// The same, and nothing is said by it.
-    pub(super) fn may_want_looking_up(&self) -> bool {
+    fn may_want_looking_up(&self) -> bool {
         self.policy.inherits && (self.known.is_none() || !self.was_asked.load(Relaxed))
+    }
+
+    /// The head of a batch may be all that its verdict needs: nothing is to be asked, no codec to be tried, no value to be stored.
+    pub(super) fn may_go_by_heads(&self) -> bool {
+        self.known.is_some()
+            && !self.may_want_looking_up()
+            && self.policy.codecs.is_none()
+            && self.policy.offload.is_none()
     }
 
     /// What is resolved lives as long as what it was resolved from: the topic (deleted, created again under its name,

@@ -97,7 +97,7 @@ impl Judge {
         }
         let mut parts = SmallVec::with_capacity(self.layout.partitions.len());
         for topic_entry in 0..self.layout.topics.len() {
-            let topic = self.known_topic(here, topic_entry)?;
+            let topic = self.foresee_topic(here, topic_entry)?;
             let learned = topic.learned();
             let entries = self.layout.topics.get(topic_entry)?.partitions.clone();
             for entry in self.layout.partitions.get(entries)? {
@@ -113,8 +113,8 @@ impl Judge {
         Some(parts)
     }
 
-    /// A topic of the layout, if nothing has to be asked about it.
-    pub(super) fn known_topic(
+    /// A topic of the layout, if heads may decide about its batches.
+    pub(super) fn foresee_topic(
         &mut self,
         here: &[u8],
         topic_entry: usize,
@@ -124,10 +124,10 @@ impl Judge {
         let Resolved::Topic(handle) = self.topics.resolve(&self.shared, key) else {
             return None;
         };
-        (handle.known.is_some() && !handle.may_want_looking_up()).then_some(handle)
+        handle.may_go_by_heads().then_some(handle)
     }
 
-    /// A partition's records, of which only the first bytes need to be `here`, if they are one batch that is certain to pass.
+    /// Records for such a topic, of which only the first bytes need to be `here`, if they are one batch that is certain to pass.
     #[inline]
     pub(super) fn foresee_batch(
         &self,
@@ -139,10 +139,7 @@ impl Judge {
         let header = BatchHeader::read(here.first_chunk::<BATCH_HEADER_BYTES>()?).ok()?;
         let policy = &topic.policy;
         let codec = header.codec()?;
-        if header.wire_bytes() != records_bytes as u64
-            || !is_judged_by_size(&self.layout, &header)
-            || policy.codecs.is_some()
-            || policy.offload.is_some()
+        if header.wire_bytes() != records_bytes as u64 || !is_judged_by_size(&self.layout, &header)
         {
             return None;
         }

@@ -17,6 +17,7 @@ impl Judge {
         if self.layout.version >= FIRST_BATCH_VERSION
             && let [only] = self.evaluated.as_slice()
             && let Outcome::Within(measured) = &only.outcome
+            && measured.topic.may_go_by_heads()
             && measured.proof.is_none_or(|proof| proof == Proof::Header)
         {
             self.layout.keep_shape(frame);
@@ -35,7 +36,7 @@ impl Judge {
         let mut next = Some(self.layout.read_same_shape(here)?);
         client.learn_client_id(self.client_id(here));
         self.topics.follow(&self.shared.policy.load(), client);
-        let topic = self.known_topic(here, 0)?;
+        let topic = self.foresee_topic(here, 0)?;
         let learned = topic.learned();
         let longest_bytes = self.shared.cluster.least_frame_limit();
         let longest_bytes = longest_bytes.min(self.shared.frame_bytes.into());
