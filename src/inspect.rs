@@ -25,6 +25,7 @@ use crate::vocabulary::{Codec, Gate, Size};
 pub use effort::Effort;
 pub use key::key_of;
 pub use limits::DeepLimits;
+pub(crate) use limits::{RATIO_FROM_BYTES, ratio_bytes};
 pub use measures::Measures;
 pub use message_set::inspect_message_set;
 pub use near::NearGates;

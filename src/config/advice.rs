@@ -2,6 +2,7 @@
 
 use super::{Advertise, BatchLimit, Config, Limits, SaslMechanism, size_text};
 use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, estimate};
+use crate::inspect::ratio_bytes;
 use crate::vocabulary::{BATCHING_BYTES, Gate};
 
 /// Values below this are cheaper where they are.
@@ -102,8 +103,6 @@ impl Config {
 /// delta, offset delta (`DefaultRecord`).
 const LEAST_AROUND_BYTES: u64 = 1 + 1 + 1 + 1;
 const MOST_AROUND_BYTES: u64 = 5 + 1 + 10 + 5;
-/// The gate `ratio` looks at batches above this uncompressed size only.
-const RATIO_FROM_BYTES: u64 = 1024 * 1024;
 
 /// Each limit of which it can be calculated that whatever is over it is over another one as well: what it is set to, and
 /// why it never is what refuses.
@@ -179,7 +178,7 @@ fn idle_limits(limits: &Limits) -> Vec<String> {
     );
     if let (Some(uncompressed), Some(batch), Some(ratio)) = (of(Gate::Uncompressed), batch, ratio) {
         // No batch that passes the others is larger.
-        let most = ((batch as f64 * ratio) as u64).max(RATIO_FROM_BYTES);
+        let most = ratio_bytes(ratio, batch);
         if uncompressed >= most {
             idle.push(format!(
                 "uncompressed_bytes {}, which can never be what refuses: a batch within batch_bytes {} and ratio {ratio} has \

@@ -6,6 +6,7 @@ use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, own_limit};
 use super::limits::GateLimit;
 use super::{EstimatedRecord, Facts, Question};
 use crate::findings::{Setting, TopicFacts};
+use crate::inspect::{RATIO_FROM_BYTES, ratio_bytes};
 use crate::policy::{Library, TopicPolicy};
 use crate::text::grouped;
 use crate::vocabulary::{
@@ -175,14 +176,6 @@ fn over_with_request(question: &Question, record: &EstimatedRecord, limit: u64) 
     }
 }
 
-/// Batches up to this size uncompressed have no ratio.
-const RATIO_FROM_BYTES: u64 = 1 << 20;
-
-/// The uncompressed bytes that a ratio allows a batch of these bytes on the wire, as the gate itself has it.
-fn allowed_by_ratio(ratio: f64, batch_bytes: u64) -> u64 {
-    ((ratio * batch_bytes as f64).floor() as u64).max(RATIO_FROM_BYTES)
-}
-
 /// A gate of ours; none where there is nothing to compare.
 fn ours(
     question: &Question,
@@ -229,7 +222,7 @@ fn ours(
         Gate::Codec | Gate::Config => return None,
     };
     let limit = match (gate.gate, policy.inside.ratio) {
-        (Gate::Ratio, Some(ratio)) => Some(allowed_by_ratio(ratio, record.batch_bytes)),
+        (Gate::Ratio, Some(ratio)) => Some(ratio_bytes(ratio, record.batch_bytes)),
         _ => gate.limit_bytes,
     };
     let note = match (gate.gate, policy.inside.ratio) {

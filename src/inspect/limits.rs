@@ -7,7 +7,7 @@ use crate::vocabulary::Gate;
 use crate::vocabulary::Size;
 
 /// The gate `ratio` looks at batches above this uncompressed size only.
-const RATIO_FROM_BYTES: u64 = 1024 * 1024;
+pub(crate) const RATIO_FROM_BYTES: u64 = 1024 * 1024;
 
 /// Decoded behind the limit of a batch's own size, for what its records are over: a bomb must not cost more.
 const BEHIND_LIMIT_BYTES: u64 = 64 * 1024 * 1024;
@@ -287,7 +287,7 @@ impl Ceilings {
 }
 
 /// The most uncompressed bytes that a ratio allows a batch.
-fn ratio_bytes(ratio: f64, wire_bytes: u64) -> u64 {
+pub(crate) fn ratio_bytes(ratio: f64, wire_bytes: u64) -> u64 {
     // A product beyond 2^53 is rounded; a batch is below 2^32. `as` saturates, and takes NaN for 0.
     let allowed = (ratio * wire_bytes as f64).floor() as u64;
     allowed.max(RATIO_FROM_BYTES)
