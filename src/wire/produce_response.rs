@@ -86,12 +86,8 @@ pub struct ProduceResponse {
     pub tags: Vec<u8>,
 }
 
-/// The broker's response needs no second look: no error and no addresses in it. Allocates nothing.
-pub fn is_plain(frame: &[u8], version: i16) -> Result<bool, Malformed> {
-    plain_throttle_ms(frame, version).map(|throttle_ms| throttle_ms.is_some())
-}
-
-/// `throttle_time_ms` of a response that needs no second look; `None` of one that does.
+/// `throttle_time_ms` of a response that needs no second look: no error and no addresses in it. `None` of one that does.
+/// Allocates nothing.
 pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malformed> {
     let flexible = version >= FIRST_FLEXIBLE_VERSION;
     let r = &mut Reader::new(frame);

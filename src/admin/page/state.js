@@ -17,7 +17,7 @@ export function summary({ status, failed }) {
   if (!status) return [el("strong", { class: "bad" }, "No response"), `: ${failed?.message ?? "no connection"}`];
   const isReady = status.why_not_ready.length === 0;
   const { control_plane: plane } = status;
-  // Of the replicas that response: the others are named below.
+  // Of the replicas that answer: the others are named below.
   const all = (status.replicas ?? []).filter((replica) => replica.version);
   const sum = (field) => (all.length ? all.reduce((whole, replica) => whole + replica[field], 0) : status[field]);
   const facts = [
