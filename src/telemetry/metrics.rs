@@ -266,8 +266,8 @@ impl Metrics {
     /// The configuration was read again, and is in force or not.
     pub fn reloaded(&self, is_in_force: bool) {
         let result = if is_in_force { "success" } else { "failure" };
-        self.reloads.with_label_values(&[result]).inc();
         self.last_reload_success.set(is_in_force.into());
+        self.reloads.with_label_values(&[result]).inc();
     }
 
     /// The claim check's counters.

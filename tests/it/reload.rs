@@ -143,5 +143,7 @@ fn a_mistake_changes_nothing_and_is_said_once() {
     // Mended, it is taken over.
     std::fs::write(&file, limited(4_000)).unwrap();
     running.holds(4_000);
-    assert_eq!(running.metric("config_last_reload_success", &[]), 1.0);
+    eventually(PATIENCE, "and then told", || {
+        (running.metric("config_last_reload_success", &[]) == 1.0).then_some(())
+    });
 }
