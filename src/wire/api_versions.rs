@@ -91,3 +91,45 @@ pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
+    use kafka_protocol::protocol::Encodable as _;
+
+    use super::*;
+
+    const HEARTBEAT: i16 = 12;
+
+    fn response(version: i16, error_code: i16, highest_produce: i16) -> Vec<u8> {
+        let keys = [
+            (HEARTBEAT, 99),
+            (api::PRODUCE, highest_produce),
+            (api::FETCH, 5),
+        ];
+        let keys = keys.map(|(key, highest)| {
+            ApiVersion::default()
+                .with_api_key(key)
+                .with_max_version(highest)
+        });
+        let response = ApiVersionsResponse::default()
+            .with_error_code(error_code)
+            .with_api_keys(keys.into());
+        let mut frame = vec![0; 8];
+        response.encode(&mut frame, version).unwrap();
+        frame
+    }
+
+    #[test]
+    fn of_a_newer_broker_no_version_is_offered_that_could_not_be_judged() {
+        for (asked, answered, code) in
+            [(0, 0, 0), (2, 2, 0), (3, 3, 0), (4, 0, UNSUPPORTED_VERSION)]
+        {
+            for (brokers, offered) in [(12, 12), (13, 13), (14, 13), (300, 13)] {
+                let mut frame = response(answered, code, brokers);
+                clamp(&mut frame, asked).unwrap();
+                assert_eq!(frame, response(answered, code, offered));
+            }
+        }
+    }
+}

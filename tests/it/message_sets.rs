@@ -5,7 +5,7 @@ use crate::support::batch::compress;
 use crate::support::{
     Connection, ErrorKind, KAFKA_VERSIONS, Kafka, Record, Sizegate, admin, batch, batch_of_bytes,
 };
-use sizegate::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect_message_set};
+use sizegate::inspect::{DeepLimits, Effort, Judgement, Proof, Scratch, inspect_message_set};
 use sizegate::vocabulary::{Codec, Gate};
 
 const KAFKA: &str = "3.9.1";
@@ -498,5 +498,44 @@ fn a_bomb_inside_a_message_is_not_decompressed() {
                 "magic {magic} {codec}"
             );
         }
+    }
+}
+
+#[test]
+fn a_batch_among_messages_is_looked_into_like_them() {
+    let limits = DeepLimits {
+        value_bytes: Some(1_000),
+        ..DeepLimits::NONE
+    };
+    for codec in [Codec::None, Codec::Gzip] {
+        let found = |value_bytes| {
+            let batch = batch([10, value_bytes].map(Record::of_a)).codec(codec);
+            let set = [message_of_bytes(1, 100), batch.build().to_vec()].concat();
+            inspect_message_set(&set, &limits, Effort::VERDICT, &mut Scratch::new()).finding
+        };
+        assert_eq!(found(1_000), Judgement::Within);
+        let Judgement::Over(over) = found(1_001) else {
+            panic!("{codec:?}: not over")
+        };
+        assert_eq!((over.gate, over.record.unwrap().index), (Gate::Value, 2));
+    }
+}
+
+#[test]
+fn a_wrapper_that_states_its_size_is_decoded_only_where_a_message_may_be_near_its_limit() {
+    let set = wrapper(1, Codec::Snappy, &[message_of_bytes(1, 9_000)]);
+    for (limit, is_near) in [(100_000, false), (10_000, true)] {
+        let limits = DeepLimits {
+            value_bytes: Some(limit),
+            ..DeepLimits::NONE
+        };
+        let effort = Effort::VERDICT.noticing_near(0.8);
+        let found = inspect_message_set(&set, &limits, effort, &mut Scratch::new());
+        assert_eq!(
+            (found.finding, found.proof),
+            (Judgement::Within, Proof::UpperBound)
+        );
+        assert_eq!(found.near.has(Gate::Value), is_near);
+        assert_eq!(found.decoded_bytes > 0, is_near);
     }
 }

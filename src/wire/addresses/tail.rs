@@ -70,15 +70,7 @@ fn without_endpoints(tail: &[u8], kind: TailKind) -> Result<Vec<u8>, Malformed> 
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
     if kind == TailKind::ShareFetch {
-        let mut discarded = Writer::part();
-        let nobody = &Nobody;
-        endpoints(&mut Copier {
-            r,
-            w: &mut discarded,
-            flexible: true,
-            book: nobody,
-            learns: false,
-        })?;
+        pass_endpoints(r)?;
         w.count(true, 0);
         w.raw(r.rest());
         return Ok(w.into_part());
@@ -102,6 +94,17 @@ fn without_endpoints(tail: &[u8], kind: TailKind) -> Result<Vec<u8>, Malformed> 
     Ok(w.into_part())
 }
 
+/// Reads over the array `NodeEndpoints`.
+fn pass_endpoints(r: &mut Reader<'_>) -> Result<(), Malformed> {
+    endpoints(&mut Copier {
+        r,
+        w: &mut Writer::part(),
+        flexible: true,
+        book: &Nobody,
+        learns: false,
+    })
+}
+
 /// An address book for addresses that are thrown away.
 struct Nobody;
 
@@ -121,21 +124,8 @@ fn pad_tags(tail: &[u8], kind: TailKind, missing: usize) -> Result<Vec<u8>, Malf
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
     if kind == TailKind::ShareFetch {
-        let nobody = &Nobody;
-        let mut discarded = Writer::part();
-        let before = r.rest();
-        endpoints(&mut Copier {
-            r,
-            w: &mut discarded,
-            flexible: true,
-            book: nobody,
-            learns: false,
-        })?;
-        w.raw(
-            before
-                .get(..before.len().saturating_sub(r.remaining()))
-                .unwrap_or_default(),
-        );
+        pass_endpoints(r)?;
+        w.raw(tail.get(..r.position()).unwrap_or_default());
     }
     let tags_at = r.rest();
     let count = r.unsigned_varint("tags")?;
@@ -213,6 +203,9 @@ fn filling(w: &mut Writer, bytes: usize) {
 
 #[cfg(test)]
 mod tests {
+    use kafka_protocol::messages::share_fetch_response::{NodeEndpoint, ShareFetchResponse};
+    use kafka_protocol::protocol::{Decodable as _, Encodable as _};
+
     use super::*;
 
     struct Book(usize);
@@ -260,6 +253,36 @@ mod tests {
                 r.skip_tags("tags").unwrap();
                 assert_eq!(r.remaining(), 0, "{others} and {host_bytes}");
             }
+        }
+    }
+
+    #[test]
+    fn a_share_consumer_reads_our_address_or_none_and_never_the_brokers() {
+        let encoded = |endpoints| {
+            let mut bytes = Vec::new();
+            let response = ShareFetchResponse::default().with_node_endpoints(endpoints);
+            response.encode(&mut bytes, 1).unwrap();
+            bytes
+        };
+        let broker = NodeEndpoint::default().with_host("the.broker".into());
+        let whole = encoded(vec![broker.with_port(9092)]);
+        // An empty array and no tagged fields take a byte each.
+        let (body, tail) = whole.split_at(encoded(Vec::new()).len() - 2);
+        let addresses = |tail: &[u8]| -> Vec<(String, i32)> {
+            let mut bytes = bytes::Bytes::from([body, tail].concat());
+            let response = ShareFetchResponse::decode(&mut bytes, 1).unwrap();
+            assert!(bytes.is_empty());
+            let endpoints = response.node_endpoints.iter();
+            endpoints.map(|at| (at.host.to_string(), at.port)).collect()
+        };
+        for host_bytes in 1..20 {
+            let (book, ours) = (Book(host_bytes), [("h".repeat(host_bytes), 19093)]);
+            let exact = rewrite_tail(tail, TailKind::ShareFetch, &book).unwrap();
+            assert_eq!(addresses(&exact), ours);
+            let fitted = rewrite_tail_in_place(tail, TailKind::ShareFetch, &book).unwrap();
+            assert_eq!(fitted.len(), tail.len());
+            let fits = host_bytes <= "the.broker".len();
+            assert_eq!(addresses(&fitted), ours[..usize::from(fits)]);
         }
     }
 }
