@@ -213,11 +213,6 @@ impl Cluster {
         )
     }
 
-    /// Ids of the known brokers, ascending.
-    pub fn node_ids(&self) -> Vec<i32> {
-        self.0.shared.registry.node_ids()
-    }
-
     /// A broker that is known.
     pub fn node(&self, node_id: i32) -> Option<Arc<Node>> {
         self.0.shared.registry.node(node_id)

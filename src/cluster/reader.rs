@@ -207,11 +207,6 @@ impl TopicReader {
         self
     }
 
-    /// The topic's name.
-    pub fn topic(&self) -> &str {
-        &self.topic
-    }
-
     /// The cluster's own id.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()

@@ -156,11 +156,6 @@ impl Walker {
         matches!(self.expect, Expect::Tail)
     }
 
-    /// Bytes of the message not yet walked.
-    pub const fn left(&self) -> u64 {
-        self.left
-    }
-
     /// Bytes still to come of the field of bytes that the walk is in; 0 where it is in none.
     pub const fn bytes_left(&self) -> u64 {
         match self.expect {
