@@ -77,7 +77,9 @@ fn a_signal_or_changed_content_is_in_force_for_a_session_that_lives_on() {
     running.holds(2_000);
     std::fs::write(&file, limited(3_000)).unwrap();
     running.holds(3_000);
-    assert!(running.metric("config_reloads_total", &[("result", "success")]) >= 2.0);
+    eventually(PATIENCE, "both are counted", || {
+        (running.metric("config_reloads_total", &[("result", "success")]) >= 2.0).then_some(())
+    });
     assert_eq!(running.metric("config_last_reload_success", &[]), 1.0);
     assert_eq!(
         running.metric("connections", &[]),
