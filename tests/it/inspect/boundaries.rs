@@ -1,6 +1,7 @@
 //! limit − 1, limit, limit + 1: for every gate and every codec.
 
-use sizegate::inspect::{DeepLimits, Judgement, Over};
+use sizegate::batch::BatchHeader;
+use sizegate::inspect::{DeepLimits, Effort, Judgement, Over, Scratch, inspect, within_by_header};
 use sizegate::policy::{RecordAt, Size};
 use sizegate::vocabulary::{Codec, Gate};
 
@@ -250,4 +251,53 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
         Some(20_011)
     );
     assert_eq!(found.records, Some(2));
+}
+
+/// Every gate that the batch is over, with its size.
+fn all_overs(batch: &[u8], limits: &DeepLimits) -> Vec<(Gate, Size)> {
+    let (header, mut scratch) = (BatchHeader::read(batch).unwrap(), Scratch::new());
+    let effort = Effort::VERDICT.of_all_gates();
+    inspect(&header, batch, limits, effort, &mut scratch);
+    let overs = scratch.overs().iter();
+    overs.map(|over| (over.gate, over.size)).collect()
+}
+
+#[test]
+fn of_all_gates_each_is_named_that_is_exceeded_also_far_behind_the_batchs_limit() {
+    let last = Record {
+        key: Some(noise(1, 200)),
+        ..value("last")
+    };
+    let content = [value(vec![b'A'; 8_000_000]), last];
+    let uncompressed = 61 + records(&content).len() as u64;
+    let key = (Gate::Key, Size::Exact(200));
+    let whole = (Gate::Uncompressed, Size::Exact(uncompressed));
+    for &codec in Codec::ALL {
+        let batch = batch(codec, &content);
+        let overs = |uncompressed_bytes| {
+            let limits = DeepLimits {
+                key_bytes: Some(199),
+                ..limit(Gate::Uncompressed, uncompressed_bytes)
+            };
+            all_overs(&batch, &limits)
+        };
+        assert_eq!(overs(uncompressed), [key], "{codec}");
+        assert_eq!(overs(uncompressed - 1), [key, whole], "{codec}");
+        assert_eq!(overs(1_000), [key, whole], "{codec}");
+    }
+}
+
+#[test]
+fn a_header_alone_lets_a_plain_batch_pass_up_to_its_size_and_no_compressed_one() {
+    let by_header = |batch: &[u8], bytes| {
+        let header = BatchHeader::read(batch).unwrap();
+        within_by_header(&header, &limit(Gate::Uncompressed, bytes), Effort::VERDICT).is_some()
+    };
+    let plain = batch(Codec::None, &content());
+    let bytes = plain.len() as u64;
+    assert!(by_header(&plain, bytes));
+    assert!(!by_header(&plain, bytes - 1));
+    for codec in COMPRESSED {
+        assert!(!by_header(&batch(codec, &content()), bytes), "{codec}");
+    }
 }

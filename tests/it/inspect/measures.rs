@@ -7,7 +7,9 @@ use sizegate::batch::{BatchHeader, walk_records};
 use sizegate::inspect::{DeepLimits, Effort, Judgement, Measures};
 use sizegate::vocabulary::Codec;
 
-use super::make::{Record, batch, look, records, text, value};
+use super::make::{
+    COMPRESSED, Record, batch, batch_of, compress, look, measure, records, text, value,
+};
 
 fn measured(content: &[Record]) -> Measures {
     let bytes = records(content);
@@ -104,4 +106,15 @@ fn of_a_batch_that_the_broker_writes_again_nothing_is_concluded() {
     };
     let concluded = measured(&content).within(&header, &limits, Effort::VERDICT);
     assert_eq!(concluded, None);
+}
+
+#[test]
+fn a_batch_with_fewer_records_than_it_declares_has_no_largest() {
+    let two = records(&[value("one"), value("two")]);
+    for codec in COMPRESSED {
+        let largest =
+            |declared| measure(&batch_of(codec, &compress(codec, &two), declared)).largest;
+        assert!(largest(2).is_some(), "{codec}");
+        assert_eq!(largest(3), None, "{codec}");
+    }
 }

@@ -148,3 +148,12 @@ fn what_cannot_be_decoded_stays_within_a_limit_that_its_headers_prove() {
         }
     }
 }
+
+#[test]
+fn what_its_headers_prove_near_stays_near_when_measuring_is_cut() {
+    let batch = batch(Codec::Snappy, &[value(text(1, 200_000))]);
+    let effort = Effort::MEASURES.noticing_near(HALF).decode_at_most(1_000);
+    let found = look(&batch, &limit(Gate::Uncompressed, 220_000), effort);
+    assert!(found.is_cut);
+    assert_eq!(found.near.gates().collect::<Vec<_>>(), [Gate::Uncompressed]);
+}
