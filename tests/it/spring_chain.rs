@@ -201,11 +201,16 @@ fn a_record_that_fits_its_main_topic_fails_five_times_and_its_dead_letter_blocks
     });
 }
 
-/// Issue 10, F1: topics are aligned, and the recoverer's producer is as Spring makes it.
+/// The recoverer's producer is as Spring makes it.
+const DEFAULT_WRITER: (&str, &str) = ("writer-max-request-size", "default");
+
+/// The family without a word about its writer.
+fn at_default(family: &str) -> String {
+    family.replace(", writer_max_request_size: 10000000", "")
+}
+
 #[test]
-fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
-    let default = ("writer-max-request-size", "default");
-    let at_default = |family: &str| family.replace(", writer_max_request_size: 10000000", "");
+fn a_recoverer_at_its_default_is_stuck_between_aligned_topics_until_it_is_raised() {
     let watched = |family: &str| at_default(family).replace("}]}", ", alignment: warn}]}");
     // Nobody keeps the main topic down: its fifth failure is one that the recoverer itself refuses, for ever.
     let chain = Chain::new();
@@ -213,7 +218,7 @@ fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
     let sizegate = Sizegate::start(chain.kafka, &watched(&chain.family()));
     known(&sizegate, &chain);
     sizegate.log_line(&["may not fit", &chain.dead_letters(), "its writer takes"]);
-    let application = chain.application(&sizegate, &[("bytes", "1000000"), default]);
+    let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
     application.line("it passes", |line| is(line, "sent", LARGE));
     let refused = said(&application, "refused", LARGE, &chain.dead_letters());
     assert!(
@@ -225,14 +230,16 @@ fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
     // What is said to mend it, mends it.
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
     said(&application, "dead_letter", LARGE, &chain.dead_letters());
-    drop(application);
+}
 
+#[test]
+fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
     // The writer's default counts: the producer is told at the first send, nothing is stuck.
     let chain = Chain::new();
     chain.align();
     let sizegate = Sizegate::start(chain.kafka, &at_default(&chain.family()));
     known(&sizegate, &chain);
-    let application = chain.application(&sizegate, &[("bytes", "1000000"), default]);
+    let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
     let told = application.line("it is told", |line| is(line, "told", LARGE));
     assert!(
         text(&told).contains("more than the estimate limit of 983,040 kept for the family member")
@@ -244,7 +251,7 @@ fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
     }
     drop(application);
     // The largest that passes: 99 bytes of estimate beside its value; and all of its failures fit.
-    let application = chain.application(&sizegate, &[("bytes", "982941"), default]);
+    let application = chain.application(&sizegate, &[("bytes", "982941"), DEFAULT_WRITER]);
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 982_941);
 }
