@@ -32,8 +32,10 @@ impl ResponseVisitor for Told {
         self.lines.push(format!("{topic:?}"));
     }
 
-    fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) {
+    fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool {
         self.lines.push(format!("{topic:?} {partition} {wire_bytes}"));
+        // Both ways: the other batches of a partition are looked at, or pass opaque.
+        partition % 2 == 0
     }
 
     fn batch(&mut self, wire_bytes: u64) {
