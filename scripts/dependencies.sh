@@ -7,9 +7,12 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need_rust
 
-# tool NAME VERSION   that program, built once into .cache/tools.
+# tool NAME VERSION   that program in .cache/tools: conda-forge's build where micromamba gets it, else built, in minutes.
 tool() {
   local root=$PWD/.cache/tools/$1-$2
+  if [ ! -x "$root/bin/$1" ] && command -v micromamba >/dev/null; then
+    micromamba create --yes --quiet --prefix "$root" --channel conda-forge "$1==$2" >&2 </dev/null || rm -rf "$root"
+  fi
   if [ ! -x "$root/bin/$1" ]; then
     echo "building $1 $2" >&2
     # They run for a second: building them as for a release would take minutes to save none.
@@ -19,7 +22,7 @@ tool() {
   echo "$root/bin/$1"
 }
 
-deny=$(tool cargo-deny 0.20.2)
-machete=$(tool cargo-machete 0.9.2)
+deny=$(tool cargo-deny 0.19.0)
+machete=$(tool cargo-machete 0.9.1)
 "$deny" --locked check licenses bans sources
 "$machete" .
