@@ -41,7 +41,7 @@ use sink::Sink;
 use tls::Certificate;
 
 #[derive(Parser)]
-#[command(about, version)]
+#[command(about, version, args_override_self = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
