@@ -23,7 +23,7 @@ pub mod splice;
 pub mod walk;
 mod writer;
 
-pub use addresses::AddressBook;
+pub use addresses::AddressMap;
 pub use api::{FrameHead, HEAD_BYTES};
 pub use reader::{Malformed, Reader, Reason};
 pub use walk::Walker;

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::config::{Advertise, HostPort};
-use crate::wire::AddressBook;
+use crate::wire::AddressMap;
 
 /// Where a client connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl Advertised {
     }
 }
 
-impl AddressBook for Advertised {
+impl AddressMap for Advertised {
     fn learn(&self, node_id: i32, host: &[u8], port: i32) {
         if let (Ok(host), Ok(port)) = (std::str::from_utf8(host), u16::try_from(port)) {
             self.cluster.learn_node(

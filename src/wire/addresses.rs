@@ -12,7 +12,7 @@ use super::{Malformed, Reader, Reason, Writer, api};
 pub use tail::{TailKind, has_addresses, rewrite_tail, rewrite_tail_in_place};
 
 /// What clients are told instead of a broker's own address.
-pub trait AddressBook {
+pub trait AddressMap {
     /// The address for a node.
     fn address(&self, node_id: i32) -> (Vec<u8>, i32);
     /// A Metadata response says where a broker really is.
@@ -27,7 +27,7 @@ pub fn rewrite(
     frame: &[u8],
     api_key: i16,
     version: i16,
-    book: &dyn AddressBook,
+    map: &dyn AddressMap,
 ) -> Result<Vec<u8>, Malformed> {
     let r = &mut Reader::new(frame);
     let mut w = Writer::frame(frame.len());
@@ -37,7 +37,7 @@ pub fn rewrite(
         r,
         w: &mut w,
         flexible: is_flexible(api_key, version),
-        book,
+        map,
         learns: false,
     };
     copy.tags("response_header_tags")?;
@@ -79,12 +79,12 @@ const fn is_flexible(api_key: i16, version: i16) -> bool {
 pub fn rewrite_metadata_head(
     head: &[u8],
     version: i16,
-    book: &dyn AddressBook,
+    map: &dyn AddressMap,
 ) -> Result<Option<(Vec<u8>, usize)>, Malformed> {
     let r = &mut Reader::new(head);
     let length = r.uint32("response_length")?;
     let mut w = Writer::frame(head.len().min(1024));
-    match metadata_brokers(r, &mut w, version, length, book) {
+    match metadata_brokers(r, &mut w, version, length, map) {
         Ok(()) => {}
         Err(Malformed {
             reason: Reason::Truncated,
@@ -111,14 +111,14 @@ fn metadata_brokers(
     w: &mut Writer,
     version: i16,
     length: u32,
-    book: &dyn AddressBook,
+    map: &dyn AddressMap,
 ) -> Result<(), Malformed> {
     w.copy(r, |r| r.int32("correlation_id"))?;
     let mut copy = Copier {
         r,
         w,
         flexible: version >= 9,
-        book,
+        map,
         learns: true,
     };
     copy.tags("response_header_tags")?;
@@ -213,7 +213,7 @@ fn describe_quorum(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malfor
             copy.string("name")?;
             copy.r.string(true, "host")?;
             copy.r.int16("port")?;
-            let (host, port) = copy.book.address(node_id);
+            let (host, port) = copy.map.address(node_id);
             copy.w.string(true, Some(&host));
             copy.w.int16((port as u16).cast_signed());
             copy.tags("listener_tags")?;
@@ -245,7 +245,7 @@ fn share_acknowledge(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malf
 }
 
 /// The tagged fields at the end of a Produce or Fetch response, with the addresses in `NodeEndpoints` replaced.
-pub fn rewrite_endpoint_tags(tags: &[u8], book: &dyn AddressBook) -> Result<Vec<u8>, Malformed> {
+pub fn rewrite_endpoint_tags(tags: &[u8], map: &dyn AddressMap) -> Result<Vec<u8>, Malformed> {
     let r = &mut Reader::new(tags);
     let mut w = Writer::part();
     if tags.is_empty() {
@@ -265,7 +265,7 @@ pub fn rewrite_endpoint_tags(tags: &[u8], book: &dyn AddressBook) -> Result<Vec<
                 r: inner_r,
                 w: &mut inner,
                 flexible: true,
-                book,
+                map,
                 learns: false,
             })?;
             inner.raw(inner_r.rest());
@@ -295,7 +295,7 @@ struct Copier<'c, 'a> {
     r: &'c mut Reader<'a>,
     w: &'c mut Writer,
     flexible: bool,
-    book: &'c dyn AddressBook,
+    map: &'c dyn AddressMap,
     /// The message names brokers by the address of the listener it came from: only Metadata is sure to.
     learns: bool,
 }
@@ -349,9 +349,9 @@ impl Copier<'_, '_> {
             return Ok(());
         }
         if self.learns {
-            self.book.learn(node_id, host, port);
+            self.map.learn(node_id, host, port);
         }
-        let (host, port) = self.book.address(node_id);
+        let (host, port) = self.map.address(node_id);
         self.w.string(self.flexible, Some(&host));
         self.w.int32(port);
         Ok(())

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::addresses::{self, AddressBook, TailKind};
+use super::addresses::{self, AddressMap, TailKind};
 use super::fetch_request::{
     FIRST_FLEXIBLE_VERSION, FIRST_SESSION_VERSION, FetchTopicEntry, read_key,
 };
@@ -186,7 +186,7 @@ impl Layout {
         topic.key(frame, self.version)
     }
 
-    /// The response with what `replaced` gives to partition entries, and with the addresses that `book` has.
+    /// The response with what `replaced` gives to partition entries, and with the addresses that `map` has.
     ///
     /// # Errors
     /// The addresses cannot be read.
@@ -194,7 +194,7 @@ impl Layout {
         &self,
         frame: &Bytes,
         mut replaced: impl FnMut(usize) -> Option<Replacement>,
-        book: &dyn AddressBook,
+        map: &dyn AddressMap,
     ) -> Result<Vec<Bytes>, Malformed> {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
         let mut pieces = Pieces::default();
@@ -220,7 +220,7 @@ impl Layout {
             copied_to = partition.records_end;
         }
         pieces.original(copied_to..self.tail_at);
-        self.splice_tail(frame, &mut pieces, book)?;
+        self.splice_tail(frame, &mut pieces, map)?;
         Ok(joined(frame, pieces.finish()))
     }
 
@@ -228,13 +228,13 @@ impl Layout {
         &self,
         frame: &[u8],
         pieces: &mut Pieces,
-        book: &dyn AddressBook,
+        map: &dyn AddressMap,
     ) -> Result<(), Malformed> {
         let tail = frame.get(self.tail_at..).unwrap_or_default();
         let names_brokers = self.version >= FIRST_ENDPOINTS_VERSION
             && addresses::has_addresses(tail, TailKind::Fetch)?;
         if names_brokers {
-            let tail = addresses::rewrite_tail(tail, TailKind::Fetch, book)?;
+            let tail = addresses::rewrite_tail(tail, TailKind::Fetch, map)?;
             pieces.brought(tail.into());
         } else {
             pieces.original(self.tail_at..frame.len());
@@ -291,9 +291,9 @@ mod tests {
 
     use super::*;
 
-    struct Book;
+    struct Fixed;
 
-    impl AddressBook for Book {
+    impl AddressMap for Fixed {
         fn address(&self, node_id: i32) -> (Vec<u8>, i32) {
             (b"proxy.example".to_vec(), 9_000 + node_id)
         }
@@ -389,7 +389,7 @@ mod tests {
                 }),
                 _ => None,
             };
-            let spliced = layout.splice(&original, replaced, &Book).unwrap();
+            let spliced = layout.splice(&original, replaced, &Fixed).unwrap();
             let mut expected = written;
             let other = [b"other ".to_vec(), vec![b'x'; 40_000]].concat();
             expected.responses[0].partitions[1].records = Some(other.into());
@@ -420,7 +420,7 @@ mod tests {
                     changed[at] ^= bits;
                     let changed = changed.freeze();
                     if let Ok(layout) = Layout::read(&changed, version) {
-                        let _ = layout.splice(&changed, |_| Some(Replacement::default()), &Book);
+                        let _ = layout.splice(&changed, |_| Some(Replacement::default()), &Fixed);
                     }
                 }
             }

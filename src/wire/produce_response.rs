@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::addresses::{self, AddressBook};
+use super::addresses::{self, AddressMap};
 use super::produce::{FIRST_FLEXIBLE_VERSION, FIRST_TOPIC_ID_VERSION};
 use super::{Malformed, Reader, Writer};
 
@@ -195,8 +195,8 @@ impl ProduceResponse {
     }
 
     /// Rewrites the leaders' addresses (`NodeEndpoints`, version 10 and up).
-    pub fn rewrite_addresses(&mut self, book: &dyn AddressBook) -> Result<(), Malformed> {
-        self.tags = addresses::rewrite_endpoint_tags(&self.tags, book)?;
+    pub fn rewrite_addresses(&mut self, map: &dyn AddressMap) -> Result<(), Malformed> {
+        self.tags = addresses::rewrite_endpoint_tags(&self.tags, map)?;
         Ok(())
     }
 

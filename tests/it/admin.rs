@@ -568,7 +568,7 @@ async fn peer_that_says(answer: Vec<u8>) -> SocketAddr {
     address
 }
 
-fn http_answer(body: &str) -> Vec<u8> {
+fn http_response(body: &str) -> Vec<u8> {
     let who = "x-sizegate-instance: 0-0 other\u{202e}pod:9644";
     format!("HTTP/1.0 200 OK\r\n{who}\r\n\r\n{body}").into_bytes()
 }
@@ -579,13 +579,13 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
     // Its backlog takes the connection, and nobody reads from it.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_at = silent.local_addr().unwrap();
-    let endless = peer_that_says(http_answer(&" ".repeat(9 << 20))).await;
+    let endless = peer_that_says(http_response(&" ".repeat(9 << 20))).await;
     let foreign = peer_that_says(b"SSH-2.0-OpenSSH\r\n\r\n".to_vec()).await;
-    let wrong = peer_that_says(http_answer("[1, {\"groups\": 7}]")).await;
+    let wrong = peer_that_says(http_response("[1, {\"groups\": 7}]")).await;
     let hostile = r#"{"groups": [{"topic": {"x": 1}}, {"topic": "orders", "gate": "record", "client_id": "a<b>", "software": "",
         "refused_by": "sizegate", "is_observed": false, "last_ten_minutes": 3, "last_hour": 3, "by_minute": [3],
         "first_at": "2026-01-01T00:00:00Z", "last_at": "2026-01-01T00:00:00Z", "last_id": "7", "innerHTML": "x"}]}"#;
-    let honest = peer_that_says(http_answer(hostile)).await;
+    let honest = peer_that_says(http_response(hostile)).await;
     let refused = {
         let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
         gone.local_addr().unwrap()
@@ -1003,16 +1003,16 @@ async fn metrics_are_compressed_for_who_takes_gzip_and_describe_the_process() {
         "GET /metrics HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: deflate, gzip;q=0.8\r\n\r\n";
     let (head, body) = bytes_of(&server, packed).await;
     assert!(head.contains("content-encoding: gzip"), "{head}");
-    let mut unpacked = String::new();
+    let mut uncompressed = String::new();
     let mut decoder = flate2::read::GzDecoder::new(&body[..]);
-    std::io::Read::read_to_string(&mut decoder, &mut unpacked).unwrap();
-    assert!(body.len() < unpacked.len() / 2, "{}", body.len());
+    std::io::Read::read_to_string(&mut decoder, &mut uncompressed).unwrap();
+    assert!(body.len() < uncompressed.len() / 2, "{}", body.len());
     let families = |text: &str| {
         text.lines()
             .filter(|line| line.starts_with("# TYPE"))
             .count()
     };
-    assert_eq!(families(&unpacked), families(&text));
+    assert_eq!(families(&uncompressed), families(&text));
 }
 
 #[tokio::test]

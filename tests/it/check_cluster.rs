@@ -193,13 +193,13 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
         "zstd"
     );
     // Case 14: warned of beforehand.
-    let unpacked = only(&found, "family_uncompressed", "orders-dlt");
+    let uncompressed = only(&found, "family_uncompressed", "orders-dlt");
     assert!(
-        unpacked["why"]
+        uncompressed["why"]
             .as_str()
             .unwrap()
             .contains("983,052 bytes uncompressed"),
-        "{unpacked}"
+        "{uncompressed}"
     );
     let detected = only(&found, "family_member_too_small", "payments.DLT");
     assert_eq!(

@@ -780,13 +780,13 @@ fn a_real_producer_meets_what_explain_foretold() {
             ("segment.bytes", "1048576"),
         ],
     );
-    let unpacked = kafka.topic("foretold", 1, &[("compression.type", "uncompressed")]);
+    let uncompressed = kafka.topic("foretold", 1, &[("compression.type", "uncompressed")]);
     for (topic, max_request_size, codec, sizes) in [
         (&plain, MIB, "none", vec![1_048_489, 1_048_490, 2_000_000]),
         (&plain, 8 * MIB, "none", vec![1_048_516, 1_048_517]),
         (&wide, 8 * MIB, "none", vec![2_097_078, 2_097_079]),
         (&segment, 8 * MIB, "none", vec![1_048_502, 1_048_505]),
-        (&unpacked, 8 * MIB, "gzip", vec![900_000, 1_880_000]),
+        (&uncompressed, 8 * MIB, "gzip", vec![900_000, 1_880_000]),
     ] {
         let values: Vec<String> = sizes.iter().map(u64::to_string).collect();
         let sent = Program::java("SendSizes", kafka.version())

@@ -2,7 +2,7 @@
 //!
 //! Where the response's length has left already, the tail keeps its length.
 
-use super::{AddressBook, Copier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
+use super::{AddressMap, Copier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
 use crate::wire::{Malformed, Reader, Reason, Writer};
 
 /// What the tail of a streamed response is.
@@ -27,10 +27,10 @@ pub fn has_addresses(tail: &[u8], kind: TailKind) -> Result<bool, Malformed> {
 pub fn rewrite_tail(
     tail: &[u8],
     kind: TailKind,
-    book: &dyn AddressBook,
+    map: &dyn AddressMap,
 ) -> Result<Vec<u8>, Malformed> {
     if kind == TailKind::Fetch {
-        return rewrite_endpoint_tags(tail, book);
+        return rewrite_endpoint_tags(tail, map);
     }
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
@@ -38,7 +38,7 @@ pub fn rewrite_tail(
         r,
         w: &mut w,
         flexible: true,
-        book,
+        map,
         learns: false,
     })?;
     w.raw(r.rest());
@@ -51,12 +51,12 @@ pub fn rewrite_tail(
 pub fn rewrite_tail_in_place(
     tail: &[u8],
     kind: TailKind,
-    book: &dyn AddressBook,
+    map: &dyn AddressMap,
 ) -> Result<Vec<u8>, Malformed> {
     if !has_addresses(tail, kind)? {
         return Ok(tail.to_vec());
     }
-    let rewritten = rewrite_tail(tail, kind, book)?;
+    let rewritten = rewrite_tail(tail, kind, map)?;
     let rewritten = if rewritten.len() > tail.len() {
         without_endpoints(tail, kind)?
     } else {
@@ -100,15 +100,15 @@ fn pass_endpoints(r: &mut Reader<'_>) -> Result<(), Malformed> {
         r,
         w: &mut Writer::part(),
         flexible: true,
-        book: &Nobody,
+        map: &Nobody,
         learns: false,
     })
 }
 
-/// An address book for addresses that are thrown away.
+/// A map for addresses that are thrown away.
 struct Nobody;
 
-impl AddressBook for Nobody {
+impl AddressMap for Nobody {
     fn address(&self, _: i32) -> (Vec<u8>, i32) {
         (Vec::new(), 0)
     }
@@ -208,9 +208,9 @@ mod tests {
 
     use super::*;
 
-    struct Book(usize);
+    struct Fixed(usize);
 
-    impl AddressBook for Book {
+    impl AddressMap for Fixed {
         fn address(&self, _: i32) -> (Vec<u8>, i32) {
             (vec![b'h'; self.0], 19093)
         }
@@ -246,7 +246,7 @@ mod tests {
         for others in [0, 1, 125, 126, 127, 128, 129, 300] {
             for host_bytes in 0..40 {
                 let tail = tail(others);
-                let made = rewrite_tail_in_place(&tail, TailKind::Fetch, &Book(host_bytes));
+                let made = rewrite_tail_in_place(&tail, TailKind::Fetch, &Fixed(host_bytes));
                 let made = made.unwrap();
                 assert_eq!(made.len(), tail.len(), "{others} and {host_bytes}");
                 let r = &mut Reader::new(&made);
@@ -276,10 +276,10 @@ mod tests {
             endpoints.map(|at| (at.host.to_string(), at.port)).collect()
         };
         for host_bytes in 1..20 {
-            let (book, ours) = (Book(host_bytes), [("h".repeat(host_bytes), 19093)]);
-            let exact = rewrite_tail(tail, TailKind::ShareFetch, &book).unwrap();
+            let (map, ours) = (Fixed(host_bytes), [("h".repeat(host_bytes), 19093)]);
+            let exact = rewrite_tail(tail, TailKind::ShareFetch, &map).unwrap();
             assert_eq!(addresses(&exact), ours);
-            let fitted = rewrite_tail_in_place(tail, TailKind::ShareFetch, &book).unwrap();
+            let fitted = rewrite_tail_in_place(tail, TailKind::ShareFetch, &map).unwrap();
             assert_eq!(fitted.len(), tail.len());
             let fits = host_bytes <= "the.broker".len();
             assert_eq!(addresses(&fitted), ours[..usize::from(fits)]);

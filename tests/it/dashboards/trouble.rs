@@ -175,8 +175,8 @@ impl Trouble {
         }
         send(&self.orders, batch([Record::of_random(1_700_000, 1)]), 10);
         send(&self.orders, batch_of_bytes(2_200_000), 10);
-        let unpacked = (0..2).map(|_| Record::of_a(1_400_000));
-        send(&self.orders, batch(unpacked).codec(Codec::Gzip), 10);
+        let uncompressed = (0..2).map(|_| Record::of_a(1_400_000));
+        send(&self.orders, batch(uncompressed).codec(Codec::Gzip), 10);
         send(&self.invoices, batch([Record::of_random(2_000, 1)]), 0);
         // More in one round than in another, as on any day.
         for seed in 0..self.round * 7 % 11 {
