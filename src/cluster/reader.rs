@@ -217,6 +217,15 @@ impl TopicReader {
         self.leaders.keys().copied().collect()
     }
 
+    /// The offsets at which a partition's log begins and ends.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn start_and_end(&mut self, partition: i32) -> Result<(i64, i64), ReadError> {
+        let start = self.offset(partition, Position::Start).await?;
+        Ok((start, self.offset(partition, Position::End).await?))
+    }
+
     /// The offset of a place in a partition.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use crate::claim::fallen::{
     ERROR, ERROR_MESSAGE, FALLEN_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
 };
 use crate::claim::{Namespace, ObjectKey, OpenBatch, Ticket, Unopened, offset_delta, tickets_from};
-use crate::cluster::{Cluster, Position, ReadError};
+use crate::cluster::{Cluster, ReadError};
 use crate::codec::Decoders;
 use crate::findings::Commands;
 use crate::text::{grouped, row, table};
@@ -73,14 +73,7 @@ pub(super) async fn read(
     let mut decoders = Decoders::new();
     let mut all = Vec::new();
     for partition in reader.partitions() {
-        let from = reader
-            .offset(partition, Position::Start)
-            .await
-            .map_err(told)?;
-        let end = reader
-            .offset(partition, Position::End)
-            .await
-            .map_err(told)?;
+        let (from, end) = reader.start_and_end(partition).await.map_err(told)?;
         let mut batches = reader.batches(partition, from, end);
         while let Some(stored) = batches.next().await.map_err(told)? {
             let batch = match OpenBatch::open(&stored.bytes, MOST_BATCH_BYTES, &mut decoders) {

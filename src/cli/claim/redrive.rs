@@ -18,7 +18,7 @@ use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::batch::Headers;
 use crate::claim::{Class, ObjectKey, OpenBatch, Ticket, Unopened};
-use crate::cluster::{Cluster, NewRecord, Position, Producer};
+use crate::cluster::{Cluster, NewRecord, Producer};
 use crate::codec::Decoders;
 use crate::findings::Commands;
 use crate::text::{counted, grouped, row, table};
@@ -137,14 +137,7 @@ async fn redriven(
     let mut decoders = Decoders::new();
     let mut found = HashSet::new();
     for partition in reader.partitions() {
-        let start = reader
-            .offset(partition, Position::Start)
-            .await
-            .map_err(told)?;
-        let end = reader
-            .offset(partition, Position::End)
-            .await
-            .map_err(told)?;
+        let (start, end) = reader.start_and_end(partition).await.map_err(told)?;
         let mut batches = reader.batches(partition, start, end);
         while let Some(stored) = batches.next().await.map_err(told)? {
             match OpenBatch::open(&stored.bytes, MOST_BATCH_BYTES, &mut decoders) {

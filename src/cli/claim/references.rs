@@ -11,7 +11,7 @@ use super::progress::Progress;
 use super::tickets::MOST_BATCH_BYTES;
 use super::{ClaimContext, read_error};
 use crate::claim::{Digest, Listed, Namespace, OpenBatch, Ticket, Unopened, prefix_of};
-use crate::cluster::{Cluster, Position, ReadError, Wanted};
+use crate::cluster::{Cluster, ReadError, Wanted};
 use crate::codec::Decoders;
 use crate::findings::claims::holders;
 use crate::findings::{Commands, Comparison};
@@ -174,14 +174,7 @@ impl Tickets {
                 None => context.namespace(&reader)?,
             };
             for partition in reader.partitions() {
-                let from = reader
-                    .offset(partition, Position::Start)
-                    .await
-                    .map_err(told)?;
-                let end = reader
-                    .offset(partition, Position::End)
-                    .await
-                    .map_err(told)?;
+                let (from, end) = reader.start_and_end(partition).await.map_err(told)?;
                 let mut batches = reader.batches(partition, from, end);
                 while let Some(batch) = batches.next().await.map_err(told)? {
                     match OpenBatch::open(&batch.bytes, MOST_BATCH_BYTES, &mut decoders) {

@@ -16,7 +16,7 @@ use crate::claim::{
     Class, Listed, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket, Unopened, tickets,
 };
 use crate::cli::check::Output;
-use crate::cluster::{Cluster, Position};
+use crate::cluster::Cluster;
 use crate::codec::Decoders;
 use crate::config::time_text;
 use crate::findings::Commands;
@@ -173,14 +173,7 @@ async fn find(
         offset,
     } = wanted;
     let mut reader = cluster.reader(topic).await.map_err(told)?;
-    let start = reader
-        .offset(*partition, Position::Start)
-        .await
-        .map_err(told)?;
-    let end = reader
-        .offset(*partition, Position::End)
-        .await
-        .map_err(told)?;
+    let (start, end) = reader.start_and_end(*partition).await.map_err(told)?;
     if !(start..end).contains(offset) {
         return Err(format!(
             "{topic}-{partition} holds offsets from {start} up to, not including, {end}"

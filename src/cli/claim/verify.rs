@@ -13,7 +13,7 @@ use super::progress::Progress;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::claim::{Class, Failure, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
-use crate::cluster::{Position, ReadError, TopicReader};
+use crate::cluster::{ReadError, TopicReader};
 use crate::codec::Decoders;
 use crate::text::{counted, grouped, row, table};
 
@@ -125,8 +125,7 @@ impl Verifying<'_> {
         reader: &mut TopicReader,
         partition: i32,
     ) -> Result<(), ReadError> {
-        let from = reader.offset(partition, Position::Start).await?;
-        let end = reader.offset(partition, Position::End).await?;
+        let (from, end) = reader.start_and_end(partition).await?;
         let context = self.context;
         let sizes_only = self.args.sizes_only;
         let mut looking = FuturesUnordered::new();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::LostAt;
 use crate::claim::OpenBatch;
 use crate::claim::fallen::FallenFrom;
-use crate::cluster::{Cluster, Position, ReadError};
+use crate::cluster::{Cluster, ReadError};
 use crate::codec::Decoders;
 
 /// No batch of ours is larger uncompressed.
@@ -41,14 +41,7 @@ async fn read(cluster: &Cluster, topic: &str, most: usize) -> Result<HashSet<Los
     let mut decoders = Decoders::new();
     let mut found = HashSet::new();
     for partition in partitions {
-        let start = reader
-            .offset(partition, Position::Start)
-            .await
-            .map_err(told)?;
-        let end = reader
-            .offset(partition, Position::End)
-            .await
-            .map_err(told)?;
+        let (start, end) = reader.start_and_end(partition).await.map_err(told)?;
         let from = start.max(end.saturating_sub(each));
         let mut batches = reader.batches(partition, from, end);
         while let Some(stored) = batches.next().await.map_err(told)? {
