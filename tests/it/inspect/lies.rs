@@ -47,6 +47,7 @@ fn a_count_larger_or_smaller_than_the_records_there_are_is_undecodable() {
         );
         assert_eq!(with_count(0), Undecodable::RecordCount, "{codec}");
         assert_eq!(with_count(-1), Undecodable::RecordCount, "{codec}");
+        assert_eq!(with_count(0).label(), "record_count");
     }
 }
 
@@ -103,6 +104,7 @@ fn codec_ids_of_nobody_are_undecodable_where_a_limit_needs_the_decode() {
         batch[22] = id;
         seal(&mut batch);
         assert_eq!(reason(&batch), Undecodable::UnknownCodec);
+        assert_eq!(reason(&batch).label(), "unknown_codec");
         assert_eq!(judge(&batch, &DeepLimits::NONE).finding, Judgement::Within);
         assert_eq!(measure(&batch).finding, Judgement::Within);
     }
