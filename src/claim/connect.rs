@@ -140,6 +140,7 @@ impl Store {
     /// An option that the store does not have, a value that cannot be, a folder that cannot be made.
     pub fn open(uri: &StoreUri, options: &[(String, String)]) -> Result<Self, StoreError> {
         // TLS is the one provider of the whole process; that another part has set it already is as well.
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let url = format!("{}://{}", scheme_of(uri), uri.bucket);
         let store: Arc<dyn ObjectStore> = match uri.scheme {

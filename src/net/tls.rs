@@ -126,6 +126,8 @@ pub(super) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigErro
     Ok(Arc::new(config))
 }
 
+/// ring, not aws-lc-rs: benches/README.md says why.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

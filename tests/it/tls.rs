@@ -466,6 +466,7 @@ impl Tls {
         roots
             .add(CertificateDer::from_pem_file(ca).unwrap())
             .unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let builder =
             ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()

@@ -81,6 +81,7 @@ pub fn open(store: &str) -> io::Result<Arc<dyn ObjectStore>> {
         return Ok(Arc::new(folder));
     }
     // TLS is not spoken, and its provider is asked for all the same.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let bucket = AmazonS3Builder::new()
         .with_endpoint(store)
