@@ -19,6 +19,8 @@ const SESSION: Duration = Duration::from_secs(6);
 const ATTEMPTS: usize = 8;
 
 /// The broker for authentication and rights: only ANONYMOUS, on the plain listener, may do anything.
+///
+/// Two tests count the topics that bob and carol see: all others grant rights to alice only.
 pub fn guarded() -> &'static Kafka {
     static GUARDED: OnceLock<Kafka> = OnceLock::new();
     GUARDED.get_or_init(|| {
@@ -308,8 +310,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
         path(kafka.certs().cert("client")),
         path(kafka.certs().key("client")),
     );
-    // Not as carol: what she sees is counted above.
-    let mut settings = sasl("SCRAM-SHA-256", SCRAM_256_USER);
+    let mut settings = sasl("PLAIN", PLAIN_USER);
     settings.extend([
         ("CLUSTER__TLS__CA_FILE", ca.as_str()),
         ("CLUSTER__TLS__CERT_FILE", &cert),
@@ -327,11 +328,11 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));
     assert!(forbidden(&read()), "{:?}", read());
     // Describe alone shows the topic; Read implies it. (Who sees a topic and may not read its limits is not up.)
-    allow(kafka, "User:bob", &topic.name, DESCRIBE_CONFIGS);
-    allow(kafka, "User:bob", &topic.name, DESCRIBE);
+    allow(kafka, "User:alice", &topic.name, DESCRIBE_CONFIGS);
+    allow(kafka, "User:alice", &topic.name, DESCRIBE);
     assert!(forbidden(&read()), "{:?}", read());
-    allow(kafka, "User:bob", &topic.name, READ);
-    let bytes = eventually(PATIENCE, "bob may read", || match read() {
+    allow(kafka, "User:alice", &topic.name, READ);
+    let bytes = eventually(PATIENCE, "alice may read", || match read() {
         Ok(bytes) => bytes,
         error => {
             assert!(forbidden(&error), "{error:?}");
