@@ -13,15 +13,16 @@ case ${1:-} in
   moto) python_venv stores/moto tests/stores/moto/requirements.txt ;;
   azurite) npm_modules stores/azurite tests/stores/azurite ;;
   s3s-fs)
-    root=$PWD/.cache/stores/s3s-fs-$s3s_fs
+    # Optimising it takes minutes, and tests ask little of it. The benches ask for more.
+    level=${S3S_FS_OPT_LEVEL:-0}
+    root=$PWD/.cache/stores/s3s-fs-$s3s_fs-O$level
     if ! [ -x "$root/bin/s3s-fs" ]; then
       mkdir -p .cache/stores
       exec 9>.cache/stores/.lock-s3s-fs
       flock 9
       if ! [ -x "$root/bin/s3s-fs" ]; then
         need_rust
-        # A quarter of the time that a release takes, and quick enough for tests.
-        CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
+        CARGO_PROFILE_DEV_OPT_LEVEL=$level CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
           cargo install s3s-fs --version "$s3s_fs" --features binary --locked --debug --quiet --root "$root" >&2 </dev/null
       fi
     fi
