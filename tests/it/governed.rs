@@ -1060,8 +1060,10 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
             }
         }
     }
-    let held = value(kafka, &own, "retention.ms");
-    assert_eq!(held, (days(3), true));
+    // The controller responds before the broker knows.
+    eventually(PATIENCE, "the topic keeps three days", || {
+        (value(kafka, &own, "retention.ms") == (days(3), true)).then_some(())
+    });
     // A list's words come and go one by one, too: APPEND and SUBTRACT.
     for (operation, word) in [(2, "compact"), (3, "delete")] {
         let change = [(operation, "cleanup.policy", Some(word))];

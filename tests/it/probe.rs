@@ -3,7 +3,7 @@
 
 use crate::cluster_security::{WRITE, allow, guarded};
 use crate::support::command::{self, Ran};
-use crate::support::kafka::SCRAM_256_USER;
+use crate::support::kafka::PLAIN_USER;
 use crate::support::{Connection, Kafka, KafkaOptions, Sizegate, admin, eventually};
 use serde_json::Value;
 use std::time::Duration;
@@ -128,10 +128,9 @@ fn past_the_proxy_need_not_be_reachable_and_a_proxy_that_is_not_there_is_said() 
 #[test]
 fn who_may_not_create_a_topic_is_told_to_name_one() {
     let kafka = guarded();
-    let (user, password) = SCRAM_256_USER;
-    let sasl = format!(
-        ", admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {user}, password: {password}}}}}"
-    );
+    let (user, password) = PLAIN_USER;
+    let sasl =
+        format!(", admin: {{sasl: {{mechanism: PLAIN, username: {user}, password: {password}}}}}");
     let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
         .cluster("admin: {refresh_interval: 300ms}")
         .yaml(RULES)
