@@ -59,7 +59,7 @@ pub use topic::Topic;
 
 use control_plane::ControlPlane;
 use lookups::{Query, Reply, Unanswered};
-use registry::{Key, TopicSeen, Word};
+use registry::{LookupKey, TopicSeen, Word};
 
 /// How long a question on demand may take, connecting included: a busy broker takes seconds for a first connection
 /// with SASL. A client that waits behind it gives a request 30 s (`request.timeout.ms`).
@@ -246,7 +246,7 @@ impl Cluster {
 
     /// [`Cluster::node_address`], asking Metadata first where the node is not known. At most [`ASK_DEADLINE`].
     pub async fn find_node(&self, node_id: i32) -> Option<HostPort> {
-        self.find(Key::Node(node_id), None, None).await.ok()?;
+        self.find(LookupKey::Node(node_id), None, None).await.ok()?;
         self.node_address(node_id)
     }
 
@@ -292,8 +292,8 @@ impl Cluster {
                 return Lookup::Absent;
             }
             TopicName::Id(id) if id.is_nil() => return Lookup::Absent,
-            TopicName::Name(name) => Key::Name(Arc::from(name)),
-            TopicName::Id(id) => Key::Id(id),
+            TopicName::Name(name) => LookupKey::Name(Arc::from(name)),
+            TopicName::Id(id) => LookupKey::Id(id),
         };
         self.meet(node_id).await;
         let found = self.find(key, node_id, None).await;
@@ -323,8 +323,8 @@ impl Cluster {
         max_age: Duration,
     ) -> Lookup {
         let key = match topic {
-            TopicName::Name(name) => Key::Name(Arc::from(name)),
-            TopicName::Id(id) => Key::Id(id),
+            TopicName::Name(name) => LookupKey::Name(Arc::from(name)),
+            TopicName::Id(id) => LookupKey::Id(id),
         };
         self.meet(node_id).await;
         match self.find(key, node_id, Some(since(max_age))).await {
@@ -423,7 +423,7 @@ impl Cluster {
 
     async fn find(
         &self,
-        key: Key,
+        key: LookupKey,
         node_id: Option<i32>,
         since: Option<Instant>,
     ) -> Result<Word, Unanswered> {

@@ -21,8 +21,8 @@ use std::collections::HashMap;
 
 use serde::Serialize;
 
-pub use commands::{Commands, Resource};
-pub use configured::{Side, side_kind};
+pub use commands::{AclResource, Commands};
+pub use configured::{Owner, side_kind};
 pub use facts::{
     BrokerFacts, Cleanup, ClusterFacts, Kept, Setting, SettingSource, Stay, Synonym, TopicFacts,
     Unseen,

@@ -19,7 +19,7 @@ pub mod topic_config;
 mod violation;
 
 pub use clients::{Client, ClientRules};
-pub use codecs::{CodecRule, Refused as CodecRefused, setting_for};
+pub use codecs::{CodecRule, RefusedCodec, setting_for};
 pub use error_code::error_code;
 pub use framework::Framework;
 pub use library::Library;
@@ -29,7 +29,7 @@ pub(crate) use refusal::batch_of;
 pub use refusal::{Enforcement, Refusal, TopicPartition};
 pub use rules::{ClaimRules, Learned, MemberBound, Offloading, Policy, TopicPolicy};
 pub use stuck::{ConsumerId, LARGE_BYTES, LargeServed, Pass, StuckWatch, Visits};
-pub use topic_config::{Change, GovernedKey, Manner, Op, Value};
+pub use topic_config::{Change, ConfigValue, GovernedKey, Manner, Op};
 pub use violation::{BatchFacts, Violation};
 
 pub use crate::inspect::RecordAt;

@@ -18,7 +18,7 @@ mod refusals;
 mod topic;
 
 pub use claims::{ClaimCounts, ClaimMetrics, ClaimTopicView, ClaimsView, HeldView, StoreView};
-pub use clients::{ClientConnection, ClientView, Clients};
+pub use clients::{ClientConnection, ClientView, ConnectedClients};
 pub use counters::{Counter, SizeBucket, SizeDistribution, SizeHistogram, TimeHistogram};
 pub use kafka_names::api_name;
 pub use metrics::{FamilyFit, LiveState, Metrics};

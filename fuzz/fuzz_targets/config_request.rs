@@ -4,10 +4,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use sizegate::wire::config_response::{RefusedResource, merge};
-use sizegate::wire::config_requests::{Key, ConfigApi, Layout, Operation};
+use sizegate::wire::config_requests::{ConfigApi, ConfigKey, Layout, Operation};
 use sizegate::wire::splice::Piece;
 
-type Told = Vec<(i8, Vec<u8>, Vec<(Key, Option<Vec<u8>>)>)>;
+type Told = Vec<(i8, Vec<u8>, Vec<(ConfigKey, Option<Vec<u8>>)>)>;
 
 fn told(layout: &Layout, frame: &[u8]) -> Told {
     let resources = layout.resources.iter();

@@ -170,7 +170,7 @@ impl PeerResponse {
     }
 
     /// With the process that gave it.
-    fn of(address: SocketAddr, response: http::Response) -> (Option<String>, Self) {
+    fn of(address: SocketAddr, response: http::HttpResponse) -> (Option<String>, Self) {
         let named = response
             .header(INSTANCE.as_str())
             .and_then(|who| who.split_once(' '));
@@ -204,7 +204,7 @@ fn name(said: &str) -> String {
     printable(said.as_bytes())
 }
 
-fn body_of(response: http::Response) -> Result<String, String> {
+fn body_of(response: http::HttpResponse) -> Result<String, String> {
     match response.status {
         200 => Ok(response.body),
         _ => Err(format!("it answers `{}`", name(&response.status_line))),

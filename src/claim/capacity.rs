@@ -58,7 +58,7 @@ pub struct Prices {
 
 /// The account.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Account {
+pub struct Capacity {
     /// Of values in Kafka, bare.
     pub kafka_without_bytes: u64,
     /// Of tickets alone.
@@ -133,9 +133,9 @@ impl Rates {
     }
 
     /// The account.
-    pub fn account(&self, prices: &Prices) -> Account {
+    pub fn account(&self, prices: &Prices) -> Capacity {
         let day = self.events_per_day.saturating_mul(self.value_bytes);
-        let account = Account {
+        let account = Capacity {
             kafka_without_bytes: self.in_kafka(self.value_bytes),
             kafka_tickets_bytes: self.in_kafka(self.ticket_bytes),
             kafka_with_bytes: self.in_batches(self.records_per_batch),
@@ -145,10 +145,10 @@ impl Rates {
             costs: None,
         };
         let costs = (*prices != Prices::default()).then(|| self.costs(prices, &account));
-        Account { costs, ..account }
+        Capacity { costs, ..account }
     }
 
-    fn costs(&self, prices: &Prices, account: &Account) -> Costs {
+    fn costs(&self, prices: &Prices, account: &Capacity) -> Costs {
         let gb = |bytes: u64| bytes as f64 / GB;
         let a_month = self.events_per_day as f64 * MONTH_DAYS;
         // Each copy but the first crosses to another broker once.

@@ -17,16 +17,16 @@ use super::ticket::Digest;
 
 /// Bytes whose digest is known.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct Digested {
     bytes: Bytes,
     digest: Digest,
 }
 
 tokio::task_local! {
-    static KNOWN: Known;
+    static KNOWN: Digested;
 }
 
-impl Known {
+impl Digested {
     /// These bytes have this digest.
     pub(super) const fn new(bytes: Bytes, digest: Digest) -> Self {
         Self { bytes, digest }
@@ -75,7 +75,7 @@ fn unsupported(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Erro
 #[derive(Default)]
 struct Counted {
     /// All there is so far, if its digest is known.
-    known: Option<Known>,
+    known: Option<Digested>,
     is_begun: bool,
     hasher: Sha256,
     finished: [u8; 32],
@@ -85,7 +85,7 @@ impl DigestContext for Counted {
     fn update(&mut self, data: &[u8]) {
         if !self.is_begun {
             self.is_begun = true;
-            self.known = Known::of(data);
+            self.known = Digested::of(data);
             if self.known.is_some() {
                 return;
             }
@@ -136,7 +136,7 @@ mod tests {
         let object = Bytes::from(vec![7; 1000]);
         let equal = object.to_vec();
         // Not its digest: so that it is seen whether it was taken.
-        let known = Known::new(object.clone(), Digest([1; 32]));
+        let known = Digested::new(object.clone(), Digest([1; 32]));
         let right = Digest::of(&object).0;
         known
             .during(async {

@@ -27,12 +27,12 @@ const LEAST_SECRET_BYTES: usize = 32;
 
 /// One key.
 #[derive(Clone)]
-pub struct Key {
+pub struct SigningKey {
     id: String,
     mac: Hmac<Sha256>,
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for SigningKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Key")
             .field("id", &self.id)
@@ -66,7 +66,7 @@ impl fmt::Display for KeyError {
 
 impl std::error::Error for KeyError {}
 
-impl Key {
+impl SigningKey {
     /// A key from its id and its secret.
     ///
     /// # Errors
@@ -151,8 +151,8 @@ impl std::error::Error for Refuted {}
 /// All keys: the first signs, all are accepted.
 #[derive(Debug, Clone)]
 pub struct Keys {
-    first: Key,
-    others: Vec<Key>,
+    first: SigningKey,
+    others: Vec<SigningKey>,
 }
 
 impl Keys {
@@ -160,7 +160,7 @@ impl Keys {
     ///
     /// # Errors
     /// There is none, or two have one id.
-    pub fn new(keys: impl IntoIterator<Item = Key>) -> Result<Self, KeyError> {
+    pub fn new(keys: impl IntoIterator<Item = SigningKey>) -> Result<Self, KeyError> {
         let mut keys = keys.into_iter();
         let first = keys.next().ok_or(KeyError::None)?;
         let mut all = Self {
@@ -176,7 +176,7 @@ impl Keys {
         Ok(all)
     }
 
-    fn by_id(&self, id: &str) -> Option<&Key> {
+    fn by_id(&self, id: &str) -> Option<&SigningKey> {
         std::iter::once(&self.first)
             .chain(&self.others)
             .find(|key| key.id == id)
@@ -233,8 +233,8 @@ mod tests {
     use super::super::ticket::{Digest, ObjectForm};
     use super::*;
 
-    fn key(id: &str) -> Key {
-        Key::new(id, &[id.len() as u8; 32]).unwrap()
+    fn key(id: &str) -> SigningKey {
+        SigningKey::new(id, &[id.len() as u8; 32]).unwrap()
     }
 
     fn keys(ids: &[&str]) -> Keys {
@@ -355,9 +355,16 @@ mod tests {
     #[test]
     fn keys_that_cannot_be_are_refused() {
         for id in ["", "a;b", "a b", "ä", &"a".repeat(33)] {
-            assert_eq!(Key::new(id, &[1; 32]).unwrap_err(), KeyError::Id, "{id}");
+            assert_eq!(
+                SigningKey::new(id, &[1; 32]).unwrap_err(),
+                KeyError::Id,
+                "{id}"
+            );
         }
-        assert_eq!(Key::new("a", &[1; 31]).unwrap_err(), KeyError::ShortSecret);
+        assert_eq!(
+            SigningKey::new("a", &[1; 31]).unwrap_err(),
+            KeyError::ShortSecret
+        );
         assert_eq!(Keys::new([]).unwrap_err(), KeyError::None);
         assert_eq!(
             Keys::new([key("a"), key("a")]).unwrap_err(),

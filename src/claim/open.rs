@@ -193,7 +193,7 @@ fn decode(
     most_bytes: u64,
     decoders: &mut Decoders,
 ) -> Result<Bytes, Unopened> {
-    let mut gathered = Gathered {
+    let mut gathered = DecodedRecords {
         bytes: Vec::new(),
         stream: RecordStream::new(count),
         error: None,
@@ -220,13 +220,13 @@ impl Output for Counted {
 }
 
 /// Keeps what the decoder produces, and follows its records to know where Kafka would stop reading.
-struct Gathered {
+struct DecodedRecords {
     bytes: Vec<u8>,
     stream: RecordStream,
     error: Option<Unopened>,
 }
 
-impl Output for Gathered {
+impl Output for DecodedRecords {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         match self.stream.feed(bytes, |_| ControlFlow::Continue(())) {
             Ok(_) => {

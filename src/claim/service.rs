@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::digests::Known;
+use super::digests::Digested;
 use super::failure::Failure;
 use super::issue::{Issuer, SignedTicket};
 use super::object_key::ObjectKey;
@@ -151,7 +151,11 @@ impl Inner {
         let place = issuer.place(&digest, form, now);
         let putting = self.put(&place, &object, renew_after);
         let put = match form {
-            ObjectForm::Plain => Known::new(object.clone(), digest).during(putting).await?,
+            ObjectForm::Plain => {
+                Digested::new(object.clone(), digest)
+                    .during(putting)
+                    .await?
+            }
             ObjectForm::Zstd => putting.await?,
         };
         let object_bytes = object.len() as u64;

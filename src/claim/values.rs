@@ -17,7 +17,7 @@ use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use self::hold_off::HoldOff;
-use self::kept::Kept;
+use self::kept::Entries;
 use super::failure::{Class, Failure};
 use super::object_key::ObjectKey;
 use super::open::held;
@@ -41,7 +41,7 @@ const FORGOTTEN: Duration = Duration::from_secs(60);
 
 /// A value that a consumer waits for.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct WantedValue {
     /// Its ticket, found sound.
     pub ticket: Arc<Ticket>,
     /// Where it is.
@@ -56,7 +56,7 @@ pub struct Wanted {
 
 /// Two tickets with the same key have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Key {
+struct ValueKey {
     place: ObjectKey,
     sha256: Digest,
     size: u64,
@@ -148,7 +148,7 @@ struct Inner {
     requests: Semaphore,
     room: Arc<Semaphore>,
     room_units: u32,
-    kept: Mutex<Kept>,
+    kept: Mutex<Entries>,
     hold_off: HoldOff,
 }
 
@@ -170,7 +170,7 @@ impl Values {
                 requests: Semaphore::new(MOST_REQUESTS),
                 room: Arc::new(Semaphore::new(room_units as usize)),
                 room_units,
-                kept: Mutex::new(Kept::new(most_kept)),
+                kept: Mutex::new(Entries::new(most_kept)),
                 hold_off: HoldOff::default(),
             }),
             runtime,
@@ -194,13 +194,13 @@ impl Values {
 
     /// What was found out about a lost value has had its consequence: whoever asks next has it looked for again, as its
     /// object may be put back.
-    pub fn forget_lost(&self, wanted: &Wanted) {
+    pub fn forget_lost(&self, wanted: &WantedValue) {
         self.inner.lock().forget_lost(&wanted.key());
     }
 
     /// Asks for a value, or joins those who do. `None`: there is no room for it now, and it was not a `must`: one that
     /// must be had waits for room in turn.
-    pub fn begin(&self, wanted: &Wanted, must: bool) -> Option<Waiting> {
+    pub fn begin(&self, wanted: &WantedValue, must: bool) -> Option<Waiting> {
         let key = wanted.key();
         let mut kept = self.inner.lock();
         if let Some(work) = kept.find(&key) {
@@ -235,9 +235,9 @@ impl Values {
     }
 }
 
-impl Wanted {
-    fn key(&self) -> Key {
-        Key {
+impl WantedValue {
+    fn key(&self) -> ValueKey {
+        ValueKey {
             place: self.place.clone(),
             sha256: self.ticket.sha256,
             size: self.ticket.size,
@@ -266,7 +266,7 @@ impl Wanted {
 }
 
 impl Inner {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, Entries> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -299,8 +299,8 @@ impl Inner {
     /// Asks until it is here, lost, or wanted by nobody.
     async fn work(
         &self,
-        wanted: &Wanted,
-        key: Key,
+        wanted: &WantedValue,
+        key: ValueKey,
         work: &Arc<Work>,
         mut room: Option<OwnedSemaphorePermit>,
     ) {
@@ -364,7 +364,7 @@ impl Inner {
         }
     }
 
-    async fn fetch(&self, wanted: &Wanted) -> Result<Bytes, Failure> {
+    async fn fetch(&self, wanted: &WantedValue) -> Result<Bytes, Failure> {
         let _turn = self.requests.acquire().await;
         let began = Instant::now();
         let value = self.store.value(&wanted.ticket, &wanted.place).await;
@@ -378,8 +378,8 @@ impl Inner {
 
     fn here(
         &self,
-        wanted: &Wanted,
-        key: &Key,
+        wanted: &WantedValue,
+        key: &ValueKey,
         work: &Arc<Work>,
         value: Bytes,
         mut room: OwnedSemaphorePermit,

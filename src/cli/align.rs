@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::json;
 
-use super::check::Output;
+use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print};
 use crate::cluster::{Alteration, CallError, Cluster, NotAltered, Wanted};
 use crate::config::{Config, TopicPattern};
 use crate::findings::align::{AlignPlan, Raise, plan};
-use crate::findings::{ClusterFacts, Commands, Comparison, Resource};
+use crate::findings::{AclResource, ClusterFacts, Commands, Comparison};
 use crate::text::{grouped, row, table};
 use crate::vocabulary::{MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
@@ -43,8 +43,8 @@ pub struct AlignArgs {
     #[arg(long)]
     pub detected: bool,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
 }
 
 /// Why it could not be done.
@@ -78,7 +78,7 @@ pub fn run(args: AlignArgs) -> ExitCode {
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => {
-            return super::fail_on_mistakes(args.output == Output::Json, &errors);
+            return super::fail_on_mistakes(args.output == Format::Json, &errors);
         }
     };
     let done = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
@@ -92,16 +92,16 @@ pub fn run(args: AlignArgs) -> ExitCode {
                  which is the main topic",
                 outcome.circles.join("; ")
             );
-            super::fail(args.output == Output::Json, USAGE, &error)
+            super::fail(args.output == Format::Json, USAGE, &error)
         }
         Ok(outcome) => {
             match args.output {
-                Output::Table => print(&outcome.text(&config)),
-                Output::Json => print(&format!("{:#}\n", outcome.json())),
+                Format::Table => print(&outcome.text(&config)),
+                Format::Json => print(&format!("{:#}\n", outcome.json())),
             }
             ExitCode::from(outcome.exit())
         }
-        Err(error) => super::fail(args.output == Output::Json, FAILED, &error.to_string()),
+        Err(error) => super::fail(args.output == Format::Json, FAILED, &error.to_string()),
     }
 }
 
@@ -222,7 +222,7 @@ fn refusal(refused: &[NotAltered], commands: &Commands) -> Failed {
         .collect();
     let grants: Vec<String> = forbidden
         .iter()
-        .map(|failed| commands.allow(&["AlterConfigs"], Resource::Topic(&failed.topic)))
+        .map(|failed| commands.allow(&["AlterConfigs"], AclResource::Topic(&failed.topic)))
         .collect();
     let grant = if grants.is_empty() {
         String::new()

@@ -48,8 +48,8 @@ pub struct CheckArgs {
     #[arg(long, value_name = "FINDING[:TOPIC]", value_parser = config::ignore, requires = "cluster")]
     pub ignore: Vec<Ignore>,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
     /// Ask the running proxy instead whether it is ready (its /readyz, over loopback): for health checks
     #[arg(long, conflicts_with_all = ["cluster", "fail_on", "ignore"])]
     pub ready: bool,
@@ -57,7 +57,7 @@ pub struct CheckArgs {
 
 /// How findings are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum Format {
     /// For people
     Table,
     /// One JSON object
@@ -75,7 +75,7 @@ pub enum FailOn {
 
 /// Checks the config.
 pub fn run(args: CheckArgs) -> ExitCode {
-    if args.ready && args.output == Output::Json {
+    if args.ready && args.output == Format::Json {
         let text = "--ready prints one line of text: leave --output out";
         eprintln!("sizegate: {text}");
         return super::fail(true, USAGE, text);
@@ -92,20 +92,20 @@ pub fn run(args: CheckArgs) -> ExitCode {
             config.ignore.extend(args.ignore);
             cluster::run(&config, args.fail_on, output)
         }
-        (Ok(config), Output::Table) => {
+        (Ok(config), Format::Table) => {
             print(&format!("{name} is fine.\n\n{}", summary(&config)));
             ExitCode::from(FINE)
         }
-        (Ok(config), Output::Json) => {
+        (Ok(config), Format::Json) => {
             let found = json!({"ok": true, "mistakes": [], "advice": crate::cli::advice(&config), "config": config.to_json()});
             print(&format!("{found:#}\n"));
             ExitCode::from(FINE)
         }
-        (Err(errors), Output::Table) => {
+        (Err(errors), Format::Table) => {
             print_mistakes(&errors);
             ExitCode::from(USAGE)
         }
-        (Err(errors), Output::Json) => {
+        (Err(errors), Format::Json) => {
             print(&format!(
                 "{:#}\n",
                 json!({

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::check::Output;
+use super::check::Format;
 use super::{ConfigArgs, FAILED, USAGE, print};
 use crate::claim::{Keys, Namespace, Store};
 use crate::cluster::{Cluster, ReadError, TopicReader};
@@ -75,8 +75,8 @@ pub struct Common {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
 }
 
 /// Does it.
@@ -125,7 +125,7 @@ fn with_context(
     common: &Common,
     ask: impl AsyncFnOnce(&ClaimContext<'_>, &Cluster, &Commands) -> Result<CommandOutput, String>,
 ) -> ExitCode {
-    let is_json = common.output == Output::Json;
+    let is_json = common.output == Format::Json;
     let config = match common.config.load() {
         Ok(config) => config,
         Err(errors) => return super::fail_on_mistakes(is_json, &errors),
@@ -158,10 +158,10 @@ fn with_context(
     }
 }
 
-fn show(output: Output, outcome: &CommandOutput) -> ExitCode {
+fn show(output: Format, outcome: &CommandOutput) -> ExitCode {
     match output {
-        Output::Table => print(&outcome.text),
-        Output::Json => print(&format!("{:#}\n", outcome.json)),
+        Format::Table => print(&outcome.text),
+        Format::Json => print(&format!("{:#}\n", outcome.json)),
     }
     ExitCode::from(outcome.exit)
 }
@@ -170,7 +170,7 @@ fn show(output: Output, outcome: &CommandOutput) -> ExitCode {
 fn read_error(error: &ReadError, commands: &Commands) -> String {
     match error {
         ReadError::Forbidden(topic) => {
-            let topic = crate::findings::Resource::Topic(topic);
+            let topic = crate::findings::AclResource::Topic(topic);
             format!(
                 "{error}. Grant: {}",
                 commands.allow(&["Describe", "Read"], topic)

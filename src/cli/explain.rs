@@ -12,7 +12,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use self::files::Content;
-use super::check::Output;
+use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, fail, fail_on_mistakes, print};
 use crate::cluster::{Cluster, Wanted};
 use crate::config::Config;
@@ -85,13 +85,13 @@ pub struct ExplainArgs {
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
 }
 
 /// Explains.
 pub fn run(args: ExplainArgs) -> ExitCode {
-    let is_json = args.output == Output::Json;
+    let is_json = args.output == Format::Json;
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => return fail_on_mistakes(is_json, &errors),
@@ -163,8 +163,8 @@ pub fn run(args: ExplainArgs) -> ExitCode {
     match explained(&config, &facts, &question) {
         Ok(explanation) => {
             match args.output {
-                Output::Table => print(&explanation.text()),
-                Output::Json => print(&format!(
+                Format::Table => print(&explanation.text()),
+                Format::Json => print(&format!(
                     "{:#}\n",
                     serde_json::to_value(&explanation).unwrap_or_default()
                 )),

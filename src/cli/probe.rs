@@ -16,7 +16,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use self::ladder::Rung;
-use super::check::Output;
+use super::check::Format;
 use super::{ConfigArgs, FAILED, FINE, USAGE, fail, fail_on_mistakes, print};
 use crate::cluster::{Cluster, Lookup, ProbeResponse};
 use crate::config::{Advertise, ClientTls, Config, HostPort};
@@ -53,13 +53,13 @@ pub struct ProbeArgs {
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
 }
 
 /// Probes.
 pub fn run(args: ProbeArgs) -> ExitCode {
-    let is_json = args.output == Output::Json;
+    let is_json = args.output == Format::Json;
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => return fail_on_mistakes(is_json, &errors),
@@ -78,8 +78,8 @@ pub fn run(args: ProbeArgs) -> ExitCode {
     match climbed {
         Ok(climbed) => {
             match args.output {
-                Output::Table => print(&climbed.text()),
-                Output::Json => print(&format!("{:#}\n", climbed.to_json())),
+                Format::Table => print(&climbed.text()),
+                Format::Json => print(&format!("{:#}\n", climbed.to_json())),
             }
             ExitCode::from(FINE)
         }

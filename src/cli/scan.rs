@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::pool::Pool;
-use self::tally::Tally;
-use super::check::Output;
+use self::tally::TopicTally;
+use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_mistakes, print, suggest};
 use crate::cluster::{Position, ReadError, StoredBatch, TopicReader};
 use crate::config;
@@ -67,13 +67,13 @@ pub struct ScanArgs {
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub examples: usize,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
 }
 
 /// Scans.
 pub fn run(args: ScanArgs) -> ExitCode {
-    let is_json = args.output == Output::Json;
+    let is_json = args.output == Format::Json;
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => return fail_on_mistakes(is_json, &errors),
@@ -97,7 +97,7 @@ pub fn run(args: ScanArgs) -> ExitCode {
         .collect();
     let suggested = suggest::of_measured(measured, &args.topic.join(", "));
     match args.output {
-        Output::Table => {
+        Format::Table => {
             let mut text: String = tallies
                 .iter()
                 .map(|(topic, tally)| table::text(topic, tally))
@@ -105,7 +105,7 @@ pub fn run(args: ScanArgs) -> ExitCode {
             text.push_str(&suggested.yaml);
             print(&text);
         }
-        Output::Json => print(&format!("{:#}\n", to_json(&tallies, &suggested.json))),
+        Format::Json => print(&format!("{:#}\n", to_json(&tallies, &suggested.json))),
     }
     ExitCode::from(if tallies.iter().any(|(_, tally)| tally.refuses()) {
         FINDINGS
@@ -114,7 +114,7 @@ pub fn run(args: ScanArgs) -> ExitCode {
     })
 }
 
-fn to_json(tallies: &[(String, Tally)], suggested: &Value) -> Value {
+fn to_json(tallies: &[(String, TopicTally)], suggested: &Value) -> Value {
     let topics = tallies.iter().map(|(topic, tally)| {
         let mut json = tally.to_json();
         if let Value::Object(fields) = &mut json {
@@ -131,8 +131,10 @@ async fn scan(
     topic: &str,
     args: &ScanArgs,
     pace: &mut Pace,
-) -> Result<Tally, String> {
-    let mut pool = Pool::new(shared, topic, || Tally::new(args.examples, args.sample));
+) -> Result<TopicTally, String> {
+    let mut pool = Pool::new(shared, topic, || {
+        TopicTally::new(args.examples, args.sample)
+    });
     let deleted = read(shared, topic, args, pace, &mut pool).await;
     let deleted = deleted.map_err(|error| error.to_string())?;
     let mut tally = pool.finish().await?;

@@ -13,12 +13,12 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-pub(super) use self::exposition::{Histogram, Measured};
+pub(super) use self::exposition::{Histogram, MeasuredTopic};
 use self::limits::{Proposal, Target, TopicLimits};
 use self::offload::Gain;
 use super::{FAILED, FINE, print};
 use crate::config::{OFFLOAD_ABOVE_BYTES, size_text};
-use crate::findings::{Side, side_kind};
+use crate::findings::{Owner, side_kind};
 use crate::telemetry::OTHER;
 use crate::text::noun;
 use crate::version;
@@ -49,8 +49,8 @@ pub struct SuggestArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     pub at_least: u32,
     /// YAML for a config, or JSON for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Yaml)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = RulesFormat::Yaml)]
+    pub output: RulesFormat,
 }
 
 /// What is to pass.
@@ -65,7 +65,7 @@ pub enum Keep {
 
 /// How suggestions are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum RulesFormat {
     /// Rules for a config
     Yaml,
     /// One JSON object
@@ -79,7 +79,7 @@ pub fn run(args: SuggestArgs) -> ExitCode {
             print(&text);
             ExitCode::from(FINE)
         }
-        Err(error) => super::fail(args.output == Output::Json, FAILED, &error),
+        Err(error) => super::fail(args.output == RulesFormat::Json, FAILED, &error),
     }
 }
 
@@ -103,8 +103,8 @@ fn suggested(args: &SuggestArgs) -> Result<String, String> {
     }
     let found = found(args, topics, has_other);
     Ok(match args.output {
-        Output::Yaml => found.yaml,
-        Output::Json => format!("{:#}\n", found.json),
+        RulesFormat::Yaml => found.yaml,
+        RulesFormat::Json => format!("{:#}\n", found.json),
     })
 }
 
@@ -121,19 +121,23 @@ struct TopicSuggestions {
 }
 
 /// Suggests limits by what was measured elsewhere, by the defaults of the command.
-pub(super) fn of_measured(measured: BTreeMap<String, Measured>, from: &str) -> Suggested {
+pub(super) fn of_measured(measured: BTreeMap<String, MeasuredTopic>, from: &str) -> Suggested {
     let args = SuggestArgs {
         from: from.to_owned(),
         topic: Vec::new(),
         keep: Keep::All,
         margin: 25,
         at_least: 100,
-        output: Output::Yaml,
+        output: RulesFormat::Yaml,
     };
     found(&args, measured, false)
 }
 
-fn found(args: &SuggestArgs, topics: BTreeMap<String, Measured>, has_other: bool) -> Suggested {
+fn found(
+    args: &SuggestArgs,
+    topics: BTreeMap<String, MeasuredTopic>,
+    has_other: bool,
+) -> Suggested {
     let wish = Target {
         tight: args.keep == Keep::P999,
         margin: f64::from(args.margin) / 100.0,
@@ -144,7 +148,7 @@ fn found(args: &SuggestArgs, topics: BTreeMap<String, Measured>, has_other: bool
         .into_iter()
         .partition(|(name, _)| side_kind(name, false).is_some());
     let kept: Vec<String> = kept.into_keys().collect();
-    let found = |(name, measured): (String, Measured)| {
+    let found = |(name, measured): (String, MeasuredTopic)| {
         let found = TopicSuggestions {
             limits: limits::suggest(&measured, &wish),
             gain: offload::gain(&measured.record, wish.least_measured),
@@ -214,7 +218,7 @@ fn yaml(
         }
     }
     for name in kept {
-        let whose = side_kind(name, false).map_or("others'", Side::label);
+        let whose = side_kind(name, false).map_or("others'", Owner::label);
         line(
             &mut out,
             format_args!(

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::call_error::CallError;
 use super::link::Link;
-use super::registry::{Key, Registry, Word};
+use super::registry::{LookupKey, Registry, Word};
 use super::responses::Metadata;
 use super::status::{Condition, OwnNode};
 use crate::config::{Config, HostPort, Sasl};
@@ -155,7 +155,7 @@ impl ControlPlane {
     pub(super) fn found(
         &self,
         node_id: Option<i32>,
-        key: &Key,
+        key: &LookupKey,
         since: Option<Instant>,
     ) -> Option<Word> {
         match since {

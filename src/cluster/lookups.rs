@@ -20,7 +20,7 @@ use super::call_error::CallError;
 use super::control_plane::ControlPlane;
 use super::describe::{self, Described};
 use super::link::Link;
-use super::registry::{Key, Word};
+use super::registry::{LookupKey, Word};
 use super::responses::METADATA_BY_ID;
 use super::topic::Topic;
 use crate::config::HostPort;
@@ -48,7 +48,7 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, Unanswered>>;
 pub(super) enum Query {
     /// What is it, where is it? What is found is in the registry.
     Find {
-        key: Key,
+        key: LookupKey,
         node_id: Option<i32>,
         /// As of when this broker's own word counts; `None`: what is known already is enough.
         since: Option<Instant>,
@@ -139,7 +139,7 @@ struct Questions {
 #[derive(Default)]
 struct LookupResults {
     /// What the broker said of what was looked for.
-    words: HashMap<Key, Word>,
+    words: HashMap<LookupKey, Word>,
     /// What became of the topics whose limits were asked.
     limits: HashMap<Arc<str>, Described>,
 }
@@ -151,9 +151,9 @@ impl Questions {
             match ask {
                 Query::Find { key, .. } => {
                     match key {
-                        Key::Name(name) => questions.names.insert(Arc::clone(name)),
-                        Key::Id(id) => questions.ids.insert(*id),
-                        Key::Node(node_id) => questions.nodes.insert(*node_id),
+                        LookupKey::Name(name) => questions.names.insert(Arc::clone(name)),
+                        LookupKey::Id(id) => questions.ids.insert(*id),
+                        LookupKey::Node(node_id) => questions.nodes.insert(*node_id),
                     };
                 }
                 Query::Limits { topic, .. } => {
@@ -305,9 +305,9 @@ impl LookupQueue {
                 let name = TopicName(StrBytes::from_string(name.to_string()));
                 MetadataRequestTopic::default().with_name(Some(name))
             });
-            let names = questions.names.iter().cloned().map(Key::Name);
-            let keys = names.chain(questions.nodes.iter().copied().map(Key::Node));
-            let keys: Vec<Key> = keys.collect();
+            let names = questions.names.iter().cloned().map(LookupKey::Name);
+            let keys = names.chain(questions.nodes.iter().copied().map(LookupKey::Node));
+            let keys: Vec<LookupKey> = keys.collect();
             let entries = entries.collect();
             topics.extend(self.find(link, entries, keys, found, deadline).await?);
         }
@@ -317,7 +317,7 @@ impl LookupQueue {
                     .with_name(None)
                     .with_topic_id(*id)
             });
-            let ids: Vec<Key> = questions.ids.iter().copied().map(Key::Id).collect();
+            let ids: Vec<LookupKey> = questions.ids.iter().copied().map(LookupKey::Id).collect();
             let entries = entries.collect();
             topics.extend(self.find(link, entries, ids, found, deadline).await?);
         }
@@ -336,14 +336,14 @@ impl LookupQueue {
         &self,
         link: &mut Link,
         entries: Vec<MetadataRequestTopic>,
-        keys: Vec<Key>,
+        keys: Vec<LookupKey>,
         found: &mut LookupResults,
         deadline: tokio::time::Instant,
     ) -> Result<Vec<Arc<Topic>>, CallError> {
-        let by_id = matches!(keys.first(), Some(Key::Id(_)));
+        let by_id = matches!(keys.first(), Some(LookupKey::Id(_)));
         let registry = &self.shared.registry;
         let sent_at = Instant::now();
-        let mut words: HashMap<Key, Word> = HashMap::new();
+        let mut words: HashMap<LookupKey, Word> = HashMap::new();
         let mut topics = Vec::new();
         // A broker too old to be asked by id has no client that produces by id.
         if !by_id || link.speaks(ApiKey::Metadata, METADATA_BY_ID) {
@@ -355,8 +355,8 @@ impl LookupQueue {
             self.shared.learn_nodes(&metadata);
             metadata.each_topic(|entry| {
                 let key = match entry.name {
-                    Some(name) if !by_id => Key::Name(Arc::from(name)),
-                    _ => Key::Id(entry.id),
+                    Some(name) if !by_id => LookupKey::Name(Arc::from(name)),
+                    _ => LookupKey::Id(entry.id),
                 };
                 if let Some(observation) = entry.observation() {
                     topics.push(registry.see(&observation, sent_at));
@@ -370,7 +370,7 @@ impl LookupQueue {
         for key in keys {
             let word = match words.get(&key) {
                 Some(word) => *word,
-                None if matches!(key, Key::Node(_)) && registry.is_known(&key) => Word::Here,
+                None if matches!(key, LookupKey::Node(_)) && registry.is_known(&key) => Word::Here,
                 None => Word::Absent,
             };
             registry.keep_word(self.node_id, key.clone(), sent_at, word);

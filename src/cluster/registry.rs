@@ -31,13 +31,13 @@ const WORDS: usize = 4096;
 
 /// What a look-up asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Key {
+pub(super) enum LookupKey {
     Name(Arc<str>),
     Id(Uuid),
     Node(i32),
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for LookupKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Name(name) => f.write_str(name),
@@ -59,7 +59,7 @@ pub(super) enum Word {
 }
 
 /// See [`Registry::words`].
-type Words = HashMap<(Option<i32>, Key), (Instant, Word)>;
+type Words = HashMap<(Option<i32>, LookupKey), (Instant, Word)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
@@ -387,16 +387,16 @@ impl Registry {
         Some(latest.1.inherited.get())
     }
 
-    pub(super) fn is_known(&self, key: &Key) -> bool {
+    pub(super) fn is_known(&self, key: &LookupKey) -> bool {
         match key {
-            Key::Name(name) => self.read_topics().by_name.contains(&**name),
-            Key::Id(id) => self.read_topics().by_id.contains(id),
-            Key::Node(node_id) => self.read_nodes().contains_key(node_id),
+            LookupKey::Name(name) => self.read_topics().by_name.contains(&**name),
+            LookupKey::Id(id) => self.read_topics().by_id.contains(id),
+            LookupKey::Node(node_id) => self.read_nodes().contains_key(node_id),
         }
     }
 
     /// This broker said a moment ago that it is not there.
-    pub(super) fn absence(&self, node_id: Option<i32>, key: &Key) -> Option<Word> {
+    pub(super) fn absence(&self, node_id: Option<i32>, key: &LookupKey) -> Option<Word> {
         let a_moment_ago = Instant::now().checked_sub(ABSENCE_TTL);
         let word = self.word(node_id, key, a_moment_ago)?;
         (word != Word::Here).then_some(word)
@@ -406,7 +406,7 @@ impl Registry {
     pub(super) fn word(
         &self,
         node_id: Option<i32>,
-        key: &Key,
+        key: &LookupKey,
         since: Option<Instant>,
     ) -> Option<Word> {
         let words = self.lock_words();
@@ -417,7 +417,13 @@ impl Registry {
     }
 
     /// A broker that was asked at `asked_at` said this.
-    pub(super) fn keep_word(&self, node_id: Option<i32>, key: Key, asked_at: Instant, word: Word) {
+    pub(super) fn keep_word(
+        &self,
+        node_id: Option<i32>,
+        key: LookupKey,
+        asked_at: Instant,
+        word: Word,
+    ) {
         let mut words = self.lock_words();
         if words.len() >= WORDS {
             let now = Instant::now();

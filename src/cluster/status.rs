@@ -12,9 +12,9 @@ use kafka_protocol::messages::ApiKey;
 
 use super::call_error::CallError;
 use super::limits::MomentCell;
-use super::registry::Key;
+use super::registry::LookupKey;
 use crate::config::{Advertise, Config, HostPort};
-use crate::findings::{Commands, Resource};
+use crate::findings::{AclResource, Commands};
 
 /// How the control plane fares.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -102,7 +102,7 @@ struct LastLogged {
 /// A topic that a client uses and that we may not see.
 #[derive(Debug)]
 struct Hidden {
-    topic: Key,
+    topic: LookupKey,
     text: String,
     /// The last look-up that met it.
     at: Instant,
@@ -172,12 +172,12 @@ impl Condition {
         &self,
         forbidden: usize,
         topics: usize,
-        is_seen: impl FnOnce(&Key) -> bool,
+        is_seen: impl FnOnce(&LookupKey) -> bool,
     ) {
         let text = (forbidden > 0).then(|| {
             format!(
                 "the limits of {forbidden} of {topics} topics cannot be read; rules still hold. Grant: {}",
-                self.commands.allow(&["DescribeConfigs"], Resource::Topic("*"))
+                self.commands.allow(&["DescribeConfigs"], AclResource::Topic("*"))
             )
         });
         let mut said = self.lock();
@@ -194,11 +194,11 @@ impl Condition {
     }
 
     /// A client uses a topic that we may not even see.
-    pub(super) fn hidden(&self, topic: &Key) {
+    pub(super) fn hidden(&self, topic: &LookupKey) {
         let text = format!(
             "topic {topic} is hidden from the proxy, and its limits with it; rules still hold. Grant: {}",
             self.commands
-                .allow(&["Describe", "DescribeConfigs"], Resource::Topic("*"))
+                .allow(&["Describe", "DescribeConfigs"], AclResource::Topic("*"))
         );
         let mut said = self.lock();
         if !said.was_hidden {

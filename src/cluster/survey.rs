@@ -27,7 +27,7 @@ use crate::config::HostPort;
 use crate::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
 };
-use crate::findings::{BrokerFacts, ClusterFacts, Commands, Resource, TopicFacts, Unseen};
+use crate::findings::{AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, Unseen};
 use crate::net::deadline_in;
 use crate::vocabulary::SOCKET_REQUEST_MAX_BYTES;
 use settings::{BROKER, TOPIC};
@@ -184,7 +184,7 @@ async fn named(
         .iter()
         .map(|name| Unseen {
             what: format!("topic {name} is hidden: whether it exists, and its limits"),
-            grant: Some(commands.allow(&["Describe", "DescribeConfigs"], Resource::Topic(name))),
+            grant: Some(commands.allow(&["Describe", "DescribeConfigs"], AclResource::Topic(name))),
         })
         .collect();
     facts.unseen.extend(unseen);
@@ -241,7 +241,7 @@ async fn describe_topics(
                     forbidden.len()
                 )
             },
-            grant: Some(commands.allow(&["DescribeConfigs"], Resource::Topic(&which))),
+            grant: Some(commands.allow(&["DescribeConfigs"], AclResource::Topic(&which))),
         });
     }
     facts
@@ -309,7 +309,7 @@ async fn describe_brokers(
                 "the settings of brokers {forbidden:?} may not be read: message.max.bytes, socket.request.max.bytes, \
                  replica.fetch.max.bytes"
             ),
-            grant: Some(commands.allow(&["DescribeConfigs"], Resource::Cluster)),
+            grant: Some(commands.allow(&["DescribeConfigs"], AclResource::Cluster)),
         });
     }
     brokers

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::Clients;
-use crate::claim::{Key, KeyError, Keys, Layout, Store, StoreError, StoreUri};
+use crate::claim::{KeyError, Keys, Layout, SigningKey, Store, StoreError, StoreUri};
 use crate::vocabulary::labelled;
 
 /// The most that [`ClaimCheck::renew_after`] is.
@@ -48,10 +48,10 @@ impl ClaimCheck {
     /// # Errors
     /// There is no key, or one cannot sign.
     pub fn signing_keys(&self) -> Result<Keys, KeyError> {
-        let keys: Result<Vec<Key>, _> = self
+        let keys: Result<Vec<SigningKey>, _> = self
             .keys
             .iter()
-            .map(|key| Key::new(&key.id, key.secret.as_bytes()))
+            .map(|key| SigningKey::new(&key.id, key.secret.as_bytes()))
             .collect();
         keys.and_then(Keys::new)
     }

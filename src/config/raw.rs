@@ -16,8 +16,8 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use super::claim::{StoreFailure, Unredeemed};
 use super::mistakes::below;
 use super::scalars::{
-    Alignment, Count, FallbackTopic, HostName, Interval, KeyId, Line, NodeIds, NodeName, OrNone,
-    Ratio, RuleName, Scalar, Secret, Share, Size, TopicName,
+    Alignment, Count, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone,
+    Ratio, RefusalTopicName, RuleName, Scalar, Secret, Share, Size,
 };
 use super::topics::MemberPattern;
 use super::{
@@ -70,7 +70,7 @@ section! {
     }
     RawSasl {
         mechanism: Key<SaslMechanism>,
-        username: Key<Line<1024>>,
+        username: Key<OneLine<1024>>,
         password: Key<Secret>,
         password_file: Key<PathBuf>,
     }
@@ -120,7 +120,7 @@ section! {
         offload: Field<RawOffload>,
         error_code: Key<ErrorCode>,
         // A refusal is at most 1,024 bytes; half of it is ours.
-        remedy: Key<Line<512>>,
+        remedy: Key<OneLine<512>>,
     }
     RawTopicConfig {
         max_message_bytes: Field<RawBounds>,
@@ -159,7 +159,7 @@ section! {
     RawIgnore {
         finding: Key<FindingRule>,
         topic: Key<TopicPattern>,
-        reason: Key<Line<512>>,
+        reason: Key<OneLine<512>>,
     }
     RawOffload {
         // A ticket has some 400 bytes: below this there is nothing to gain.
@@ -200,7 +200,7 @@ section! {
         peers: List<Text<HostPort>>,
     }
     RawRefusals {
-        topic: Key<OrNone<TopicName>>,
+        topic: Key<OrNone<RefusalTopicName>>,
         record_key: Key<RecordKey>,
     }
     RawTelemetry {

@@ -122,9 +122,9 @@ impl Scalar for FallbackTopic {
 
 /// The topic that gets refusals.
 #[derive(Debug, Clone)]
-pub(super) struct TopicName(pub(super) String);
+pub(super) struct RefusalTopicName(pub(super) String);
 
-impl Scalar for TopicName {
+impl Scalar for RefusalTopicName {
     fn allowed() -> String {
         "the name of a topic".to_owned()
     }
@@ -171,9 +171,9 @@ pub(super) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
 
 /// Text of one line that is not empty, at most `MOST` bytes.
 #[derive(Debug, Clone)]
-pub(super) struct Line<const MOST: usize>(pub(super) String);
+pub(super) struct OneLine<const MOST: usize>(pub(super) String);
 
-impl<const MOST: usize> Scalar for Line<MOST> {
+impl<const MOST: usize> Scalar for OneLine<MOST> {
     fn allowed() -> String {
         format!("one line of text of 1 to {MOST} bytes")
     }

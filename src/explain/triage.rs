@@ -5,7 +5,7 @@ mod families;
 
 use serde::Serialize;
 
-use self::families::{Fit, joined};
+use self::families::{Excess, joined};
 use super::checks::{Check, CheckOutcome, Party};
 use super::clients::{BUFFER_MEMORY, SendError, own_words, words};
 use super::limits::{GateLimit, Role};
@@ -518,7 +518,7 @@ impl Triage<'_> {
         }
         let headroom = families.headroom_bytes();
         let reached = self.facts.policy.reached(topic, |_, _| true);
-        let fits: Vec<Fit> = reached.iter().map(|reach| self.fit(reach)).collect();
+        let fits: Vec<Excess> = reached.iter().map(|reach| self.fit(reach)).collect();
         let small = joined(fits.iter().filter_map(|fit| fit.is_small.clone()));
         let by_rule = joined(fits.iter().filter_map(|fit| fit.by_rule.clone()));
         let depends = joined(fits.iter().filter_map(|fit| fit.depends.clone()));
@@ -542,7 +542,7 @@ impl Triage<'_> {
             );
             return advice(STEP, State::Fine, text, None);
         }
-        let is_small = |fit: &&Fit| fit.is_small.is_some();
+        let is_small = |fit: &&Excess| fit.is_small.is_some();
         let command = fits.iter().any(|fit| is_small(&fit)).then(|| {
             self.commands
                 .align(fits.iter().filter(is_small).any(|fit| fit.is_detected))

@@ -14,7 +14,7 @@ pub struct Commands {
 
 /// What a right is held on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Resource<'a> {
+pub enum AclResource<'a> {
     /// One topic, or all of them: `*`.
     Topic(&'a str),
     /// The cluster: its brokers' configs.
@@ -98,14 +98,14 @@ impl Commands {
     }
 
     /// Grants the control plane's principal what it lacks.
-    pub fn allow(&self, operations: &[&str], on: Resource<'_>) -> String {
+    pub fn allow(&self, operations: &[&str], on: AclResource<'_>) -> String {
         let operations: Vec<String> = operations
             .iter()
             .map(|operation| format!("--operation {operation}"))
             .collect();
         let on = match on {
-            Resource::Topic(topic) => format!("--topic '{topic}'"),
-            Resource::Cluster => "--cluster".to_owned(),
+            AclResource::Topic(topic) => format!("--topic '{topic}'"),
+            AclResource::Cluster => "--cluster".to_owned(),
         };
         format!(
             "kafka-acls.sh {} --add --allow-principal '{}' {} {on}",

@@ -134,7 +134,7 @@ type Over<'a> = (&'a TopicFacts, Vec<Limit>);
 
 /// Topics that others keep for themselves, and that take more than the limits in force, whatever sets these.
 fn internal(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    let mut hit: BTreeMap<(String, Side), Vec<Over<'_>>> = BTreeMap::new();
+    let mut hit: BTreeMap<(String, Owner), Vec<Over<'_>>> = BTreeMap::new();
     for topic in &comparison.facts.topics {
         let Some(side) = side_kind(&topic.name, topic.is_internal) else {
             continue;
@@ -237,7 +237,7 @@ fn lifted(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) -> String 
 
 /// Who keeps a topic for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Side {
+pub enum Owner {
     /// Kafka.
     Kafka,
     /// Kafka Streams.
@@ -250,7 +250,7 @@ pub enum Side {
     Registry,
 }
 
-impl Side {
+impl Owner {
     /// Its name.
     pub const fn label(self) -> &'static str {
         match self {
@@ -283,7 +283,7 @@ impl Side {
 }
 
 /// Who keeps a topic of this name for itself; `None`: nobody known.
-pub fn side_kind(name: &str, is_internal: bool) -> Option<Side> {
+pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
     const KAFKA: [&str; 5] = [
         "__consumer_offsets",
         "__transaction_state",
@@ -293,23 +293,23 @@ pub fn side_kind(name: &str, is_internal: bool) -> Option<Side> {
     ];
     // `__GROUP__retry` is an application's.
     if is_internal || KAFKA.contains(&name) {
-        return Some(Side::Kafka);
+        return Some(Owner::Kafka);
     }
     let joins = name.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic");
     if name.ends_with("-changelog") || name.ends_with("-repartition") || joins {
-        return Some(Side::Streams);
+        return Some(Owner::Streams);
     }
     let mirrors = name == "heartbeats"
         || name.ends_with(".heartbeats")
         || name.ends_with(".checkpoints.internal")
         || name.starts_with("mm2-") && name.ends_with(".internal");
     if mirrors {
-        return Some(Side::MirrorMaker);
+        return Some(Owner::MirrorMaker);
     }
     if name == "_schemas" || name.starts_with("_schemas_") || name.starts_with("_schemas-") {
-        return Some(Side::Registry);
+        return Some(Owner::Registry);
     }
-    is_connects(name).then_some(Side::Connect)
+    is_connects(name).then_some(Owner::Connect)
 }
 
 /// `connect-configs`, `my-connect-offsets`, `connect-cluster-status`, `connect_statuses`: the last part is what is
@@ -332,39 +332,39 @@ mod tests {
     #[test]
     fn topics_that_others_keep_for_themselves_are_known_by_their_names() {
         for (name, internal, side) in [
-            ("__consumer_offsets", true, Some(Side::Kafka)),
-            ("__consumer_offsets", false, Some(Side::Kafka)),
+            ("__consumer_offsets", true, Some(Owner::Kafka)),
+            ("__consumer_offsets", false, Some(Owner::Kafka)),
             ("__billing__retry", false, None),
             (
                 "app-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog",
                 false,
-                Some(Side::Streams),
+                Some(Owner::Streams),
             ),
             (
                 "app-KSTREAM-KEY-SELECT-0000000002-repartition",
                 false,
-                Some(Side::Streams),
+                Some(Owner::Streams),
             ),
             ("changelog", false, None),
-            ("connect-configs", false, Some(Side::Connect)),
-            ("docker-connect-offsets", false, Some(Side::Connect)),
-            ("connect-cluster-status", false, Some(Side::Connect)),
-            ("my_connect_statuses", false, Some(Side::Connect)),
+            ("connect-configs", false, Some(Owner::Connect)),
+            ("docker-connect-offsets", false, Some(Owner::Connect)),
+            ("connect-cluster-status", false, Some(Owner::Connect)),
+            ("my_connect_statuses", false, Some(Owner::Connect)),
             ("connected-status", false, None),
             ("connect", false, None),
-            ("heartbeats", false, Some(Side::MirrorMaker)),
-            ("east.checkpoints.internal", false, Some(Side::MirrorMaker)),
+            ("heartbeats", false, Some(Owner::MirrorMaker)),
+            ("east.checkpoints.internal", false, Some(Owner::MirrorMaker)),
             (
                 "mm2-offset-syncs.west.internal",
                 false,
-                Some(Side::MirrorMaker),
+                Some(Owner::MirrorMaker),
             ),
-            ("_schemas", false, Some(Side::Registry)),
-            ("_schemas_europe", false, Some(Side::Registry)),
+            ("_schemas", false, Some(Owner::Registry)),
+            ("_schemas_europe", false, Some(Owner::Registry)),
             (
                 "app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000014-topic",
                 false,
-                Some(Side::Streams),
+                Some(Owner::Streams),
             ),
             ("orders", false, None),
         ] {

@@ -6,8 +6,10 @@ use super::{
     TopicFacts,
 };
 use crate::policy::families::opening::{InForce, TopicChange};
-use crate::policy::topic_config::{After, Breach, Fault, Held, Known, Op, after, breaches};
-use crate::policy::{Change, GovernedKey, Manner, Value};
+use crate::policy::topic_config::{
+    After, Breach, Fault, KnownConfigs, KnownValue, Op, after, breaches,
+};
+use crate::policy::{Change, ConfigValue, GovernedKey, Manner};
 use crate::vocabulary::CompressionType;
 use crate::vocabulary::{Codec, Source};
 
@@ -23,8 +25,8 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         let known = known_topic(topic, Default::default());
         let as_it_is = |&key: &GovernedKey| {
             let text = match known.held.get(key as usize)?.now.clone()? {
-                Value::Bytes(bytes) => bytes.to_string(),
-                Value::Word(word) => word,
+                ConfigValue::Bytes(bytes) => bytes.to_string(),
+                ConfigValue::Word(word) => word,
             };
             Some((key, Op::Set(text)))
         };
@@ -72,8 +74,8 @@ fn broken(
         GovernedKey::CompressionType => topic.compression_type.as_ref().map(Setting::source),
     };
     let value: serde_json::Value = match breach.value.clone()? {
-        Value::Bytes(bytes) => bytes.into(),
-        Value::Word(word) => word.into(),
+        ConfigValue::Bytes(bytes) => bytes.into(),
+        ConfigValue::Word(word) => word.into(),
     };
     Some(Finding {
         severity: Severity::Warning,
@@ -92,17 +94,17 @@ fn broken(
 }
 
 /// What is known of the configs that a change is for. Of a topic that does not exist: what it would inherit.
-pub fn known(change: &Change, facts: &ClusterFacts) -> Known {
+pub fn known(change: &Change, facts: &ClusterFacts) -> KnownConfigs {
     if change.is_broker {
         return known_broker(&change.name, &facts.brokers);
     }
     let inherited = inherited(&facts.brokers);
     match facts.topic(&change.name) {
         Some(topic) => known_topic(topic, inherited),
-        None => Known {
-            held: inherited.map(|inherited| Held {
+        None => KnownConfigs {
+            held: inherited.map(|inherited| KnownValue {
                 inherited,
-                ..Held::default()
+                ..KnownValue::default()
             }),
         },
     }
@@ -118,14 +120,14 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
     let known = known(change, facts);
     let before = topic.map(in_force);
     let then = |key: GovernedKey| match after(change, key, Some(&known)) {
-        After::Set(value @ Value::Bytes(_)) => Some(value),
+        After::Set(value @ ConfigValue::Bytes(_)) => Some(value),
         After::Set(value) if key == GovernedKey::CompressionType => Some(value),
         After::Inherited(values) => values.into_iter().next(),
         // What is no number the broker refuses.
         After::Set(_) | After::Kept => known.held.get(key as usize)?.now.clone(),
     };
     let bytes = |key| match then(key) {
-        Some(Value::Bytes(bytes)) => Some(bytes),
+        Some(ConfigValue::Bytes(bytes)) => Some(bytes),
         _ => None,
     };
     let (max, segment) = (
@@ -136,7 +138,7 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
         batch_bytes: max.into_iter().chain(segment).min(),
         by_segment: matches!((max, segment), (Some(max), Some(segment)) if segment < max),
         compression: match then(GovernedKey::CompressionType) {
-            Some(Value::Word(word)) => Some(word),
+            Some(ConfigValue::Word(word)) => Some(word),
             _ => None,
         },
     };
@@ -168,17 +170,17 @@ const fn word(compression: CompressionType) -> &'static str {
     }
 }
 
-fn bytes(value: u64) -> Value {
-    Value::Bytes(value)
+fn bytes(value: u64) -> ConfigValue {
+    ConfigValue::Bytes(value)
 }
 
-fn compression(value: CompressionType) -> Value {
-    Value::Word(word(value).to_owned())
+fn compression(value: CompressionType) -> ConfigValue {
+    ConfigValue::Word(word(value).to_owned())
 }
 
 /// What topics inherit from each broker, by [`GovernedKey`].
-fn inherited(brokers: &[BrokerFacts]) -> [Vec<Value>; 3] {
-    let mut values: [Vec<Value>; 3] = Default::default();
+fn inherited(brokers: &[BrokerFacts]) -> [Vec<ConfigValue>; 3] {
+    let mut values: [Vec<ConfigValue>; 3] = Default::default();
     let [max, segment, codec] = &mut values;
     for broker in brokers {
         max.extend(
@@ -203,14 +205,14 @@ fn inherited(brokers: &[BrokerFacts]) -> [Vec<Value>; 3] {
     values
 }
 
-fn known_topic(facts: &TopicFacts, inherited: [Vec<Value>; 3]) -> Known {
+fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownConfigs {
     fn held<T: Copy>(
         setting: Option<&Setting<T>>,
-        value: fn(T) -> Value,
-        mut inherited: Vec<Value>,
-    ) -> Held {
+        value: fn(T) -> ConfigValue,
+        mut inherited: Vec<ConfigValue>,
+    ) -> KnownValue {
         let Some(setting) = setting else {
-            return Held {
+            return KnownValue {
                 // It may well be one.
                 is_override: true,
                 inherited,
@@ -219,14 +221,14 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<Value>; 3]) -> Known {
         };
         let below = setting.inherited().map(|step| value(step.value));
         inherited.extend(below);
-        Held {
+        KnownValue {
             now: Some(value(setting.value())),
             is_override: setting.is_override(),
             inherited,
         }
     }
     let [max, segment, codec] = inherited;
-    Known {
+    KnownConfigs {
         held: [
             held(facts.max_message_bytes.as_ref(), bytes, max),
             held(facts.segment_bytes.as_ref(), bytes, segment),
@@ -236,13 +238,13 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<Value>; 3]) -> Known {
 }
 
 /// What a broker's own dynamic configs stand over; `name` is empty for the default of all.
-fn known_broker(name: &str, brokers: &[BrokerFacts]) -> Known {
+fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
     fn held<'a, T: Copy + 'a>(
         settings: impl Iterator<Item = &'a Setting<T>>,
         level: SettingSource,
-        value: fn(T) -> Value,
-    ) -> Held {
-        let mut held = Held::default();
+        value: fn(T) -> ConfigValue,
+    ) -> KnownValue {
+        let mut held = KnownValue::default();
         for setting in settings {
             held.is_override |= setting.synonyms().any(|step| step.source == level);
             let below = setting.synonyms().find(|step| step.source != level);
@@ -261,7 +263,7 @@ fn known_broker(name: &str, brokers: &[BrokerFacts]) -> Known {
         .filter(|broker| name.is_empty() || Some(broker.node_id) == node_id)
         .collect();
     let each = || concerned.iter().copied();
-    Known {
+    KnownConfigs {
         held: [
             held(
                 each().filter_map(|b| b.message_max_bytes.as_ref()),

@@ -23,7 +23,7 @@ pub(crate) struct Get<'a> {
 }
 
 /// What the server said.
-pub(crate) struct Response {
+pub(crate) struct HttpResponse {
     /// `200`
     pub status: u16,
     /// `HTTP/1.0 200 OK`
@@ -36,7 +36,7 @@ pub(crate) struct Response {
 
 impl Get<'_> {
     /// Asks `address`. HTTP/1.0: the server closes after its response and does not cut it into chunks.
-    pub(crate) fn ask(&self, address: SocketAddr) -> io::Result<Response> {
+    pub(crate) fn ask(&self, address: SocketAddr) -> io::Result<HttpResponse> {
         let began = Instant::now();
         let mut stream = TcpStream::connect_timeout(&address, self.silence)?;
         stream.set_write_timeout(Some(self.silence))?;
@@ -62,11 +62,11 @@ impl Get<'_> {
                 read => response.extend_from_slice(chunk.get(..read).unwrap_or_default()),
             }
         }
-        Response::read(&response).ok_or_else(|| io::Error::other("it does not speak HTTP"))
+        HttpResponse::read(&response).ok_or_else(|| io::Error::other("it does not speak HTTP"))
     }
 }
 
-impl Response {
+impl HttpResponse {
     /// A header's value; `name` in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().skip(1).find_map(|line| {
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn a_response_has_a_status_and_a_body_or_is_none() {
         let response =
-            Response::read(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot").unwrap();
+            HttpResponse::read(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot").unwrap();
         assert_eq!(response.status, 503);
         assert_eq!(response.status_line, "HTTP/1.0 503 Not Ready");
         assert_eq!(response.body, "why\r\n\r\nnot");
@@ -112,7 +112,7 @@ mod tests {
             b"\x15\x03\x03\x00\x02\x02\x32",
             b"",
         ] {
-            assert!(Response::read(foreign).is_none(), "{foreign:?}");
+            assert!(HttpResponse::read(foreign).is_none(), "{foreign:?}");
         }
     }
 }

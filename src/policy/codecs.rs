@@ -21,7 +21,7 @@ const BY_GAIN: [Codec; 4] = [Codec::Zstd, Codec::Gzip, Codec::Lz4, Codec::Snappy
 
 /// A batch that is refused for its codec.
 #[derive(Debug)]
-pub struct Refused<'a> {
+pub struct RefusedCodec<'a> {
     /// The refusal's.
     pub id: String,
     /// Who refuses.
@@ -129,8 +129,8 @@ impl CodecRule {
     }
 
     /// The refusal of one partition's batch.
-    pub fn refusal(&self, violation: Violation, refused: Refused<'_>) -> Refusal {
-        let Refused {
+    pub fn refusal(&self, violation: Violation, refused: RefusedCodec<'_>) -> Refusal {
+        let RefusedCodec {
             id,
             enforcement,
             place,
@@ -320,7 +320,7 @@ mod tests {
             "Set {}.",
             setting_for("apache-kafka-java/4.3.0", rule.proposed())
         );
-        let refused = Refused {
+        let refused = RefusedCodec {
             id: "7f3a9c".into(),
             enforcement: Enforcement::Refused,
             place,

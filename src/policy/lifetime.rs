@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::refusal::{LONGEST_NAME, one_word};
 use super::topic_config::{Fields, opening, written};
-use super::{Change, Enforcement, Manner, Op, Refusal, Value};
+use super::{Change, ConfigValue, Enforcement, Manner, Op, Refusal};
 use crate::claim::{Cover, Need};
 use crate::vocabulary::{Source, labelled};
 
@@ -136,8 +136,8 @@ pub fn refusal(
 ) -> Option<Refusal> {
     let (key, op) = ops.last()?;
     let value = match op {
-        Op::Set(text) => Value::Word(text.clone()),
-        Op::Delete => Value::Word("inherited".to_owned()),
+        Op::Set(text) => ConfigValue::Word(text.clone()),
+        Op::Delete => ConfigValue::Word("inherited".to_owned()),
     };
     let mut text = opening(enforcement, change);
     let days = |time: Duration| format!("{}d", time.as_secs().div_ceil(86_400));

@@ -1,5 +1,5 @@
 //! Judges gate `config`: what a request may set the configs of topics (and, where a rule says so, of brokers) to. Pure:
-//! what the cluster says comes in as [`Known`].
+//! what the cluster says comes in as [`KnownConfigs`].
 //!
 //! Invariant: judged is what would be in force afterwards, the inherited value of a deleted override included; what
 //! that is and cannot be read is a breach, not a pass.
@@ -71,14 +71,14 @@ pub struct Change {
 
 /// A config's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
+pub enum ConfigValue {
     /// A number of bytes, as the broker reads it.
     Bytes(u64),
     /// A word, or what is no number.
     Word(String),
 }
 
-impl Value {
+impl ConfigValue {
     /// As the broker reads a text (`ConfigDef.parseType`): numbers are trimmed and may have a sign.
     pub fn read(key: GovernedKey, text: &str) -> Self {
         if key == GovernedKey::CompressionType {
@@ -103,24 +103,24 @@ impl Value {
 
 /// What is known of one config before the change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct KnownValue {
     /// In force now; `None`: not known, or the topic does not exist.
-    pub now: Option<Value>,
+    pub now: Option<ConfigValue>,
     /// It is an override, which a deletion takes away.
     pub is_override: bool,
     /// What is in force without an override: by broker, as brokers may differ. Empty: not known.
-    pub inherited: Vec<Value>,
+    pub inherited: Vec<ConfigValue>,
 }
 
 /// What is known of a topic's or broker's configs before the change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownConfigs {
     /// By [`GovernedKey`].
-    pub held: [Held; GovernedKey::ALL.len()],
+    pub held: [KnownValue; GovernedKey::ALL.len()],
 }
 
-impl Known {
-    fn of(&self, key: GovernedKey) -> Option<&Held> {
+impl KnownConfigs {
+    fn of(&self, key: GovernedKey) -> Option<&KnownValue> {
         self.held.get(key as usize)
     }
 }
@@ -129,21 +129,21 @@ impl Known {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum After {
     /// What the request sets.
-    Set(Value),
+    Set(ConfigValue),
     /// What is inherited then, by broker; empty: not known.
-    Inherited(Vec<Value>),
+    Inherited(Vec<ConfigValue>),
     /// What was before: the request has nothing to do with it.
     Kept,
 }
 
 /// What would be in force of `key` after `change`; of a config named twice the last counts.
-pub fn after(change: &Change, key: GovernedKey, known: Option<&Known>) -> After {
+pub fn after(change: &Change, key: GovernedKey, known: Option<&KnownConfigs>) -> After {
     let held = known.and_then(|known| known.of(key));
     let inherited =
         || After::Inherited(held.map(|held| held.inherited.clone()).unwrap_or_default());
     let last = change.ops.iter().rev().find(|(of, _)| *of == key);
     match (last, change.manner) {
-        (Some((_, Op::Set(text))), _) => After::Set(Value::read(key, text)),
+        (Some((_, Op::Set(text))), _) => After::Set(ConfigValue::read(key, text)),
         (Some((_, Op::Delete)), _) | (None, Manner::Create) => inherited(),
         // Not known: it may well be one.
         (None, Manner::Replace) if held.is_none_or(|held| held.is_override) => inherited(),
@@ -195,7 +195,7 @@ pub struct Breach {
     /// The config.
     pub key: GovernedKey,
     /// What would be in force; `None`: not read.
-    pub value: Option<Value>,
+    pub value: Option<ConfigValue>,
     /// It would be inherited.
     pub is_inherited: bool,
     /// What is wrong with it.
@@ -203,7 +203,11 @@ pub struct Breach {
 }
 
 /// Every config of `change` that breaks `governed`.
-pub fn breaches(change: &Change, governed: &TopicConfig, known: Option<&Known>) -> Vec<Breach> {
+pub fn breaches(
+    change: &Change,
+    governed: &TopicConfig,
+    known: Option<&KnownConfigs>,
+) -> Vec<Breach> {
     let judge = |&key: &GovernedKey| {
         let bound = bound_of(governed, key)?;
         let (values, is_inherited) = match after(change, key, known) {
@@ -232,20 +236,20 @@ pub fn breaches(change: &Change, governed: &TopicConfig, known: Option<&Known>) 
     GovernedKey::ALL.iter().filter_map(judge).collect()
 }
 
-fn fault(bound: Bound<'_>, value: &Value) -> Option<Fault> {
+fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<Fault> {
     match (bound, value) {
-        (Bound::Size(Bounds { min: Some(min), .. }), Value::Bytes(bytes)) if *bytes < min => {
+        (Bound::Size(Bounds { min: Some(min), .. }), ConfigValue::Bytes(bytes)) if *bytes < min => {
             Some(Fault::Below(min))
         }
-        (Bound::Size(Bounds { max: Some(max), .. }), Value::Bytes(bytes)) if *bytes > max => {
+        (Bound::Size(Bounds { max: Some(max), .. }), ConfigValue::Bytes(bytes)) if *bytes > max => {
             Some(Fault::Above(max))
         }
         // Java reads the digits of every script; what is no number at all is the broker's to refuse.
-        (Bound::Size(_), Value::Word(word)) => {
+        (Bound::Size(_), ConfigValue::Word(word)) => {
             let is_foreign = |c: char| !c.is_ascii() && c.is_numeric();
             word.chars().any(is_foreign).then_some(Fault::Illegible)
         }
-        (Bound::Words(words), Value::Word(word))
+        (Bound::Words(words), ConfigValue::Word(word))
             if !words.iter().any(|allowed| allowed.label() == word) =>
         {
             let words: Vec<&str> = words.iter().map(|word| word.label()).collect();
@@ -309,7 +313,7 @@ pub fn refusal(
 /// The fields of a text's tail.
 pub(super) struct Fields<'a> {
     pub(super) key: &'static str,
-    pub(super) value: Option<&'a Value>,
+    pub(super) value: Option<&'a ConfigValue>,
     pub(super) limit_bytes: Option<u64>,
     pub(super) source: Source,
     pub(super) more: String,
@@ -336,7 +340,7 @@ pub(super) fn written(
     name: Arc<str>,
 ) -> Refusal {
     let size = match fields.value {
-        Some(Value::Bytes(bytes)) => format!(" size_bytes={bytes}"),
+        Some(ConfigValue::Bytes(bytes)) => format!(" size_bytes={bytes}"),
         Some(value) => format!(" value={}", one_word(&value.text(), 64)),
         None => String::new(),
     };
@@ -387,7 +391,7 @@ pub(super) fn written(
                 member_limit: None,
             },
             size: Size::Exact(match fields.value {
-                Some(Value::Bytes(bytes)) => *bytes,
+                Some(ConfigValue::Bytes(bytes)) => *bytes,
                 _ => 0,
             }),
             record: None,
@@ -410,7 +414,7 @@ pub(super) const fn key_name(change: &Change, key: GovernedKey) -> &'static str 
 fn sentence(change: &Change, breach: &Breach, rule: &str) -> String {
     let key = key_name(change, breach.key);
     let value = match &breach.value {
-        Some(Value::Bytes(bytes)) => grouped(*bytes),
+        Some(ConfigValue::Bytes(bytes)) => grouped(*bytes),
         Some(value) => value.text(),
         None => String::new(),
     };
@@ -442,9 +446,9 @@ fn sentence(change: &Change, breach: &Breach, rule: &str) -> String {
     }
 }
 
-fn excess(value: &Option<Value>, bound: u64) -> u64 {
+fn excess(value: &Option<ConfigValue>, bound: u64) -> u64 {
     match value {
-        Some(Value::Bytes(bytes)) => bytes.abs_diff(bound),
+        Some(ConfigValue::Bytes(bytes)) => bytes.abs_diff(bound),
         _ => 0,
     }
 }
@@ -497,7 +501,7 @@ mod tests {
         }
     }
 
-    fn faults(change: &Change, known: Option<&Known>) -> Vec<(GovernedKey, Fault)> {
+    fn faults(change: &Change, known: Option<&KnownConfigs>) -> Vec<(GovernedKey, Fault)> {
         let found = breaches(change, &governed(), known);
         found
             .into_iter()
@@ -505,17 +509,17 @@ mod tests {
             .collect()
     }
 
-    fn defaults(max: u64, segment: u64, word: &str) -> Known {
-        let held = |value: Value| Held {
+    fn defaults(max: u64, segment: u64, word: &str) -> KnownConfigs {
+        let held = |value: ConfigValue| KnownValue {
             now: None,
             is_override: false,
             inherited: vec![value],
         };
-        Known {
+        KnownConfigs {
             held: [
-                held(Value::Bytes(max)),
-                held(Value::Bytes(segment)),
-                held(Value::Word(word.to_owned())),
+                held(ConfigValue::Bytes(max)),
+                held(ConfigValue::Bytes(segment)),
+                held(ConfigValue::Word(word.to_owned())),
             ],
         }
     }
@@ -599,7 +603,7 @@ mod tests {
     #[test]
     fn brokers_that_differ_each_count() {
         let mut known = defaults(1_048_588, 1 << 30, "producer");
-        known.held[0].inherited.push(Value::Bytes(20_000_000));
+        known.held[0].inherited.push(ConfigValue::Bytes(20_000_000));
         let change = change(Manner::Change, &[(MaxMessageBytes, None)]);
         assert_eq!(
             faults(&change, Some(&known)),
@@ -639,7 +643,7 @@ mod tests {
             "it inherited that before"
         );
         known.held[0].is_override = true;
-        known.held[0].now = Some(Value::Bytes(1_000_000));
+        known.held[0].now = Some(ConfigValue::Bytes(1_000_000));
         assert_eq!(
             faults(&change, Some(&known)),
             [(MaxMessageBytes, Fault::Below(65_536))]

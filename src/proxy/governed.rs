@@ -15,13 +15,13 @@ use crate::count::Count as _;
 use crate::findings::{self, ClusterFacts, Commands, Setting, TopicFacts};
 use crate::policy::families::opening;
 use crate::policy::lifetime::{self, Life, LifeKey, OwnSettings};
-use crate::policy::topic_config::{self, Breach, Known, Op};
+use crate::policy::topic_config::{self, Breach, KnownConfigs, Op};
 use crate::policy::{Change, ClientRules, Enforcement, GovernedKey, Manner, Policy, Refusal};
 use crate::telemetry;
 use crate::text::printable;
 use crate::vocabulary::Action;
 use crate::wire::config_requests::{
-    ConfigApi, Key, Layout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
+    ConfigApi, ConfigKey, Layout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
 };
 use crate::wire::config_response::RefusedResource;
 
@@ -38,7 +38,7 @@ const LIST: Duration = Duration::from_secs(3);
 
 /// Brokers tell of a change up to some tens of milliseconds after it is acknowledged: what was acknowledged before a
 /// request came is to be seen in what is read for it.
-const SETTLED: Duration = Duration::from_millis(100);
+const PROPAGATION: Duration = Duration::from_millis(100);
 
 /// A slow broker takes longer: what is refused by what was read is read again after these.
 const AGAIN: [Duration; 1] = [Duration::from_millis(400)];
@@ -48,7 +48,7 @@ const MOST_TOLD: usize = 100;
 
 /// What was read for one request.
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(super) struct ReadFacts {
     /// With the families as they would be.
     policy: Arc<Policy>,
     /// `None`: the cluster did not answer.
@@ -94,7 +94,7 @@ struct Objection {
 }
 
 /// Reads what a decision wishes for.
-pub(super) async fn gather(shared: Arc<Shared>, to_read: ToRead) -> Facts {
+pub(super) async fn gather(shared: Arc<Shared>, to_read: ToRead) -> ReadFacts {
     tokio::time::sleep(to_read.delay).await;
     let policy = shared.policy.load_full();
     let readings = to_read.readings.saturating_add(1);
@@ -114,7 +114,7 @@ pub(super) async fn gather(shared: Arc<Shared>, to_read: ToRead) -> Facts {
         .ok()
         .flatten()
         .unwrap_or((policy, None));
-    Facts {
+    ReadFacts {
         policy,
         cluster,
         readings,
@@ -169,7 +169,7 @@ pub(super) fn decide(
     client: &ClientInfo,
     layout: &Layout,
     frame: &[u8],
-    facts: Option<&Facts>,
+    facts: Option<&ReadFacts>,
 ) -> Deciding {
     let policy = shared.policy.load_full();
     let rules = if policy.asks_for_clients() {
@@ -219,7 +219,7 @@ struct Case<'a> {
     shared: &'a Shared,
     policy: &'a Policy,
     client: &'a ClientRules,
-    facts: Option<&'a Facts>,
+    facts: Option<&'a ReadFacts>,
     /// By entry; `None`: of a kind or a name that nobody governs.
     changes: Vec<Option<Change>>,
     /// By entry: what it does to how long records are kept.
@@ -284,7 +284,7 @@ impl<'a> Case<'a> {
         let topics = self.all().filter(|(_, change)| !change.is_broker);
         ToRead {
             topics: topics.map(|(_, change)| Arc::clone(&change.name)).collect(),
-            delay: SETTLED,
+            delay: PROPAGATION,
             readings,
         }
     }
@@ -455,7 +455,7 @@ impl<'a> Case<'a> {
     }
 
     /// What is known of an entry's configs; `None`: nothing was read.
-    fn known(&self, change: &Change) -> Option<Known> {
+    fn known(&self, change: &Change) -> Option<KnownConfigs> {
         Some(findings::governed::known(change, self.cluster()?))
     }
 
@@ -584,7 +584,7 @@ fn changes(layout: &Layout, frame: &[u8]) -> Vec<Option<Change>> {
         let ops = |wanted: bool| {
             let configs = layout.configs_of(resource).iter();
             let of_one =
-                configs.filter(move |(key, _)| (*key == Key::InternalSegmentBytes) == wanted);
+                configs.filter(move |(key, _)| (*key == ConfigKey::InternalSegmentBytes) == wanted);
             of_one.filter_map(|(key, operation)| op(*key, operation, frame))
         };
         Some(Change {
@@ -602,18 +602,18 @@ fn changes(layout: &Layout, frame: &[u8]) -> Vec<Option<Change>> {
     layout.resources.iter().map(change).collect()
 }
 
-fn op(key: Key, operation: &Operation, frame: &[u8]) -> Option<(GovernedKey, Op)> {
+fn op(key: ConfigKey, operation: &Operation, frame: &[u8]) -> Option<(GovernedKey, Op)> {
     let governed = match key {
-        Key::MaxMessageBytes => GovernedKey::MaxMessageBytes,
-        Key::SegmentBytes | Key::InternalSegmentBytes => GovernedKey::SegmentBytes,
-        Key::CompressionType => GovernedKey::CompressionType,
-        Key::RetentionMs | Key::SegmentMs | Key::CleanupPolicy => return None,
+        ConfigKey::MaxMessageBytes => GovernedKey::MaxMessageBytes,
+        ConfigKey::SegmentBytes | ConfigKey::InternalSegmentBytes => GovernedKey::SegmentBytes,
+        ConfigKey::CompressionType => GovernedKey::CompressionType,
+        ConfigKey::RetentionMs | ConfigKey::SegmentMs | ConfigKey::CleanupPolicy => return None,
     };
     let op = match operation {
         Operation::Set(range) => {
             Op::Set(String::from_utf8_lossy(frame.get(range.clone())?).into_owned())
         }
-        Operation::Delete if key == Key::InternalSegmentBytes => return None,
+        Operation::Delete if key == ConfigKey::InternalSegmentBytes => return None,
         Operation::Delete => Op::Delete,
         // None of these is a list: the broker refuses it.
         Operation::Append(_) | Operation::Subtract(_) | Operation::Other => return None,
@@ -623,11 +623,11 @@ fn op(key: Key, operation: &Operation, frame: &[u8]) -> Option<(GovernedKey, Op)
 
 /// What each entry of a request does to how long records are kept.
 fn lives(layout: &Layout, frame: &[u8]) -> Vec<Vec<(LifeKey, Op)>> {
-    let of_one = |(key, operation): &(Key, Operation)| {
+    let of_one = |(key, operation): &(ConfigKey, Operation)| {
         let key = match key {
-            Key::RetentionMs => LifeKey::RetentionMs,
-            Key::SegmentMs => LifeKey::SegmentMs,
-            Key::CleanupPolicy => LifeKey::CleanupPolicy,
+            ConfigKey::RetentionMs => LifeKey::RetentionMs,
+            ConfigKey::SegmentMs => LifeKey::SegmentMs,
+            ConfigKey::CleanupPolicy => LifeKey::CleanupPolicy,
             _ => return None,
         };
         let text = |range: &Range<usize>| {

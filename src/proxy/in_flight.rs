@@ -10,7 +10,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::claim_fetches::FetchAsked;
-use super::verdict::{Refused, SentBatches, Stored};
+use super::verdict::{RefusedPartition, SentBatches, Stored};
 use crate::count::{Count as _, total};
 use crate::wire::api::FrameHead;
 use crate::wire::config_response::RefusedResource;
@@ -89,7 +89,7 @@ pub(super) struct Produced {
     /// What was forwarded, to explain a refusal by the broker.
     pub sent: SentBatches,
     /// What was not.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RefusedPartition>,
 }
 
 impl Produced {
@@ -103,7 +103,7 @@ impl Produced {
 
     /// About the memory it takes.
     fn remembered_bytes(&self) -> usize {
-        let refused = self.refused.iter().map(Refused::remembered_bytes);
+        let refused = self.refused.iter().map(RefusedPartition::remembered_bytes);
         total([self.sent.remembered_bytes(), refused.sum()])
     }
 }

@@ -1,15 +1,15 @@
 //! Redeems a Fetch response: the originals in the place of tickets, as much as fits and has come in time.
 //!
 //! What a response bears is found (`scan`), chosen within the client's limits and ours (`choose`), waited for
-//! (`settle`), and put together (`build`). Invariants: memory for an original is taken before it is asked for, and is
+//! (`resolve`), and put together (`build`). Invariants: memory for an original is taken before it is asked for, and is
 //! not waited for but for the first record of a response; no response goes past a record that is neither delivered nor
 //! acknowledged in the fallback topic; a response is late by [`LONGEST`] at most, and what did not come in time serves
 //! the next.
 
 mod build;
 mod choose;
+mod resolve;
 mod scan;
-mod settle;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub(super) use self::scan::{Candidate, candidates};
+pub(super) use self::scan::{CandidatePartition, candidates};
 use super::Shared;
 use super::claim_fetches::{ClaimTopic, FetchAsked};
 use crate::cluster::{Lookup, TopicName};
@@ -50,7 +50,7 @@ pub(super) struct Job {
     /// What was asked.
     pub asked: Box<FetchAsked>,
     /// Partitions that may bear tickets.
-    pub candidates: Vec<Candidate>,
+    pub candidates: Vec<CandidatePartition>,
     /// The rules in force, and those for the client.
     pub rules: Option<(Arc<Policy>, ClientRules)>,
 }
@@ -80,7 +80,7 @@ pub(super) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
     name_topics(&mut job).await;
     let opened = scan::open(&mut job, times.longest).await.ok_or(FAILED)?;
     let mut chosen = choose::choose(&job, opened);
-    settle::settle(&job, &mut chosen, &times).await;
+    resolve::resolve(&job, &mut chosen, &times).await;
     build::build(job, chosen).await
 }
 
@@ -112,7 +112,7 @@ async fn name_topics(job: &mut Job) {
         let known = Some(Arc::clone(&topic));
         let named =
             rules.map(|rules| Arc::new(ClaimTopic::new(&topic.name, known, rules, &job.shared)));
-        let is_other = |of: &Candidate| of.topic.is_some() || of.id != Some(id);
+        let is_other = |of: &CandidatePartition| of.topic.is_some() || of.id != Some(id);
         match named {
             // Its tickets are not redeemed for this client.
             None => job.candidates.retain(is_other),

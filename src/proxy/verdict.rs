@@ -32,8 +32,8 @@ pub(super) use self::confirm::ToConfirm;
 use self::evaluate::Evaluation;
 pub(super) use self::evaluate::{Inspected, LongDecode, inspect_long};
 pub(super) use self::foresee::{Foresight, Passing};
-pub(super) use self::gathered::{Confirmed, Gathered, Question, Step, Work};
-pub(super) use self::offload::{Offload, Ready, Stage, ToOffload};
+pub(super) use self::gathered::{ClusterQuestion, Confirmed, Gathered, Step, Work};
+pub(super) use self::offload::{OffloadedParts, Ready, Stage, ToOffload};
 use self::outcome::{Evaluated, Measured, Outcome};
 use self::repeated::Repeated;
 pub(super) use self::sent::{Sent, SentBatches, Stored};
@@ -67,14 +67,14 @@ const KEPT_PARTITIONS: usize = 256;
 
 /// A partition that is not forwarded.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct RefusedPartition {
     /// The topic as the request encodes it.
     pub topic_key: Vec<u8>,
     /// Its result.
     pub result: PartitionResult,
 }
 
-impl Refused {
+impl RefusedPartition {
     /// About the memory it takes.
     pub(super) fn remembered_bytes(&self) -> usize {
         total([
@@ -93,7 +93,7 @@ pub(super) struct Verdict {
     /// What is forwarded and was measured.
     pub sent: SentBatches,
     /// What is refused.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RefusedPartition>,
 }
 
 /// What goes on to the broker.
@@ -231,12 +231,12 @@ impl Judge {
         self.leave_to_broker()?;
         if let Some(ids) = unknown_ids.filter(|_| !asked.ids) {
             let ids = ids.into_iter().collect();
-            return Ok(Step::Ask(Question::Ids(ids)));
+            return Ok(Step::Ask(ClusterQuestion::Ids(ids)));
         }
         // Once per topic: a limit set by its creator is in force from the first batch on.
         if let Some(names) = unknown_names {
             let names = names.into_iter().collect();
-            return Ok(Step::Ask(Question::Names(names)));
+            return Ok(Step::Ask(ClusterQuestion::Names(names)));
         }
         if !long.is_empty() {
             return Ok(Step::Do(Work::Decode(long)));
@@ -271,7 +271,7 @@ impl Judge {
             return Step::Do(Work::Upload(to_upload));
         }
         if !asked.frame && self.may_be_too_large(frame) {
-            return Step::Ask(Question::FrameLimit);
+            return Step::Ask(ClusterQuestion::FrameLimit);
         }
         Step::Done
     }
@@ -403,10 +403,10 @@ fn records_of(layout: &Layout, partition_entry: usize) -> Option<Range<usize>> {
 }
 
 /// Refusals as the response groups them: one entry per topic.
-pub(super) fn by_topic(refused: Vec<Refused>) -> Vec<TopicResult> {
+pub(super) fn by_topic(refused: Vec<RefusedPartition>) -> Vec<TopicResult> {
     let mut topics: Vec<TopicResult> = Vec::new();
     let mut places: HashMap<Vec<u8>, usize> = HashMap::new();
-    for Refused { topic_key, result } in refused {
+    for RefusedPartition { topic_key, result } in refused {
         let next = topics.len();
         let place = *places.entry(topic_key).or_insert_with_key(|key| {
             topics.push(TopicResult {

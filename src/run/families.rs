@@ -22,7 +22,7 @@ use crate::text::grouped;
 use crate::vocabulary::{Codec, Gate, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Source};
 
 /// New topics come in numbers: so long is waited for the rest.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 /// How often misfits are looked for when no topic comes or goes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 /// Log lines of one look; of more misfits only the number is told.
@@ -37,7 +37,7 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = shared.cluster.topics_changed() => tokio::time::sleep(SETTLE).await,
+            () = shared.cluster.topics_changed() => tokio::time::sleep(DEBOUNCE).await,
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
         }
         let status = shared.cluster.status();

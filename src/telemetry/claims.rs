@@ -161,18 +161,18 @@ pub struct ClaimMetrics {
     /// Bytes of originals that are kept.
     pub cache_bytes: Level,
     /// Places where consumers wait.
-    held: Mutex<HashMap<HeldAt, Held>>,
+    held: Mutex<HashMap<HeldAt, WaitTime>>,
 }
 
 /// How long somebody has waited.
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct WaitTime {
     since: Instant,
     /// Asked for it the last time.
     seen: Instant,
 }
 
-impl Held {
+impl WaitTime {
     fn is_over(&self) -> bool {
         self.seen.elapsed() >= HELD
     }
@@ -238,7 +238,7 @@ impl ClaimMetrics {
         let now = Instant::now();
         let before = held.get(&at).filter(|held| !held.is_over());
         let (since, is_new) = (before.map_or(now, |held| held.since), before.is_none());
-        held.insert(at, Held { since, seen: now });
+        held.insert(at, WaitTime { since, seen: now });
         is_new
     }
 

@@ -25,7 +25,7 @@ const CLIENT_ID_CHARS: usize = 128;
 
 /// Connected clients by software. At most 100 of them by name, the rest under `_other`.
 #[derive(Debug)]
-pub struct Clients {
+pub struct ConnectedClients {
     connections_total: IntCounterVec,
     softwares: Mutex<BTreeMap<String, Software>>,
 }
@@ -59,11 +59,11 @@ pub struct ClientView {
 #[derive(Debug)]
 #[must_use = "the connection counts as open until this is dropped"]
 pub struct ClientConnection {
-    clients: Arc<Clients>,
+    clients: Arc<ConnectedClients>,
     label: String,
 }
 
-impl Clients {
+impl ConnectedClients {
     pub(super) fn new(connections_total: IntCounterVec) -> Self {
         Self {
             connections_total,
@@ -200,10 +200,10 @@ mod tests {
     use super::*;
     use prometheus::Opts;
 
-    fn clients() -> Arc<Clients> {
+    fn clients() -> Arc<ConnectedClients> {
         let total =
             IntCounterVec::new(Opts::new("client_connections_total", "help"), &["software"]);
-        Arc::new(Clients::new(total.unwrap()))
+        Arc::new(ConnectedClients::new(total.unwrap()))
     }
 
     #[test]

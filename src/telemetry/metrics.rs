@@ -17,7 +17,7 @@ use prometheus::{
 pub use self::scrape::{FamilyFit, LiveState};
 use self::scrape::{ProcessCounters, Scrape};
 use super::claims::ClaimMetrics;
-use super::clients::{ClientConnection, Clients};
+use super::clients::{ClientConnection, ConnectedClients};
 use super::counters::TimeHistogram;
 use super::prometheus_text::NAMESPACE;
 use super::topic::{TopicMetrics, Topics};
@@ -29,7 +29,7 @@ pub struct Metrics {
     registry: Registry,
     topics: Arc<Topics>,
     process: Arc<ProcessCounters>,
-    clients: Arc<Clients>,
+    clients: Arc<ConnectedClients>,
     frames_refused: IntCounterVec,
     malformed: IntCounterVec,
     connections: IntGauge,
@@ -108,7 +108,7 @@ impl Metrics {
             last_reload_success,
             topics,
             process,
-            clients: Arc::new(Clients::new(counters(
+            clients: Arc::new(ConnectedClients::new(counters(
                 "client_connections_total",
                 "Client connections by the client library that the client says it is (name/major.minor); at most 100, \
                  the rest are _other.",
@@ -222,7 +222,7 @@ impl Metrics {
     }
 
     /// Connected clients by software.
-    pub fn clients(&self) -> &Clients {
+    pub fn clients(&self) -> &ConnectedClients {
         &self.clients
     }
 

@@ -60,7 +60,7 @@ impl ConfigApi {
 
 /// A config that can be governed, by the name that a topic or a broker has for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Key {
+pub enum ConfigKey {
     /// `max.message.bytes`; of a broker `message.max.bytes`.
     MaxMessageBytes,
     /// `segment.bytes`; of a broker `log.segment.bytes`.
@@ -77,7 +77,7 @@ pub enum Key {
     CleanupPolicy,
 }
 
-impl Key {
+impl ConfigKey {
     fn of(resource_type: i8, name: &[u8]) -> Option<Self> {
         match (resource_type, name) {
             (RESOURCE_TOPIC, b"max.message.bytes") | (RESOURCE_BROKER, b"message.max.bytes") => {
@@ -132,7 +132,7 @@ pub struct Layout {
     version: i16,
     /// The topics or brokers, in their order.
     pub resources: Vec<Resource>,
-    configs: Vec<(Key, Operation)>,
+    configs: Vec<(ConfigKey, Operation)>,
     /// Where the count of resources begins.
     resources_at: usize,
     /// What follows them, the request's tagged fields included; what may stand behind is ignored, as the broker does.
@@ -212,7 +212,7 @@ impl Layout {
     }
 
     /// What a resource's entry does to the governed configs, in its order.
-    pub fn configs_of(&self, resource: &Resource) -> &[(Key, Operation)] {
+    pub fn configs_of(&self, resource: &Resource) -> &[(ConfigKey, Operation)] {
         self.configs
             .get(resource.configs.clone())
             .unwrap_or_default()
@@ -260,7 +260,7 @@ fn read_config(
     kind: ConfigApi,
     resource_type: i8,
     flexible: bool,
-) -> Result<Option<(Key, Operation)>, Malformed> {
+) -> Result<Option<(ConfigKey, Operation)>, Malformed> {
     let name = r
         .string(flexible, "config_name")?
         .ok_or(Malformed::new("config_name", Reason::NegativeLength))?;
@@ -281,5 +281,5 @@ fn read_config(
         (SUBTRACT, Some(value)) => Operation::Subtract(value),
         _ => Operation::Other,
     };
-    Ok(Key::of(resource_type, name).map(|key| (key, operation)))
+    Ok(ConfigKey::of(resource_type, name).map(|key| (key, operation)))
 }

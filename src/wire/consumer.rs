@@ -7,8 +7,8 @@
 use std::ops::RangeInclusive;
 
 use super::walk::{
-    CONSUMER_GROUP_HEARTBEAT_REQUEST, JOIN_GROUP_REQUEST, LIST_OFFSETS_REQUEST, Message,
-    OFFSET_FETCH_REQUEST, Visitor, Walker,
+    CONSUMER_GROUP_HEARTBEAT_REQUEST, JOIN_GROUP_REQUEST, LIST_OFFSETS_REQUEST,
+    OFFSET_FETCH_REQUEST, Schema, Visitor, Walker,
 };
 use super::{HEAD_BYTES, Malformed, api};
 
@@ -70,7 +70,7 @@ impl ConsumerRequest {
     }
 }
 
-fn message(api_key: i16) -> Option<(&'static Message, RangeInclusive<i16>)> {
+fn message(api_key: i16) -> Option<(&'static Schema, RangeInclusive<i16>)> {
     match api_key {
         api::LIST_OFFSETS => Some((&LIST_OFFSETS_REQUEST, 0..=11)),
         api::OFFSET_FETCH => Some((&OFFSET_FETCH_REQUEST, 0..=10)),

@@ -67,7 +67,7 @@ impl MessageField {
 
 /// A message as a walk sees it.
 #[derive(Debug)]
-pub struct Message {
+pub struct Schema {
     /// First flexible version (KIP-482).
     flexible_since: i16,
     fields: &'static [MessageField],
@@ -135,7 +135,7 @@ pub struct Walker {
 
 impl Walker {
     /// A walk over a message of `message_bytes` bytes.
-    pub fn new(message: &'static Message, version: i16, message_bytes: u64) -> Self {
+    pub fn new(message: &'static Schema, version: i16, message_bytes: u64) -> Self {
         Self {
             flexible: version >= message.flexible_since,
             version,

@@ -15,8 +15,8 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
 use sizegate::batch::BatchHeader;
 use sizegate::claim::{
-    ContentType, Digest, Fit, Issuer, Key, Keys, Layout, Namespace, OpenBatch, Plan, Planned,
-    Refuted, RewriteError, SignedTicket, Ticket, Unopened, allowance, offload, plan_offload,
+    ContentType, Digest, Fit, Issuer, Keys, Layout, Namespace, OpenBatch, Plan, Planned, Refuted,
+    RewriteError, SignedTicket, SigningKey, Ticket, Unopened, allowance, offload, plan_offload,
     redeem, tickets,
 };
 use sizegate::codec::Decoders;
@@ -27,7 +27,7 @@ const ANY_SIZE: u64 = u64::MAX;
 const NONE: [u32; 0] = [];
 
 fn keys(id: &str) -> Keys {
-    Keys::new([Key::new(id, b"a secret of thirty-two bytes, yes").unwrap()]).unwrap()
+    Keys::new([SigningKey::new(id, b"a secret of thirty-two bytes, yes").unwrap()]).unwrap()
 }
 
 fn issuer(layout: Layout) -> Issuer {
@@ -215,7 +215,7 @@ fn without_length(batch: &[u8]) -> BatchHeader {
     header
 }
 
-/// Key, value and headers of each record, and the bytes of its head.
+/// SigningKey, value and headers of each record, and the bytes of its head.
 type Content = Vec<(Vec<u8>, Option<Vec<u8>>, Option<Vec<u8>>, Vec<u8>)>;
 
 fn content(batch: &OpenBatch) -> Content {
@@ -571,7 +571,7 @@ fn a_record_with_a_ticket_that_is_not_ours_is_forged() {
         judge(sound.clone().header("x-retries", "1")),
         Planned::Nothing
     );
-    let stranger = Keys::new([Key::new("k1", &[9; 32]).unwrap()]).unwrap();
+    let stranger = Keys::new([SigningKey::new("k1", &[9; 32]).unwrap()]).unwrap();
     let plain = Record::value("hello");
     for (record, expected) in [
         (marked(&|_| {}, &stranger, TOPIC), Refuted::WrongMac),

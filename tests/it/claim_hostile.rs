@@ -18,7 +18,7 @@ use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, ResponseHeader, T
 use kafka_protocol::protocol::Encodable;
 use sizegate::batch::BatchHeader;
 use sizegate::claim::{
-    Digest, Key, Keys, Layout, Namespace, ObjectForm, OpenBatch, Ticket, offset_delta,
+    Digest, Keys, Layout, Namespace, ObjectForm, OpenBatch, SigningKey, Ticket, offset_delta,
 };
 use sizegate::codec::Decoders;
 use sizegate::vocabulary::Codec;
@@ -70,7 +70,7 @@ impl Issued {
         let folder = new_dir("claims");
         let issued = Self {
             namespace: Namespace::new(&format!("file://{}", folder.display()), "scripted"),
-            keys: Keys::new([Key::new("k1", SECRET.as_bytes()).unwrap()]).unwrap(),
+            keys: Keys::new([SigningKey::new("k1", SECRET.as_bytes()).unwrap()]).unwrap(),
             value: crate::support::batch::random(200_000, 1),
             folder,
         };

@@ -12,7 +12,9 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sizegate::claim::{Digest, Key, Keys, MarkedRecord, Namespace, OpenBatch, redeem, tickets};
+use sizegate::claim::{
+    Digest, Keys, MarkedRecord, Namespace, OpenBatch, SigningKey, redeem, tickets,
+};
 use sizegate::codec::{Decoders, Encoding};
 use sizegate::vocabulary::Codec;
 
@@ -108,7 +110,7 @@ pub fn stored(kafka: &Kafka, topic: &Topic, partition: i32) -> Vec<Stored> {
 
 /// The tickets of a batch; all of them valid.
 fn found(kafka: &Kafka, folder: &Folder, topic: &Topic, batch: &OpenBatch) -> Vec<MarkedRecord> {
-    let keys = Keys::new([Key::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
+    let keys = Keys::new([SigningKey::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
     let cluster = cluster_id(kafka);
     let namespace = Namespace::new(&format!("file://{}", folder.0.display()), &cluster);
     tickets(batch, &topic.name, &namespace, &keys).collect()

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crate::support::stores::files_below;
 use bytes::Bytes;
 use sizegate::claim::{
-    Class, ContentType, Digest, Issuer, Key, Keys, Layout, Namespace, ObjectForm, ObjectKey,
-    Patience, Put, Service, Store, Ticket, Upload,
+    Class, ContentType, Digest, Issuer, Keys, Layout, Namespace, ObjectForm, ObjectKey, Patience,
+    Put, Service, SigningKey, Store, Ticket, Upload,
 };
 use sizegate::telemetry::ClaimMetrics;
 use tokio_util::sync::CancellationToken;
@@ -763,7 +763,7 @@ fn issuer(base: &str) -> Arc<Issuer> {
     Arc::new(Issuer {
         topic: "orders".into(),
         namespace: Arc::new(namespace(base)),
-        keys: Arc::new(Keys::new([Key::new("k1", &[7; 32]).unwrap()]).unwrap()),
+        keys: Arc::new(Keys::new([SigningKey::new("k1", &[7; 32]).unwrap()]).unwrap()),
         layout: Layout::Content,
     })
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use sizegate::claim::{Digest, Key, Keys, Namespace, OpenBatch, Ticket, tickets};
+use sizegate::claim::{Digest, Keys, Namespace, OpenBatch, SigningKey, Ticket, tickets};
 use sizegate::codec::Decoders;
 
 use crate::claim_store::{Fault, S3};
@@ -47,7 +47,7 @@ fn stored(kafka: &Kafka, topic: &Topic) -> Vec<OpenBatch> {
 
 /// The tickets on a topic, all of them valid, each with the key of its object.
 fn stored_tickets(kafka: &Kafka, base: &str, topic: &Topic) -> Vec<(Ticket, String)> {
-    let keys = Keys::new([Key::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
+    let keys = Keys::new([SigningKey::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
     let cluster = metadata(&mut Connection::open(kafka.bootstrap()), &[]).cluster_id;
     let namespace = Namespace::new(base, &cluster.unwrap());
     let mut all = Vec::new();

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use proptest::prelude::*;
-use sizegate::wire::config_requests::{ConfigApi, Key, Layout, Operation};
+use sizegate::wire::config_requests::{ConfigApi, ConfigKey, Layout, Operation};
 use sizegate::wire::config_response::{RefusedResource, merge, response};
 use sizegate::wire::splice::Piece;
 
@@ -65,7 +65,7 @@ fn spliced(layout: &Layout, frame: &[u8], kept: &[usize]) -> Vec<u8> {
 }
 
 /// Kind, name, and governed configs with their operations as text.
-type Told = (i8, String, Vec<(Key, String)>);
+type Told = (i8, String, Vec<(ConfigKey, String)>);
 
 /// What each resource of a layout does.
 fn told(layout: &Layout, frame: &[u8]) -> Vec<Told> {
@@ -110,12 +110,12 @@ const CONFIGS: [(&str, Option<&str>); 6] = [
     ("message.max.bytes", Some("1")),
 ];
 
-fn expected() -> Vec<(Key, String)> {
+fn expected() -> Vec<(ConfigKey, String)> {
     vec![
-        (Key::RetentionMs, "1000".to_owned()),
-        (Key::MaxMessageBytes, "2000000".to_owned()),
-        (Key::SegmentBytes, "(delete)".to_owned()),
-        (Key::CompressionType, "zstd".to_owned()),
+        (ConfigKey::RetentionMs, "1000".to_owned()),
+        (ConfigKey::MaxMessageBytes, "2000000".to_owned()),
+        (ConfigKey::SegmentBytes, "(delete)".to_owned()),
+        (ConfigKey::CompressionType, "zstd".to_owned()),
     ]
 }
 
@@ -190,8 +190,8 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
         let frame = frame(&request, version);
         let layout = Layout::read(&frame, ConfigApi::Replace, version).unwrap();
         let of_broker = vec![
-            (Key::CompressionType, "zstd".to_owned()),
-            (Key::MaxMessageBytes, "1".to_owned()),
+            (ConfigKey::CompressionType, "zstd".to_owned()),
+            (ConfigKey::MaxMessageBytes, "1".to_owned()),
         ];
         let all = vec![
             (2, "a".to_owned(), expected()),
@@ -232,13 +232,13 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
         let frame = frame(&request, version);
         let layout = Layout::read(&frame, ConfigApi::Change, version).unwrap();
         let configs = vec![
-            (Key::MaxMessageBytes, "1".to_owned()),
-            (Key::SegmentBytes, "(delete)".to_owned()),
-            (Key::CompressionType, "(append zstd)".to_owned()),
-            (Key::InternalSegmentBytes, "(other)".to_owned()),
-            (Key::CleanupPolicy, "(subtract compact)".to_owned()),
-            (Key::CleanupPolicy, "(append compact)".to_owned()),
-            (Key::MaxMessageBytes, "(delete)".to_owned()),
+            (ConfigKey::MaxMessageBytes, "1".to_owned()),
+            (ConfigKey::SegmentBytes, "(delete)".to_owned()),
+            (ConfigKey::CompressionType, "(append zstd)".to_owned()),
+            (ConfigKey::InternalSegmentBytes, "(other)".to_owned()),
+            (ConfigKey::CleanupPolicy, "(subtract compact)".to_owned()),
+            (ConfigKey::CleanupPolicy, "(append compact)".to_owned()),
+            (ConfigKey::MaxMessageBytes, "(delete)".to_owned()),
         ];
         assert_eq!(
             told(&layout, &frame)[0],
@@ -270,7 +270,7 @@ fn the_oldest_create_topics_is_read_too() {
         let mut frame = (body.len() as u32).to_be_bytes().to_vec();
         frame.extend(&body);
         let layout = Layout::read(&frame, ConfigApi::Create, version).unwrap();
-        let configs = vec![(Key::SegmentBytes, "14".to_owned())];
+        let configs = vec![(ConfigKey::SegmentBytes, "14".to_owned())];
         assert_eq!(told(&layout, &frame), [(2, "t".to_owned(), configs)]);
         assert_eq!(spliced(&layout, &frame, &[0]), frame);
         let refused = response(ConfigApi::Create, version, 7, &refused(&["t"]));

@@ -1,4 +1,4 @@
-//! The layers that ARCHITECTURE.md draws hold: a module uses only what is below it.
+//! The layers that ARCHITECTURE.md draws hold: a module uses only what is below it, and types have names of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -136,8 +136,8 @@ fn first_name(path: &str) -> String {
         .collect()
 }
 
-/// By module, the modules that its product code uses, each with a file that does.
-fn uses() -> BTreeMap<String, BTreeMap<String, PathBuf>> {
+/// The product's code, by the path of its file below `src`.
+fn product() -> BTreeMap<PathBuf, String> {
     let source = root().join("src");
     let mut files = Vec::new();
     rust_files(&source, &mut files);
@@ -151,13 +151,23 @@ fn uses() -> BTreeMap<String, BTreeMap<String, PathBuf>> {
             .iter()
             .any(|tests| path == tests.as_path() || path.starts_with(tests.with_extension("")))
     };
+    let files = read.iter().filter(|(path, _)| !is_of_tests(path));
+    files
+        .map(|(path, (code, _))| {
+            let inside = path.strip_prefix(&source).expect("a file of src");
+            (inside.to_owned(), code.clone())
+        })
+        .collect()
+}
+
+/// By module, the modules that its product code uses, each with a file that does.
+fn uses() -> BTreeMap<String, BTreeMap<String, PathBuf>> {
     let modules = modules();
     let mut uses: BTreeMap<String, BTreeMap<String, PathBuf>> = BTreeMap::new();
-    for (path, (code, _)) in &read {
-        let inside = path.strip_prefix(&source).expect("a file of src");
+    for (inside, code) in &product() {
         let first = inside.iter().next().expect("a name");
         let module = first.to_string_lossy().trim_end_matches(".rs").to_owned();
-        if !modules.contains(&module) || is_of_tests(path) {
+        if !modules.contains(&module) {
             continue;
         }
         let of_module = uses.entry(module.clone()).or_default();
@@ -211,6 +221,26 @@ fn modules_use_only_what_is_below_them() {
     }
     assert_eq!(wrong, Vec::<String>::new());
     assert!(seen > 50, "only {seen} uses were found: are they read?");
+}
+
+#[test]
+fn no_two_types_that_other_files_can_name_have_the_same_name() {
+    /// Each message of `wire` has its own, with the same meaning.
+    const OF_EACH_MESSAGE: [&str; 2] = ["Layout", "PartitionEntry"];
+    let declared =
+        Regex::new(r"(?m)^pub(?:\([^)]*\))? (?:struct|enum|trait) (\w+)").expect("a pattern");
+    let mut product = product();
+    // Sections of the configuration are named after their keys: `config::Cluster`.
+    product.remove(Path::new("config.rs"));
+    let mut homes: BTreeMap<String, BTreeSet<&Path>> = BTreeMap::new();
+    for (path, code) in &product {
+        for name in declared.captures_iter(code) {
+            homes.entry(name[1].to_owned()).or_default().insert(path);
+        }
+    }
+    assert!(homes.len() > 300, "only {} types were found", homes.len());
+    homes.retain(|name, files| files.len() > 1 && !OF_EACH_MESSAGE.contains(&name.as_str()));
+    assert_eq!(homes, BTreeMap::new());
 }
 
 #[test]

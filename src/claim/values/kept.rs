@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Key, Work};
+use super::{ValueKey, Work};
 
 /// Lost values that are remembered.
 const MOST_LOST: usize = 10_000;
@@ -30,18 +30,18 @@ struct Entry {
 
 /// All entries.
 #[derive(Debug)]
-pub(super) struct Kept {
-    entries: HashMap<Key, Entry>,
+pub(super) struct Entries {
+    entries: HashMap<ValueKey, Entry>,
     /// Those that are here, by their last use.
-    here: BTreeMap<u64, Key>,
+    here: BTreeMap<u64, ValueKey>,
     /// Those that are lost, by their last use.
-    lost: BTreeMap<u64, Key>,
+    lost: BTreeMap<u64, ValueKey>,
     bytes: u64,
     most_bytes: u64,
     uses: u64,
 }
 
-impl Kept {
+impl Entries {
     pub(super) fn new(most_bytes: u64) -> Self {
         Self {
             entries: HashMap::new(),
@@ -64,7 +64,7 @@ impl Kept {
     }
 
     /// What is known of a value; what was lost long ago is not.
-    pub(super) fn find(&mut self, key: &Key) -> Option<Arc<Work>> {
+    pub(super) fn find(&mut self, key: &ValueKey) -> Option<Arc<Work>> {
         let used = self.next_use();
         let entry = self.entries.get_mut(key)?;
         match entry.state {
@@ -85,7 +85,7 @@ impl Kept {
     }
 
     /// Somebody works on a value.
-    pub(super) fn begin(&mut self, key: Key, work: Arc<Work>) {
+    pub(super) fn begin(&mut self, key: ValueKey, work: Arc<Work>) {
         let used = self.next_use();
         let state = State::UnderWay;
         self.entries.insert(key, Entry { work, state, used });
@@ -93,7 +93,7 @@ impl Kept {
 
     /// A value has come. Gives back what had to go for it, to be dropped when nothing is locked.
     #[must_use]
-    pub(super) fn keep(&mut self, key: &Key, work: &Arc<Work>, bytes: u64) -> Vec<Arc<Work>> {
+    pub(super) fn keep(&mut self, key: &ValueKey, work: &Arc<Work>, bytes: u64) -> Vec<Arc<Work>> {
         let used = self.next_use();
         let Some(entry) = self.own(key, work) else {
             return Vec::new();
@@ -113,7 +113,7 @@ impl Kept {
     }
 
     /// A value is lost, and stays so for a while.
-    pub(super) fn lost(&mut self, key: &Key, work: &Arc<Work>, lasting: Duration) {
+    pub(super) fn lost(&mut self, key: &ValueKey, work: &Arc<Work>, lasting: Duration) {
         let used = self.next_use();
         let now = Instant::now();
         let until = now.checked_add(lasting).unwrap_or(now);
@@ -131,7 +131,7 @@ impl Kept {
     }
 
     /// A lost value is no longer known to be.
-    pub(super) fn forget_lost(&mut self, key: &Key) {
+    pub(super) fn forget_lost(&mut self, key: &ValueKey) {
         let is_lost = |entry: &&Entry| matches!(entry.state, State::Lost { .. });
         if let Some(entry) = self.entries.get(key).filter(is_lost) {
             self.lost.remove(&entry.used);
@@ -140,7 +140,7 @@ impl Kept {
     }
 
     /// Nobody wants it any more.
-    pub(super) fn forget(&mut self, key: &Key, work: &Arc<Work>) {
+    pub(super) fn forget(&mut self, key: &ValueKey, work: &Arc<Work>) {
         if self.own(key, work).is_some() {
             self.entries.remove(key);
         }
@@ -158,7 +158,7 @@ impl Kept {
     }
 
     /// The entry of a key, if it is that work's.
-    fn own(&mut self, key: &Key, work: &Arc<Work>) -> Option<&mut Entry> {
+    fn own(&mut self, key: &ValueKey, work: &Arc<Work>) -> Option<&mut Entry> {
         let entry = self.entries.get_mut(key)?;
         Arc::ptr_eq(&entry.work, work).then_some(entry)
     }

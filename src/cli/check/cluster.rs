@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::{FailOn, Output};
+use super::{FailOn, Format};
 use crate::cli::{FAILED, FINDINGS, FINE, print, with_cluster};
 use crate::cluster::{Cluster, Wanted};
 use crate::config::{Config, Ignore, TopicPattern};
@@ -20,7 +20,7 @@ use crate::text::{counted, grouped};
 const NAMED: usize = 5;
 
 /// Compares, and prints what was found.
-pub(super) fn run(config: &Config, fail_on: FailOn, output: Output) -> ExitCode {
+pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode {
     let names = names(config);
     let found = with_cluster(config, async |cluster: &Cluster, commands: &Commands| {
         let survey = cluster.survey(Wanted::All(&names), commands).await;
@@ -37,8 +37,8 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Output) -> ExitCode 
         Err(error) => {
             let text = format!("the cluster could not be read: {error}");
             match output {
-                Output::Table => eprintln!("sizegate: {text}"),
-                Output::Json => print(&format!("{:#}\n", json!({"ok": false, "error": text}))),
+                Format::Table => eprintln!("sizegate: {text}"),
+                Format::Json => print(&format!("{:#}\n", json!({"ok": false, "error": text}))),
             }
             return ExitCode::from(FAILED);
         }
@@ -56,8 +56,8 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Output) -> ExitCode 
         FINE
     };
     match output {
-        Output::Table => print(&text(config, &facts, &findings, &ignored)),
-        Output::Json => {
+        Format::Table => print(&text(config, &facts, &findings, &ignored)),
+        Format::Json => {
             let found = as_json(config, &facts, &findings, &ignored, exit);
             print(&format!("{found:#}\n"));
         }

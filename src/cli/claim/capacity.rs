@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::super::{FINE, USAGE};
 use super::{CommandOutput, show};
-use crate::claim::{Account, Prices, Rates};
-use crate::cli::check::Output;
+use crate::claim::{Capacity, Prices, Rates};
+use crate::cli::check::Format;
 use crate::config::size;
 use crate::text::{counted, grouped, row, table};
 
@@ -65,8 +65,8 @@ pub struct CapacityArgs {
     #[arg(long, value_name = "PRICE", default_value_t = 0.0)]
     pub replicated_gb: f64,
     /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Table)]
-    pub output: Output,
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    pub output: Format,
 }
 
 /// The header `x-claim-check` with a key's id of two letters, encoded.
@@ -89,7 +89,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
     ];
     if all.iter().any(|price| !price.is_finite() || *price < 0.0) {
         let error = "a price is a number of 0 or more";
-        return super::super::fail(args.output == Output::Json, USAGE, error);
+        return super::super::fail(args.output == Format::Json, USAGE, error);
     }
     let rates = Rates {
         events_per_day: args.events_per_day,
@@ -112,7 +112,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
     show(args.output, &outcome)
 }
 
-fn text(rates: &Rates, account: &Account) -> String {
+fn text(rates: &Rates, account: &Capacity) -> String {
     let mut text = format!(
         "{} of {} a day; Kafka keeps {} for {}, the store one for {}.\n\n",
         counted(rates.events_per_day, "value"),

@@ -355,7 +355,7 @@ async fn topics(
     for holder in held.iter().filter(|holder| holder.need.is_none()) {
         let grant = commands.allow(
             &["DescribeConfigs"],
-            crate::findings::Resource::Topic(&holder.holder),
+            crate::findings::AclResource::Topic(&holder.holder),
         );
         let said = format!(
             "{}: how long it keeps records cannot be read",

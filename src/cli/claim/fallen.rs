@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::progress::Progress;
+use super::progress::ProgressLine;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::batch::{Headers, RecordParts};
@@ -64,7 +64,7 @@ pub(super) async fn read(
     context: &ClaimContext<'_>,
     cluster: &Cluster,
     commands: &Commands,
-    progress: &mut Progress,
+    progress: &mut ProgressLine,
 ) -> Result<(Vec<Fallen>, Namespace), String> {
     let told = |error: ReadError| read_error(&error, commands);
     let name = context.claim.fallback_of(topic);
@@ -156,7 +156,7 @@ fn fallen(
 
 pub(super) fn run(args: &FallbackArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let mut progress = Progress::new();
+        let mut progress = ProgressLine::new();
         let mut of_topics = Vec::new();
         for topic in &args.topics {
             let (all, _) = read(topic, context, cluster, commands, &mut progress).await?;

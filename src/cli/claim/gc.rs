@@ -17,7 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::progress::Progress;
+use super::progress::ProgressLine;
 use super::references::{Names, References};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
@@ -114,7 +114,7 @@ struct Planned {
 pub(super) fn run(args: &GcArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let began = SystemTime::now();
-        let mut progress = Progress::new();
+        let mut progress = ProgressLine::new();
         let asked = (&*args.topics, &*args.also);
         let read = References::read(asked, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
@@ -263,7 +263,7 @@ async fn apply(
     context: &ClaimContext<'_>,
     steps: Vec<Planned>,
     of: &mut BTreeMap<String, OfTopic>,
-    progress: &mut Progress,
+    progress: &mut ProgressLine,
 ) -> Vec<(String, Failure)> {
     let all = steps.len() as u64;
     let mut steps = steps.into_iter();

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::progress::Progress;
+use super::progress::ProgressLine;
 use super::references::{Names, References};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
@@ -63,7 +63,7 @@ struct OfTopic {
 pub(super) fn run(args: &OrphansArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let began = SystemTime::now();
-        let mut progress = Progress::new();
+        let mut progress = ProgressLine::new();
         let asked = (&*args.topics, &*args.also);
         let read = References::read(asked, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
@@ -90,7 +90,7 @@ struct Counted<'a> {
     read: &'a References,
     began: SystemTime,
     of: BTreeMap<String, OfTopic>,
-    progress: &'a mut Progress,
+    progress: &'a mut ProgressLine,
 }
 
 impl Counted<'_> {

@@ -8,13 +8,13 @@ const AT_TERMINAL: Duration = Duration::from_millis(500);
 const IN_LOG: Duration = Duration::from_secs(30);
 
 /// Says how far it has come.
-pub(super) struct Progress {
+pub(super) struct ProgressLine {
     is_terminal: bool,
     said: Instant,
     written: usize,
 }
 
-impl Progress {
+impl ProgressLine {
     pub(super) fn new() -> Self {
         Self {
             is_terminal: std::io::stderr().is_terminal(),
@@ -47,7 +47,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         if self.written > 0 {
             let width = self.written;

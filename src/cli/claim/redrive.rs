@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::fallen::{self, Fallen, said, shown};
-use super::progress::Progress;
+use super::progress::ProgressLine;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::batch::Headers;
@@ -94,7 +94,7 @@ async fn redrive(
     commands: &Commands,
     producer: &Producer,
 ) -> Result<CommandOutput, String> {
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::new();
     let topic = &args.topic;
     let (mut all, _) = fallen::read(topic, context, cluster, commands, &mut progress).await?;
     // In the order in which they were: what is missing falls later than what is corrupt.
@@ -130,7 +130,7 @@ async fn redriven(
     topic: &str,
     cluster: &Cluster,
     commands: &Commands,
-    progress: &mut Progress,
+    progress: &mut ProgressLine,
 ) -> Result<HashSet<String>, String> {
     let told = |error| read_error(&error, commands);
     let mut reader = cluster.reader(topic).await.map_err(told)?;

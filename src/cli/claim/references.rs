@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::progress::Progress;
+use super::progress::ProgressLine;
 use super::tickets::MOST_BATCH_BYTES;
 use super::{ClaimContext, read_error};
 use crate::claim::{Digest, Listed, Namespace, OpenBatch, Ticket, Unopened, prefix_of};
@@ -59,7 +59,7 @@ impl References {
         context: &ClaimContext<'_>,
         cluster: &Cluster,
         commands: &Commands,
-        progress: &mut Progress,
+        progress: &mut ProgressLine,
     ) -> Result<Self, String> {
         let facts = cluster.survey(Wanted::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
@@ -153,7 +153,7 @@ impl Tickets {
         context: &ClaimContext<'_>,
         cluster: &Cluster,
         commands: &Commands,
-        progress: &mut Progress,
+        progress: &mut ProgressLine,
     ) -> Result<(Namespace, Self), String> {
         let told = |error: ReadError| read_error(&error, commands);
         let mut tickets = Self {

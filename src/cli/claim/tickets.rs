@@ -15,7 +15,7 @@ use crate::batch::{Headers, RecordParts};
 use crate::claim::{
     Class, Listed, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket, Unopened, tickets,
 };
-use crate::cli::check::Output;
+use crate::cli::check::Format;
 use crate::cluster::Cluster;
 use crate::codec::Decoders;
 use crate::config::time_text;
@@ -105,7 +105,7 @@ pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
 pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
     let common = Common {
         config: args.config.clone(),
-        output: Output::Table,
+        output: Format::Table,
     };
     with_context(&common, async |context, cluster, commands| {
         let found = find(&args.record, context, cluster, commands).await?;

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::json;
 
-use super::progress::Progress;
+use super::progress::ProgressLine;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::claim::{Class, Failure, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
@@ -91,7 +91,7 @@ pub(super) fn run(args: &VerifyArgs) -> ExitCode {
             namespace,
             args,
             tally: Tally::default(),
-            progress: Progress::new(),
+            progress: ProgressLine::new(),
         };
         for partition in reader.partitions() {
             let read = verifying.partition(&mut reader, partition).await;
@@ -108,7 +108,7 @@ struct Verifying<'a> {
     namespace: Namespace,
     args: &'a VerifyArgs,
     tally: Tally,
-    progress: Progress,
+    progress: ProgressLine,
 }
 
 /// What became of one ticket.

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::super::check::Output;
+use super::super::check::Format;
 use super::super::{FAILED, FINDINGS, FINE, print};
 use crate::config::Config;
 use crate::findings::{self, ClusterFacts};
@@ -49,7 +49,7 @@ pub(super) fn run(
     facts: &ClusterFacts,
     topic: &str,
     ops: Ops,
-    output: Output,
+    output: Format,
 ) -> ExitCode {
     let is_new = facts.absent.iter().any(|absent| absent == topic);
     let ungoverned: Vec<&str> = ops
@@ -78,7 +78,7 @@ pub(super) fn run(
         }
     };
     match output {
-        Output::Json => print(&format!(
+        Format::Json => print(&format!(
             "{:#}\n",
             json!({
                 "topic": topic,
@@ -88,7 +88,7 @@ pub(super) fn run(
                 "not_governed": ungoverned,
             })
         )),
-        Output::Table => {
+        Format::Table => {
             let mut text = match &outcome.text {
                 Some(text) => format!("{}: {text}\n", outcome.verdict),
                 None => "passes: no rule and no family is against it.\n".to_owned(),

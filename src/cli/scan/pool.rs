@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::tally::Tally;
+use super::tally::TopicTally;
 use crate::batch::BatchHeader;
 use crate::cluster::StoredBatch;
 use crate::codec::Decoders;
@@ -29,7 +29,7 @@ const KIB: usize = 1024;
 /// Workers for one topic.
 pub(super) struct Pool {
     runs: UnboundedSender<Run>,
-    workers: Vec<JoinHandle<Tally>>,
+    workers: Vec<JoinHandle<TopicTally>>,
     /// In KiB.
     room: Arc<Semaphore>,
     next: Vec<StoredBatch>,
@@ -51,7 +51,7 @@ struct Run {
 type Runs = Arc<Mutex<UnboundedReceiver<Run>>>;
 
 impl Pool {
-    pub(super) fn new(shared: &Arc<Shared>, topic: &str, tally: impl Fn() -> Tally) -> Self {
+    pub(super) fn new(shared: &Arc<Shared>, topic: &str, tally: impl Fn() -> TopicTally) -> Self {
         let (mut pool, waiting) = Self::without_workers();
         let waiting = Arc::new(Mutex::new(waiting));
         let confirmed = SharedConfirmed::default();
@@ -126,9 +126,9 @@ impl Pool {
     }
 
     /// What all of them found.
-    pub(super) async fn finish(self) -> Result<Tally, String> {
+    pub(super) async fn finish(self) -> Result<TopicTally, String> {
         drop(self.runs);
-        let mut all: Option<Tally> = None;
+        let mut all: Option<TopicTally> = None;
         for worker in self.workers {
             let found = worker.await.map_err(|error| error.to_string())?;
             match &mut all {
@@ -143,12 +143,12 @@ impl Pool {
 /// Looks at one batch after the other.
 struct Worker {
     topic: String,
-    tally: Tally,
+    tally: TopicTally,
     decoders: Decoders,
 }
 
 impl Worker {
-    async fn work(mut self, mut trial: Trial, runs: Runs) -> Tally {
+    async fn work(mut self, mut trial: Trial, runs: Runs) -> TopicTally {
         while let Some(run) = next(&runs).await {
             for (batch, nth) in run.batches.iter().zip(run.before..) {
                 self.look(run.partition, batch, nth, &mut trial).await;

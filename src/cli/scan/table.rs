@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use super::tally::{Example, Occurrences, ScanFinding, Tally, What};
+use super::tally::{Example, Occurrences, ScanFinding, TopicTally, What};
 use crate::policy::Size;
 use crate::text::{counted, grouped, row, table};
 use crate::vocabulary::Source;
 
 /// One topic.
-pub(super) fn text(topic: &str, tally: &Tally) -> String {
+pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
     let mut out = String::new();
     line(
         &mut out,
@@ -84,7 +84,7 @@ pub(super) fn text(topic: &str, tally: &Tally) -> String {
     out
 }
 
-fn sizes(tally: &Tally) -> String {
+fn sizes(tally: &TopicTally) -> String {
     let mut rows = vec![row(["  bytes", "p50", "p90", "p99", "p99.9", "max"])];
     for (gate, sketch) in tally.sizes() {
         let of = |per_mille| grouped(sketch.per_mille(per_mille));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::sketch::Sketch;
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordSizes, RecordStream};
-use crate::cli::suggest::{Histogram, Measured};
+use crate::cli::suggest::{Histogram, MeasuredTopic};
 use crate::codec::{Decoders, Output};
 use crate::count::Count as _;
 use crate::inspect::Measures;
@@ -80,7 +80,7 @@ pub(super) struct Example {
 
 /// One topic.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct TopicTally {
     pub(super) batches: u64,
     pub(super) records: u64,
     pub(super) bytes: u64,
@@ -103,7 +103,7 @@ pub(super) struct Tally {
     most_examples: usize,
 }
 
-impl Tally {
+impl TopicTally {
     pub(super) fn new(most_examples: usize, sample: u64) -> Self {
         Self {
             sample,
@@ -291,7 +291,7 @@ impl Tally {
     }
 
     /// For `suggest`.
-    pub(super) fn measured(&self) -> Measured {
+    pub(super) fn measured(&self) -> MeasuredTopic {
         let of = |gate: Gate| {
             let Some((_, sketch)) = self.sizes().find(|(of, _)| *of == gate) else {
                 return Histogram::default();
@@ -302,7 +302,7 @@ impl Tally {
                 count: sketch.count() as f64,
             }
         };
-        Measured {
+        MeasuredTopic {
             batch: of(Gate::Batch),
             record: of(Gate::Record),
             uncompressed: of(Gate::Uncompressed),
@@ -386,7 +386,7 @@ struct Walk<'a> {
     decoded: u64,
     is_broken: bool,
     measures: Measures,
-    tally: &'a mut Tally,
+    tally: &'a mut TopicTally,
 }
 
 impl Output for Walk<'_> {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// What was measured of one topic.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Measured {
+pub(crate) struct MeasuredTopic {
     /// `batch_wire_bytes`
     pub batch: Histogram,
     /// `record_bytes`
@@ -38,10 +38,10 @@ pub(super) struct NoSample {
 ///
 /// # Errors
 /// A line that begins like one of our histograms and cannot be read.
-pub(super) fn read(text: &str) -> Result<BTreeMap<String, Measured>, NoSample> {
+pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, NoSample> {
     let mut topics = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
-        let histogram: fn(&mut Measured) -> &mut Histogram = match line.split('{').next() {
+        let histogram: fn(&mut MeasuredTopic) -> &mut Histogram = match line.split('{').next() {
             Some("sizegate_batch_wire_bytes_bucket") => |measured| &mut measured.batch,
             Some("sizegate_record_bytes_bucket") => |measured| &mut measured.record,
             Some("sizegate_batch_uncompressed_bytes_bucket") => {
@@ -53,7 +53,7 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, Measured>, NoSample> {
             line: number,
             text: first_chars(line, 200).to_owned(),
         })?;
-        let measured: &mut Measured = topics.entry(bucket.topic).or_default();
+        let measured: &mut MeasuredTopic = topics.entry(bucket.topic).or_default();
         let histogram = histogram(measured);
         match bucket.bound {
             Some(bytes) => *histogram.at_most.entry(bytes).or_default() += bucket.count,

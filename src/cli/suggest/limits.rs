@@ -3,7 +3,7 @@
 //! A histogram knows how many sizes lie on either side of its bounds and nothing in between, so only bounds are
 //! suggested: of these it is known exactly what they would have refused. They are powers of two, a person's numbers.
 
-use super::exposition::{Histogram, Measured};
+use super::exposition::{Histogram, MeasuredTopic};
 use crate::vocabulary::BATCHING_BYTES;
 
 /// The broker's default `message.max.bytes`: a bound of the histograms, and no power of two.
@@ -68,7 +68,7 @@ pub(super) struct Target {
 }
 
 /// For one topic.
-pub(super) fn suggest(measured: &Measured, wish: &Target) -> TopicLimits {
+pub(super) fn suggest(measured: &MeasuredTopic, wish: &Target) -> TopicLimits {
     TopicLimits {
         record: of(&measured.record, wish, LEAST_RECORD_BYTES, false),
         uncompressed: of(&measured.uncompressed, wish, BATCHING_BYTES, false),
@@ -194,17 +194,17 @@ mod tests {
     }
 
     fn record(sizes: &[(u64, u32)], wish: &Target) -> Proposal {
-        let measured = Measured {
+        let measured = MeasuredTopic {
             record: histogram(sizes),
-            ..Measured::default()
+            ..MeasuredTopic::default()
         };
         suggest(&measured, wish).record
     }
 
     fn batch(sizes: &[(u64, u32)], wish: &Target) -> Proposal {
-        let measured = Measured {
+        let measured = MeasuredTopic {
             batch: histogram(sizes),
-            ..Measured::default()
+            ..MeasuredTopic::default()
         };
         suggest(&measured, wish).batch
     }
@@ -287,9 +287,9 @@ mod tests {
             large.tighter,
             Some((1_048_576, 3.0)).filter(|_| large.tighter.is_some())
         );
-        let measured = Measured {
+        let measured = MeasuredTopic {
             uncompressed: histogram(&[(5_000, 1_000)]),
-            ..Measured::default()
+            ..MeasuredTopic::default()
         };
         let Proposal::Limit(found) = suggest(&measured, &WISH).uncompressed else {
             panic!("enough was measured");

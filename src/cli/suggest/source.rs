@@ -5,7 +5,7 @@ use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::net::http::{Get, Response};
+use crate::net::http::{Get, HttpResponse};
 
 /// How long a proxy may say nothing, and how long it may take for everything over a slow line.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ fn over_http(rest: &str) -> Result<String, String> {
 }
 
 /// The first of the host's addresses that answers.
-fn ask(address: &str, get: &Get<'_>) -> io::Result<Response> {
+fn ask(address: &str, get: &Get<'_>) -> io::Result<HttpResponse> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for address in address.to_socket_addrs()? {
         match get.ask(address) {

@@ -86,7 +86,7 @@ struct Lane {
 }
 
 /// How one attempt failed.
-enum Failure {
+enum FailedAttempt {
     /// It may do a moment later. `may_be_stored`: a request left, and its outcome is not known.
     Again { why: String, may_be_stored: bool },
     /// The broker wants another producer id: this one's records were not stored now.
@@ -125,19 +125,19 @@ impl Lane {
                     self.acknowledge(batch, base_offset);
                     return Vec::new();
                 }
-                Err(Failure::TooLarge(_)) if batch.len() > 1 => {
+                Err(FailedAttempt::TooLarge(_)) if batch.len() > 1 => {
                     self.most_records = batch.len() / 2;
                     return batch;
                 }
-                Err(Failure::TooLarge(why) | Failure::Final(why)) => {
+                Err(FailedAttempt::TooLarge(why) | FailedAttempt::Final(why)) => {
                     is_uncertain = false;
                     NotWritten::Refused(why)
                 }
-                Err(Failure::Forgotten(why)) => {
+                Err(FailedAttempt::Forgotten(why)) => {
                     self.identity = None;
                     NotWritten::Expired(why)
                 }
-                Err(Failure::Again { why, may_be_stored }) => {
+                Err(FailedAttempt::Again { why, may_be_stored }) => {
                     is_uncertain |= may_be_stored;
                     self.since = Instant::now();
                     NotWritten::Expired(why)
@@ -174,7 +174,7 @@ impl Lane {
     }
 
     /// The offset of the batch's first record.
-    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<i64>, Failure> {
+    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<i64>, FailedAttempt> {
         self.connect().await?;
         let identity = self.identify().await?;
         let records = batch.iter().map(|pending| &pending.record);
@@ -192,11 +192,11 @@ impl Lane {
     }
 
     /// A link to the leader.
-    async fn connect(&mut self) -> Result<(), Failure> {
+    async fn connect(&mut self) -> Result<(), FailedAttempt> {
         let leaders = match self.directory.leaders(self.since).await {
             Ok(leaders) => leaders,
             Err(NotFound::Yet(why)) => return Err(again(why, false)),
-            Err(NotFound::Ever(why)) => return Err(Failure::Final(why)),
+            Err(NotFound::Ever(why)) => return Err(FailedAttempt::Final(why)),
         };
         let Some(leader) = leaders.of(self.partition) else {
             let name = &self.directory.topic;
@@ -213,7 +213,7 @@ impl Lane {
         Ok(())
     }
 
-    async fn identify(&mut self) -> Result<ProducerIdentity, Failure> {
+    async fn identify(&mut self) -> Result<ProducerIdentity, FailedAttempt> {
         if let Some(identity) = self.identity {
             return Ok(identity);
         }
@@ -239,7 +239,7 @@ impl Lane {
                 sequence: 0,
             })),
             Some(error) if response.error_code == code::CLUSTER_AUTHORIZATION_FAILED => {
-                Err(Failure::Final(format!(
+                Err(FailedAttempt::Final(format!(
                     "no producer id: {error}; is Write on {} missing?",
                     self.directory.topic
                 )))
@@ -264,7 +264,7 @@ impl Lane {
             .with_topic_data(vec![topic])
     }
 
-    fn read(&mut self, response: &ProduceResponse) -> Result<Option<i64>, Failure> {
+    fn read(&mut self, response: &ProduceResponse) -> Result<Option<i64>, FailedAttempt> {
         let found = response
             .responses
             .iter()
@@ -290,22 +290,24 @@ impl Lane {
         );
         match found.error_code {
             code::DUPLICATE_SEQUENCE_NUMBER => Ok(None),
-            code::MESSAGE_TOO_LARGE | code::RECORD_LIST_TOO_LARGE => Err(Failure::TooLarge(why)),
+            code::MESSAGE_TOO_LARGE | code::RECORD_LIST_TOO_LARGE => {
+                Err(FailedAttempt::TooLarge(why))
+            }
             code::OUT_OF_ORDER_SEQUENCE_NUMBER
             | code::INVALID_PRODUCER_EPOCH
             | code::INVALID_PRODUCER_ID_MAPPING
-            | code::UNKNOWN_PRODUCER_ID => Err(Failure::Forgotten(why)),
+            | code::UNKNOWN_PRODUCER_ID => Err(FailedAttempt::Forgotten(why)),
             code::REQUEST_TIMED_OUT | code::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
                 Err(again(why, true))
             }
             error_code if code::is_retriable(error_code) => Err(again(why, false)),
-            _ => Err(Failure::Final(why)),
+            _ => Err(FailedAttempt::Final(why)),
         }
     }
 }
 
-fn again(why: impl ToString, may_be_stored: bool) -> Failure {
-    Failure::Again {
+fn again(why: impl ToString, may_be_stored: bool) -> FailedAttempt {
+    FailedAttempt::Again {
         why: why.to_string(),
         may_be_stored,
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::entries;
-use crate::claim::{Key as SigningKey, KeyError, Keys, StoreUri};
+use crate::claim::{KeyError, Keys, SigningKey, StoreUri};
 use crate::config::claim::{ClaimCheck, ClaimKey, Fallback, Offload, Redeem, StoreOption};
 use crate::config::defaults;
 use crate::config::interpolate::password_from;

@@ -54,7 +54,7 @@ impl Triage<'_> {
     }
 
     /// How a record of these sizes fares as a retry or dead letter.
-    pub(super) fn fit(&self, reach: &Reach<'_>) -> Fit {
+    pub(super) fn fit(&self, reach: &Reach<'_>) -> Excess {
         let (record, member) = (self.record, &reach.member.topic);
         let headroom = reach.headroom_bytes;
         let taken = (self.facts.batch_limit_of)(member);
@@ -105,7 +105,7 @@ impl Triage<'_> {
                 )
             }),
         ];
-        Fit {
+        Excess {
             is_detected: reach.member.membership == Membership::Detected,
             is_small: is_small.map(|taken| format!("{member} ({})", grouped(taken))),
             by_rule,
@@ -115,7 +115,7 @@ impl Triage<'_> {
 }
 
 /// What of a record does not fit one retry or dead-letter topic.
-pub(super) struct Fit {
+pub(super) struct Excess {
     /// Known by its name alone.
     pub(super) is_detected: bool,
     /// Its topic's limit at the broker.

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use super::gaps;
 use crate::families::{Alignment, Family, Member, Membership};
 use crate::policy::topic_config::{Fields, key_name, opening, written};
-use crate::policy::{Change, Enforcement, GovernedKey, Learned, Manner, Policy, Refusal, Value};
+use crate::policy::{
+    Change, ConfigValue, Enforcement, GovernedKey, Learned, Manner, Policy, Refusal,
+};
 use crate::text::grouped;
 use crate::vocabulary::{Gate, Source};
 
@@ -42,7 +44,7 @@ pub struct TopicChange {
 
 /// A gap that a topic's change would open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenedGap {
     /// The main topic.
     pub main: Arc<str>,
     /// The member that it would no longer fit.
@@ -76,9 +78,9 @@ pub enum Opening {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FamilyVerdict {
     /// Steps that are to be refused, by their number, each with what it would open.
-    pub refused: BTreeMap<usize, Vec<Opened>>,
+    pub refused: BTreeMap<usize, Vec<OpenedGap>>,
     /// Steps that pass and are worth a word.
-    pub warned: BTreeMap<usize, Vec<Opened>>,
+    pub warned: BTreeMap<usize, Vec<OpenedGap>>,
 }
 
 /// Judges the steps of one request together: what one would open another may close. `policy` has the families with all
@@ -122,7 +124,7 @@ struct World<'a> {
     known: &'a dyn Fn(&str) -> Option<InForce>,
 }
 
-type ByStep = BTreeMap<usize, Vec<Opened>>;
+type ByStep = BTreeMap<usize, Vec<OpenedGap>>;
 
 impl World<'_> {
     /// What the active steps open: in families that enforce, and in others.
@@ -203,7 +205,7 @@ impl World<'_> {
         Some((gap.missing_bytes?, gap.main_bytes?, gap.member_bytes))
     }
 
-    fn size(&self, family: &Family, member: &Member) -> Option<(usize, Opened)> {
+    fn size(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
         let (missing, main_bytes, member_bytes) =
             self.lack(family, member, &|topic| self.after(topic))?;
         let before = self.lack(family, member, &|topic| self.before(topic));
@@ -212,7 +214,7 @@ impl World<'_> {
             return None;
         }
         let at = self.blamed(family, member)?;
-        let opened = Opened {
+        let opened = OpenedGap {
             main: Arc::clone(&family.main),
             member: Arc::clone(&member.topic),
             kind: Opening::Size {
@@ -237,7 +239,7 @@ impl World<'_> {
         of_member.filter(takes_less).or(of_main).or(of_member)
     }
 
-    fn codec(&self, family: &Family, member: &Member) -> Option<(usize, Opened)> {
+    fn codec(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
         let words = |in_force: &dyn Fn(&str) -> Option<InForce>| {
             let main = in_force(&family.main)?.compression?;
             let member = in_force(&member.topic)?.compression?;
@@ -251,7 +253,7 @@ impl World<'_> {
         let at = self
             .step(&member.topic)
             .or_else(|| self.step(&family.main))?;
-        let opened = Opened {
+        let opened = OpenedGap {
             main: Arc::clone(&family.main),
             member: Arc::clone(&member.topic),
             kind: Opening::Codec { main, member: own },
@@ -266,7 +268,7 @@ pub fn refusal(
     enforcement: Enforcement,
     change: &Change,
     step: &TopicChange,
-    opened: &[Opened],
+    opened: &[OpenedGap],
     headroom_bytes: u64,
 ) -> Option<Refusal> {
     let first = opened.first()?;
@@ -277,7 +279,11 @@ pub fn refusal(
         Opening::Codec { main, member } => {
             codec_sentence(&mut text, first, is_main, main, member);
             let own = if is_main { main } else { member };
-            (GovernedKey::CompressionType, Value::Word(own.clone()), None)
+            (
+                GovernedKey::CompressionType,
+                ConfigValue::Word(own.clone()),
+                None,
+            )
         }
         Opening::Size {
             main_bytes,
@@ -305,7 +311,7 @@ pub fn refusal(
             } else {
                 (*member_bytes, *needed_bytes)
             };
-            (key, Value::Bytes(value), Some(limit))
+            (key, ConfigValue::Bytes(value), Some(limit))
         }
     };
     let fields = Fields {
@@ -321,8 +327,8 @@ pub fn refusal(
     Some(written(id, change, text, &fields, Arc::clone(other)))
 }
 
-fn codec_sentence(text: &mut String, opened: &Opened, is_main: bool, main: &str, member: &str) {
-    let Opened {
+fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &str, member: &str) {
+    let OpenedGap {
         main: main_topic,
         member: member_topic,
         ..
@@ -352,7 +358,7 @@ impl Sentence<'_> {
     fn of_main(
         &self,
         text: &mut String,
-        opened: &[Opened],
+        opened: &[OpenedGap],
         (main_bytes, member_bytes, _): (u64, u64, u64),
     ) {
         let Self {
@@ -384,7 +390,7 @@ impl Sentence<'_> {
     fn of_member(
         &self,
         text: &mut String,
-        opened: &Opened,
+        opened: &OpenedGap,
         (main_bytes, member_bytes, needed): (u64, u64, u64),
     ) {
         let Self {

@@ -1,4 +1,4 @@
-//! Puts the response together: each partition as far as its tickets are settled, cut at a record.
+//! Puts the response together: each partition as far as its tickets are resolved, cut at a record.
 //!
 //! Invariant: a partition that is cut keeps a record at or past the offset asked for, or nothing at all: with less, most
 //! clients ask again without pause.
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::choose::{Chosen, ChosenTicket, Settlement, State};
+use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
 use super::scan::Batch;
 use super::{FAILED, Job};
 use crate::claim::fallen::ERROR;
@@ -28,19 +28,21 @@ struct Cut {
     records: u32,
 }
 
-/// As chosen, and not past a ticket that is not settled.
+/// As chosen, and not past a ticket that is not resolved.
 fn cut(of: &Chosen) -> Cut {
     let chosen = Cut {
         batches: of.batches,
         records: of.records,
     };
-    let unsettled = of.tickets.iter().find(|ticket| {
+    let unresolved = of.tickets.iter().find(|ticket| {
         !matches!(
             ticket.state,
-            State::Settled(Settlement::Original(_) | Settlement::Fallen | Settlement::Explained(_))
+            TicketState::Resolved(
+                Resolution::Original(_) | Resolution::Fallen | Resolution::Explained(_)
+            )
         )
     });
-    match unsettled {
+    match unresolved {
         None => chosen,
         Some(ticket) => Cut {
             batches: ticket.batch,
@@ -87,7 +89,7 @@ pub(super) async fn build(job: Job, chosen: Vec<Chosen>) -> Result<Vec<Bytes>, M
 fn summed_bytes(chosen: &[Chosen]) -> usize {
     let tickets = chosen.iter().flat_map(|of| &of.tickets);
     let originals = tickets.map(|ticket| match &ticket.state {
-        State::Settled(Settlement::Original(value)) => value.len(),
+        TicketState::Resolved(Resolution::Original(value)) => value.len(),
         _ => 0,
     });
     let batches = chosen.iter().flat_map(|of| &of.of.batches);
@@ -162,17 +164,17 @@ fn replacement(job: &Job, of: &Chosen) -> Replacement {
 }
 
 fn fate(ticket: &ChosenTicket) -> Option<Delivery> {
-    let State::Settled(outcome) = &ticket.state else {
+    let TicketState::Resolved(outcome) = &ticket.state else {
         return None;
     };
     match outcome {
-        Settlement::Original(value) => Some(Delivery::Redeemed(value.clone())),
-        Settlement::Fallen => Some(Delivery::LeftOut),
-        Settlement::Explained(failure) => Some(Delivery::Explained(encoded_header(
+        Resolution::Original(value) => Some(Delivery::Redeemed(value.clone())),
+        Resolution::Fallen => Some(Delivery::LeftOut),
+        Resolution::Explained(failure) => Some(Delivery::Explained(encoded_header(
             ERROR,
             failure.class.label(),
         ))),
-        Settlement::Held(_) => None,
+        Resolution::Held(_) => None,
     }
 }
 
@@ -195,10 +197,10 @@ fn tell(shared: &Shared, of: &Chosen) {
                 || (ticket.batch == cut.batches && ticket.record < cut.records)
         });
         let waits_for = match &ticket.state {
-            State::Settled(Settlement::Held(failure)) | State::Unclear(failure) => {
+            TicketState::Resolved(Resolution::Held(failure)) | TicketState::Unclear(failure) => {
                 Some(failure.clone())
             }
-            State::Waits(waiting) => waiting.failing().or_else(|| {
+            TicketState::Waits(waiting) => waiting.failing().or_else(|| {
                 let fallbacks = shared.claims.as_ref()?.fallbacks();
                 let why = fallbacks.failing(&ticket.at)?;
                 Some(crate::claim::Failure::new(
@@ -207,7 +209,7 @@ fn tell(shared: &Shared, of: &Chosen) {
                     why,
                 ))
             }),
-            State::Settled(_) | State::Falls => None,
+            TicketState::Resolved(_) | TicketState::Falls => None,
         };
         if let Some(failure) = waits_for {
             let is_new = metrics.hold(at.clone());
@@ -219,7 +221,9 @@ fn tell(shared: &Shared, of: &Chosen) {
         } else if is_any_held && is_before && metrics.let_go(&at) {
             shared.redeem_log.log_let_go((&at.0, at.1, at.2));
         }
-        if let (State::Settled(Settlement::Original(value)), true) = (&ticket.state, is_before) {
+        if let (TicketState::Resolved(Resolution::Original(value)), true) =
+            (&ticket.state, is_before)
+        {
             topic.counts.redeemed_records.inc();
             topic.counts.redeemed_bytes.inc_by(value.len() as u64);
         }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::Job;
 use super::scan::{Batch, Judged, Opened, WithTickets};
 use crate::batch::RecordParts;
-use crate::claim::{Failure, Values, Waiting, Wanted, offset_delta};
+use crate::claim::{Failure, Values, Waiting, WantedValue, offset_delta};
 use crate::proxy::fallback::{Fallbacks, LostAt};
 
 /// The largest response, whatever a client says it can take: most take 100 MB, the first record apart.
@@ -36,10 +36,10 @@ pub(super) struct ChosenTicket {
     pub record: u32,
     /// Which record that is.
     pub at: LostAt,
-    pub state: State,
+    pub state: TicketState,
 }
 
-pub(super) enum State {
+pub(super) enum TicketState {
     /// Its value is asked for.
     Waits(Waiting),
     /// It is on its way to the fallback topic.
@@ -47,10 +47,10 @@ pub(super) enum State {
     /// It is none that could be asked for.
     Unclear(Failure),
     /// What became of it.
-    Settled(Settlement),
+    Resolved(Resolution),
 }
 
-pub(super) enum Settlement {
+pub(super) enum Resolution {
     /// Here is its value.
     Original(bytes::Bytes),
     /// The fallback topic has it.
@@ -79,11 +79,11 @@ impl Room<'_> {
     }
 
     /// What is known of a record that was found lost before.
-    fn fallen(&self, at: &LostAt) -> Option<State> {
+    fn fallen(&self, at: &LostAt) -> Option<TicketState> {
         if self.fallbacks.is_lost(at) {
-            return Some(State::Settled(Settlement::Fallen));
+            return Some(TicketState::Resolved(Resolution::Fallen));
         }
-        self.fallbacks.under_way(at).map(|_| State::Falls)
+        self.fallbacks.under_way(at).map(|_| TicketState::Falls)
     }
 
     fn spend(&mut self, bytes: u64) {
@@ -177,7 +177,7 @@ fn choose_records(
                     batch: at,
                     record,
                     at: place(of, batch, &parts, None),
-                    state: State::Unclear(failure.clone()),
+                    state: TicketState::Unclear(failure.clone()),
                 });
                 return (false, record);
             }
@@ -207,7 +207,7 @@ fn choose_records(
                     batch: at,
                     record,
                     at: lost,
-                    state: State::Waits(waiting),
+                    state: TicketState::Waits(waiting),
                 });
                 if is_failing {
                     // What stands behind it would wait with it, and take room for that.
@@ -220,7 +220,12 @@ fn choose_records(
     (true, 0)
 }
 
-fn place(of: &Opened, batch: &WithTickets, parts: &RecordParts, wanted: Option<&Wanted>) -> LostAt {
+fn place(
+    of: &Opened,
+    batch: &WithTickets,
+    parts: &RecordParts,
+    wanted: Option<&WantedValue>,
+) -> LostAt {
     let delta = offset_delta(batch.batch.records(), parts).unwrap_or(0);
     let base = batch.batch.header().base_offset;
     LostAt {

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use super::Job;
 use crate::batch::{BatchHeader, RecordCursor, RecordParts};
 use crate::claim::{
-    Class, Failure, MARK_HEADER, Namespace, OpenBatch, Refuted, Wanted, offset_delta, tickets_from,
+    Class, Failure, MARK_HEADER, Namespace, OpenBatch, Refuted, WantedValue, offset_delta,
+    tickets_from,
 };
 use crate::codec::Decoders;
 use crate::config::Unredeemed;
@@ -43,7 +44,7 @@ const STILL_LOST: Duration = Duration::from_secs(60);
 
 /// A partition that may bear tickets.
 #[derive(Debug)]
-pub(crate) struct Candidate {
+pub(crate) struct CandidatePartition {
     /// Its entry in the response.
     pub entry: usize,
     /// Its number.
@@ -79,7 +80,11 @@ enum TicketSign {
 }
 
 /// Partitions of a response that may bear tickets. Nothing is decoded, and nothing is copied.
-pub(crate) fn candidates(frame: &Bytes, layout: &Layout, asked: &FetchAsked) -> Vec<Candidate> {
+pub(crate) fn candidates(
+    frame: &Bytes,
+    layout: &Layout,
+    asked: &FetchAsked,
+) -> Vec<CandidatePartition> {
     let mut found = Vec::new();
     for topic in &layout.topics {
         let Ok(key) = layout.topic_key(frame, topic) else {
@@ -111,7 +116,7 @@ fn candidate(
     (of_topic, id): (&AskedOfTopic, Option<[u8; 16]>),
     entry: usize,
     is_committed: bool,
-) -> Option<Candidate> {
+) -> Option<CandidatePartition> {
     let partition = layout.partitions.get(entry)?;
     let records = partition.records.clone()?;
     let aborted = layout.aborted.get(partition.aborted.clone());
@@ -121,7 +126,7 @@ fn candidate(
         return None;
     }
     let of_partition = of_topic.partitions.get(&partition.index);
-    Some(Candidate {
+    Some(CandidatePartition {
         entry,
         partition: partition.index,
         topic: of_topic.topic.clone(),
@@ -273,7 +278,7 @@ pub(super) struct WithTickets {
 /// What a record's ticket is.
 pub(super) enum Judged {
     /// One of ours.
-    Sound(Wanted),
+    Sound(WantedValue),
     /// None of ours: it is the record's own value, and goes out as that.
     Forged,
     /// What would tell is not configured, or not known.
@@ -322,7 +327,12 @@ fn most_bytes(shared: &Shared) -> u64 {
 }
 
 /// What opening each batch makes.
-fn needs(frame: &[u8], of: &Candidate, most_bytes: u64, decoders: &mut Decoders) -> Vec<u64> {
+fn needs(
+    frame: &[u8],
+    of: &CandidatePartition,
+    most_bytes: u64,
+    decoders: &mut Decoders,
+) -> Vec<u64> {
     let need = |batch: &Stored| match batch.kind {
         TicketSign::Compressed => {
             let bytes = frame.get(batch.range.clone()).unwrap_or_default();
@@ -364,7 +374,7 @@ async fn rooms(shared: &Shared, needs: Vec<Vec<u64>>, deadline: Instant) -> Room
 fn open_all(
     shared: &Shared,
     frame: &Bytes,
-    candidates: Vec<Candidate>,
+    candidates: Vec<CandidatePartition>,
     rooms: Rooms,
 ) -> Vec<Opened> {
     let claims = shared.claims.as_ref();
@@ -389,7 +399,7 @@ fn open_all(
 /// `None`: it bears no tickets.
 fn open_one(
     frame: &Bytes,
-    of: Candidate,
+    of: CandidatePartition,
     rooms: Vec<Option<OwnedSemaphorePermit>>,
     namespace: Option<&Namespace>,
     most_bytes: u64,
@@ -507,7 +517,7 @@ fn judged(
     let found = tickets_from(first, batch, &topic.name, namespace, &rules.keys);
     let judged = found.map(|found| {
         let judged = match found.ticket {
-            Ok((ticket, place)) => Judged::Sound(Wanted {
+            Ok((ticket, place)) => Judged::Sound(WantedValue {
                 ticket: Arc::new(ticket),
                 place,
                 grace: rules.grace,

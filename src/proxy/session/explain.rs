@@ -15,7 +15,7 @@ use crate::policy::{
 };
 use crate::proxy::oversized::OversizedContents;
 use crate::proxy::topics::TopicHandle;
-use crate::proxy::verdict::{Refused, Sent};
+use crate::proxy::verdict::{RefusedPartition, Sent};
 use crate::proxy::{ClientInfo, Shared};
 use crate::telemetry;
 use crate::text::grouped;
@@ -42,7 +42,7 @@ impl Explainer<'_> {
         head: &FrameHead,
         passes: bool,
         found: OversizedContents,
-    ) -> Option<Vec<Refused>> {
+    ) -> Option<Vec<RefusedPartition>> {
         let (request_bytes, version) = (head.request_bytes, head.api_version);
         let (action, enforcement, error_code, reason) = if passes {
             (Action::Observe, Enforcement::Observed, 0, "observed")
@@ -101,7 +101,7 @@ impl Explainer<'_> {
             let mut result =
                 PartitionResult::refused(partition, error_code, refusal.text, Vec::new());
             self.who.fit(&mut result);
-            refused.push(Refused {
+            refused.push(RefusedPartition {
                 topic_key: topic_key.to_vec(),
                 result,
             });

@@ -19,7 +19,7 @@ use crate::policy::Learned;
 use crate::proxy::Shared;
 use crate::proxy::budget::Lease;
 use crate::proxy::verdict::{
-    CURRENT, Confirmed, Gathered, Inspected, LongDecode, Question, Step, ToConfirm, Work,
+    CURRENT, ClusterQuestion, Confirmed, Gathered, Inspected, LongDecode, Step, ToConfirm, Work,
     inspect_long,
 };
 
@@ -47,21 +47,26 @@ pub(super) fn gather(
     })
 }
 
-async fn ask(shared: &Shared, node_id: Option<i32>, question: Question, asked: &mut Gathered) {
+async fn ask(
+    shared: &Shared,
+    node_id: Option<i32>,
+    question: ClusterQuestion,
+    asked: &mut Gathered,
+) {
     match question {
-        Question::Ids(ids) => {
+        ClusterQuestion::Ids(ids) => {
             asked.ids = true;
             let lookups = ids
                 .into_iter()
                 .map(|id| shared.cluster.find_topic_at(TopicName::Id(id), node_id));
             let _ = tokio::time::timeout(ASK, join_all(lookups)).await;
         }
-        Question::Names(names) => {
+        ClusterQuestion::Names(names) => {
             asked.names = true;
             let lookups = names.iter().map(|name| first_look(shared, name, node_id));
             let _ = tokio::time::timeout(ASK, join_all(lookups)).await;
         }
-        Question::Topics(to_confirm) => {
+        ClusterQuestion::Topics(to_confirm) => {
             asked.limits = true;
             let confirming = join_all(
                 to_confirm
@@ -75,7 +80,7 @@ async fn ask(shared: &Shared, node_id: Option<i32>, question: Question, asked: &
                 asked.confirm(topic_to_confirm.topic, confirmed);
             }
         }
-        Question::FrameLimit => {
+        ClusterQuestion::FrameLimit => {
             asked.frame = true;
             asked.frame_limit = shared.cluster.read_frame_limit(node_id).await;
         }

@@ -14,11 +14,11 @@ const FIRST_WITH_IDS: i16 = 10;
 /// Reads one response from behind its broker list.
 pub(super) struct MetadataTap {
     walker: Walker,
-    listener: TopicReader,
+    listener: TopicTap,
 }
 
 /// Puts a topic's fields together and tells the control plane.
-struct TopicReader {
+struct TopicTap {
     cluster: Cluster,
     topic: TopicFields,
 }
@@ -39,7 +39,7 @@ impl MetadataTap {
         (version >= FIRST_WITH_IDS).then(|| {
             Box::new(Self {
                 walker: Walker::new(&METADATA_TOPICS, version, left as u64),
-                listener: TopicReader {
+                listener: TopicTap {
                     cluster: cluster.clone(),
                     topic: TopicFields::default(),
                 },
@@ -59,7 +59,7 @@ impl MetadataTap {
     }
 }
 
-impl Visitor for TopicReader {
+impl Visitor for TopicTap {
     fn fixed(&mut self, field: &'static str, bytes: &[u8]) {
         let topic = &mut self.topic;
         match field {
@@ -85,7 +85,7 @@ impl Visitor for TopicReader {
     }
 }
 
-impl TopicReader {
+impl TopicTap {
     fn tell(&self) {
         let topic = &self.topic;
         if !topic.has_failed && !topic.name.is_empty() && !topic.id.is_nil() {

@@ -22,7 +22,7 @@ use crate::codec::Decoders;
 use crate::config::StoreFailure;
 use crate::count::Count as _;
 use crate::proxy::budget::Lease;
-use crate::proxy::verdict::{Offload, Ready, Stage, ToOffload};
+use crate::proxy::verdict::{OffloadedParts, Ready, Stage, ToOffload};
 use crate::proxy::{Claims, Shared};
 use crate::vocabulary::Codec;
 use crate::wire::api::PREFIX_BYTES;
@@ -35,13 +35,13 @@ const LONGEST: Duration = Duration::from_secs(24);
 /// A request as it came.
 pub(super) struct Original {
     frame: Bytes,
-    held: Arc<Held>,
+    held: Arc<FrameMemory>,
     deadline: Instant,
     acks: i16,
 }
 
 /// Memory for a frame as it came and for what is made of it; whoever still needs either holds this.
-struct Held {
+struct FrameMemory {
     _frame: Lease,
     _room: OwnedSemaphorePermit,
 }
@@ -67,7 +67,7 @@ pub(super) async fn plan(shared: &Shared, pending: &mut Pending, wanted: Vec<ToO
             "no broker has told the cluster's id yet",
         )),
     };
-    let mut progress = Offload::default();
+    let mut progress = OffloadedParts::default();
     match planned {
         Ok((stages, frame, held)) => {
             progress.stages = stages;
@@ -168,7 +168,7 @@ fn on_failure(wanted: &ToOffload) -> StoreFailure {
     offload.map_or(StoreFailure::Refuse, |offload| offload.on_store_failure)
 }
 
-type Plans = (BTreeMap<usize, Stage>, Option<Bytes>, Arc<Held>);
+type Plans = (BTreeMap<usize, Stage>, Option<Bytes>, Arc<FrameMemory>);
 
 /// Takes memory, then plans. The frame's lease is the result's, or again the request's.
 async fn planned(
@@ -201,7 +201,7 @@ async fn planned(
             "no memory for it came back in time",
         ));
     };
-    let held = Arc::new(Held {
+    let held = Arc::new(FrameMemory {
         _frame: lease,
         _room: room,
     });

@@ -11,7 +11,7 @@ use super::{Judge, Measured, Outcome};
 use crate::batch::BATCH_HEADER_BYTES;
 use crate::inspect::{DeepLimits, Judgement};
 use crate::policy::{
-    CodecRefused, CodecRule, Enforcement, Refusal, Size, TopicPartition, Violation, setting_for,
+    CodecRule, Enforcement, Refusal, RefusedCodec, Size, TopicPartition, Violation, setting_for,
 };
 use crate::proxy::ClientInfo;
 use crate::vocabulary::{Action, Codec, Gate};
@@ -183,7 +183,7 @@ impl Judge {
             .remedy
             .as_deref()
             .map_or_else(|| remedy(rule, client), str::to_owned);
-        let refused = CodecRefused {
+        let refused = RefusedCodec {
             id: self.shared.next_refusal_id(),
             enforcement,
             place,

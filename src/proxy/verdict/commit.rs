@@ -8,7 +8,8 @@ use super::offload::Undone;
 use super::sampling::sample;
 use super::sent::Forwarded;
 use super::{
-    Evaluated, Forward, Gathered, Judge, Measured, Outcome, Refused, SentBatches, Stage, Verdict,
+    Evaluated, Forward, Gathered, Judge, Measured, Outcome, RefusedPartition, SentBatches, Stage,
+    Verdict,
 };
 use crate::batch::BatchHeader;
 use crate::claim::{Class, Failure, MARK_HEADER};
@@ -127,7 +128,7 @@ impl Judge {
             match result {
                 Some(mut result) => {
                     client.fit(&mut result);
-                    verdict.refused.push(Refused {
+                    verdict.refused.push(RefusedPartition {
                         topic_key: self.encoded_key(frame, topic_entry),
                         result,
                     });

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{
-    CURRENT, Gathered, Judge, NO_RECORDS, Outcome, PLACE_UNKNOWN, Question, Step, TopicHandle,
+    CURRENT, ClusterQuestion, Gathered, Judge, NO_RECORDS, Outcome, PLACE_UNKNOWN, Step,
+    TopicHandle,
 };
 use crate::error_code::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::policy::Limit;
@@ -51,7 +52,7 @@ impl Judge {
         }
         let (to_confirm, fallen) = self.look_at_each(asked);
         if !to_confirm.is_empty() {
-            return Step::Ask(Question::Topics(to_confirm));
+            return Step::Ask(ClusterQuestion::Topics(to_confirm));
         }
         if fallen.is_empty() {
             return Step::Done;

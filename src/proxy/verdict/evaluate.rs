@@ -77,14 +77,14 @@ impl Look {
 
 /// What was found inside a batch.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct Contents {
     pub(super) inspection: Inspection,
     /// One violation for every gate, where all were looked at.
     overs: Vec<Over>,
 }
 
 /// What was found off the session's turn, by partition entry, in ascending order.
-pub(crate) type Inspected = Vec<(usize, Seen)>;
+pub(crate) type Inspected = Vec<(usize, Contents)>;
 
 /// Inspects what was too long for the session's turn. Runs where nobody waits for the thread.
 pub(crate) fn inspect_long(frame: &[u8], decodes: &[LongDecode]) -> Inspected {
@@ -110,7 +110,7 @@ fn see(
     limits: &DeepLimits,
     wanted: Look,
     left: &mut u64,
-) -> Seen {
+) -> Contents {
     with_scratch(|scratch| {
         let mut inspect_with = |effort: Effort, scratch: &mut Scratch| {
             let effort = effort.decode_at_most(*left);
@@ -126,7 +126,7 @@ fn see(
             inspection.is_cut = all.is_cut;
             overs = scratch.overs().to_vec();
         }
-        Seen { inspection, overs }
+        Contents { inspection, overs }
     })
 }
 
@@ -286,7 +286,7 @@ impl<'a> Evaluation<'a> {
 
     /// What was found off this turn: of a partition entry's limits under its number, of its codec under its number and
     /// that of all entries.
-    pub(super) fn known(&self, entry: usize) -> Option<&'a Seen> {
+    pub(super) fn known(&self, entry: usize) -> Option<&'a Contents> {
         let inspected = &self.asked.inspected;
         let known = inspected.binary_search_by_key(&entry, |(entry, _)| *entry);
         let (_, seen) = inspected.get(known.ok()?)?;
@@ -310,7 +310,7 @@ impl<'a> Evaluation<'a> {
         bytes: &[u8],
         limits: &DeepLimits,
         wanted: Look,
-    ) -> Seen {
+    ) -> Contents {
         // `never` keeps every limit that needs a decode out of the configuration; what a header proves is still used.
         if self.decode == Decode::Never {
             see(header, bytes, limits, wanted, &mut 0)
@@ -467,7 +467,7 @@ impl<'a> Evaluation<'a> {
         records: Range<usize>,
         bytes: &[u8],
         is_over: bool,
-    ) -> (Seen, bool) {
+    ) -> (Contents, bool) {
         if let Some(seen) = self.known(partition_entry) {
             return (seen.clone(), true);
         }
@@ -485,7 +485,7 @@ impl<'a> Evaluation<'a> {
         let by_measures = |measures: &Measures| measures.within(&header, &limits, look.effort());
         if let Some(inspection) = self.measures.and_then(by_measures) {
             let overs = Vec::new();
-            return (Seen { inspection, overs }, true);
+            return (Contents { inspection, overs }, true);
         }
         let seen = self.inspect_now(&header, bytes, &limits, look);
         let is_cut = seen.inspection.is_cut || seen.inspection.finding == Judgement::Unfinished;

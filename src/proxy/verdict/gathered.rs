@@ -6,7 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::evaluate::{Inspected, LongDecode};
-use super::offload::{Offload, ToOffload};
+use super::offload::{OffloadedParts, ToOffload};
 use super::{ToConfirm, TopicHandle};
 use crate::policy::Learned;
 
@@ -29,7 +29,7 @@ pub(crate) struct Gathered {
     pub(super) decodes: u8,
     pub(super) inspected: Inspected,
     /// What is offloaded, once that is decided.
-    pub offload: Option<Box<Offload>>,
+    pub offload: Option<Box<OffloadedParts>>,
 }
 
 /// What was said of topics that were asked for.
@@ -121,7 +121,7 @@ impl Gathered {
 #[derive(Debug)]
 pub(crate) enum Step {
     /// The cluster is asked.
-    Ask(Question),
+    Ask(ClusterQuestion),
     /// Something is done that takes longer than a session's turn.
     Do(Work),
     /// Nothing: it can be committed.
@@ -130,7 +130,7 @@ pub(crate) enum Step {
 
 /// What the cluster must say before the verdict.
 #[derive(Debug)]
-pub(crate) enum Question {
+pub(crate) enum ClusterQuestion {
     /// The names of these topic ids.
     Ids(Vec<Uuid>),
     /// Topics that nobody has heard of yet, by name.

@@ -30,7 +30,7 @@ pub(crate) struct ToOffload {
 
 /// What was offloaded of one request.
 #[derive(Debug, Default)]
-pub(crate) struct Offload {
+pub(crate) struct OffloadedParts {
     /// By partition entry.
     pub stages: BTreeMap<usize, Stage>,
     /// Nothing more is uploaded.
@@ -108,7 +108,7 @@ pub(super) enum Undone {
     Failed(Option<Failure>),
 }
 
-impl Offload {
+impl OffloadedParts {
     /// Gives back what was kept for uploads: there will be no more.
     pub(crate) fn end(&mut self) {
         self.is_over = true;

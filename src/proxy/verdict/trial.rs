@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 
 use super::{
-    Confirmed, Gathered, Judge, Offload, Outcome, Question, Stage, Step, ToOffload, Work,
-    inspect_long,
+    ClusterQuestion, Confirmed, Gathered, Judge, OffloadedParts, Outcome, Stage, Step, ToOffload,
+    Work, inspect_long,
 };
 use crate::codec::Decoders;
 use crate::inspect::Measures;
@@ -138,7 +138,7 @@ impl Trial {
                     .evaluate(&frame, PRODUCE_VERSION, &policy, &asked, &mut self.client);
             match evaluated {
                 Ok(Step::Do(Work::Decode(long))) => asked.inspect(inspect_long(&frame, &long)),
-                Ok(Step::Ask(Question::Topics(to_confirm))) => {
+                Ok(Step::Ask(ClusterQuestion::Topics(to_confirm))) => {
                     for wanted in to_confirm {
                         let confirmed = match self.confirmed.get(&wanted.topic) {
                             Some(known) => known,
@@ -165,7 +165,7 @@ impl Trial {
 
     /// The frame with stand-ins for tickets, where there are any.
     fn plan(&mut self, frame: &Bytes, wanted: Vec<ToOffload>, asked: &mut Gathered) -> Bytes {
-        let mut progress = Offload::default();
+        let mut progress = OffloadedParts::default();
         let mut chains = BTreeMap::new();
         let place = self.shared.claims.as_ref();
         let namespace = place.and_then(|claims| claims.namespace(&self.shared.cluster));

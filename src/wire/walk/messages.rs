@@ -1,9 +1,9 @@
 //! Declares the messages that are walked, field by field, after the message definitions of Apache Kafka 4.4.0.
 
-use super::{FieldKind, Message, field};
+use super::{FieldKind, Schema, field};
 
 /// Fetch response, versions 4–18, behind the correlation id. The tail is `NodeEndpoints` (version 16, tag 0).
-pub static FETCH_RESPONSE: Message = Message {
+pub static FETCH_RESPONSE: Schema = Schema {
     flexible_since: 12,
     fields: &[
         field("response_header_tags", FieldKind::Struct(&[])).since(12),
@@ -42,7 +42,7 @@ pub static FETCH_RESPONSE: Message = Message {
 };
 
 /// ShareFetch response, versions 0–2, behind the correlation id. The tail is `NodeEndpoints`, an ordinary array.
-pub static SHARE_FETCH_RESPONSE: Message = Message {
+pub static SHARE_FETCH_RESPONSE: Schema = Schema {
     flexible_since: 0,
     fields: &[
         field("response_header_tags", FieldKind::Struct(&[])),
@@ -87,7 +87,7 @@ pub static SHARE_FETCH_RESPONSE: Message = Message {
 };
 
 /// Metadata response, versions 10–13, behind its broker list: the topics it names. The tail is what follows them.
-pub static METADATA_TOPICS: Message = Message {
+pub static METADATA_TOPICS: Schema = Schema {
     flexible_since: 9,
     fields: &[
         field("cluster_id", FieldKind::Text),
@@ -120,7 +120,7 @@ pub static METADATA_TOPICS: Message = Message {
 
 /// Fetch request, versions 4–18, from its client id on: what a consumer asks for. The tail is what it no longer asks
 /// for (KIP-227), and where it runs.
-pub static FETCH_REQUEST: Message = Message {
+pub static FETCH_REQUEST: Schema = Schema {
     flexible_since: 12,
     fields: &[
         field("client_id", FieldKind::Text),
@@ -155,7 +155,7 @@ pub static FETCH_REQUEST: Message = Message {
 };
 
 /// ListOffsets request, versions 0–11, from its client id on.
-pub static LIST_OFFSETS_REQUEST: Message = Message {
+pub static LIST_OFFSETS_REQUEST: Schema = Schema {
     flexible_since: 6,
     fields: &[
         field("client_id", FieldKind::Text),
@@ -182,7 +182,7 @@ pub static LIST_OFFSETS_REQUEST: Message = Message {
 };
 
 /// OffsetFetch request, versions 0–10, from its client id to the first group's name.
-pub static OFFSET_FETCH_REQUEST: Message = Message {
+pub static OFFSET_FETCH_REQUEST: Schema = Schema {
     flexible_since: 6,
     fields: &[
         field("client_id", FieldKind::Text),
@@ -201,7 +201,7 @@ pub static OFFSET_FETCH_REQUEST: Message = Message {
 };
 
 /// JoinGroup request, versions 0–9, from its client id to the member's id.
-pub static JOIN_GROUP_REQUEST: Message = Message {
+pub static JOIN_GROUP_REQUEST: Schema = Schema {
     flexible_since: 6,
     fields: &[
         field("client_id", FieldKind::Text),
@@ -215,7 +215,7 @@ pub static JOIN_GROUP_REQUEST: Message = Message {
 };
 
 /// ConsumerGroupHeartbeat request, versions 0–1, from its client id to the member's epoch.
-pub static CONSUMER_GROUP_HEARTBEAT_REQUEST: Message = Message {
+pub static CONSUMER_GROUP_HEARTBEAT_REQUEST: Schema = Schema {
     flexible_since: 0,
     fields: &[
         field("client_id", FieldKind::Text),
@@ -228,7 +228,7 @@ pub static CONSUMER_GROUP_HEARTBEAT_REQUEST: Message = Message {
 };
 
 /// Produce request, versions 0–13, from its client id on: what a refusal must name.
-pub static PRODUCE_REQUEST: Message = Message {
+pub static PRODUCE_REQUEST: Schema = Schema {
     flexible_since: 9,
     fields: &[
         field("client_id", FieldKind::Text), // INT16-prefixed in every version: see `Walker::text_is_compact`

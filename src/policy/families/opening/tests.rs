@@ -68,7 +68,8 @@ fn aligned(topic: &str) -> Option<InForce> {
 fn judged(alignment: &str, steps: &[TopicChange]) -> [Vec<(usize, Vec<String>)>; 2] {
     let verdict = judge(&policy(alignment), steps, &aligned);
     [verdict.refused, verdict.warned].map(|by_step| {
-        let members = |found: Vec<Opened>| found.iter().map(|gap| gap.member.to_string()).collect();
+        let members =
+            |found: Vec<OpenedGap>| found.iter().map(|gap| gap.member.to_string()).collect();
         by_step
             .into_iter()
             .map(|(at, found)| (at, members(found)))

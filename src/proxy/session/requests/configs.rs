@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Session, Waiting};
 use crate::proxy::budget::Lease;
-use crate::proxy::governed::{self, Deciding, Decision, Facts};
+use crate::proxy::governed::{self, Deciding, Decision, ReadFacts};
 use crate::proxy::in_flight::Response;
 use crate::proxy::session::Close;
 use crate::proxy::session::buffers::BUFFER_BYTES;
@@ -24,12 +24,12 @@ pub(crate) struct PendingConfigs {
     head: FrameHead,
     frame: Bytes,
     lease: Lease,
-    gathering: Pin<Box<dyn Future<Output = Facts> + Send>>,
+    gathering: Pin<Box<dyn Future<Output = ReadFacts> + Send>>,
 }
 
 impl PendingConfigs {
     /// What was read, once it was.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Facts> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ReadFacts> {
         self.gathering.as_mut().poll(cx)
     }
 }
@@ -60,7 +60,7 @@ impl Session {
         head: FrameHead,
         frame: Bytes,
         mut lease: Lease,
-        facts: Option<&Facts>,
+        facts: Option<&ReadFacts>,
     ) {
         let Some(kind) = ConfigApi::of(head.api_key, head.api_version) else {
             return;
@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// What was waited for is here.
-    pub(super) fn on_configs_known(&mut self, pending: PendingConfigs, facts: Facts) {
+    pub(super) fn on_configs_known(&mut self, pending: PendingConfigs, facts: ReadFacts) {
         let PendingConfigs {
             head, frame, lease, ..
         } = pending;

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::choose::{Chosen, ChosenTicket, Settlement, State};
+use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
 use super::scan::{Batch, Judged};
 use super::{Job, Times};
 use crate::batch::{Headers, RecordParts};
-use crate::claim::{Class, Failure, OpenBatch, Waiting, Wanted, fallen};
+use crate::claim::{Class, Failure, OpenBatch, Waiting, WantedValue, fallen};
 use crate::config::Unredeemed;
 use crate::proxy::Shared;
 use crate::proxy::claim_fetches::ClaimTopic;
@@ -20,8 +20,8 @@ use crate::proxy::fallback::{FallbackRecord, LostAt};
 /// Which ticket of which partition.
 type Which = (usize, usize);
 
-/// Settles what can be settled in time.
-pub(super) async fn settle(job: &Job, chosen: &mut [Chosen], times: &Times) {
+/// Resolves what can be resolved in time.
+pub(super) async fn resolve(job: &Job, chosen: &mut [Chosen], times: &Times) {
     let mut waiting: FuturesUnordered<_> = chosen
         .iter()
         .enumerate()
@@ -67,17 +67,17 @@ fn others(job: &Job, chosen: &[Chosen]) -> bool {
 /// What the partition waits for was tried in vain.
 fn is_failing(of: &Chosen) -> bool {
     let waits = |ticket: &&ChosenTicket| match &ticket.state {
-        State::Waits(waiting) => waiting.failing().is_none(),
-        State::Falls => true,
-        State::Unclear(_) | State::Settled(_) => false,
+        TicketState::Waits(waiting) => waiting.failing().is_none(),
+        TicketState::Falls => true,
+        TicketState::Unclear(_) | TicketState::Resolved(_) => false,
     };
     !of.tickets.iter().any(|ticket| waits(&ticket))
 }
 
-fn put(chosen: &mut [Chosen], (part, at): Which, outcome: Settlement) {
+fn put(chosen: &mut [Chosen], (part, at): Which, outcome: Resolution) {
     let ticket = chosen.get_mut(part).and_then(|of| of.tickets.get_mut(at));
     if let Some(ticket) = ticket {
-        ticket.state = State::Settled(outcome);
+        ticket.state = TicketState::Resolved(outcome);
     }
 }
 
@@ -91,11 +91,11 @@ fn one(
     of: &Chosen,
     ticket: &ChosenTicket,
     which: Which,
-) -> Option<impl Future<Output = (Which, Settlement)> + use<>> {
+) -> Option<impl Future<Output = (Which, Resolution)> + use<>> {
     let waiting = match &ticket.state {
-        State::Waits(waiting) => Some(waiting.clone()),
-        State::Falls => None,
-        State::Unclear(_) | State::Settled(_) => return None,
+        TicketState::Waits(waiting) => Some(waiting.clone()),
+        TicketState::Falls => None,
+        TicketState::Unclear(_) | TicketState::Resolved(_) => return None,
     };
     let topic = Arc::clone(of.of.topic.as_ref()?);
     let Batch::Open(batch) = of.of.batches.get(ticket.batch)? else {
@@ -119,7 +119,7 @@ fn one(
     };
     Some(async move {
         let outcome = match waiting {
-            Some(waiting) => lost.settle(waiting).await,
+            Some(waiting) => lost.resolve(waiting).await,
             None => lost.falls().await,
         };
         (which, outcome)
@@ -130,7 +130,7 @@ fn one(
 struct Lost {
     shared: Arc<Shared>,
     topic: Arc<ClaimTopic>,
-    wanted: Wanted,
+    wanted: WantedValue,
     batch: OpenBatch,
     record: u32,
     at: LostAt,
@@ -138,7 +138,7 @@ struct Lost {
 
 impl Lost {
     /// It is on its way; where it has come to an end meanwhile, the next response knows which.
-    async fn falls(self) -> Settlement {
+    async fn falls(self) -> Resolution {
         let claims = self.shared.claims.as_ref();
         let under_way = claims.and_then(|claims| claims.fallbacks().under_way(&self.at));
         match under_way {
@@ -146,12 +146,12 @@ impl Lost {
             None if claims.is_some_and(|claims| claims.fallbacks().is_written(&self.at)) => {}
             None => std::future::pending().await,
         }
-        Settlement::Fallen
+        Resolution::Fallen
     }
 
-    async fn settle(self, mut waiting: Waiting) -> Settlement {
+    async fn resolve(self, mut waiting: Waiting) -> Resolution {
         let failure = match waiting.outcome().await {
-            Ok(value) => return Settlement::Original(value),
+            Ok(value) => return Resolution::Original(value),
             Err(failure) => failure,
         };
         let rules = &self.topic.rules;
@@ -161,13 +161,13 @@ impl Lost {
             Class::Transient | Class::Config => Unredeemed::Hold,
         };
         match then {
-            Unredeemed::Hold => Settlement::Held(failure),
-            Unredeemed::Pass => Settlement::Explained(failure),
+            Unredeemed::Hold => Resolution::Held(failure),
+            Unredeemed::Pass => Resolution::Explained(failure),
             Unredeemed::Fallback => match self.why_held(&failure).await {
-                Some(held) => Settlement::Held(held),
+                Some(held) => Resolution::Held(held),
                 None => {
                     self.fall_back(&failure).await;
-                    Settlement::Fallen
+                    Resolution::Fallen
                 }
             },
         }
