@@ -139,6 +139,13 @@ fn value(kafka: &Kafka, topic: &str, key: &str) -> (String, bool) {
     crate::support::admin::topic_config(&kafka.bootstrap(), topic, key)
 }
 
+/// Waits until the broker tells this value: the controller responds before the broker knows.
+fn becomes(kafka: &Kafka, topic: &str, key: &str, wanted: &str) {
+    eventually(PATIENCE, &format!("{topic} has {key}={wanted}"), || {
+        (value(kafka, topic, key).0 == wanted).then_some(())
+    });
+}
+
 fn exists(kafka: &Kafka, topic: &str) -> bool {
     let mut connection = Connection::open(kafka.bootstrap());
     crate::support::admin::metadata(&mut connection, &[topic]).topics[0].error_code == 0
@@ -290,15 +297,14 @@ fn a_config_is_not_altered_against_its_rule_by_any_operation() {
                 assert_eq!(told.1.contains("sizegate"), code == 44, "{told:?}");
             }
         }
-        assert_eq!(value(kafka, &topic, "compression.type").0, "zstd");
+        becomes(kafka, &topic, "compression.type", "zstd");
         // What replaces everything drops what it does not name.
         for version in 0..=2 {
             let told = replace(c, version, &topic, &[(max, Some("20000000"))]);
             is_refused(&told, &["max.message.bytes=20,000,000"]);
             assert_eq!(replace(c, version, &topic, &[(max, Some("3000000"))]).0, 0);
         }
-        let settled = || (value(kafka, &topic, max).0 == "3000000").then_some(());
-        eventually(PATIENCE, "the last one is in force", settled);
+        becomes(kafka, &topic, max, "3000000");
         // A rehearsal is answered as the performance would be.
         let ops = [(0, max, Some("20000000"))];
         let told = change(c, 1, &[(2, &topic, &ops)], true).remove(0);
@@ -323,9 +329,7 @@ fn a_config_is_not_altered_against_its_rule_by_any_operation() {
             false,
         );
         assert_eq!((told[0].0, told[1].0, told[2].0), (0, 44, 3), "{told:?}");
-        eventually(PATIENCE, "it is in force", || {
-            (value(kafka, &other, max).0 == "20000000").then_some(())
-        });
+        becomes(kafka, &other, max, "20000000");
         assert_ne!(value(kafka, &topic, "retention.ms").0, "1");
         // Named twice, a resource is refused by the broker: none of its entries gets past the gate alone.
         let request = IncrementalAlterConfigsRequest::default().with_resources(
@@ -647,10 +651,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         assert_eq!(told[0].0, 0, "{told:?}");
         // What is wrong already may stay, and may get better; it may not get worse.
         kafka.alter_topic_config(&retry, &[(MAX, Some("100000"))]);
-        eventually(PATIENCE, "the gap is there", || {
-            (value(kafka, &retry, MAX).0 == "100000").then_some(())
-        });
         assert_eq!(set(c, &retry, &[(0, MAX, Some("200000"))]).0, 0);
+        becomes(kafka, &retry, MAX, "200000");
         assert_eq!(set(c, &retry, &[(0, MAX, Some("150000"))]).0, 44);
         assert_eq!(set(c, &main, &[(0, MAX, Some("800000"))]).0, 0);
         assert_eq!(set(c, &main, &[(0, "retention.ms", Some("60000"))]).0, 0);
@@ -728,8 +730,7 @@ fn align_passes_the_gate() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    let settled = || (value(kafka, &dlt, MAX).0 == "1065536").then_some(());
-    eventually(PATIENCE, "it is raised", settled);
+    becomes(kafka, &dlt, MAX, "1065536");
 }
 
 /// A configuration for commands, gone afterwards.
