@@ -109,7 +109,7 @@ export async function assertNoSidewaysScroll(page, what) {
 
 /** axe-core's rules of WCAG 2.2 A and AA and its best practices, or `only` some of them, find nothing. */
 export async function assertAccessible(page, what, only) {
-  await page.evaluate(axe.source);
+  if (!await page.evaluate(() => "axe" in globalThis)) await page.evaluate(axe.source);
   const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"];
   const runOnly = only ? { type: "rule", values: only } : { type: "tag", values: tags };
   const found = await page.evaluate(async (runOnly) => {

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use crate::control_plane::{PATIENCE, Running};
-use crate::support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
+use crate::support::kafka::{GRANTED_USER, PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use crate::support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Sizegate, batch, eventually,
 };
@@ -20,7 +20,7 @@ const ATTEMPTS: usize = 8;
 
 /// The broker for authentication and rights: only ANONYMOUS, on the plain listener, may do anything.
 ///
-/// Two tests count the topics that bob and carol see: all others grant rights to alice only.
+/// Two tests count the topics that bob and carol see: all others grant rights to alice or dave.
 pub fn guarded() -> &'static Kafka {
     static GUARDED: OnceLock<Kafka> = OnceLock::new();
     GUARDED.get_or_init(|| {
@@ -310,7 +310,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
         path(kafka.certs().cert("client")),
         path(kafka.certs().key("client")),
     );
-    let mut settings = sasl("PLAIN", PLAIN_USER);
+    let mut settings = sasl("SCRAM-SHA-256", GRANTED_USER);
     settings.extend([
         ("CLUSTER__TLS__CA_FILE", ca.as_str()),
         ("CLUSTER__TLS__CERT_FILE", &cert),
@@ -328,11 +328,11 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));
     assert!(forbidden(&read()), "{:?}", read());
     // Describe alone shows the topic; Read implies it. (Who sees a topic and may not read its limits is not up.)
-    allow(kafka, "User:alice", &topic.name, DESCRIBE_CONFIGS);
-    allow(kafka, "User:alice", &topic.name, DESCRIBE);
+    allow(kafka, "User:dave", &topic.name, DESCRIBE_CONFIGS);
+    allow(kafka, "User:dave", &topic.name, DESCRIBE);
     assert!(forbidden(&read()), "{:?}", read());
-    allow(kafka, "User:alice", &topic.name, READ);
-    let bytes = eventually(PATIENCE, "alice may read", || match read() {
+    allow(kafka, "User:dave", &topic.name, READ);
+    let bytes = eventually(PATIENCE, "dave may read", || match read() {
         Ok(bytes) => bytes,
         error => {
             assert!(forbidden(&error), "{error:?}");

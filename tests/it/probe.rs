@@ -3,8 +3,8 @@
 
 use crate::cluster_security::{WRITE, allow, guarded};
 use crate::support::command::{self, Ran};
-use crate::support::kafka::PLAIN_USER;
-use crate::support::{Connection, Kafka, KafkaOptions, Sizegate, admin, eventually};
+use crate::support::kafka::GRANTED_USER;
+use crate::support::{Connection, Kafka, Sizegate, admin, eventually};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -70,8 +70,7 @@ fn topics(kafka: &Kafka) -> Vec<String> {
 
 #[test]
 fn each_rung_is_refused_by_whom_the_limits_say_and_the_topic_is_gone_afterwards() {
-    let old = Kafka::start("3.9.1", KafkaOptions::default());
-    for kafka in [&old, Kafka::shared("4.3.0"), Kafka::shared("4.4.0")] {
+    for kafka in ["3.9.1", "4.3.0", "4.4.0"].map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, RULES);
         let ran = probe(&kafka.bootstrap(), &sizegate, "", &[]);
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -128,9 +127,10 @@ fn past_the_proxy_need_not_be_reachable_and_a_proxy_that_is_not_there_is_said() 
 #[test]
 fn who_may_not_create_a_topic_is_told_to_name_one() {
     let kafka = guarded();
-    let (user, password) = PLAIN_USER;
-    let sasl =
-        format!(", admin: {{sasl: {{mechanism: PLAIN, username: {user}, password: {password}}}}}");
+    let (user, password) = GRANTED_USER;
+    let sasl = format!(
+        ", admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {user}, password: {password}}}}}"
+    );
     let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
         .cluster("admin: {refresh_interval: 300ms}")
         .yaml(RULES)

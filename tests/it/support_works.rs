@@ -129,3 +129,20 @@ fn a_killed_broker_comes_back_with_what_it_stored_and_another_can_join() {
         0
     );
 }
+
+#[test]
+fn a_topic_on_a_shared_broker_goes_with_its_test_and_not_with_a_helper_of_it() {
+    let kafka = Kafka::shared("4.4.0");
+    let made_by = |thread: std::thread::Builder| {
+        let made = thread.spawn(|| kafka.topic("goes", 1, &[]).name);
+        made.unwrap().join().unwrap()
+    };
+    let of_helper = made_by(std::thread::Builder::new());
+    let of_test = made_by(std::thread::Builder::new().name("a test".into()));
+    let mut connection = Connection::open(kafka.bootstrap());
+    let mut code = |name: &str| admin::metadata(&mut connection, &[name]).topics[0].error_code;
+    crate::support::eventually(Duration::from_secs(60), "it is unknown", || {
+        (code(&of_test) == 3).then_some(())
+    });
+    assert_eq!(code(&of_helper), 0);
+}

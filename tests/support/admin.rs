@@ -340,6 +340,19 @@ pub fn delete_topic(address: &str, topic: &str) {
     );
 }
 
+/// Deletes those of these topics that are still there.
+pub fn delete_if_there(address: &str, topics: &[Topic]) {
+    let by_id = |topic: &Topic| {
+        DeleteTopicState::default()
+            .with_name(None)
+            .with_topic_id(topic.id)
+    };
+    let request = DeleteTopicsRequest::default()
+        .with_topics(topics.iter().map(by_id).collect())
+        .with_timeout_ms(30_000);
+    Connection::open(address).ask(&request, 6);
+}
+
 /// A producer id and epoch for an idempotent producer without transactions.
 pub fn init_producer_id(address: &str) -> (i64, i16) {
     eventually(PATIENCE, "a producer id", || {

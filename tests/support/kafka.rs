@@ -1,5 +1,6 @@
 //! Real Kafka brokers (KRaft, combined roles), on free ports of 127.0.0.1, in folders of their own.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use base64::Engine;
 use super::certs::Certs;
 use super::client::{Connection, Topic};
 use super::process::{Supervised, new_dir};
-use super::{admin, eventually, ports, programs, unique};
+use super::{admin, eventually, lock, ports, programs, unique};
 
 /// Users of a broker with `sasl`: PLAIN.
 pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
@@ -20,6 +21,8 @@ pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
 pub const SCRAM_256_USER: (&str, &str) = ("bob", "bob-pw");
 /// SCRAM-SHA-512.
 pub const SCRAM_512_USER: (&str, &str) = ("carol", "carol-pw");
+/// SCRAM-SHA-256, for tests that grant rights on a broker where others count what the two above may see.
+pub const GRANTED_USER: (&str, &str) = ("dave", "dave-pw");
 
 /// A broker that is not up by then never will be: ten times what a loaded machine of two cores takes.
 const START_LIMIT: Duration = Duration::from_secs(300);
@@ -74,6 +77,35 @@ pub struct Kafka {
     nodes: Vec<Node>,
     /// In the first node's folder, which is removed with it.
     certs: Option<Certs>,
+    is_shared: bool,
+}
+
+/// The topics that a test made on shared brokers, by the broker's address; they are deleted when its thread ends. Every
+/// proxy that starts has all topics described: left there, they were more than half of a shared broker's work.
+#[derive(Default)]
+struct TopicsOfTest(HashMap<String, Vec<Topic>>);
+
+thread_local! {
+    static TOPICS_OF_TEST: RefCell<TopicsOfTest> = RefCell::default();
+}
+
+impl TopicsOfTest {
+    fn add(address: String, topic: &Topic) {
+        // A thread without a name is a test's helper, and ends before the test does.
+        if std::thread::current().name().is_some() {
+            TOPICS_OF_TEST
+                .with_borrow_mut(|all| all.0.entry(address).or_default().push(topic.clone()));
+        }
+    }
+}
+
+impl Drop for TopicsOfTest {
+    fn drop(&mut self) {
+        for (address, topics) in &self.0 {
+            // A panic that leaves a thread's destructor would abort all tests.
+            let _ = std::panic::catch_unwind(|| admin::delete_if_there(address, topics));
+        }
+    }
 }
 
 struct Node {
@@ -126,6 +158,7 @@ impl Kafka {
             nodes,
             certs,
             options,
+            is_shared: false,
         };
         // The jars first, so that the nodes do not wait for each other's download.
         programs::script("kafka-libs.sh", &[version, "broker"]);
@@ -139,18 +172,17 @@ impl Kafka {
     }
 
     /// The single broker of this version that tests of one binary share. Use [`Self::topic`] for names of your
-    /// own, and change nothing that another test could notice.
+    /// own, and change nothing that another test could notice. Topics go with the test that made them.
     pub fn shared(version: &str) -> &'static Self {
         static SHARED: Mutex<Option<HashMap<String, &'static Kafka>>> = Mutex::new(None);
         // A test that failed to start it must not fail the rest by poison: they try again.
-        let mut shared = SHARED
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut shared = lock(&SHARED);
         let shared = shared.get_or_insert_default();
         if let Some(kafka) = shared.get(version) {
             return kafka;
         }
         let kafka = Box::leak(Box::new(Self::start(version, KafkaOptions::default())));
+        kafka.is_shared = true;
         shared.insert(version.to_string(), kafka);
         kafka
     }
@@ -277,7 +309,11 @@ impl Kafka {
         replicas: i16,
         configs: &[(&str, &str)],
     ) -> Topic {
-        admin::create_topic(&self.any(), name, partitions, replicas, configs)
+        let topic = admin::create_topic(&self.any(), name, partitions, replicas, configs);
+        if self.is_shared {
+            TopicsOfTest::add(self.any(), &topic);
+        }
+        topic
     }
 
     /// Sets (`Some`) or unsets (`None`) keys of a topic's configuration.
@@ -327,6 +363,7 @@ impl Kafka {
             [
                 scram("SCRAM-SHA-256", SCRAM_256_USER),
                 scram("SCRAM-SHA-512", SCRAM_512_USER),
+                scram("SCRAM-SHA-256", GRANTED_USER),
             ]
             .join("\n"),
         );
@@ -427,7 +464,7 @@ impl Kafka {
             "auto.create.topics.enable=false".into(),
             "num.network.threads=2".into(),
             "num.io.threads=4".into(),
-            "log.cleaner.dedupe.buffer.size=33554432".into(),
+            "log.cleaner.dedupe.buffer.size=4194304".into(),
             // Who waits for compaction does not wait for 15 s.
             "log.cleaner.backoff.ms=500".into(),
             // Tests send records of any time: their age must not delete them half a minute later.
@@ -480,12 +517,7 @@ impl Drop for Kafka {
     fn drop(&mut self) {
         for node in &self.nodes {
             // Kills it and removes its folder; of a node that a test killed, the folder is left.
-            drop(
-                node.process
-                    .lock()
-                    .unwrap_or_else(|poisoned| poisoned.into_inner())
-                    .take(),
-            );
+            drop(lock(&node.process).take());
             let _ = fs::remove_dir_all(&node.dir);
         }
     }

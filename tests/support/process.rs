@@ -199,7 +199,7 @@ impl Supervised {
             if start.elapsed() > limit {
                 return None;
             }
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(20));
         }
         Some(self.end("keep"))
     }

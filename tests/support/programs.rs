@@ -187,7 +187,7 @@ impl Program {
             "-Xmx1g",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
         ]);
-        // Native libraries are uncompressed there.
+        // Native libraries are unpacked there.
         program
             .command
             .arg(format!("-Djava.io.tmpdir={}", program.dir.display()));
@@ -332,8 +332,9 @@ impl Running {
     /// The first line for which `wanted` holds, once there is one.
     pub fn line(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         super::eventually(self.limit, &format!("{}: {what}", self.name), || {
-            let found = self.lines().into_iter().find(|line| wanted(line));
+            // In this order: it may print the line and end between the two.
             let running = self.process.is_running();
+            let found = self.lines().into_iter().find(|line| wanted(line));
             assert!(
                 found.is_some() || running,
                 "{} ended before {what}\n{}",
