@@ -33,7 +33,8 @@ compile() {
   need_java
   rm -rf ".cache/classes/$set_name-"*
   mkdir -p "$classes"
-  javac --release 17 -proc:none -Xlint:all,-serial -Werror -cp "$jars/*" -d "$classes" "${sources[@]}" >&2
+  javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC --release 17 -proc:none -Xlint:all,-serial -Werror \
+    -cp "$jars/*" -d "$classes" "${sources[@]}" >&2
 }
 once "$classes" ".cache/classes/.lock-$set_name" compile
 if [ -z "$version" ]; then echo "$classes" && exit; fi

@@ -164,5 +164,5 @@ build_go() {
   rm -rf .cache/go/"$name"-*
   mkdir -p "$binaries"
   (cd "$1" && GOMODCACHE=$root/.cache/go/modules GOCACHE=$root/.cache/go/build GOFLAGS='-modcacherw -mod=readonly' \
-    CGO_ENABLED=0 go build -o "$binaries/" ./...) >&2 </dev/null
+    CGO_ENABLED=0 GOGC=400 go build -gcflags=all=-dwarf=false -ldflags=-w -o "$binaries/" ./...) >&2 </dev/null
 }
