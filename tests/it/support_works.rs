@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::support::batch::{Codec, Record, batch, batch_of_bytes};
-use crate::support::{Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, admin, eventually};
+use crate::support::{
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, admin, eventually,
+};
 
 #[test]
 fn a_batch_has_exactly_the_wire_bytes_asked_for() {
@@ -111,11 +113,10 @@ fn a_killed_broker_comes_back_with_what_it_stored_and_another_can_join() {
     }
     kafka.restart(2);
     let id = kafka.add_broker();
-    let seen =
-        crate::support::eventually(Duration::from_secs(60), "four brokers in Metadata", || {
-            let brokers = admin::metadata(&mut Connection::open(kafka.node(2)), &["kept"]).brokers;
-            (brokers.len() == 4).then_some(brokers)
-        });
+    let seen = eventually(Duration::from_secs(60), "four brokers in Metadata", || {
+        let brokers = admin::metadata(&mut Connection::open(kafka.node(2)), &["kept"]).brokers;
+        (brokers.len() == 4).then_some(brokers)
+    });
     assert!(seen.iter().any(|broker| broker.node_id.0 == id));
 
     let sasl = kafka.sasl_bootstrap();
@@ -141,8 +142,30 @@ fn a_topic_on_a_shared_broker_goes_with_its_test_and_not_with_a_helper_of_it() {
     let of_test = made_by(std::thread::Builder::new().name("a test".into()));
     let mut connection = Connection::open(kafka.bootstrap());
     let mut code = |name: &str| admin::metadata(&mut connection, &[name]).topics[0].error_code;
-    crate::support::eventually(Duration::from_secs(60), "it is unknown", || {
+    eventually(Duration::from_secs(60), "it is unknown", || {
         (code(&of_test) == 3).then_some(())
     });
     assert_eq!(code(&of_helper), 0);
+}
+
+#[test]
+fn programs_that_share_a_jvm_tell_only_their_own_lines_and_one_that_throws_fails() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("resident", 1, &[]);
+    let program = || {
+        Program::java("SendSizes", "4.4.0")
+            .arg("bootstrap", kafka.bootstrap())
+            .arg("topic", &topic.name)
+    };
+    for offset in 0..3 {
+        let sent = program().arg("values", "10,2000000").run();
+        assert_eq!(sent.only("record", 0)["offset"], offset);
+        assert_eq!(sent.only("record", 1)["local"], true);
+    }
+    let failed = program().run_any();
+    assert_eq!((failed.code, failed.lines.len()), (1, 0), "{failed:?}");
+    assert!(
+        failed.stderr.contains("missing argument: values="),
+        "{failed:?}"
+    );
 }

@@ -126,6 +126,13 @@ impl Supervised {
         read_lossy(&self.dir.join("stderr"))
     }
 
+    /// Empties both: it appends to them.
+    pub fn clear_output(&self) {
+        for stream in ["stdout", "stderr"] {
+            fs::write(self.dir.join(stream), "").unwrap();
+        }
+    }
+
     /// Both, for a message about a failure: the last lines.
     pub fn last_words(&self) -> String {
         let tail = |text: String| {

@@ -3,6 +3,8 @@
 //! Every program takes `key=value` arguments, prints JSON objects, one a line, and exits with 0 when it could do
 //! its job; refused records are part of the job.
 
+mod resident;
+
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -97,6 +99,8 @@ pub struct Program {
     command: Command,
     dir: PathBuf,
     limit: Duration,
+    /// Whether [`Self::run`] may take a JVM that other programs have run in.
+    shares_jvm: bool,
 }
 
 /// A program that ended.
@@ -129,7 +133,10 @@ impl Program {
             "streams" | "spring" => set,
             _ => "client",
         };
-        Self::java_class(class, version, set, jars)
+        Self {
+            shares_jvm: true,
+            ..Self::java_class(class, version, set, jars)
+        }
     }
 
     /// A class of `tests/clients/java`, with all that a broker has: tokens need Jackson, which is the application's to
@@ -261,6 +268,7 @@ impl Program {
             command: Command::new(program),
             dir,
             limit: Duration::from_secs(300),
+            shares_jvm: false,
         }
     }
 
@@ -279,10 +287,11 @@ impl Program {
     /// One environment variable.
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.command.env(key, value);
+        self.shares_jvm = false;
         self
     }
 
-    /// Its folder, which goes with it: for files it reads or writes.
+    /// Its folder: for files it reads or writes.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -307,7 +316,11 @@ impl Program {
 
     /// Runs it to its end, whatever its exit code.
     pub fn run_any(self) -> Output {
-        self.spawn().finish()
+        if self.shares_jvm {
+            resident::run(&self)
+        } else {
+            self.spawn().finish()
+        }
     }
 
     /// Starts it.
@@ -376,6 +389,10 @@ impl Running {
     /// Waits for its end.
     pub fn finish(mut self) -> Output {
         let code = self.end();
+        self.output(code)
+    }
+
+    fn output(&self, code: i32) -> Output {
         let lines = self
             .process
             .stdout()

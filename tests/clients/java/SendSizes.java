@@ -34,8 +34,8 @@ public final class SendSizes {
                 long began = System.nanoTime();
                 Future<RecordMetadata> future =
                     producer.send(new ProducerRecord<>(cli.get("topic"), cli.getInt("partition", 0), null, value));
-                // The client's own refusal fails at once; nothing that travels does.
-                boolean local = future.isDone() && failed(future);
+                // The client's own refusal has a class of its own. Being done tells nothing: a response may be here already.
+                boolean local = future.getClass().getSimpleName().equals("FutureFailure");
                 if (together) {
                     sent.add(future);
                 } else {
@@ -62,15 +62,6 @@ public final class SendSizes {
                 producer.flush();
                 report(sizes.length + i, later[i], future, false, began);
             }
-        }
-    }
-
-    private static boolean failed(Future<RecordMetadata> future) throws InterruptedException {
-        try {
-            future.get();
-            return false;
-        } catch (java.util.concurrent.ExecutionException e) {
-            return true;
         }
     }
 
