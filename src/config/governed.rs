@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::defaults;
 use super::mistakes::{Report, below};
 use super::raw::{Field, RawBounds, RawCodecs, RawTopicConfig};
-use super::scalars::{Size, size_text};
+use super::scalars::{WrittenSize, size_text};
 use crate::vocabulary::{Codec, labelled};
 
 labelled! {
@@ -104,8 +104,8 @@ fn bounds(raw: RawBounds, path: &str, report: &mut Report) -> Option<Bounds> {
         return None;
     }
     let bounds = Bounds {
-        min: raw.min.value().map(|Size(bytes)| bytes),
-        max: raw.max.value().map(|Size(bytes)| bytes),
+        min: raw.min.value().map(|WrittenSize(bytes)| bytes),
+        max: raw.max.value().map(|WrittenSize(bytes)| bytes),
     };
     if let (Some(min), Some(max)) = (bounds.min, bounds.max)
         && min > max
@@ -147,7 +147,7 @@ pub(super) fn codecs(raw: RawCodecs, path: &str, report: &mut Report) -> Codecs 
     });
     Codecs {
         allow,
-        above_bytes: raw.above.or(Size(defaults::CODECS_ABOVE_BYTES)).0,
+        above_bytes: raw.above.or(WrittenSize(defaults::CODECS_ABOVE_BYTES)).0,
         unless_incompressible: raw
             .unless_incompressible
             .or(defaults::UNLESS_INCOMPRESSIBLE),

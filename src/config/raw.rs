@@ -16,8 +16,8 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use super::claim::{StoreFailure, Unredeemed};
 use super::mistakes::below;
 use super::scalars::{
-    Alignment, Count, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone,
-    Ratio, RefusalTopicName, RuleName, Scalar, Secret, Share, Size,
+    Alignment, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio,
+    RefusalTopicName, RuleName, Scalar, Secret, Share, WrittenCount, WrittenSize,
 };
 use super::topics::MemberPattern;
 use super::{
@@ -81,18 +81,18 @@ section! {
         sni: Field<RawSni>,
         tls: Field<RawServerTls>,
         // 1 KiB: below it a client could not even say hello. 2 GiB - 1: the frame's length is a signed int32.
-        frame_bytes: Key<Size<1024, 2_147_483_647>>,
-        max_connections: Key<Count<1, 10_000_000>>,
+        frame_bytes: Key<WrittenSize<1024, 2_147_483_647>>,
+        max_connections: Key<WrittenCount<1, 10_000_000>>,
         idle_timeout: Key<Interval<100>>,
     }
     RawNodePorts {
-        first: Key<Count<1, 65_535>>,
+        first: Key<WrittenCount<1, 65_535>>,
         node_ids: List<Text<NodeIds>>,
     }
     RawSni {
         bootstrap: Key<HostName>,
         node: Key<NodeName>,
-        advertised_port: Key<Count<1, 65_535>>,
+        advertised_port: Key<WrittenCount<1, 65_535>>,
     }
     RawServerTls {
         cert_file: Key<PathBuf>,
@@ -101,12 +101,12 @@ section! {
     }
     RawLimits {
         batch_bytes: Key<BatchLimit>,
-        uncompressed_bytes: Key<OrNone<Size<68>>>,
-        record_bytes: Key<OrNone<Size<7>>>,
-        estimate_bytes: Key<OrNone<Size<68>>>,
-        key_bytes: Key<OrNone<Size<1>>>,
-        value_bytes: Key<OrNone<Size<1>>>,
-        headers_bytes: Key<OrNone<Size<1>>>,
+        uncompressed_bytes: Key<OrNone<WrittenSize<68>>>,
+        record_bytes: Key<OrNone<WrittenSize<7>>>,
+        estimate_bytes: Key<OrNone<WrittenSize<68>>>,
+        key_bytes: Key<OrNone<WrittenSize<1>>>,
+        value_bytes: Key<OrNone<WrittenSize<1>>>,
+        headers_bytes: Key<OrNone<WrittenSize<1>>>,
         ratio: Key<OrNone<Ratio>>,
     }
     RawRule {
@@ -130,12 +130,12 @@ section! {
     }
     RawBounds {
         // `max.message.bytes` and `segment.bytes` are signed int32 in Kafka.
-        min: Key<Size<0, 2_147_483_647>>,
-        max: Key<Size<0, 2_147_483_647>>,
+        min: Key<WrittenSize<0, 2_147_483_647>>,
+        max: Key<WrittenSize<0, 2_147_483_647>>,
     }
     RawCodecs {
         allow: List<Text<Codec>>,
-        above: Key<Size<0>>,
+        above: Key<WrittenSize<0>>,
         unless_incompressible: Key<bool>,
     }
     RawClients {
@@ -145,7 +145,7 @@ section! {
     }
     RawFamilies {
         detect: Key<bool>,
-        headroom: Key<Size<0>>,
+        headroom: Key<WrittenSize<0>>,
         members: List<RawFamily>,
     }
     RawFamily {
@@ -154,7 +154,7 @@ section! {
         dead_letter: List<Text<MemberPattern>>,
         alignment: Key<Alignment>,
         // As `limits.estimate_bytes`: no record's estimate is smaller.
-        writer_max_request_size: Key<OrNone<Size<68>>>,
+        writer_max_request_size: Key<OrNone<WrittenSize<68>>>,
     }
     RawIgnore {
         finding: Key<FindingRule>,
@@ -163,7 +163,7 @@ section! {
     }
     RawOffload {
         // A ticket has some 400 bytes: below this there is nothing to gain.
-        above: Key<Size<1024>>,
+        above: Key<WrittenSize<1024>>,
         on_store_failure: Key<StoreFailure>,
         redeem: Field<RawRedeem>,
     }
@@ -190,7 +190,7 @@ section! {
         on_corrupt: Key<Unredeemed>,
     }
     RawMemory {
-        budget: Key<Size<1_048_576>>,
+        budget: Key<WrittenSize<1_048_576>>,
     }
     RawInspection {
         decode: Key<Decode>,
@@ -204,7 +204,7 @@ section! {
         record_key: Key<RecordKey>,
     }
     RawTelemetry {
-        topics: Key<Count<0, 1_000_000>>,
+        topics: Key<WrittenCount<0, 1_000_000>>,
         histograms: Key<Histograms>,
         log: Key<LogFormat>,
         log_level: Key<LogLevel>,

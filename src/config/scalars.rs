@@ -9,7 +9,7 @@ mod amounts;
 use std::path::PathBuf;
 
 pub(in crate::config) use addresses::{HostName, NodeIds, NodeName};
-pub(in crate::config) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
+pub(in crate::config) use amounts::{Interval, OrNone, Ratio, Share, WrittenCount, WrittenSize};
 pub(crate) use amounts::{any_size, duration, size, size_text, time_text};
 
 use super::claim::{StoreFailure, Unredeemed};

@@ -15,7 +15,7 @@ use super::raw::{
     Field, List, RawClients, RawCluster, RawConfig, RawFamily, RawIgnore, RawLimits, RawListener,
     RawNodePorts, RawRule, RawSni, Text,
 };
-use super::scalars::{Alignment, Count, HostName, Interval, OrNone, Share, Size};
+use super::scalars::{Alignment, HostName, Interval, OrNone, Share, WrittenCount, WrittenSize};
 use super::topics::MemberPattern;
 use super::{
     Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, Families, Family, Ignore,
@@ -41,7 +41,10 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
         rules: entries(raw.rules, "rules", report, rule),
         families: Families {
             detect: families.detect.or(defaults::DETECT),
-            headroom_bytes: families.headroom.or(Size(defaults::HEADROOM_BYTES)).0,
+            headroom_bytes: families
+                .headroom
+                .or(WrittenSize(defaults::HEADROOM_BYTES))
+                .0,
             members: entries(families.members, "families.members", report, family),
         },
         ignore: entries(raw.ignore, "ignore", report, ignore),
@@ -54,7 +57,7 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
             .memory
             .section()
             .budget
-            .or(Size(defaults::MEMORY_BUDGET_BYTES))
+            .or(WrittenSize(defaults::MEMORY_BUDGET_BYTES))
             .0,
         decode: raw.inspection.section().decode.or(defaults::DECODE),
         admin_bind: admin.bind.or(defaults::ADMIN_BIND),
@@ -67,7 +70,7 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
             record_key: refusals.record_key.or(defaults::RECORD_KEY),
         },
         telemetry: Telemetry {
-            topics: number(telemetry.topics.or(Count(defaults::TOPICS))),
+            topics: number(telemetry.topics.or(WrittenCount(defaults::TOPICS))),
             histograms: telemetry.histograms.or(defaults::HISTOGRAMS),
             log: telemetry.log.or(defaults::LOG),
             log_level: telemetry.log_level.or(defaults::LOG_LEVEL),
@@ -139,9 +142,12 @@ fn listener(raw: RawListener, report: &mut Report) -> Listener {
             .tls
             .given()
             .and_then(|tls| credentials::server_tls(tls, report)),
-        frame_bytes: u32::try_from(raw.frame_bytes.or(Size(defaults::FRAME_BYTES)).0)
+        frame_bytes: u32::try_from(raw.frame_bytes.or(WrittenSize(defaults::FRAME_BYTES)).0)
             .unwrap_or(u32::MAX),
-        max_connections: number(raw.max_connections.or(Count(defaults::MAX_CONNECTIONS))),
+        max_connections: number(
+            raw.max_connections
+                .or(WrittenCount(defaults::MAX_CONNECTIONS)),
+        ),
         idle_timeout: raw.idle_timeout.or(Interval(defaults::IDLE_TIMEOUT)).0,
     }
 }
@@ -150,7 +156,7 @@ fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Re
     const IDS: &str = "listener.node_ports.node_ids";
     let first = port(
         raw.first
-            .or(Count(u64::from(bind.port().saturating_add(1)))),
+            .or(WrittenCount(u64::from(bind.port().saturating_add(1)))),
     );
     let mut node_ids: Vec<i32> = Vec::new();
     if raw.node_ids.is_absent() {
@@ -200,7 +206,7 @@ fn sni(raw: RawSni, bind: SocketAddr, report: &mut Report) -> Option<Advertise> 
     }
     let advertised_port = match raw.advertised_port {
         Field::Absent => bind.port(),
-        given => port(given.or(Count(1))),
+        given => port(given.or(WrittenCount(1))),
     };
     Some(Advertise::Sni {
         bootstrap: raw.bootstrap.value()?.0,
@@ -222,7 +228,7 @@ fn limits(raw: RawLimits) -> Limits {
     }
 }
 
-fn bytes<const LEAST: u64>(limit: OrNone<Size<LEAST>>) -> InsideLimit {
+fn bytes<const LEAST: u64>(limit: OrNone<WrittenSize<LEAST>>) -> InsideLimit {
     limit.limit(|size| size.0)
 }
 
@@ -390,10 +396,10 @@ fn entries<R: Default, T>(
 }
 
 /// The port that a count of at most 65,535 is.
-fn port(count: Count<1, 65_535>) -> u16 {
+fn port(count: WrittenCount<1, 65_535>) -> u16 {
     u16::try_from(count.0).unwrap_or(u16::MAX)
 }
 
-fn number<const LEAST: u64, const MOST: u64>(count: Count<LEAST, MOST>) -> usize {
+fn number<const LEAST: u64, const MOST: u64>(count: WrittenCount<LEAST, MOST>) -> usize {
     usize::try_from(count.0).unwrap_or(usize::MAX)
 }

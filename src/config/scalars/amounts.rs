@@ -8,7 +8,7 @@ use crate::text::grouped;
 
 /// A size of `LEAST` to `MOST` bytes.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::config) struct Size<const LEAST: u64, const MOST: u64 = { u64::MAX }>(
+pub(in crate::config) struct WrittenSize<const LEAST: u64, const MOST: u64 = { u64::MAX }>(
     pub(in crate::config) u64,
 );
 
@@ -22,7 +22,7 @@ const SIZE_UNITS: [(&str, u64); 7] = [
     ("B", 1),
 ];
 
-impl<const LEAST: u64, const MOST: u64> Scalar for Size<LEAST, MOST> {
+impl<const LEAST: u64, const MOST: u64> Scalar for WrittenSize<LEAST, MOST> {
     fn allowed() -> String {
         let range = match (LEAST, MOST) {
             (0, u64::MAX) => String::new(),
@@ -118,16 +118,16 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 
 /// A size of the command line, as in the configuration, in bytes.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    Size::<1>::read(text)
+    WrittenSize::<1>::read(text)
         .map(|size| size.0)
-        .map_err(|_| format!("not {}", Size::<1>::allowed()))
+        .map_err(|_| format!("not {}", WrittenSize::<1>::allowed()))
 }
 
 /// As [`size`], and 0 is one.
 pub(crate) fn any_size(text: &str) -> Result<u64, String> {
-    Size::<0>::read(text)
+    WrittenSize::<0>::read(text)
         .map(|size| size.0)
-        .map_err(|_| format!("not {}", Size::<0>::allowed()))
+        .map_err(|_| format!("not {}", WrittenSize::<0>::allowed()))
 }
 
 fn number_and_unit(text: &str) -> Result<(u64, &str), String> {
@@ -142,14 +142,14 @@ fn number_and_unit(text: &str) -> Result<(u64, &str), String> {
 /// The `batch_bytes` limit. A batch is a 61-byte header and at least one record of at least 7.
 impl Scalar for BatchLimit {
     fn allowed() -> String {
-        format!("`inherit`, `none` or {}", Size::<68>::allowed())
+        format!("`inherit`, `none` or {}", WrittenSize::<68>::allowed())
     }
 
     fn read(text: &str) -> Result<Self, String> {
         match text {
             "inherit" => Ok(Self::Inherit),
             "none" => Ok(Self::None),
-            size => Size::<68>::read(size).map(|size| Self::Bytes(size.0)),
+            size => WrittenSize::<68>::read(size).map(|size| Self::Bytes(size.0)),
         }
     }
 }
@@ -185,9 +185,11 @@ impl<S> OrNone<S> {
 
 /// A whole number of `LEAST` to `MOST`.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::config) struct Count<const LEAST: u64, const MOST: u64>(pub(in crate::config) u64);
+pub(in crate::config) struct WrittenCount<const LEAST: u64, const MOST: u64>(
+    pub(in crate::config) u64,
+);
 
-impl<const LEAST: u64, const MOST: u64> Scalar for Count<LEAST, MOST> {
+impl<const LEAST: u64, const MOST: u64> Scalar for WrittenCount<LEAST, MOST> {
     fn allowed() -> String {
         format!(
             "a whole number from {} to {}",
@@ -269,7 +271,7 @@ mod tests {
             ("６４KiB", None),
         ] {
             assert_eq!(
-                Size::<0>::read(text).map(|size| size.0).ok(),
+                WrittenSize::<0>::read(text).map(|size| size.0).ok(),
                 expected,
                 "{text}"
             );
@@ -289,7 +291,7 @@ mod tests {
         ] {
             let text = size_text(bytes);
             assert_eq!(
-                Size::<0>::read(&text).map(|size| size.0),
+                WrittenSize::<0>::read(&text).map(|size| size.0),
                 Ok(bytes),
                 "{text}"
             );

@@ -11,7 +11,7 @@ use crate::config::mistakes::{Report, below};
 use crate::config::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
 };
-use crate::config::scalars::{FallbackTopic, Interval, Secret, Size};
+use crate::config::scalars::{FallbackTopic, Interval, Secret, WrittenSize};
 use crate::vocabulary::Action;
 
 const SECTION: &str = "claim_check";
@@ -188,7 +188,7 @@ pub(super) fn offload(
         _ => Redeem::All,
     };
     Some(Offload {
-        above_bytes: raw.above.or(Size(defaults::OFFLOAD_ABOVE_BYTES)).0,
+        above_bytes: raw.above.or(WrittenSize(defaults::OFFLOAD_ABOVE_BYTES)).0,
         on_store_failure: raw.on_store_failure.or(defaults::ON_STORE_FAILURE),
         redeem,
     })
