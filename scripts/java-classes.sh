@@ -14,27 +14,25 @@ cd "$(dirname "$0")/.."
 
 set_name=${1:-client}
 version=${2:-}
-sources=(tests/clients/java/*.java)
 case $set_name in
-  client) jars=$(scripts/kafka-libs.sh 4.3.0 client) ;;
-  kafka4) jars=$(scripts/kafka-libs.sh 4.3.0 client) && sources+=(tests/clients/java/kafka4/*.java) ;;
-  streams) jars=$(scripts/kafka-libs.sh 4.3.0 streams) && sources+=(tests/clients/java/streams/*.java) ;;
-  spring) jars=$(scripts/kafka-libs.sh 4.3.0 spring) && sources+=(tests/clients/java/spring/*.java) ;;
-  soak) jars=$(scripts/kafka-libs.sh 4.3.0 client) && sources=(tests/clients/java/Cli.java tests/clients/java/soak/*.java) ;;
-  connect) jars=$(scripts/kafka-libs.sh 4.3.0 connect) && sources=(tests/clients/java/connect/*.java) ;;
-  reference) jars=$(scripts/kafka-libs.sh 4.3.0 broker) && sources=(tests/clients/reference/*.java) ;;
+  client) sources=tests/clients/java && jars=client ;;
+  kafka4 | soak) sources=tests/clients/java/$set_name && jars=client ;;
+  streams | spring | connect) sources=tests/clients/java/$set_name && jars=$set_name ;;
+  reference) sources=tests/clients/reference && jars=broker ;;
   *) echo "no such set: $set_name (client, kafka4, streams, spring, connect, reference, soak)" >&2 && exit 64 ;;
 esac
 
 # By content, not by date: a fresh clone of an unchanged program finds its classes.
-key=$(cat "${sources[@]}" | cksum | tr ' ' '-')
+key=$(cat scripts/kafka/pom.xml tests/clients/java/Cli.java "$sources"/*.java | cksum | tr ' ' '-')
 classes=$PWD/.cache/classes/$set_name-$key
 compile() {
   need_java
   rm -rf ".cache/classes/$set_name-"*
   mkdir -p "$classes"
+  # The source path brings Cli.java, by which every program reads its arguments and prints.
   javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC --release 17 -proc:none -Xlint:all,-serial -Werror \
-    -cp "$jars/*" -d "$classes" "${sources[@]}" >&2
+    -cp "$(scripts/kafka-libs.sh 4.3.0 "$jars")/*" -sourcepath tests/clients/java -d "$classes" "$sources"/*.java >&2
+  if [ -d "$sources/META-INF" ]; then cp -r "$sources/META-INF" "$classes"; fi
 }
 once "$classes" ".cache/classes/.lock-$set_name" compile
 if [ -z "$version" ]; then echo "$classes" && exit; fi

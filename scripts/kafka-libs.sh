@@ -2,14 +2,15 @@
 # kafka-libs.sh VERSION [SET]   the jars of Apache Kafka VERSION from Maven Central; prints their folder
 #
 # SET is broker, client (the default), streams, connect, mirror (MirrorMaker 2), spring (Spring Kafka) or tools; `all` fetches
-# every one but mirror and prints the folder that holds them. Each is in .cache/kafka/VERSION/SET and is fetched once; what Maven
-# downloads on the way stays in .cache/maven. Progress goes to stderr.
+# every one but mirror and prints the folder that holds them. Each is in .cache/kafka/VERSION/SET and is fetched once for what
+# scripts/kafka/pom.xml says; what Maven downloads on the way stays in .cache/maven. Progress goes to stderr.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
 version=${1:?usage: kafka-libs.sh VERSION [broker|client|streams|connect|mirror|spring|tools|all]}
 set_name=${2:-client}
+pom=scripts/kafka/pom.xml
 cache=$PWD/.cache
 home=$cache/kafka/$version
 
@@ -29,22 +30,22 @@ archive_broker_classes() {
 
 fetch() {
   local name=$1 dir=$home/$1
-  [ -f "$dir/.complete" ] && return 0
+  cmp -s "$pom" "$dir/.complete" && return 0
   mkdir -p "$home"
   # Two test binaries may ask at once.
   exec 9>"$home/.lock-$name"
   flock 9
-  if [ ! -f "$dir/.complete" ]; then
+  if ! cmp -s "$pom" "$dir/.complete"; then
     need_java
     need mvn maven
     echo "fetching the $name jars of Kafka $version" >&2
-    rm -rf "$dir"
+    rm -rf "$dir" "$dir.jsa"
     # Maven ends both its streams with a reset of colours that it never set.
     MAVEN_OPTS="@scripts/kafka/jvm.options ${MAVEN_OPTS:-}" \
-      mvn -B -q -ntp -f scripts/kafka/pom.xml -P "$name" -Dmaven.repo.local="$cache/maven" \
+      mvn -B -q -ntp -f "$pom" -P "$name" -Dmaven.repo.local="$cache/maven" \
       -Dkafka.version="$version" dependency:copy-dependencies -DincludeScope=runtime \
       -DoutputDirectory="$dir" </dev/null 2>&1 | sed 's/\x1b\[0m//g' >&2
-    touch "$dir/.complete"
+    cp "$pom" "$dir/.complete"
     if [ "$name" = broker ]; then archive_broker_classes; fi
   fi
   exec 9>&-

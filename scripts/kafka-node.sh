@@ -10,7 +10,7 @@ dir=${2:?usage: kafka-node.sh VERSION DIR}
 here=$(cd "$(dirname "$0")" && pwd)
 jars=$("$here/kafka-libs.sh" "$version" broker)
 
-flags=("@$here/kafka/jvm.options" "-Djava.io.tmpdir=$dir" "-Dlog4j2.configurationFile=file:$here/kafka/log4j2.xml")
+flags=("@$here/kafka/jvm.options" "@$here/kafka/broker-log.options" "-Djava.io.tmpdir=$dir")
 # The classes come from an archive that kafka-libs.sh made (without it, or for another JVM, Java loads them one by one).
 [ -f "$jars.jsa" ] && flags+=("-XX:SharedArchiveFile=$jars.jsa")
 

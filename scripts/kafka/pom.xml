@@ -11,6 +11,13 @@
     <log4j.version>2.25.3</log4j.version>
     <spring-kafka.version>4.0.7</spring-kafka.version>
   </properties>
+  <dependencies>
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-simple</artifactId>
+      <version>1.7.36</version>
+    </dependency>
+  </dependencies>
   <build>
     <plugins>
       <plugin>
@@ -22,8 +29,7 @@
   </build>
   <profiles>
     <profile>
-      <!-- kafka.Kafka and kafka.tools.StorageTool. Kafka 4 brings slf4j-api 1.7 without a binding, so it is
-           log4j-slf4j-impl and not log4j-slf4j2-impl. -->
+      <!-- kafka.Kafka and kafka.tools.StorageTool. They need log4j's API; its core would be a sixth of their start. -->
       <id>broker</id>
       <dependencies>
         <dependency>
@@ -33,7 +39,7 @@
         </dependency>
         <dependency>
           <groupId>org.apache.logging.log4j</groupId>
-          <artifactId>log4j-slf4j-impl</artifactId>
+          <artifactId>log4j-api</artifactId>
           <version>${log4j.version}</version>
         </dependency>
       </dependencies>
@@ -46,11 +52,6 @@
           <artifactId>kafka-clients</artifactId>
           <version>${kafka.version}</version>
         </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
-        </dependency>
       </dependencies>
     </profile>
     <profile>
@@ -60,11 +61,6 @@
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka-streams</artifactId>
           <version>${kafka.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
         </dependency>
       </dependencies>
     </profile>
@@ -81,11 +77,6 @@
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka-clients</artifactId>
           <version>${kafka.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
         </dependency>
       </dependencies>
     </profile>
@@ -107,11 +98,6 @@
           <artifactId>connect-json</artifactId>
           <version>${kafka.version}</version>
         </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
-        </dependency>
       </dependencies>
     </profile>
     <profile>
@@ -123,11 +109,6 @@
           <artifactId>connect-mirror</artifactId>
           <version>${kafka.version}</version>
         </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
-        </dependency>
       </dependencies>
     </profile>
     <profile>
@@ -138,11 +119,6 @@
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka-tools</artifactId>
           <version>${kafka.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
         </dependency>
       </dependencies>
     </profile>

@@ -70,7 +70,7 @@ fn a_connect_sink_writes_originals() {
     let dir = worker.dir().to_path_buf();
     let file = dir.join("sink.txt");
     let strings = "org.apache.kafka.connect.storage.StringConverter";
-    let config = worker_properties(&dir, VERSION, &sizegate.bootstrap(), strings);
+    let config = worker_properties(&dir, &sizegate.bootstrap(), strings, 0);
     let sink = properties(
         &dir,
         "sink",

@@ -71,14 +71,10 @@ fn connect_drops_no_dead_letter_that_its_own_producer_would_refuse() {
             .then_some(())
     });
 
-    let worker = Program::java_main(
-        "org.apache.kafka.connect.cli.ConnectStandalone",
-        VERSION,
-        "connect",
-    );
+    let worker = Program::connect_worker(VERSION);
     let dir = worker.dir().to_path_buf();
     let json = "org.apache.kafka.connect.json.JsonConverter";
-    let config = worker_properties(&dir, VERSION, &sizegate.bootstrap(), json);
+    let config = worker_properties(&dir, &sizegate.bootstrap(), json, 0);
     let sink = |pair: &Pair, more: &[&str]| {
         let mut lines = vec![
             format!("name={}", pair.main.name),

@@ -41,6 +41,8 @@ fn promtool_accepts_the_rules_and_each_alert_fires_when_it_should_and_not_before
         let output = Command::new(promtool())
             .args(words)
             .arg(rules(file))
+            // Collecting its garbage is a fifth of its work.
+            .env("GOGC", "800")
             .output()
             .unwrap();
         assert!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::admin::metadata;
 use crate::support::client::{frame, text};
-use crate::support::programs::properties;
+use crate::support::programs::{properties, worker_properties};
 use crate::support::{
     Connection, KAFKA_VERSIONS, Kafka, Part, Program, Record, Sizegate, Topic, batch,
     batch_of_bytes, eventually,
@@ -835,7 +835,7 @@ fn a_console_consumer_run_thrice_from_the_beginning_is_not_stuck() {
     let topic = with_a_large_record(kafka, "console");
     for _ in 0..3 {
         let main = "org.apache.kafka.tools.consumer.ConsoleConsumer";
-        let mut console = Program::java_main(main, "4.4.0", "tools");
+        let mut console = Program::kafka_tool(main, "4.4.0");
         for arg in [
             "--bootstrap-server",
             &sizegate.bootstrap(),
@@ -906,20 +906,7 @@ fn a_sink_task_of_connect_that_fails_and_is_restarted_or_rewinds_is_found() {
     let file = |name: &str, lines: &[String]| properties(&dir, name, lines);
     let bytes = "org.apache.kafka.connect.converters.ByteArrayConverter";
     let rest = SocketAddr::from(([127, 0, 0, 1], crate::support::ports::free_ports(1)));
-    let config = file(
-        "worker",
-        &[
-            format!("bootstrap.servers={}", sizegate.bootstrap()),
-            format!("key.converter={bytes}"),
-            format!("value.converter={bytes}"),
-            format!(
-                "offset.storage.file.filename={}",
-                dir.join("offsets").display()
-            ),
-            format!("listeners=http://{rest}"),
-            "plugin.discovery=only_scan".into(),
-        ],
-    );
+    let config = worker_properties(&dir, &sizegate.bootstrap(), bytes, rest.port());
     let ways = ["fail", "rewind"];
     let topics = ways.map(|way| with_a_large_record(kafka, way));
     let sinks = ways.iter().zip(&topics).map(|(way, topic)| {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::programs::{JVM_OPTIONS, script};
+use crate::support::programs::java_line;
 use crate::support::{KAFKA_VERSIONS, Kafka, Program, Sizegate, unique};
 
 const RULE: &str = "\
@@ -129,12 +129,10 @@ fn kafkas_own_tools_show_why_a_config_was_not_set() {
     let version = KAFKA_VERSIONS[1];
     let kafka = Kafka::shared(version);
     let sizegate = Sizegate::start(kafka, RULE);
-    let jars = script("kafka-libs.sh", &[version, "tools"]);
+    let java = format!("exec {} \"$@\"", java_line(version, "tools"));
     let tool = |main: &str, args: &[&str]| {
-        let output = Command::new("java")
-            .args([JVM_OPTIONS, "-cp"])
-            .arg(format!("{}/*", jars.display()))
-            .arg(main)
+        let output = Command::new("sh")
+            .args(["-c", &java, "java", main])
             .args(["--bootstrap-server", &sizegate.bootstrap()])
             .args(args)
             .output()

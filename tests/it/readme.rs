@@ -278,18 +278,15 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
 
 /// What a line of the quick start prints to both streams, with Kafka's own tool and the clients of the tests.
 fn what_it_prints(line: &str) -> String {
-    let jars = programs::script("kafka-libs.sh", &["4.4.0", "tools"]);
     let python = programs::script("python-env.sh", &[]);
     let kcat = programs::script("kcat.sh", &[]);
     let folders = [python, kcat].map(|program| folder_of(&program));
     let script = format!(
-        "kafka() {{ java '{}' -Xmx256m -cp '{}/*' \
-         \"org.apache.kafka.tools.$@\"; }}\n\
+        "kafka() {{ {} \"org.apache.kafka.tools.$@\"; }}\n\
          kafka-topics.sh() {{ kafka TopicCommand \"$@\"; }}\n\
          kafka-console-producer.sh() {{ kafka ConsoleProducer \"$@\"; }}\n\
          export PATH='{}':$PATH\n{line}\n",
-        programs::JVM_OPTIONS,
-        jars.display(),
+        programs::java_line("4.4.0", "tools"),
         folders.join(":"),
     );
     let output = Command::new("bash").args(["-c", &script]).output().unwrap();

@@ -172,17 +172,13 @@ fn a_share_group_accepts_every_record_and_gets_a_released_one_again() {
 fn connect_carries_a_file_through_a_topic_into_another_file() {
     let (kafka, sizegate) = pair("4.3.0");
     let topic = kafka.topic("connect", 1, &[]);
-    let worker = Program::java_main(
-        "org.apache.kafka.connect.cli.ConnectStandalone",
-        "4.3.0",
-        "connect",
-    );
+    let worker = Program::connect_worker("4.3.0");
     let dir = worker.dir().to_path_buf();
     let lines: Vec<String> = (0..100).map(|n| format!("line {n}")).collect();
     let (source, sink) = (dir.join("in.txt"), dir.join("out.txt"));
     std::fs::write(&source, lines.join("\n") + "\n").unwrap();
     let strings = "org.apache.kafka.connect.storage.StringConverter";
-    let config = worker_properties(&dir, "4.3.0", &sizegate.bootstrap(), strings);
+    let config = worker_properties(&dir, &sizegate.bootstrap(), strings, 0);
     let connector = |name: &str, class: &str, path: &std::path::Path, topics: &str| {
         properties(
             &dir,

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -317,7 +317,8 @@ pub fn frame<R: Request>(
         .with_request_api_version(version)
         .with_correlation_id(correlation)
         .with_client_id(client_id.map(text));
-    let mut buffer = BytesMut::new();
+    // Behind room for the length.
+    let mut buffer = vec![0; 4];
     header
         .encode(&mut buffer, R::header_version(version))
         .expect("an encodable header");
@@ -325,9 +326,9 @@ pub fn frame<R: Request>(
     request
         .encode(&mut buffer, version)
         .unwrap_or_else(|error| panic!("not encodable at v{version}: {error}"));
-    let mut out = (buffer.len() as i32).to_be_bytes().to_vec();
-    out.extend_from_slice(&buffer);
-    out
+    let length = buffer.len() as i32 - 4;
+    buffer[..4].copy_from_slice(&length.to_be_bytes());
+    buffer
 }
 
 /// The responses in a Produce response, sorted by topic and partition.

@@ -62,8 +62,6 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> Ran {
 /// Runs a line with `kafka-configs.sh` or `kafka-acls.sh` as a shell does, with the tools of Kafka 4.4.0. The shell parts
 /// its words; then one JVM runs all of its commands.
 pub fn kafka_tool(line: &str) -> Ran {
-    let jars = programs::script("kafka-libs.sh", &["4.4.0", "tools"]);
-    let classes = programs::script("java-classes.sh", &["client"]);
     let dir = new_dir("tool");
     let script = format!(
         "set -e\n\
@@ -71,10 +69,8 @@ pub fn kafka_tool(line: &str) -> Ran {
          kafka-configs.sh() {{ note org.apache.kafka.tools.ConfigCommand \"$@\"; }}\n\
          kafka-acls.sh() {{ note org.apache.kafka.tools.AclCommand \"$@\"; }}\n\
          {line}\n\
-         exec java '{}' -Xmx256m -cp '{}:{}/*' Mains commands\n",
-        programs::JVM_OPTIONS,
-        classes.display(),
-        jars.display()
+         exec {} Mains commands\n",
+        programs::java_line("4.4.0", "tools"),
     );
     let mut command = Command::new("bash");
     command.args(["-c", &script]).current_dir(&dir);

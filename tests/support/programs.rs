@@ -3,6 +3,7 @@
 //! Every program takes `key=value` arguments, prints JSON objects, one a line, and exits with 0 when it could do
 //! its job; refused records are part of the job.
 
+mod java;
 mod resident;
 
 use std::collections::HashMap;
@@ -11,17 +12,10 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::process::{Supervised, new_dir};
-
-/// The first argument of every `java`.
-pub const JVM_OPTIONS: &str = concat!(
-    "@",
-    env!("CARGO_MANIFEST_DIR"),
-    "/scripts/kafka/jvm.options"
-);
+pub use java::{java_line, read_by_kafka};
 
 /// The repository.
 pub fn repo() -> &'static Path {
@@ -52,21 +46,6 @@ pub fn script(name: &str, args: &[&str]) -> PathBuf {
     path
 }
 
-/// What Kafka's own reader makes of each batch (`tests/clients/reference`).
-pub fn read_by_kafka<T: DeserializeOwned>(version: &str, batches: &[impl AsRef<[u8]>]) -> Vec<T> {
-    let program = Program::java_class("Reference", version, "reference", "broker");
-    let mut framed = Vec::new();
-    for batch in batches {
-        framed.extend((batch.as_ref().len() as u32).to_be_bytes());
-        framed.extend(batch.as_ref());
-    }
-    let file = program.dir().join("batches");
-    std::fs::write(&file, framed).unwrap();
-    let lines = program.raw_arg(file).run().lines;
-    assert_eq!(lines.len(), batches.len());
-    serde_json::from_value(lines.into()).unwrap()
-}
-
 /// Writes `NAME.properties` into a folder.
 pub fn properties(dir: &Path, name: &str, lines: &[String]) -> PathBuf {
     let path = dir.join(format!("{name}.properties"));
@@ -74,9 +53,9 @@ pub fn properties(dir: &Path, name: &str, lines: &[String]) -> PathBuf {
     path
 }
 
-/// The properties of a worker of Kafka Connect that has Kafka's own plugins, with this converter for keys and values.
-pub fn worker_properties(dir: &Path, version: &str, bootstrap: &str, converter: &str) -> PathBuf {
-    let plugins = script("kafka-libs.sh", &[version, "connect"]);
+/// The properties of a [`Program::connect_worker`], with this converter for keys and values; its REST API is at `port`, or
+/// at any for 0.
+pub fn worker_properties(dir: &Path, bootstrap: &str, converter: &str, port: u16) -> PathBuf {
     let lines = [
         format!("bootstrap.servers={bootstrap}"),
         format!("key.converter={converter}"),
@@ -86,9 +65,8 @@ pub fn worker_properties(dir: &Path, version: &str, bootstrap: &str, converter: 
             dir.join("offsets").display()
         ),
         "offset.flush.interval.ms=1000".into(),
-        "listeners=http://127.0.0.1:0".into(),
+        format!("listeners=http://127.0.0.1:{port}"),
         "plugin.discovery=service_load".into(),
-        format!("plugin.path={}", plugins.display()),
     ];
     properties(dir, "worker", &lines)
 }
@@ -122,85 +100,6 @@ pub struct Running {
 }
 
 impl Program {
-    /// A class of `tests/clients/java`, with kafka-clients of release `version`.
-    pub fn java(class: &str, version: &str) -> Self {
-        Self::java_with(class, version, "client")
-    }
-
-    /// A class of `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4`, `spring`.
-    pub fn java_with(class: &str, version: &str, set: &str) -> Self {
-        let jars = match set {
-            "streams" | "spring" => set,
-            _ => "client",
-        };
-        Self {
-            shares_jvm: true,
-            ..Self::java_class(class, version, set, jars)
-        }
-    }
-
-    /// A class of `tests/clients/java`, with all that a broker has: tokens need Jackson, which is the application's to
-    /// bring.
-    pub fn java_beside_broker(class: &str, version: &str) -> Self {
-        Self::java_class(class, version, "client", "broker")
-    }
-
-    fn java_class(class: &str, version: &str, set: &str, jars: &str) -> Self {
-        let mut program = Self::jvm(&format!("{class} {version}"));
-        let archived = set == "client" && jars == "client";
-        let jars = script("kafka-libs.sh", &[version, jars]);
-        let classes = if archived {
-            let jar = script("java-classes.sh", &[set, version]);
-            program.command.arg(format!(
-                "-XX:SharedArchiveFile={}.{version}.jsa",
-                jar.display()
-            ));
-            jar
-        } else {
-            script("java-classes.sh", &[set])
-        };
-        program
-            .command
-            .arg("-cp")
-            .arg(format!("{}:{}/*", classes.display(), jars.display()))
-            .arg(class);
-        program
-    }
-
-    /// A Java program that ships with Kafka, by its main class and jar set.
-    pub fn java_main(main: &str, version: &str, set: &str) -> Self {
-        let jars = script("kafka-libs.sh", &[version, set]);
-        Self::java_main_in(main, &format!("{}/*", jars.display()))
-    }
-
-    /// A worker of Kafka Connect that finds the plugins in `tests/clients/java/connect`.
-    pub fn connect_worker(version: &str) -> Self {
-        let jars = script("kafka-libs.sh", &[version, "connect"]);
-        let classes = script("java-classes.sh", &["connect"]);
-        let path = format!("{}:{}/*", classes.display(), jars.display());
-        Self::java_main_in("org.apache.kafka.connect.cli.ConnectStandalone", &path)
-    }
-
-    fn java_main_in(main: &str, path: &str) -> Self {
-        let mut program = Self::jvm(main);
-        program.command.arg("-cp").arg(path).arg(main);
-        program
-    }
-
-    fn jvm(name: &str) -> Self {
-        let mut program = Self::new(name, "java");
-        program.command.args([
-            JVM_OPTIONS,
-            "-Xmx1g",
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-        ]);
-        // Native libraries are unpacked there.
-        program
-            .command
-            .arg(format!("-Djava.io.tmpdir={}", program.dir.display()));
-        program
-    }
-
     /// A script of `tests/clients/python`.
     pub fn python(file: &str) -> Self {
         let python = script("python-env.sh", &[]);

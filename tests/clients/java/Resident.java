@@ -43,7 +43,8 @@ public final class Resident {
                 return super.loadClass(name, resolve);
             }
         };
-        URL[] home = {Resident.class.getProtectionDomain().getCodeSource().getLocation()};
+        URL[] home = {Class.forName(words[0], false, Resident.class.getClassLoader())
+            .getProtectionDomain().getCodeSource().getLocation()};
         ClassLoader programs = new URLClassLoader(home, libraries);
         Thread.currentThread().setContextClassLoader(programs);
         Object arguments = Arrays.copyOfRange(words, 1, words.length);

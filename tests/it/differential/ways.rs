@@ -221,7 +221,8 @@ pub fn talk(address: &str, frames: &[Vec<u8>], patience: Duration) -> Heard {
 
 /// Sends a probe, and hears what comes back.
 fn hear(mut connection: Connection, patience: Duration) -> Heard {
-    connection.send_bytes(&any_frame(18, 0, PROBE, &[]));
+    // Metadata of no topics. ApiVersions would cost the broker more than most cases do.
+    connection.send_bytes(&any_frame(3, 1, PROBE, &0_i32.to_be_bytes()));
     let mut heard = Heard {
         frames: Vec::new(),
         end: End::Alive,

@@ -72,11 +72,8 @@ pub fn encode(record: &Record, offset_delta: usize) -> Vec<u8> {
 
 /// Records one behind the other.
 pub fn records(records: &[Record]) -> Vec<u8> {
-    records
-        .iter()
-        .enumerate()
-        .flat_map(|(i, record)| encode(record, i))
-        .collect()
+    let encoded: Vec<Vec<u8>> = records.iter().zip(0..).map(|(r, i)| encode(r, i)).collect();
+    encoded.concat()
 }
 
 /// A batch with a right checksum around a payload that is already compressed, or is not.

@@ -136,7 +136,8 @@ fn requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly() {
         let proxy = Inside::start(&broker, &[], RULES);
         let mut random = Random(seed);
         let cases: Vec<Case> = (0..60).map(|nth| case(&broker, nth, &mut random)).collect();
-        let stream: Vec<u8> = cases.iter().flat_map(|case| case.frame.clone()).collect();
+        let frames: Vec<&[u8]> = cases.iter().map(|case| &case.frame[..]).collect();
+        let stream = frames.concat();
         let mut connection = proxy.connect();
         let mut sending = Connection::over(connection.stream().try_clone().unwrap());
         std::thread::scope(|scope| {

@@ -1,0 +1,99 @@
+//! Starts Java programs: ours (`tests/clients/java`) and those that ship with Kafka.
+
+use std::fs;
+
+use serde::de::DeserializeOwned;
+
+use super::{Program, repo, script};
+
+impl Program {
+    /// A class of `tests/clients/java`, with kafka-clients of release `version`.
+    pub fn java(class: &str, version: &str) -> Self {
+        Self::java_with(class, version, "client")
+    }
+
+    /// A class of `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4`, `spring`.
+    pub fn java_with(class: &str, version: &str, set: &str) -> Self {
+        Self {
+            shares_jvm: true,
+            ..Self::jvm(class, version, set)
+        }
+    }
+
+    /// A class of `tests/clients/java`, with all that a broker has: tokens need Jackson, which is the application's to
+    /// bring.
+    pub fn java_beside_broker(class: &str, version: &str) -> Self {
+        Self::jvm(class, version, "broker")
+    }
+
+    /// One of Kafka's own tools, by its main class.
+    pub fn kafka_tool(main: &str, version: &str) -> Self {
+        Self::jvm(main, version, "tools")
+    }
+
+    /// A worker of Kafka Connect with Kafka's own plugins and those in `tests/clients/java/connect`.
+    pub fn connect_worker(version: &str) -> Self {
+        let main = "org.apache.kafka.connect.cli.ConnectStandalone";
+        Self::jvm(main, version, "connect")
+    }
+
+    fn jvm(class: &str, version: &str, set: &str) -> Self {
+        let mut program = Self::new(&format!("{class} {version}"), "java");
+        // Native libraries are unpacked there.
+        let folder = format!("-Djava.io.tmpdir={}", program.dir.display());
+        let command = program.command.arg(folder);
+        command.args(arguments(version, set)).arg(class);
+        program
+    }
+}
+
+/// `java` with all that stands before a main class of this set, for a shell.
+pub fn java_line(version: &str, set: &str) -> String {
+    format!("java '{}'", arguments(version, set).join("' '"))
+}
+
+/// What Kafka's own reader makes of each batch (`tests/clients/reference`).
+pub fn read_by_kafka<T: DeserializeOwned>(version: &str, batches: &[impl AsRef<[u8]>]) -> Vec<T> {
+    let program = Program::jvm("Reference", version, "reference");
+    let mut framed = Vec::new();
+    for batch in batches {
+        framed.extend((batch.as_ref().len() as u32).to_be_bytes());
+        framed.extend(batch.as_ref());
+    }
+    let file = program.dir().join("batches");
+    fs::write(&file, framed).unwrap();
+    let lines = program.raw_arg(file).run().lines;
+    assert_eq!(lines.len(), batches.len());
+    serde_json::from_value(lines.into()).unwrap()
+}
+
+/// Options, then the class path. Every path begins as a plain client's does, so one archive of classes serves all sets.
+fn arguments(version: &str, set: &str) -> Vec<String> {
+    let (classes, jars) = match set {
+        "client" => (None, "client"),
+        "kafka4" | "soak" => (Some(set), "client"),
+        "broker" | "tools" => (None, set),
+        "reference" => (Some(set), "broker"),
+        _ => (Some(set), set),
+    };
+    // The reference allocates and clears whatever a lying batch claims. No batch holds that much: it fails either way.
+    let heap = if set == "reference" { "128m" } else { "1g" };
+    let programs = script("java-classes.sh", &["client", version]);
+    let client = script("kafka-libs.sh", &[version, "client"]);
+    let mut path = vec![programs.clone(), client.join("*")];
+    path.extend(classes.map(|set| script("java-classes.sh", &[set])));
+    for file in fs::read_dir(script("kafka-libs.sh", &[version, jars])).unwrap() {
+        let file = file.unwrap();
+        if !client.join(file.file_name()).exists() {
+            path.push(file.path());
+        }
+    }
+    vec![
+        format!("@{}/scripts/kafka/jvm.options", repo().display()),
+        format!("-Xmx{heap}"),
+        format!("-XX:SharedArchiveFile={}.{version}.jsa", programs.display()),
+        "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into(),
+        "-cp".into(),
+        std::env::join_paths(path).unwrap().into_string().unwrap(),
+    ]
+}
