@@ -521,6 +521,7 @@ fn rules_are_compared_with_the_topics_there_are(kafka: &Kafka) {
 #[test]
 fn brokers_that_do_not_fit_are_found() {
     let options = KafkaOptions::nodes(2)
+        .apart([2])
         .property("socket.request.max.bytes", "1048576")
         .property("replica.fetch.max.bytes", "500000")
         .property("replica.fetch.response.max.bytes", "900000")

@@ -172,7 +172,7 @@ fn where_brokers_have_different_defaults_the_one_asked_counts() {
 
 #[test]
 fn a_broker_killed_takes_no_knowledge_with_it_and_is_met_again() {
-    let kafka = Kafka::start(KAFKA_VERSIONS[0], KafkaOptions::default());
+    let kafka = Kafka::start(KAFKA_VERSIONS[0], KafkaOptions::default().apart([1]));
     let name = kafka.topic("orders", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[]).up();
     let topic = running.find(&name);

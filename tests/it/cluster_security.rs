@@ -27,7 +27,7 @@ pub fn guarded() -> &'static Kafka {
         let options = KafkaOptions {
             sasl: true,
             tls: true,
-            ..KafkaOptions::default()
+            ..KafkaOptions::default().apart([1])
         }
         .property(
             "authorizer.class.name",

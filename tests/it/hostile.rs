@@ -45,20 +45,27 @@ fn assert_closed(connection: &mut Connection) {
 
 /// `bytes` on a fresh connection close it, with a log line of these words; a neighbour lives.
 fn assert_closes(bytes: &[u8], words: &[&str]) {
-    assert_closes_one(&broker_and_proxy(), words, |connection, _| {
-        connection.send_bytes(bytes);
-    });
-    assert_closes_one(&broker_and_proxy(), words, |connection, _| {
-        for byte in bytes {
-            connection.send_bytes(std::slice::from_ref(byte));
-            std::thread::sleep(Duration::from_millis(1));
-        }
-    });
-    // Once Kafka was spoken, TLS or HTTP are nothing but wrong lengths.
-    let words = ["connection closed"];
-    assert_closes_one(&broker_and_proxy(), &words, |connection, broker| {
-        assert_works(connection, broker);
-        connection.send_bytes(bytes);
+    // Side by side: each waits two seconds for a client that does not close its end.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            assert_closes_one(&broker_and_proxy(), words, |connection, _| {
+                connection.send_bytes(bytes);
+            });
+        });
+        scope.spawn(|| {
+            assert_closes_one(&broker_and_proxy(), words, |connection, _| {
+                for byte in bytes {
+                    connection.send_bytes(std::slice::from_ref(byte));
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+            });
+        });
+        // Once Kafka was spoken, TLS or HTTP are nothing but wrong lengths.
+        let words = ["connection closed"];
+        assert_closes_one(&broker_and_proxy(), &words, |connection, broker| {
+            assert_works(connection, broker);
+            connection.send_bytes(bytes);
+        });
     });
 }
 

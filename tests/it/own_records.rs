@@ -214,7 +214,7 @@ fn write_on(producer: &Producer, topic: &str, from: usize, count: usize) -> Vec<
 
 #[test]
 fn a_leader_that_is_killed_or_paused_costs_no_record_and_doubles_none() {
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::nodes(3));
+    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::nodes(3).apart(1..=3));
     let topic = unique("own-moved");
     kafka.create_topic(&topic, 1, 3, &[("min.insync.replicas", "2")]);
     let running = running(&kafka).up();

@@ -167,7 +167,9 @@ fn nothing_is_lost_doubled_or_judged_wrongly_and_nothing_grows_over_an_hour() {
 impl World {
     fn new() -> Self {
         // A broker that is stopped longer than this is taken for dead: sometimes, then.
-        let options = KafkaOptions::nodes(BROKERS).property("broker.session.timeout.ms", "6000");
+        let options = KafkaOptions::nodes(BROKERS)
+            .apart(1..=BROKERS)
+            .property("broker.session.timeout.ms", "6000");
         let kafka = Kafka::start("4.4.0", options);
         let stem = unique("soak");
         let safe = ("min.insync.replicas", "2");

@@ -95,7 +95,7 @@ fn a_killed_broker_comes_back_with_what_it_stored_and_another_can_join() {
         KafkaOptions {
             sasl: true,
             tls: true,
-            ..KafkaOptions::nodes(3)
+            ..KafkaOptions::nodes(3).apart([2])
         },
     );
     let topic = kafka.create_topic("kept", 3, 3, &[("min.insync.replicas", "2")]);

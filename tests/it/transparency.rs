@@ -29,7 +29,7 @@ fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
 fn trio() -> MutexGuard<'static, (Kafka, Sizegate)> {
     static TRIO: OnceLock<Mutex<(Kafka, Sizegate)>> = OnceLock::new();
     let start = || {
-        let kafka = Kafka::start("4.4.0", KafkaOptions::nodes(3));
+        let kafka = Kafka::start("4.4.0", KafkaOptions::nodes(3).apart([2]));
         let sizegate = Sizegate::start(&kafka, "");
         Mutex::new((kafka, sizegate))
     };
@@ -436,7 +436,7 @@ fn two_proxies_with_the_same_configuration_tell_clients_the_same_addresses_apart
 
 #[test]
 fn a_start_while_kafka_is_down_waits_says_so_and_becomes_ready_when_it_comes() {
-    let kafka = Kafka::start("4.3.0", KafkaOptions::default());
+    let kafka = Kafka::start("4.3.0", KafkaOptions::default().apart([1]));
     kafka.kill(1);
     let sizegate = Sizegate::before(&kafka.bootstrap()).start_unready();
     let said = eventually(PATIENCE, "/readyz says why not", || {

@@ -1,5 +1,7 @@
 //! Real Kafka brokers (KRaft, combined roles), on free ports of 127.0.0.1, in folders of their own.
 
+mod host;
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs;
@@ -14,6 +16,7 @@ use super::certs::Certs;
 use super::client::{Connection, Topic};
 use super::process::{Supervised, new_dir};
 use super::{admin, eventually, lock, ports, programs, unique};
+use host::Guest;
 
 /// Users of a broker with `sasl`: PLAIN.
 pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
@@ -39,6 +42,9 @@ pub struct KafkaOptions {
     pub tls: bool,
     /// Further lines of server.properties, which win over ours.
     pub properties: Vec<(String, String)>,
+    /// The nodes with a process of their own: only they can be killed or paused, and have a log. Others share a JVM with
+    /// the nodes of other tests.
+    pub apart: Vec<i32>,
 }
 
 impl Default for KafkaOptions {
@@ -48,6 +54,7 @@ impl Default for KafkaOptions {
             sasl: false,
             tls: false,
             properties: Vec::new(),
+            apart: Vec::new(),
         }
     }
 }
@@ -59,6 +66,12 @@ impl KafkaOptions {
             nodes,
             ..Self::default()
         }
+    }
+
+    /// With a process of its own for each of these nodes.
+    pub fn apart(mut self, ids: impl IntoIterator<Item = i32>) -> Self {
+        self.apart.extend(ids);
+        self
     }
 
     /// With one more line of server.properties.
@@ -115,14 +128,23 @@ struct Node {
     is_controller: bool,
     /// Kept over kills; removed with the cluster.
     dir: PathBuf,
-    process: Mutex<Option<Supervised>>,
+    /// `None` while it is down.
+    life: Mutex<Option<Life>>,
 }
+
+/// Where a node runs.
+enum Life {
+    Apart(Supervised),
+    Hosted(Guest),
+}
+
+const NOT_APART: &str = "only a node that is up and in KafkaOptions::apart has a process";
 
 const PORTS_A_NODE: u16 = 5;
 
 impl Node {
     fn is_up(&self) -> bool {
-        self.process.lock().unwrap().is_some()
+        lock(&self.life).is_some()
     }
 }
 
@@ -142,7 +164,7 @@ impl Kafka {
             first_port: port(*id),
             is_controller: true,
             dir: new_dir(&format!("kafka-{id}")),
-            process: Mutex::new(None),
+            life: Mutex::new(None),
         });
         let nodes: Vec<Node> = nodes.collect();
         let certs = options
@@ -181,7 +203,9 @@ impl Kafka {
         if let Some(kafka) = shared.get(version) {
             return kafka;
         }
-        let kafka = Box::leak(Box::new(Self::start(version, KafkaOptions::default())));
+        // Apart, because tests send it what may take all of its memory.
+        let options = KafkaOptions::default().apart([1]);
+        let kafka = Box::leak(Box::new(Self::start(version, options)));
         kafka.is_shared = true;
         shared.insert(version.to_string(), kafka);
         kafka
@@ -244,15 +268,16 @@ impl Kafka {
 
     /// What a node logged so far.
     pub fn log(&self, id: i32) -> String {
+        assert!(self.options.apart.contains(&id), "{NOT_APART}");
         fs::read_to_string(self.find(id).dir.join("stdout")).unwrap_or_default()
     }
 
     /// Kills a node as a power cut would.
     pub fn kill(&self, id: i32) {
-        let process = self.find(id).process.lock().unwrap().take();
-        process
-            .unwrap_or_else(|| panic!("node {id} is down already"))
-            .kill();
+        let Some(Life::Apart(process)) = lock(&self.find(id).life).take() else {
+            panic!("node {id}: {NOT_APART}");
+        };
+        process.kill();
     }
 
     /// Stops a node without ending it, as a long pause of its garbage collector would.
@@ -266,8 +291,10 @@ impl Kafka {
     }
 
     fn signal(&self, id: i32, name: &str) {
-        let process = self.find(id).process.lock().unwrap();
-        process.as_ref().expect("a node that is up").signal(name);
+        let Some(Life::Apart(process)) = &*lock(&self.find(id).life) else {
+            panic!("node {id}: {NOT_APART}");
+        };
+        process.signal(name);
     }
 
     /// Starts a killed node again, on its old ports and data, and waits until it serves.
@@ -287,7 +314,7 @@ impl Kafka {
             first_port: ports::free_ports(PORTS_A_NODE),
             is_controller: false,
             dir: new_dir(&format!("kafka-{id}")),
-            process: Mutex::new(None),
+            life: Mutex::new(None),
         };
         self.launch(&node);
         self.wait_until_up(&node, 1);
@@ -350,7 +377,20 @@ impl Kafka {
 
     fn launch(&self, node: &Node) {
         fs::write(node.dir.join("server.properties"), self.properties(node)).unwrap();
-        let mut command = Command::new(programs::repo().join("scripts/kafka-node.sh"));
+        let life = if self.options.apart.contains(&node.id) {
+            let command = self.script("kafka-node.sh", node);
+            Life::Apart(Supervised::spawn(&command, &node.dir))
+        } else {
+            let formatted = self.script("kafka-format.sh", node).output().unwrap();
+            assert!(formatted.status.success(), "{formatted:?}");
+            Life::Hosted(Guest::launch(&self.version, &node.dir))
+        };
+        *lock(&node.life) = Some(life);
+    }
+
+    /// A script that formats this node's folder.
+    fn script(&self, name: &str, node: &Node) -> Command {
+        let mut command = Command::new(programs::repo().join("scripts").join(name));
         command
             .arg(&self.version)
             .arg(&node.dir)
@@ -367,12 +407,15 @@ impl Kafka {
             ]
             .join("\n"),
         );
-        *node.process.lock().unwrap() = Some(Supervised::spawn(&command, &node.dir));
+        command
     }
 
     fn wait_until_up(&self, node: &Node, starts: usize) {
-        let process = node.process.lock().unwrap();
-        let process = process.as_ref().unwrap();
+        let life = lock(&node.life);
+        let process = match life.as_ref().unwrap() {
+            Life::Apart(process) => process,
+            Life::Hosted(guest) => return guest.wait_until_up(),
+        };
         eventually(START_LIMIT, &format!("node {} serves", node.id), || {
             if process.stdout().matches(READY).count() >= starts {
                 return Some(());
@@ -516,9 +559,10 @@ impl Kafka {
 impl Drop for Kafka {
     fn drop(&mut self) {
         for node in &self.nodes {
-            // Kills it and removes its folder; of a node that a test killed, the folder is left.
-            drop(lock(&node.process).take());
-            let _ = fs::remove_dir_all(&node.dir);
+            // One that is up takes its folder with it.
+            if lock(&node.life).take().is_none() {
+                let _ = fs::remove_dir_all(&node.dir);
+            }
         }
     }
 }

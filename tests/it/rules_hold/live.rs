@@ -25,12 +25,12 @@ pub const DESCRIBE: i8 = 8;
 pub const DESCRIBE_CONFIGS: i8 = 10;
 
 /// A cluster that guards itself: ANONYMOUS, on the plain listener, may do anything; alice produces, and the proxy asks as
-/// carol.
+/// carol. All nodes but the first can be paused.
 pub fn guarded(nodes: i32) -> Kafka {
     let options = KafkaOptions {
         nodes,
         sasl: true,
-        ..KafkaOptions::default()
+        ..KafkaOptions::default().apart(2..=nodes)
     }
     .property(
         "authorizer.class.name",
