@@ -187,7 +187,7 @@ async fn climb_all(
 ) -> Result<Vec<(Rung, Refuser, Refuser)>, String> {
     let learned = shared.cluster.find_topic(name).await;
     if let Lookup::Found(topic) = &learned {
-        // A topic of our own is known a moment before its limits are. Without the right to read them there are none.
+        // A topic is known a moment before its limits are. Without the right to read them there are none.
         let _ = shared
             .cluster
             .read_limits(topic, None, Duration::ZERO)

@@ -13,11 +13,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 
-use super::Cluster;
 use super::call_error::CallError;
 use super::link::Link;
 use super::responses::failure_name;
 use super::survey::{CALL_DEADLINE, OPEN_DEADLINE};
+use super::{Cluster, LimitsUnread, Lookup};
 use crate::error_code::{LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::net::deadline_in;
 
@@ -36,7 +36,8 @@ pub struct ProbeResponse {
 }
 
 impl Cluster {
-    /// Creates a topic of one partition with the cluster's defaults. `Err` inside: the broker's error and words.
+    /// Creates a topic of one partition with the cluster's defaults, and waits until it is known. `Err` inside: the
+    /// broker's error and words.
     ///
     /// # Errors
     /// No broker answered.
@@ -53,7 +54,28 @@ impl Cluster {
         let found = response.topics.first();
         let code = found.map_or(-1, |topic| topic.error_code);
         let words = found.and_then(|topic| topic.error_message.as_ref());
+        if code == 0 {
+            self.wait_until_known(name).await;
+        }
         Ok(outcome(code, words))
+    }
+
+    /// The cluster says yes before its brokers have heard of a topic: until then they deny it, or its configs.
+    async fn wait_until_known(&self, name: &str) {
+        for _ in 0..SETTLING {
+            let is_denied = match self.find_topic(name).await {
+                Lookup::Found(topic) => {
+                    let limits = self.read_limits(&topic, None, Duration::ZERO).await;
+                    limits == Err(LimitsUnread::Gone)
+                }
+                Lookup::Absent => true,
+                Lookup::Hidden | Lookup::Unreachable => false,
+            };
+            if !is_denied {
+                return;
+            }
+            sleep(PAUSE).await;
+        }
     }
 
     /// Deletes it.

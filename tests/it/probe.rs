@@ -4,8 +4,15 @@
 use crate::cluster_security::{WRITE, allow, guarded};
 use crate::support::command::{self, Ran};
 use crate::support::kafka::GRANTED_USER;
-use crate::support::{Connection, Kafka, Sizegate, admin, eventually};
+use crate::support::scripted::{self, Broker, Cluster, Request, Step};
+use crate::support::{Connection, Kafka, Sizegate, admin, eventually, lock};
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::{
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsResponse,
+};
 use serde_json::Value;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 const RULES: &str = "rules: [{name: small, topics: ['*probe*'], limits: {record_bytes: 50000, value_bytes: 40000, key_bytes: 300, headers_bytes: 500}}]";
@@ -97,6 +104,44 @@ fn each_rung_is_refused_by_whom_the_limits_say_and_the_topic_is_gone_afterwards(
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_rungs(&ran.json(), 100_000);
     assert!(admin::latest_offset(&kafka.bootstrap(), &topic, 0) > 10);
+}
+
+/// A cluster says yes to CreateTopics before its brokers have heard of the topic, and of its configs.
+#[test]
+fn a_topic_of_its_own_that_the_broker_hears_of_late_is_probed_at_its_limit() {
+    let (created, looks) = (Mutex::new(None), AtomicUsize::new(0));
+    let script = move |request: &Request, cluster: &Cluster| {
+        let mut cluster = cluster.clone();
+        let response = match ApiKey::try_from(request.api_key).ok()? {
+            ApiKey::CreateTopics => {
+                let name = request.decode::<CreateTopicsRequest>().topics[0]
+                    .name
+                    .to_string();
+                *lock(&created) = Some(name);
+                let done = vec![CreatableTopicResult::default()];
+                request.response(&CreateTopicsResponse::default().with_topics(done))
+            }
+            ApiKey::DeleteTopics => request.response(&DeleteTopicsResponse::default()),
+            ApiKey::Metadata | ApiKey::DescribeConfigs => {
+                let name = lock(&created).clone()?;
+                // Of the first three looks only the second finds it.
+                if ![0, 2].contains(&looks.fetch_add(1, Ordering::SeqCst)) {
+                    cluster.topics[0].topic.name = name;
+                }
+                scripted::sound(request, &cluster)?
+            }
+            _ => return None,
+        };
+        Some(vec![Step::Send(response)])
+    };
+    let broker = Broker::start_behind(&[("before", 1, 7_000)], |_, _| None, script);
+    let yaml = format!("cluster: {{bootstrap_servers: ['{}']}}", broker.bootstrap());
+    let arguments = ["probe", "--output=json", "--through", &broker.bootstrap()];
+    let ran = command::sizegate(&arguments, &yaml);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let rung = &ran.json()["rungs"][0];
+    assert_eq!(rung["gate"], "batch", "{ran:?}");
+    assert_eq!(rung["limit_bytes"], 7_000, "{ran:?}");
 }
 
 #[test]

@@ -420,6 +420,8 @@ fn api_versions() -> ApiVersionsResponse {
         (ApiKey::Metadata, 0, 13),
         (ApiKey::SaslHandshake, 0, 1),
         (ApiKey::ApiVersions, 0, 4),
+        (ApiKey::CreateTopics, 2, 7),
+        (ApiKey::DeleteTopics, 1, 6),
         (ApiKey::DescribeConfigs, 1, 4),
     ];
     let keys = keys.map(|(key, min, max)| {
