@@ -245,6 +245,17 @@ pub(super) const fn words(library: Library, fate: SendError) -> &'static str {
     }
 }
 
+/// [`words`] for a connection that was closed, quoted. Two libraries pass on the system's words where they were still
+/// writing, as they are when a request is larger than the sockets' buffers.
+pub(super) fn quoted_for_closed(library: Library) -> String {
+    let while_writing = match library {
+        Library::Kafkajs => " (while it still writes: “EPIPE” or “ECONNRESET”)",
+        Library::Sarama => " (while it still writes: “broken pipe” or “connection reset by peer”)",
+        _ => "",
+    };
+    format!("“{}”{while_writing}", words(library, SendError::Closed))
+}
+
 /// The Produce version that a library speaks with a recent broker, and its client id unless one is set.
 const fn speaks(library: Library) -> (i16, &'static str) {
     match library {

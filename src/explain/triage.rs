@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use self::families::{Excess, joined};
 use super::checks::{Check, CheckOutcome, Party};
-use super::clients::{BUFFER_MEMORY, SendError, own_words, words};
+use super::clients::{BUFFER_MEMORY, SendError, own_words, quoted_for_closed, words};
 use super::limits::{GateLimit, Role};
 use super::text::{fewer_records, is_of_many};
 use super::{EstimatedRecord, Facts, Question};
@@ -146,9 +146,9 @@ impl Triage<'_> {
             };
             let shown = match fate {
                 SendError::Closed => format!(
-                    "“{}” is all that {library} shows of a connection that the broker closes: it sends the request again \
+                    "{} is all that {library} shows of a connection that the broker closes: it sends the request again \
                      until its time is up. Nothing speaks of a size.",
-                    words(library, fate)
+                    quoted_for_closed(library)
                 ),
                 _ if library.shows_texts() => format!(
                     "“{}” are the broker's words (code {}), or “sizegate let … pass, the broker refused it” with \

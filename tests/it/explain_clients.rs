@@ -571,29 +571,31 @@ fn what_clients_show_of_a_connection_that_the_broker_closes_is_what_explain_quot
         "cluster: {{bootstrap_servers: ['{}']}}\nmode: observe\n",
         ground.kafka.bootstrap()
     );
-    let size = SOCKET + 100_000;
-    for (client, program) in [
-        (
-            "java",
-            Program::java("SendSizes", "4.4.0")
-                .arg("values", size)
-                .arg("p.max.request.size", 8 * MIB)
-                // A connection that closes after that has words of its own: a busy machine takes seconds for the first.
-                .arg("p.delivery.timeout.ms", 15_000)
-                .arg("p.request.timeout.ms", 5_000),
-        ),
-        (
-            "librdkafka",
-            Program::python("produce.py")
-                .arg("client", "confluent")
-                .arg("values", size)
-                .arg("c.message.timeout.ms", 4_000),
-        ),
-        ("sarama", Program::go("sarama").arg("values", size)),
-        (
-            "kafkajs",
-            Program::node("kafkajs.js").arg("sends", format!("0:{size}")),
-        ),
+    // What the sockets' buffers may take at once; and more, so that the client is still writing.
+    let (size, long) = (SOCKET + 100_000, 20 * MIB);
+    let java = Program::java("SendSizes", "4.4.0")
+        .arg("values", size)
+        .arg("p.max.request.size", 8 * MIB)
+        // A connection that closes after that has words of its own: a busy machine takes seconds for the first.
+        .arg("p.delivery.timeout.ms", 15_000)
+        .arg("p.request.timeout.ms", 5_000);
+    let librdkafka = Program::python("produce.py")
+        .arg("client", "confluent")
+        .arg("values", size)
+        .arg("c.message.timeout.ms", 4_000);
+    let sarama = |size| {
+        Program::go("sarama")
+            .arg("values", size)
+            .arg("max", 2 * long)
+    };
+    let kafkajs = |size| Program::node("kafkajs.js").arg("sends", format!("0:{size}"));
+    for (client, size, program) in [
+        ("java", size, java),
+        ("librdkafka", size, librdkafka),
+        ("sarama", size, sarama(size)),
+        ("sarama", long, sarama(long)),
+        ("kafkajs", size, kafkajs(size)),
+        ("kafkajs", long, kafkajs(long)),
     ] {
         let value = format!("--value-bytes={size}");
         let client_of = format!("--client={client}");
@@ -601,7 +603,7 @@ fn what_clients_show_of_a_connection_that_the_broker_closes_is_what_explain_quot
             "explain",
             &topic,
             "--output=json",
-            "--max-request-size=8000000",
+            "--max-request-size=30000000",
             &value,
             &client_of,
         ];
