@@ -113,6 +113,8 @@ await run({
   "a topic opens by a click: limits, sizes with the limit drawn on them, refusals": async (open) => {
     const page = await open();
     await page.getByRole("main").getByRole("link", { name: topic, exact: true }).click();
+    // The view before it is settled too.
+    await page.getByRole("heading", { level: 1, name: topic }).waitFor();
     await settled(page);
     assert.equal(await page.title(), `${topic} · sizegate`);
     assert.equal(await focused(page), topic, "the heading has the focus, so that it is read");
@@ -239,6 +241,7 @@ await run({
     await page.getByLabel("Value", { exact: true }).fill("100000");
     await page.getByLabel("Value", { exact: true }).press("Enter");
     const sizes = page.getByRole("table", { name: "Sizes as it is sent and as a ticket" });
+    await sizes.waitFor();
     const [sent, ticket] = await sizes.getByRole("row").filter({ hasText: "value" }).getByRole("cell").allInnerTexts();
     assert.equal(sent, "100,000");
     assert.ok(Number(ticket.replaceAll(",", "")) < 1_000, ticket);

@@ -951,7 +951,10 @@ async fn shutdown_answers_what_is_in_flight_and_takes_nothing_new() {
         .await
         .expect("it ends")
         .unwrap();
-    let error = TcpStream::connect(address).await.unwrap_err();
+    // A process that another test is starting holds a copy of every socket until it runs its program.
+    let error = crate::support::eventually(PATIENCE, "nobody listens", || {
+        std::net::TcpStream::connect(address).err()
+    });
     assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
 }
 

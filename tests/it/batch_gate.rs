@@ -129,11 +129,12 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
         for (stored, (topic, partition)) in
             expected.iter().zip([(&gated, 0), (&gated, 2), (&free, 1)])
         {
-            assert!(
-                stored_batches(kafka, topic, partition) == *stored,
-                "{}-{partition}",
-                topic.name
-            );
+            // Without acks the proxy closes while the broker may still store.
+            let found = eventually(PATIENCE, "the last neighbours are stored", || {
+                Some(stored_batches(kafka, topic, partition))
+                    .filter(|found| found.len() >= stored.len())
+            });
+            assert!(found == *stored, "{}-{partition}", topic.name);
         }
         for partition in [1, 3] {
             assert_eq!(

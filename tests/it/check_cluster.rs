@@ -2,7 +2,7 @@
 //! commands it gives mend it.
 
 use crate::support::command::{self, Ran, kafka_tool};
-use crate::support::{Connection, Kafka, KafkaOptions, Part, Record, Sizegate, batch};
+use crate::support::{Connection, Kafka, KafkaOptions, Part, Record, Sizegate, admin, batch};
 use serde_json::Value;
 
 const EXIT_FINE: i32 = 0;
@@ -247,6 +247,15 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
     })
     .collect();
     kafka_tool(&commands.join(" && "));
+    // The broker says yes before it knows a change itself; it learns them in their order.
+    crate::support::eventually(
+        std::time::Duration::from_secs(60),
+        "the last is known",
+        || {
+            let (bytes, _) = admin::topic_config(&kafka.bootstrap(), "wide", "max.message.bytes");
+            (bytes != "4194304").then_some(())
+        },
+    );
     let ran = check(&kafka, config, &["--output", "json"]);
     let after = findings(&ran);
     for (rule, topic) in [

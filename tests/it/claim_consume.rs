@@ -616,12 +616,12 @@ fn killed_at_any_moment_it_has_skipped_nothing_that_is_not_in_the_fallback_topic
     let end = values.len() as i64;
     for round in 0..rounds() {
         let mut sizegate = folder.start(kafka, "  grace: 10ms\n");
-        let bootstrap = sizegate.bootstrap();
+        // Here, because the thread may begin after the kill.
+        let mut connection = Connection::open(sizegate.bootstrap());
         std::thread::scope(|scope| {
             let from = next;
             let (seen, topic) = (&mut seen, &topic);
             let reading = scope.spawn(move || {
-                let mut connection = Connection::open(bootstrap.as_str());
                 let mut reached = from;
                 while reached < end {
                     match consume(&mut connection, topic, reached, 1, seen) {
@@ -702,7 +702,9 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
 fn a_fetch_session_is_remembered_and_one_that_was_not_heard_begins_again() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
-    let sizegate = folder.start(kafka, "");
+    // A family of another test that comes or goes would begin every fetch session again.
+    let yaml = format!("families: {{detect: false}}\n{}", folder.yaml(""));
+    let sizegate = Sizegate::start(kafka, &yaml);
     let topics = [kafka.topic("claims", 1, &[]), kafka.topic("claims", 1, &[])];
     let values = [value(200_000, 91), value(200_000, 92)];
     let mut connection = Connection::open(sizegate.bootstrap());

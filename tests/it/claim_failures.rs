@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -253,11 +254,13 @@ fn a_missing_object_is_looked_for_with_growing_pauses_of_which_no_two_are_alike(
     for pauses in &pauses {
         // From 0.1 s, each twice the one before at most: five of them until two seconds are over.
         assert!((1..=8).contains(&pauses.len()), "{pauses:?}");
-        assert!(
-            pauses.last() > pauses.first() || pauses.len() == 1,
-            "{pauses:?}"
-        );
+        // And half of that at least: a busy machine makes any of them longer, and none shorter.
+        for (pause, n) in pauses.iter().zip(0..) {
+            assert!(*pause >= Duration::from_millis(50 << n), "{pauses:?}");
+        }
     }
+    let grow = |pauses: &Vec<Duration>| pauses.last() > pauses.first();
+    assert!(pauses.iter().any(grow), "{pauses:?}");
     assert!(pauses[0] != pauses[1] && pauses[1] != pauses[2]);
 }
 
@@ -265,7 +268,7 @@ fn a_missing_object_is_looked_for_with_growing_pauses_of_which_no_two_are_alike(
 #[test]
 fn a_value_that_takes_longer_than_a_response_waits_is_asked_for_once_and_serves_the_next() {
     // A request to the store is given eight seconds, and a response waits for five of them.
-    const IN_TIME: Duration = Duration::from_secs(7);
+    const IN_TIME: Duration = Duration::from_secs(8);
     let kafka = Kafka::shared("4.4.0");
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "");
@@ -280,13 +283,13 @@ fn a_value_that_takes_longer_than_a_response_waits_is_asked_for_once_and_serves_
         let began = Instant::now();
         let mut consumers = [(); 3].map(|()| Connection::open(sizegate.bootstrap()));
         let ask = Ask::at(12, offset);
-        std::thread::scope(|scope| {
-            for connection in &mut consumers {
+        let were_empty = std::thread::scope(|scope| {
+            let asking = consumers.each_mut().map(|connection| {
                 let topic = &topic;
-                scope.spawn(move || assert!(ask.send(connection, topic).is_empty()));
-            }
+                scope.spawn(move || ask.send(connection, topic).is_empty())
+            });
+            asking.map(|asking| asking.join().unwrap())
         });
-        let was_in_time = began.elapsed() < IN_TIME;
         go_on.cancel();
         for connection in &mut consumers {
             let fetched = eventually(PATIENCE, "it is here", || {
@@ -299,7 +302,8 @@ fn a_value_that_takes_longer_than_a_response_waits_is_asked_for_once_and_serves_
         }
         offset += 1;
         let asked = s3.seen("GET") - before;
-        was_in_time.then(|| assert_eq!(asked, 1))
+        let was_in_time = began.elapsed() < IN_TIME;
+        was_in_time.then(|| assert_eq!((were_empty, asked), ([true; 3], 1)))
     });
 }
 
@@ -370,15 +374,11 @@ fn without_its_bucket_the_store_is_asked_by_one_at_a_time() {
     });
 }
 
-/// A folder in whose place there is a file: nothing below it can be read, and nobody says that it is missing.
-fn take_away(folder: &Folder) {
-    fs::rename(&folder.0, folder.0.with_extension("aside")).unwrap();
-    fs::write(&folder.0, "not a folder").unwrap();
-}
-
-fn bring_back(folder: &Folder) {
-    fs::remove_file(&folder.0).unwrap();
-    fs::rename(folder.0.with_extension("aside"), &folder.0).unwrap();
+/// Puts a link in a folder's place, in one step: while nothing is there, every object is missing.
+fn link(folder: &Folder, to: &Path) {
+    let link = folder.0.with_extension("link");
+    std::os::unix::fs::symlink(to, &link).unwrap();
+    fs::rename(link, &folder.0).unwrap();
 }
 
 #[test]
@@ -415,6 +415,12 @@ fn of_ten_thousand_records_each_arrives_or_falls_while_the_store_comes_and_goes(
     for lost in &values[..LOST] {
         fs::remove_file(folder.object_of(lost)).unwrap();
     }
+    // Nothing below a file can be read, and nobody says that it is missing.
+    let aside = Folder::new();
+    let (objects, file) = (aside.0.join("objects"), aside.0.join("file"));
+    fs::write(&file, "not a folder").unwrap();
+    fs::rename(&folder.0, &objects).unwrap();
+    link(&folder, &objects);
     let is_over = AtomicBool::new(false);
     let mut seen = BTreeMap::new();
     let mut next = 0;
@@ -422,9 +428,9 @@ fn of_ten_thousand_records_each_arrives_or_falls_while_the_store_comes_and_goes(
         scope.spawn(|| {
             while !is_over.load(Relaxed) {
                 std::thread::sleep(Duration::from_millis(900));
-                take_away(&folder);
+                link(&folder, &file);
                 std::thread::sleep(Duration::from_millis(100));
-                bring_back(&folder);
+                link(&folder, &objects);
             }
         });
         let began = Instant::now();

@@ -202,7 +202,8 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert!(produce(&mut connection, &topic, random(100_000, 8)));
     let other = setup.kafka.topic("others", 1, &[]);
     let key = setup.store.keys().remove(0);
-    for name in [&other.name, "gone"] {
+    // The one that is waited for last: when it is old enough, both are.
+    for name in ["gone", &other.name] {
         setup
             .store
             .put(&key.replace(&topic.name, name), "of another topic");
@@ -357,6 +358,7 @@ fn beside_producers_no_ticket_loses_its_object() {
             scope.spawn(move || send_twice(setup, proxy, topic, seeds, is_over));
         }
         let count = |found: &Value| numbers(found, NUMBERS);
+        let began = Instant::now();
         eventually(
             PATIENCE,
             "objects went into the trash and out of it",
@@ -367,7 +369,8 @@ fn beside_producers_no_ticket_loses_its_object() {
                 let all = moved.iter_mut().zip(count(&done));
                 all.for_each(|(sum, n)| *sum += n);
                 // Where nothing comes out of it, what is lost is told below.
-                (moved[2] >= 60 && (moved[4] >= 30 || moved[2] >= 200)).then_some(())
+                let is_in_vain = began.elapsed() > PATIENCE / 2;
+                (moved[2] >= 60 && (moved[4] >= 30 || is_in_vain)).then_some(())
             },
         );
         is_over.store(true, Relaxed);

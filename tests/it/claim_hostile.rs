@@ -25,6 +25,7 @@ use sizegate::vocabulary::Codec;
 
 use crate::claim_consume::batches;
 use crate::claim_elsewhere::redeems;
+use crate::support::admin::fetch_stored;
 use crate::support::client::text;
 use crate::support::process::new_dir;
 use crate::support::scripted::{Broker, Step};
@@ -333,7 +334,11 @@ fn what_bears_no_ticket_goes_out_as_it_came_between_what_does() {
     ];
     let sent: Vec<Bytes> = [&bearing[..1], &others, &bearing[1..]].concat();
     *answer.lock().unwrap() = response(sent.concat().into());
-    let fetched = batches(&fetch(&proxy.address().to_string()).expect("a response"));
+    let fetched = eventually(PATIENCE, "all of it", || {
+        // On a busy machine a response may leave with its first original alone.
+        let fetched = batches(&fetch(&proxy.address().to_string()).expect("a response"));
+        (fetched.len() >= sent.len()).then_some(fetched)
+    });
     assert_eq!(fetched.len(), sent.len());
     for (fetched, sent) in fetched.iter().zip(&sent) {
         if others.contains(sent) {
@@ -475,6 +480,12 @@ fn of_an_aborted_transaction_nothing_is_asked_for_and_nothing_falls() {
         .arg("large", 100)
         .arg("pad", PAD)
         .run();
+    // A commit is acknowledged before its marker is written.
+    eventually(PATIENCE, "the last marker", || {
+        let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
+        let last = BatchHeader::read(&batches(&stored).pop()?).unwrap();
+        last.is_control().then_some(())
+    });
     let of = [("topic", topic.name.as_str())];
     assert!(sizegate.metrics().sum("claim_offloaded_records_total", &of) >= 6.0);
     // The object of what was aborted is gone.

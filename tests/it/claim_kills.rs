@@ -87,7 +87,7 @@ impl Producer {
 
     /// Sends a batch, and waits until the process stands at the step.
     fn stop_at(&self, step: Producing, sizegate: &Sizegate, sent: &Part) {
-        let before = self.s3.objects();
+        let (before, puts_before) = (self.s3.objects(), self.s3.seen("PUT"));
         let labels = [("operation", "put"), ("outcome", "created")];
         let acknowledged = || {
             let metrics = sizegate.metrics();
@@ -117,7 +117,9 @@ impl Producer {
                 eventually(PATIENCE, "so many objects are there", || {
                     let there = self.s3.objects() - before;
                     let acknowledged = acknowledged() - acknowledged_before;
-                    (there == step.leaves().0 && acknowledged == created).then_some(())
+                    // One that the store came upon after the kill would be done.
+                    let are_seen = self.s3.seen("PUT") - puts_before >= 2;
+                    (are_seen && there == step.leaves().0 && acknowledged == created).then_some(())
                 });
             }
             Producing::TicketsSent | Producing::TicketsTaken => self.relay.wait(PATIENCE),

@@ -502,6 +502,15 @@ fn what_waited_behind_others_is_not_refused_by_what_the_broker_said_before() {
     let sent = setting.send(&mut connection, [setting.large(1), many.clone(), many]);
     setting.store.wait_until_held([1]);
     setting.assert_others_work();
+    // Who asks after them is not answered before them: no answer with the old limit is on its way any more.
+    let more = setting.part(batch((0..31).map(|_| Record::of_a(100))).build());
+    assert_eq!(setting.connect("after").produce(9, -1, &[more])[0].code, 10);
+    setting.assert_others_work();
+    // For 5 ms it would be believed.
+    eventually(PATIENCE, "what the broker said is old", || {
+        let age = setting.proxy.shared.cluster.topic("wide")?.limits_age()?;
+        (age > Duration::from_millis(5)).then_some(())
+    });
     limit.store(1_000_000, Ordering::SeqCst);
     setting.store.release([1]);
     for correlation_id in sent {

@@ -295,8 +295,12 @@ fn a_fetch_too_old_to_be_redeemed_ends_its_connection_and_elsewhere_goes_as_ever
         connection.is_closed_within(PATIENCE),
         "neither a ticket nor half an original"
     );
-    let closed = sizegate.metrics();
-    assert!(closed.sum("connections_closed_total", &[]) >= 1.0);
+    // It is counted when both sides have closed.
+    drop(connection);
+    eventually(PATIENCE, "it is counted", || {
+        let why = [("reason", "malformed_request")];
+        (sizegate.metrics().sum("connections_closed_total", &why) >= 1.0).then_some(())
+    });
     // Others of that client go on.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.send_bytes(&fetch_3(&others));

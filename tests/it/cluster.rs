@@ -181,8 +181,9 @@ fn a_broker_killed_takes_no_knowledge_with_it_and_is_met_again() {
     assert!(error.contains(&kafka.bootstrap()), "{error}");
     assert!(!running.cluster.status().is_up);
     assert_eq!(topic.batch_limit(), Some((1_048_588, Source::Broker)));
-    assert_eq!(running.read(&topic, 1), Err(LimitsUnread::Unreachable));
-    assert!(matches!(running.look_up("another"), Lookup::Unreachable));
+    assert_eq!(running.read_once(&topic, 1), Err(LimitsUnread::Unreachable));
+    let another = running.wait(running.cluster.find_topic("another"));
+    assert!(matches!(another, Lookup::Unreachable));
     kafka.restart(1);
     let running = running.up();
     assert!(running.cluster.is_reached());

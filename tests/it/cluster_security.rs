@@ -75,9 +75,12 @@ fn every_sasl_mechanism_authenticates_and_stays_so_beyond_its_session() {
 /// Whether all stay up for so long, and the broker ends no session.
 fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     let expired = || kafka.log(1).matches("expired").count();
+    // One that fell in the last attempt would else fail all the others at once.
+    let are_up = || running.iter().all(|one| one.cluster.status().is_up);
+    eventually(PATIENCE, "all are up", || are_up().then_some(()));
     let (began, before) = (Instant::now(), expired());
     while began.elapsed() < time {
-        if !running.iter().all(|one| one.cluster.status().is_up) {
+        if !are_up() {
             return false;
         }
         std::thread::sleep(Duration::from_millis(50));
@@ -96,7 +99,8 @@ fn a_wrong_password_is_said_with_user_and_mechanism() {
             "{error}"
         );
         assert!(running.cluster.is_reached() && !running.cluster.status().is_up);
-        assert!(matches!(running.look_up("orders"), Lookup::Unreachable));
+        let orders = running.wait(running.cluster.find_topic("orders"));
+        assert!(matches!(orders, Lookup::Unreachable));
     }
 }
 
@@ -258,12 +262,13 @@ fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may
 
     // The rule's own limit holds, and the topic's is the broker's to judge, with our words.
     allow(kafka, "User:alice", &topic.name, WRITE);
-    let mut connection = Connection::open(sizegate.bootstrap());
-    connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
-    let mut send = |values: &[usize]| {
+    let send = |values: &[usize]| {
         let records = batch(values.iter().map(|bytes| Record::of_a(*bytes))).build();
         // Right after CreateAcls the broker may not know of it.
         eventually(PATIENCE, "alice may write", || {
+            // A connection for each: the broker ends one that is older than a session.
+            let mut connection = Connection::open(sizegate.bootstrap());
+            connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
             let sent = [Part::new(&topic, records.clone())];
             let response = connection.produce(9, -1, &sent).remove(0);
             (response.code != TOPIC_AUTHORIZATION_FAILED).then_some(response)
@@ -291,8 +296,11 @@ fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may
     assert_eq!(sizegate.get("/readyz"), (200, "ready\n".to_owned()));
     sizegate.log_line(&["the limits of all topics can be read now"]);
     assert_eq!(sizegate.log().matches(said).count(), 1, "it is said once");
-    let refused = send(&[1_900; 3]);
-    let text = refused.text.unwrap_or_default();
+    // A limit that is not confirmed within 5 s is left to the broker.
+    let text = eventually(PATIENCE, "the limit is confirmed", || {
+        let text = send(&[1_900; 3]).text.unwrap_or_default();
+        (!text.starts_with("sizegate let ")).then_some(text)
+    });
     assert!(text.contains("limit_bytes=5000 source=topic"), "{text}");
 }
 
@@ -318,11 +326,18 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     ]);
     let running = Running::start(&kafka.sasl_tls_bootstrap(), &settings);
     let runtime = crate::control_plane::runtime();
-    let read = || {
+    let read_once = || {
         runtime.block_on(async {
             let mut reader = running.cluster.reader(&topic.name).await?;
             let mut batches = reader.batches(0, 0, 1);
             Ok(batches.next().await?.map(|batch| batch.bytes.len()))
+        })
+    };
+    // A cold broker may take longer for a handshake than it is given.
+    let read = || {
+        eventually(PATIENCE, "a handshake in time", || match read_once() {
+            Err(ReadError::Call(error)) if error.to_string().ends_with("timed out") => None,
+            read => Some(read),
         })
     };
     let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));

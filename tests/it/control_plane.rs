@@ -54,16 +54,20 @@ impl Running {
         self.runtime.block_on(what)
     }
 
+    /// The first error that is not a cold broker's slow handshake.
     pub fn error(&self) -> String {
-        eventually(PATIENCE, "an error", || self.cluster.status().error)
+        eventually(PATIENCE, "an error", || {
+            let error = self.cluster.status().error;
+            error.filter(|error| !error.ends_with("timed out"))
+        })
     }
 
     pub fn look_up(&self, name: &str) -> Lookup {
-        self.runtime.block_on(self.cluster.find_topic(name))
+        answered(|| self.wait(self.cluster.find_topic(name)))
     }
 
     pub fn look_up_id(&self, id: Uuid) -> Lookup {
-        self.runtime.block_on(self.cluster.find_topic_by_id(id))
+        answered(|| self.wait(self.cluster.find_topic_by_id(id)))
     }
 
     pub fn find(&self, name: &str) -> Arc<Topic> {
@@ -73,8 +77,15 @@ impl Running {
         }
     }
 
-    /// Reads the limits now, from this broker.
+    /// Reads the limits now, from this broker; again where it did not answer in time.
     pub fn read(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsUnread> {
+        eventually(PATIENCE, "the broker answers", || {
+            let read = self.read_once(topic, node_id);
+            (read != Err(LimitsUnread::Unreachable)).then_some(read)
+        })
+    }
+
+    pub fn read_once(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsUnread> {
         self.runtime
             .block_on(self.cluster.read_limits(topic, Some(node_id), NOW))
     }
@@ -87,6 +98,13 @@ impl Drop for Running {
             thread.join().unwrap();
         }
     }
+}
+
+/// A question has 5 s, and a busy broker may take longer.
+fn answered(look_up: impl Fn() -> Lookup) -> Lookup {
+    eventually(PATIENCE, "the broker answers", || {
+        Some(look_up()).filter(|found| !matches!(found, Lookup::Unreachable))
+    })
 }
 
 /// One that only answers what it is asked, as commands use it.

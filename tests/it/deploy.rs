@@ -250,7 +250,14 @@ fn systemd_is_told_of_ready_reloading_and_stopping() {
         assert_eq!(hear(), "RELOADING=1");
         assert!(hear().starts_with("READY=1\nSTATUS=the changed configuration has a mistake"));
         sizegate.process().signal("TERM");
-        assert!(hear().starts_with("STOPPING=1\n"));
+        // It may have found the changed file by itself before the signal came: then it reloads twice.
+        let mut heard = hear();
+        for again in ["RELOADING=1", "READY=1\nSTATUS=the changed configuration"] {
+            if heard.starts_with(again) {
+                heard = hear();
+            }
+        }
+        assert!(heard.starts_with("STOPPING=1\n"), "{heard}");
         assert_eq!(sizegate.process().wait(PATIENCE), Some(0));
     }
     fs::remove_dir_all(dir).unwrap();

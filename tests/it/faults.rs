@@ -461,6 +461,10 @@ fn a_client_is_not_idle_while_it_waits_for_us() {
     let listener = ["idle_timeout: 1s", "frame_bytes: 1MiB"];
     let memory = format!("memory: {{budget: 1MiB}}\n{rules}");
     let proxy = Inside::start(&broker, &listener, &memory);
+    // Made before anybody connects: a busy machine takes longer for them than a connection may be idle.
+    let to_decode = [Part::new(&broker.topic("wide"), long_to_decode())];
+    let parts = [part(&broker, "wide", 0, 800_000)];
+    let request = crate::support::client::frame(&produce_request(None, -1, &parts), 9, 77, None);
     // For the control plane, which takes its time.
     let held = broker.hold_control_plane();
     let mut for_knowledge = proxy.connect();
@@ -470,18 +474,20 @@ fn a_client_is_not_idle_while_it_waits_for_us() {
     let all = u32::try_from(decoding.available_permits()).unwrap();
     let turns = decoding.try_acquire_many_owned(all).unwrap();
     let mut for_its_turn = proxy.connect();
-    for_its_turn.send_produce(9, -1, &[Part::new(&broker.topic("wide"), long_to_decode())]);
+    for_its_turn.send_produce(9, -1, &to_decode);
     // For memory.
     let memory = proxy.shared.budget.try_admit(900_000).unwrap();
     let mut for_memory = proxy.connect();
-    let parts = [part(&broker, "wide", 0, 800_000)];
-    let request = crate::support::client::frame(&produce_request(None, -1, &parts), 9, 77, None);
     for_memory.send_bytes(&request[..1000]);
     proxy.wait_for_metric("memory_waits_total", &[], 1.0);
-    std::thread::sleep(Duration::from_secs(3));
-    held.cancel();
-    drop((turns, memory));
-    for_memory.send_bytes(&request[1000..]);
+    std::thread::scope(|scope| {
+        // The rest is on its way before there is memory: from then on its client may be idle.
+        scope.spawn(|| for_memory.send_bytes(&request[1000..]));
+        // Twice the idle timeout, and well within the five seconds that the control plane is waited for.
+        std::thread::sleep(Duration::from_secs(2));
+        held.cancel();
+        drop((turns, memory));
+    });
     for (connection, code) in [(for_knowledge, 10), (for_its_turn, 10), (for_memory, 0)] {
         let mut connection = connection;
         let (_, responses) = connection.receive_produce(9).unwrap();
@@ -494,11 +500,17 @@ fn a_request_is_judged_by_the_rules_it_was_first_judged_by() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let held = broker.hold_control_plane();
+    // What was read within 5 ms is not confirmed.
+    crate::support::eventually(PATIENCE, "the limit is no longer new", || {
+        let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
+        (age > Duration::from_millis(10)).then_some(())
+    });
     let mut connection = proxy.connect();
     // Over a learned limit, which is confirmed first.
     connection.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
-    proxy.wait_for_metric("connections", &[], 1.0);
-    std::thread::sleep(Duration::from_millis(300));
+    crate::support::eventually(PATIENCE, "it is held for that", || {
+        (proxy.shared.budget.held_bytes() > 0).then_some(())
+    });
     proxy.reload("mode: observe");
     held.cancel();
     assert_eq!(connection.receive_produce(9).unwrap().1[0].code, 10);
@@ -564,7 +576,12 @@ fn a_broker_that_nobody_reaches_resets_the_connection_and_says_so() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let address = proxy.address();
+    let dead = broker.cluster.address;
     drop(broker);
+    // A process that another test is starting has a copy of its socket for a moment.
+    crate::support::eventually(PATIENCE, "nobody listens", || {
+        TcpStream::connect(dead).err()
+    });
     let mut connection = Connection::open(address);
     connection.send(&MetadataRequest::default(), 9);
     let ended = connection.stream().read(&mut [0]).unwrap_err();

@@ -928,7 +928,13 @@ fn a_sink_task_of_connect_that_fails_and_is_restarted_or_rewinds_is_found() {
     // Nobody restarts the other one yet: it was served once.
     assert_eq!(found(&sizegate, &topics[0]), []);
     let task = "/connectors/sink-fail/tasks/0";
+    let mut batches = 0.0;
     for _ in 0..3 {
+        // Until it has started again, its status is that of its last failure.
+        batches = eventually(patience, "the task is served", || {
+            let now = metric(&sizegate, "fetch_batch_bytes_count", &topics[0]);
+            (now > batches).then_some(now)
+        });
         eventually(patience, "the task failed", || {
             let status = crate::support::http::get(rest, &format!("{task}/status")).ok()?;
             status.1.contains("FAILED").then_some(())

@@ -151,6 +151,13 @@ fn exists(kafka: &Kafka, topic: &str) -> bool {
     crate::support::admin::metadata(&mut connection, &[topic]).topics[0].error_code == 0
 }
 
+/// Waits until the broker knows a topic that was created.
+fn appears(kafka: &Kafka, topic: &str) {
+    eventually(PATIENCE, &format!("{topic} is there"), || {
+        exists(kafka, topic).then_some(())
+    });
+}
+
 fn is_refused((code, text): &Told, parts: &[&str]) {
     assert_eq!(*code, 44, "{text}");
     for part in parts {
@@ -371,6 +378,7 @@ fn what_is_inherited_counts_for_deletions_and_new_topics() {
     );
     is_refused(&create(c, 7, &[(&name, &[(max, None)])])[0], &[inherits]);
     assert_eq!(create(c, 7, &[(&name, &[(max, Some("70000"))])])[0].0, 0);
+    appears(kafka, &name);
     // It exists: no rule is broken by a topic that is not created.
     let again = create(c, 7, &[(&name, &[(max, Some("1"))])]).remove(0);
     assert_eq!(again, (36, format!("Topic '{name}' already exists.")));
@@ -607,10 +615,13 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         ] {
             let told = set(c, topic, &[(0, MAX, Some(bytes))]);
             assert_eq!(told.0, 0, "{topic} {bytes}: {told:?}");
+            // The next is judged by what the broker tells, and a busy one is behind for longer than sizegate waits.
+            becomes(kafka, topic, MAX, bytes);
         }
         for topic in [&main, &dlt] {
             let told = set(c, topic, &[(0, "compression.type", Some("gzip"))]);
             assert_eq!(told.0, 0, "{topic}: {told:?}");
+            becomes(kafka, topic, "compression.type", "gzip");
         }
         // Both in one request: what one would open the other closes.
         let told = change(
@@ -623,6 +634,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             false,
         );
         assert_eq!((told[0].0, told[1].0), (0, 0), "{told:?}");
+        becomes(kafka, &main, MAX, "900000");
         // A new member is judged by its name: beside its main topic, and with it.
         let retry = format!("{main}-retry-1");
         let told = create(
@@ -649,6 +661,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             )],
         );
         assert_eq!(told[0].0, 0, "{told:?}");
+        appears(kafka, &retry);
         // What is wrong already may stay, and may get better; it may not get worse.
         kafka.alter_topic_config(&retry, &[(MAX, Some("100000"))]);
         assert_eq!(set(c, &retry, &[(0, MAX, Some("200000"))]).0, 0);
@@ -756,6 +769,13 @@ fn sizegate(args: &[&str], file: &std::path::Path) -> (Option<i32>, String) {
     )
 }
 
+/// The JSON in what it printed: where the cluster takes a while, standard error says so behind it.
+fn json_in(said: &str) -> serde_json::Value {
+    let mut values = serde_json::Deserializer::from_str(said).into_iter();
+    let first = values.next().and_then(Result::ok);
+    first.unwrap_or_else(|| panic!("no JSON: {said}"))
+}
+
 #[test]
 fn explain_tells_beforehand_what_the_proxy_would_say() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
@@ -828,7 +848,7 @@ fn explain_tells_beforehand_what_the_proxy_would_say() {
         ],
         &file,
     );
-    let json: serde_json::Value = serde_json::from_str(&said).unwrap();
+    let json = json_in(&said);
     assert_eq!(json["verdict"], "refused");
     // And what is in force is explained.
     let (_, said) = sizegate(&["explain", &governed], &file);
@@ -851,7 +871,7 @@ fn check_finds_topics_that_have_what_their_rule_forbids() {
     );
     let (exit, said) = sizegate(&["check", "--cluster", "--output", "json"], &file);
     assert_eq!(exit, Some(1), "{said}");
-    let json: serde_json::Value = serde_json::from_str(&said).unwrap();
+    let json = json_in(&said);
     let findings = json["findings"].as_array().unwrap();
     let broken: Vec<_> = findings
         .iter()

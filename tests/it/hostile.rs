@@ -140,6 +140,8 @@ fn a_head_that_never_comes_to_its_end_closes_the_connection() {
     for (nth, head) in heads.iter().enumerate() {
         let mut connection = proxy.connect();
         if nth % 2 == 1 {
+            // Of those with one client id only the first to be closed has a line, whichever that is.
+            connection.client_id = Some(format!("stalled-{nth}"));
             assert_works(&mut connection, &broker);
         }
         connection.send_bytes(head);
@@ -154,7 +156,7 @@ fn a_head_that_never_comes_to_its_end_closes_the_connection() {
     stalled.push(dripping);
     stalled.iter_mut().for_each(assert_closed);
     proxy.wait_for_metric("connections_closed_total", &[("reason", "head_late")], 7.0);
-    proxy.log_line(&stalled[0], &["head_late"]);
+    proxy.log_line(&stalled[1], &["head_late"]);
 }
 
 #[test]

@@ -36,6 +36,11 @@ fn guarded() -> &'static Kafka {
         .property(
             "connections.max.reauth.ms",
             &REAUTHENTICATE.as_millis().to_string(),
+        )
+        // But for PLAIN: raw connections do not authenticate again.
+        .property(
+            "listener.name.sasl.plain.connections.max.reauth.ms",
+            "600000",
         );
         Kafka::start(KAFKA_VERSIONS[1], options)
     })

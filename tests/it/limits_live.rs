@@ -357,6 +357,8 @@ fn a_topic_created_anew_has_its_new_limit() {
             .ok()
         });
         assert_ne!(first.id, second.id);
+        // A broker names the new one before it has let go of the old one's log.
+        applies(kafka, &second, 5_000);
         for (version, topic) in [(8, &second), (13, &second), (8, &second)] {
             let response = produce(&mut connection, version, topic, 4_000);
             assert_eq!(response.code, 0, "v{version}: {response:?}");

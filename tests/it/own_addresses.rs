@@ -181,14 +181,15 @@ fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
         });
         closed.sum()
     };
-    assert!(closed() >= 1.0);
-    let lines: usize = proxies
-        .iter()
-        .map(|sizegate| {
+    // A connection is counted, and then logged, when both of its sides have closed.
+    let lines = eventually(PATIENCE, "the connection that came back is logged", || {
+        let lines = proxies.iter().map(|sizegate| {
             let log = sizegate.log();
             log.matches("the client is this sizegate itself").count()
-        })
-        .sum();
+        });
+        Some(lines.sum::<usize>()).filter(|lines| *lines > 0)
+    });
+    assert!(closed() >= 1.0);
     assert!((1..=2).contains(&lines), "{lines}");
     // A client makes a few connections, and none is left.
     for port in [one, two] {

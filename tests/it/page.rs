@@ -35,6 +35,8 @@ const EVENTS: &str = "library.events";
 const PAYMENTS: &str = "payments";
 /// A guard against hanging.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// The same for all checks of a browser: on a busy machine they take minutes.
+const BROWSING: Duration = Duration::from_secs(900);
 const REMEDY: &str = "Put the document in the object store and its address in the event: https://wiki.example/events";
 
 /// Runs where a page makes markup of text, or an attribute of it.
@@ -254,6 +256,7 @@ fn a_person_on_call_finds_their_way_in_a_real_browser() {
         .arg("loans", LOANS)
         .arg("returns", RETURNS)
         .arg("deposits", DEPOSITS)
+        .limit(BROWSING)
         .run();
     drop(waiting);
     assert_all_passed(&output, 16);
@@ -309,7 +312,17 @@ fn take_pictures(url: &str) {
 async fn a_thousand_topics_stay_usable_and_hostile_names_stay_words() {
     let shutdown = CancellationToken::new();
     let bind = SocketAddr::from(([127, 0, 0, 1], 0));
-    let (address, serving) = admin::serve(bind, crowd(), shutdown.clone()).await.unwrap();
+    let crowd = crowd();
+    let metrics = Arc::clone(&crowd.metrics);
+    // Who has not asked for a minute waits no more.
+    let waiting = tokio::spawn(async move {
+        let mut asks = tokio::time::interval(Duration::from_secs(1));
+        loop {
+            asks.tick().await;
+            metrics.claims().hold((HOSTILE.into(), 0, 7));
+        }
+    });
+    let (address, serving) = admin::serve(bind, crowd, shutdown.clone()).await.unwrap();
     let server = tokio::spawn(serving);
     let output = tokio::task::spawn_blocking(move || {
         Program::browser("crowd.mjs")
@@ -318,6 +331,7 @@ async fn a_thousand_topics_stay_usable_and_hostile_names_stay_words() {
             .run()
     });
     let output = output.await.unwrap();
+    waiting.abort();
     shutdown.cancel();
     server.await.unwrap();
     assert_all_passed(&output, 6);

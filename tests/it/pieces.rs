@@ -229,14 +229,16 @@ fn clients(in_pieces: &InPieces, proxy: &Inside) -> Vec<Waiting> {
         };
         let (first, second, third) = (expected(1), expected(2), expected(3));
         for (nth, at) in cuts(first.len()).into_iter().enumerate() {
-            let mut connection = proxy.connect();
-            connection.send_bytes(&request(kind, broker, 1, &format!("cut-{at}")));
+            let mut requests = request(kind, broker, 1, &format!("cut-{at}"));
             let mut expected = vec![first.clone()];
             if nth % 2 == 1 {
-                connection.send_bytes(&request(kind, broker, 2, "whole"));
-                connection.send_bytes(&request(kind, broker, 3, "whole"));
+                requests.extend(request(kind, broker, 2, "whole"));
+                requests.extend(request(kind, broker, 3, "whole"));
                 expected.extend([second.clone(), third.clone()]);
             }
+            // In one piece: when the broker has the first, the proxy has read them all.
+            let mut connection = proxy.connect();
+            connection.send_bytes(&requests);
             clients.push(Waiting {
                 name: format!("{kind} cut at {at}"),
                 connection,
@@ -300,9 +302,12 @@ fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
     let proxy = Inside::start(&in_pieces.broker, &[&idle], "");
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
-    std::thread::sleep(IDLE * 2);
-    in_pieces.go_on.cancel();
-    assert_all_get_everything(clients, false);
+    std::thread::scope(|scope| {
+        // They read from now on: one that is slow to begin when the rest comes would be idle itself.
+        scope.spawn(|| assert_all_get_everything(clients, false));
+        std::thread::sleep(IDLE * 2);
+        in_pieces.go_on.cancel();
+    });
 }
 
 #[test]

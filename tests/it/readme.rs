@@ -281,10 +281,11 @@ fn what_it_prints(line: &str) -> String {
     let python = programs::script("python-env.sh", &[]);
     let kcat = programs::script("kcat.sh", &[]);
     let folders = [python, kcat].map(|program| folder_of(&program));
+    // The console producer sends again what is not answered within 1.5 s, and would be refused twice.
     let script = format!(
         "kafka() {{ {} \"org.apache.kafka.tools.$@\"; }}\n\
          kafka-topics.sh() {{ kafka TopicCommand \"$@\"; }}\n\
-         kafka-console-producer.sh() {{ kafka ConsoleProducer \"$@\"; }}\n\
+         kafka-console-producer.sh() {{ kafka ConsoleProducer --request-timeout-ms 30000 \"$@\"; }}\n\
          export PATH='{}':$PATH\n{line}\n",
         programs::java_line("4.4.0", "tools"),
         folders.join(":"),

@@ -175,8 +175,10 @@ fn a_storm_is_summarised_and_what_was_counted_is_written_before_it_ends() {
     );
     let last = sizegate.json("/api/v1/refusals?limit=1")["refusals"][0]["id"].clone();
     assert_eq!(group["last_id"], last);
+    // Going down it waits two seconds for the broker: these are for the summary alone, which may be stored later.
+    wait_for(kafka, &refusals, 60);
     assert_eq!(sizegate.terminate(), 0);
-    let told = records(kafka, &refusals);
+    let told = wait_for(kafka, &refusals, 61);
     let of_kind = |kind: &str| told.iter().filter(|(_, json)| json["kind"] == kind).count();
     // A minute may have passed on a slow machine: what was counted then came in a summary of its own.
     assert_eq!(of_kind("refusal"), 60);

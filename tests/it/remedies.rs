@@ -464,7 +464,9 @@ fn who_follows_a_refusals_remedy_is_not_refused_again() {
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &many.name)
             .arg("values", ["1000"; 15].join(","))
-            .arg("together", true);
+            .arg("together", true)
+            // Ended by a flush, when all are in the batch.
+            .arg("linger", 20_000);
         for (key, value) in more {
             program = program.arg(key, value);
         }
@@ -638,6 +640,8 @@ fn who_follows_explain_is_not_refused_again() {
         for (((key, ..), topic), needed) in keys.iter().zip(&topics).zip(&needed) {
             kafka.alter_topic_config(&topic.name, &[(key, Some(&(needed - less).to_string()))]);
         }
+        // A broker tells a setting before its log goes by it, and takes up the next change only after that.
+        kafka.topic("next", 1, &[]);
         assert_eq!(fates(), expected, "{needed:?} less {less}");
     }
     // A batch of many: the producer.

@@ -149,9 +149,26 @@ fn assert_served(output: &Output) {
     assert_eq!(fates, [true, false, true], "{output:?}");
 }
 
+/// Waits until the control plane has its connection to the topic's leader: a cold broker's handshake takes longer than a
+/// learned limit is waited for, and then the broker judges.
+fn wait_until_limits_are_confirmed(sizegate: &Sizegate) {
+    let topic = topic();
+    let known = admin::metadata(&mut Connection::open(guarded().node(1)), &[&topic.name]);
+    let leader = sizegate.node(known.topics[0].partitions[0].leader_id.0);
+    let part = Part::new(topic, batch_of_bytes(6_000).build());
+    let request = frame(&produce_request(None, -1, &[part]), 9, 1, None);
+    eventually(PATIENCE, "sizegate itself refuses", || {
+        let mut tls = Tls::open(&leader, "localhost", Some("client"));
+        let response = ask(&mut tls.stream, &request, || ());
+        let said = String::from_utf8_lossy(&response);
+        said.contains("sizegate refused ").then_some(())
+    });
+}
+
 #[test]
 fn java_is_served_over_mutual_tls_1_2_and_1_3_on_both_sides() {
     let sizegate = both_sides();
+    wait_until_limits_are_confirmed(sizegate);
     for version in ["TLSv1.2", "TLSv1.3"] {
         let output = java(&sizegate.bootstrap(), Some("client"))
             .arg("p.ssl.protocol", version)

@@ -91,14 +91,15 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         );
         assert!(text.starts_with(&judged), "{text}");
 
-        let read = java("ReadAll", version, sizegate)
-            .arg("topic", &topic.name)
-            .arg("p.isolation.level", "read_committed")
-            .run();
-        assert_eq!(
-            values(&read),
-            [1, 2, 3, 4].map(|n| format!("committed-{n}"))
-        );
+        // A commit is acknowledged before its marker is written.
+        let read = eventually(PATIENCE, "the last commit can be read", || {
+            let read = java("ReadAll", version, sizegate)
+                .arg("topic", &topic.name)
+                .arg("p.isolation.level", "read_committed")
+                .run();
+            Some(values(&read)).filter(|read| read.iter().any(|value| value == "committed-4"))
+        });
+        assert_eq!(read, [1, 2, 3, 4].map(|n| format!("committed-{n}")));
     }
 }
 
@@ -236,6 +237,14 @@ fn clients_authenticate_through_the_proxy_with_plain_and_scram_and_a_wrong_passw
                 "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
             ))
             .start();
+        // A cold broker may take longer to let the control plane in than a learned limit is waited for.
+        eventually(PATIENCE, "sizegate itself refuses", || {
+            let mut connection = Connection::open(sizegate.node(1));
+            connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
+            let part = Part::new(&topic, batch_of_bytes(6_000).build());
+            let text = connection.produce(9, -1, &[part]).remove(0).text?;
+            text.starts_with("sizegate refused ").then_some(())
+        });
         let send = |sizegate: &Sizegate, mechanism: &str, user: &str, password: &str| {
             let login = if mechanism == "PLAIN" {
                 "plain.Plain"

@@ -37,6 +37,7 @@ public final class AdminOps {
 
             admin.createTopics(List.of(new NewTopic(topic, 2, (short) 1).configs(Map.of("max.message.bytes", "5000"))))
                 .all().get();
+            await(() -> admin.listTopics().names().get().contains(topic));
             Cli.line("step", "createTopics", "listed", admin.listTopics().names().get().contains(topic));
 
             await(() -> admin.describeTopics(List.of(topic)).topicNameValues().get(topic).get().partitions().size() == 2);

@@ -200,7 +200,10 @@ public final class Returning {
                     }
                     Thread.sleep(2 * Long.parseLong(cli.get("p.max.poll.interval.ms")));
                     try {
-                        commit(consumer, record.offset() + 1);
+                        // A thread of its own takes it out of its group, and may be late: until then it keeps its place.
+                        while (true) {
+                            commit(consumer, 0);
+                        }
                     } catch (CommitFailedException e) {
                         failed++;
                     }
@@ -243,6 +246,7 @@ public final class Returning {
 
     private static int together(String mode, boolean withGroups) throws InterruptedException {
         CountDownLatch ready = new CountDownLatch(times);
+        CountDownLatch done = new CountDownLatch(times);
         Thread[] threads = new Thread[times];
         for (int i = 0; i < times; i++) {
             String group = withGroups ? mode + "-" + i : null;
@@ -257,6 +261,9 @@ public final class Returning {
                     ready.countDown();
                     ready.await();
                     readAll(consumer);
+                    // Whoever is first served after another has ended would be that one coming back.
+                    done.countDown();
+                    done.await();
                 } catch (InterruptedException e) {
                     throw new IllegalStateException(e);
                 }
@@ -318,6 +325,7 @@ public final class Returning {
             consumer.subscribe(List.of(topic));
             for (int i = 0; i < times; i++) {
                 readAll(consumer);
+                awaitNextFetch(consumer);
                 consumer.seekToBeginning(List.of(partition));
             }
         }

@@ -48,7 +48,8 @@ def by_kafka_python():
 
     def act(verb, name, key, value):
         if verb == "create":
-            admin.create_topics([NewTopic(name, 1, 1, topic_configs={key: value})])
+            # This client describes a topic before it alters it, and a broker says yes before it knows the topic.
+            admin.create_topics([NewTopic(name, 1, 1, topic_configs={key: value})], wait_for_metadata=True)
             return
         resource = ConfigResource(ConfigResourceType.TOPIC, name, configs={key: value})
         result = admin.alter_configs([resource], incremental=verb == "set")

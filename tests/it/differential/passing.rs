@@ -144,6 +144,12 @@ fn has_null_records(frame: &[u8]) -> bool {
             .any(|entry| entry.records.is_none())
 }
 
+fn is_without_acks(frame: &[u8]) -> bool {
+    let version = i16::from_be_bytes([frame[6], frame[7]]);
+    let mut layout = Layout::default();
+    layout.read(frame, version).is_ok() && layout.acks == 0
+}
+
 fn pieces(frame_bytes: usize, batches: &[Range<usize>], random: &mut Random) -> Vec<Range<usize>> {
     let mut cuts = vec![0, frame_bytes];
     for _ in 0..random.place(8) {
@@ -173,6 +179,10 @@ fn compare_one(ways: &Ways, topics: &[Vec<Topic>; 2], seed: u64) -> Option<(Vec<
     let case = format!("seed {seed}, v{}, pieces {pieces:?}", requests[0].version);
     let frames = frames.each_ref().map(Vec::as_slice);
     let (responses, end) = ways.compare_in_pieces(topics, &case, frames, &pieces);
+    // Else the next request may overtake what stood beside a refusal, and get other offsets.
+    if end == End::Closed && is_without_acks(frames[0]) {
+        ways.stored_the_same(topics, &[3, 3]);
+    }
     Some((responses.iter().map(|of| of.code).collect(), end))
 }
 

@@ -328,7 +328,7 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
         }
     };
     let mut before = direct();
-    for _ in 0..ATTEMPTS {
+    for attempt in 1..=ATTEMPTS {
         let proxied = talk(&ways.sizegate.bootstrap(), &[frame.to_vec()], patience);
         assert_names_no_broker(ways, case, &proxied);
         let after = direct();
@@ -354,6 +354,10 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
             } else {
                 before == proxied
             };
+            if !same && may_change_and_change_back(api_key) && attempt < ATTEMPTS {
+                before = after;
+                continue;
+            }
             assert!(
                 same,
                 "{case}\n  broker:   {before:02x?}\n  sizegate: {proxied:02x?}"
@@ -382,6 +386,14 @@ fn is_never_the_same(api_key: i16) -> bool {
             | InitProducerIdRequest::KEY
             | GetTelemetrySubscriptionsRequest::KEY
             | DESCRIBE_LOG_DIRS
+    )
+}
+
+/// Lists of what other tests do: a transaction is ongoing again, a group stable again, a topic is as long as one that went.
+fn may_change_and_change_back(api_key: i16) -> bool {
+    matches!(
+        api_key,
+        ListTransactionsRequest::KEY | ListGroupsRequest::KEY | DESCRIBE_LOG_DIRS
     )
 }
 

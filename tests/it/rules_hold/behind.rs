@@ -449,10 +449,11 @@ fn askers_of_one_moment_share_a_request() {
             scope.spawn(move || {
                 let mut connection = Connection::open(sizegate.node(1));
                 for round in 0..ROUNDS {
-                    barrier.wait();
                     let parts: Vec<Part> = (0..20)
                         .map(|n| Part::at(topic, 10 + (asker * round + n) as i32, large()))
                         .collect();
+                    // Only now: batches are made one at a time.
+                    barrier.wait();
                     let codes = send(&mut connection, 9, &parts);
                     assert_eq!(codes, [UNKNOWN_TOPIC_OR_PARTITION; 20]);
                 }

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::DescribeAclsRequest;
 use sizegate::vocabulary::Codec;
 
 use super::behind::value;
@@ -52,7 +53,28 @@ pub fn guarded(nodes: i32) -> Kafka {
             acl.create(&kafka.node(1));
         }
     }
+    // They are accepted before any node goes by them. Carol's Describe is there once.
+    for id in kafka.node_ids() {
+        eventually(PATIENCE, &format!("node {id} has all ACLs"), || {
+            (acls_at(&kafka.node(id)) == 5).then_some(())
+        });
+    }
     kafka
+}
+
+/// How many ACLs a broker goes by.
+fn acls_at(address: &str) -> usize {
+    const ANY: i8 = 1;
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let resources = Connection::open(address).ask(&request, 3).resources;
+    resources.iter().map(|resource| resource.acls.len()).sum()
 }
 
 /// In front of it, with these rules.

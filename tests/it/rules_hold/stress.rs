@@ -68,6 +68,22 @@ struct Counts {
     read_back: AtomicU64,
 }
 
+impl Counts {
+    /// Everything has happened at least once.
+    fn has_all(&self) -> bool {
+        let all = [
+            &self.created,
+            &self.grown,
+            &self.denied,
+            &self.paused,
+            &self.taken,
+            &self.refused,
+        ];
+        all.iter()
+            .all(|counter| counter.load(Ordering::Relaxed) > 0)
+    }
+}
+
 fn add(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
@@ -104,8 +120,13 @@ fn a_rule_holds_while_topics_partitions_rights_and_brokers_come_and_go() {
             }));
         }
         let begun = Instant::now();
+        // On a busy machine not everything may have happened by then.
+        let longest = || match world.counts.has_all() {
+            true => Duration::from_secs(seconds),
+            false => Duration::from_secs(seconds) + PATIENCE,
+        };
         // An assertion that fails ends it for all.
-        while begun.elapsed() < Duration::from_secs(seconds) && !world.is_over() {
+        while begun.elapsed() < longest() && !world.is_over() {
             std::thread::sleep(Duration::from_millis(50));
         }
         drop(is_over);
@@ -119,17 +140,8 @@ fn a_rule_holds_while_topics_partitions_rights_and_brokers_come_and_go() {
     }
     let counts = &world.counts;
     println!("{seconds} s: {counts:?}");
-    for counter in [
-        &counts.created,
-        &counts.grown,
-        &counts.denied,
-        &counts.paused,
-        &counts.taken,
-        &counts.refused,
-        &counts.read_back,
-    ] {
-        assert!(counter.load(Ordering::Relaxed) > 0, "{counts:?}");
-    }
+    assert!(counts.has_all(), "{counts:?}");
+    assert!(counts.read_back.load(Ordering::Relaxed) > 0, "{counts:?}");
 }
 
 /// Ends the others also where an assertion fails.
