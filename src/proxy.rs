@@ -98,7 +98,7 @@ pub struct Shared {
     /// A line for what is offloaded; repeated ones counted.
     pub offload_log: OffloadLog,
     /// A line for what cannot be redeemed; repeated ones counted.
-    pub redeem_log: RedeemLog,
+    pub redeem_log: Arc<RedeemLog>,
     /// Numbers refusals.
     pub refusal_ids: AtomicU64,
     /// Long decodes at once: a bomb in every connection must not take every core.

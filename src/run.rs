@@ -38,7 +38,7 @@ use crate::findings::Commands;
 use crate::net::{Acceptor, Connector, Own};
 use crate::policy::{Policy, StuckWatch};
 use crate::proxy::{Advertised, BoundSockets, Budget, Claims, Listeners, RefusalTopic, Shared};
-use crate::telemetry::log::{CloseLog, LevelHandle, OffloadLog, RedeemLog, RefusalLog};
+use crate::telemetry::log::{CloseLog, LevelHandle, OffloadLog, RefusalLog};
 use crate::telemetry::{LiveState, Metrics};
 use crate::version::VERSION;
 
@@ -224,10 +224,11 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     metrics
         .watch_held_bytes(move || held.held_bytes() as u64)
         .map_err(|e| in_words(&e))?;
+    let redeem_log = Arc::default();
     let claims = config
         .claim_check
         .as_ref()
-        .map(|claim| Claims::open(claim, budget_bytes, &metrics, &cluster))
+        .map(|claim| Claims::open(claim, budget_bytes, &metrics, &cluster, &redeem_log))
         .transpose()
         .map_err(|e| in_words(&e))?;
     let refusal_topic = config
@@ -253,7 +254,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         metrics,
         claims,
         offload_log: OffloadLog::default(),
-        redeem_log: RedeemLog::default(),
+        redeem_log,
         frame_bytes: config.listener.frame_bytes,
         idle_timeout: config.listener.idle_timeout,
         certificates: ArcSwap::from_pointee(certificates::expiries(config)),

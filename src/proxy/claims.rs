@@ -8,18 +8,17 @@ use std::time::Instant;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::fallback::{Fallbacks, OfCluster};
+use super::fallback::Fallbacks;
 use crate::claim::{Handle, Namespace, Service};
 use crate::cluster::Cluster;
 use crate::config::ClaimCheck;
 use crate::telemetry::Metrics;
+use crate::telemetry::log::RedeemLog;
 
 /// The lane's share of the budget's size.
 const LANE: usize = 2;
 /// The same, for originals on their way to consumers.
 const VALUES: usize = 2;
-/// Fallback records that wait to be written: tickets, a kilobyte each.
-const FALLBACK_BYTES: u32 = 16 * 1024 * 1024;
 /// What the lane is counted in.
 const UNIT_BYTES: usize = 1024;
 
@@ -32,7 +31,7 @@ pub struct Claims {
     namespace: OnceLock<Arc<Namespace>>,
     lane: Arc<Semaphore>,
     lane_units: u32,
-    fallbacks: Fallbacks,
+    fallbacks: Arc<Fallbacks>,
 }
 
 /// Why there is no store.
@@ -50,6 +49,7 @@ impl Claims {
         budget_bytes: usize,
         metrics: &Metrics,
         cluster: &Cluster,
+        log: &Arc<RedeemLog>,
     ) -> Result<Self, NoStore> {
         let store = config.open_store().map_err(|error| NoStore(error.0))?;
         let values_bytes = budget_bytes / VALUES;
@@ -57,11 +57,7 @@ impl Claims {
             .map_err(|error| NoStore(error.to_string()))?;
         let lane_units = u32::try_from(budget_bytes / LANE / UNIT_BYTES).unwrap_or(u32::MAX / 8);
         let lane_units = lane_units.clamp(1, u32::MAX / 8);
-        let service_handle = service.handle();
-        let topics = OfCluster {
-            producer: cluster.producer(FALLBACK_BYTES),
-            cluster: cluster.clone(),
-        };
+        let fallbacks = Fallbacks::new(service.handle(), cluster, Arc::clone(log));
         Ok(Self {
             handle: service.handle(),
             service: Mutex::new(Some(service)),
@@ -69,12 +65,12 @@ impl Claims {
             namespace: OnceLock::new(),
             lane: Arc::new(Semaphore::new(lane_units as usize)),
             lane_units,
-            fallbacks: Fallbacks::new(Arc::new(topics), service_handle),
+            fallbacks: Arc::new(fallbacks),
         })
     }
 
     /// Where records go whose tickets cannot be redeemed.
-    pub const fn fallbacks(&self) -> &Fallbacks {
+    pub const fn fallbacks(&self) -> &Arc<Fallbacks> {
         &self.fallbacks
     }
 

@@ -2,26 +2,26 @@
 //!
 //! Invariants: who is told that a record is there has an acknowledgement by all replicas in sync, or was shown it in the
 //! topic; the same record of the same life of a topic is written once by this process, however many consumers come upon it,
-//! while it is remembered, and not if the process before it wrote it lately (`written`).
+//! while it is remembered, and not if the process before it wrote it lately (`written`); none of a compacted topic is
+//! (`compacted`); what has begun goes on when the response that came upon it has left.
 
 mod compacted;
 mod written;
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::sync::{OnceCell, watch};
 use uuid::Uuid;
 
-pub(super) use self::compacted::Compacted;
-use crate::claim::{Digest, Handle};
+use self::compacted::Compacted;
+use crate::claim::{Digest, Failure, Handle, WantedValue};
 use crate::cluster::{Cluster, NewRecord, Producer};
-use crate::telemetry::ClaimCounts;
+use crate::telemetry::log::RedeemLog;
 
+/// For records that wait to be written: tickets, a kilobyte each.
+const ROOM_BYTES: u32 = 16 * 1024 * 1024;
 /// Records that are remembered as written.
 const REMEMBERED: usize = 100_000;
 /// After a first failure; twice as much after each further one.
@@ -50,74 +50,27 @@ pub struct LostAt {
     pub sha256: Digest,
 }
 
-/// What is written.
-#[derive(Debug, Clone)]
-pub struct FallbackRecord {
-    /// The fallback topic.
-    pub topic: Arc<str>,
-    /// The record's key.
-    pub key: Option<Bytes>,
-    /// Its ticket.
-    pub value: Bytes,
-    /// Its headers, and ours behind them.
-    pub headers: Vec<(String, Option<Bytes>)>,
-}
-
-/// The outcome of something asked of the cluster: why not, for people.
-type ClusterFuture<T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
-
-/// The fallback topics.
-pub(super) trait FallbackTopics: Send + Sync {
-    /// Begins to write a record, acknowledged by all replicas in sync.
-    fn write(&self, record: FallbackRecord) -> ClusterFuture<()>;
-
-    /// Begins to read what was written lately.
-    fn written(&self, topic: &str) -> ClusterFuture<HashSet<LostAt>>;
-}
-
-/// Those of a cluster.
-pub(super) struct OfCluster {
-    /// Writes.
-    pub producer: Producer,
-    /// Reads.
-    pub cluster: Cluster,
-}
-
-impl FallbackTopics for OfCluster {
-    fn written(&self, topic: &str) -> ClusterFuture<HashSet<LostAt>> {
-        let (cluster, topic) = (self.cluster.clone(), topic.to_owned());
-        // Reading asks whoever leads a partition, by borrowed links: it stays on one thread, and has one of its own.
-        let read = move || written::read_now(&cluster, &topic, REMEMBERED, LONGEST_READING);
-        Box::pin(async move {
-            let read = tokio::task::spawn_blocking(read).await;
-            read.map_err(|_| "the process ends".to_owned())?
-        })
-    }
-
-    fn write(&self, record: FallbackRecord) -> ClusterFuture<()> {
-        let producer = self.producer.clone();
-        Box::pin(async move {
-            let written = producer.write(NewRecord {
-                topic: record.topic,
-                key: record.key,
-                value: Some(record.value),
-                headers: record.headers,
-            });
-            match written.await {
-                Ok(_) => Ok(()),
-                Err(why) => Err(why.to_string()),
-            }
-        })
-    }
+/// A record to be written.
+pub struct Falling {
+    /// Which it is.
+    pub at: LostAt,
+    /// Its value.
+    pub wanted: WantedValue,
+    /// Why that is lost.
+    pub failure: Failure,
+    /// What is written: key, ticket and headers as they are, and ours behind them.
+    pub record: NewRecord,
 }
 
 /// How far a record has come.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 enum Progress {
     Begun,
     /// That failed, and it is written again.
     Again(String),
     Acknowledged,
+    /// It must not be left out, and is not written.
+    Held(Failure),
 }
 
 #[derive(Debug)]
@@ -153,45 +106,48 @@ type Before = Arc<OnceCell<HashSet<LostAt>>>;
 
 /// All of them.
 pub struct Fallbacks {
-    topics: Arc<dyn FallbackTopics>,
-    /// Which topics are compacted.
-    pub(super) compacted: Compacted,
     /// Where writing goes on when a session has ended.
     background: Handle,
-    state: Arc<Mutex<State>>,
+    cluster: Cluster,
+    producer: Producer,
+    compacted: Compacted,
+    log: Arc<RedeemLog>,
+    state: Mutex<State>,
 }
 
 impl Fallbacks {
     /// Nothing is written yet.
-    pub(super) fn new(topics: Arc<dyn FallbackTopics>, background: Handle) -> Self {
+    pub(super) fn new(background: Handle, cluster: &Cluster, log: Arc<RedeemLog>) -> Self {
         Self {
-            topics,
-            compacted: Compacted::default(),
             background,
-            state: Arc::default(),
+            cluster: cluster.clone(),
+            producer: cluster.producer(ROOM_BYTES),
+            compacted: Compacted::default(),
+            log,
+            state: Mutex::default(),
         }
     }
 
-    /// Waits until a record is acknowledged, however long that takes; `make` gives it if nobody has offered it yet.
-    pub async fn write(
-        &self,
-        at: &LostAt,
-        counts: &Arc<ClaimCounts>,
-        class: &'static str,
-        make: impl FnOnce() -> FallbackRecord,
-    ) {
-        acknowledged(self.begin(at, counts, class, make)).await;
+    /// Waits until a record is acknowledged, however long that takes.
+    ///
+    /// # Errors
+    /// Why it must not be left out whatever the rule says.
+    pub async fn write(self: &Arc<Self>, falling: Falling) -> Result<(), Failure> {
+        ended(self.begin(falling)).await
     }
 
     /// Waits for a record that is on its way, and was not written in vain: its value was found lost a moment ago, and need
     /// not be looked for meanwhile.
-    pub fn under_way(&self, at: &LostAt) -> Option<impl Future<Output = ()> + Send + use<>> {
+    pub fn under_way(
+        &self,
+        at: &LostAt,
+    ) -> Option<impl Future<Output = Result<(), Failure>> + Send + use<>> {
         let state = lock(&self.state);
         let work = state.records.get(at)?;
-        let is_begun = *work.progress.borrow() == Progress::Begun;
+        let is_begun = matches!(*work.progress.borrow(), Progress::Begun);
         is_begun.then(|| {
             work.touch();
-            acknowledged(work.progress.subscribe())
+            ended(work.progress.subscribe())
         })
     }
 
@@ -200,7 +156,7 @@ impl Fallbacks {
         let state = lock(&self.state);
         match &*state.records.get(at)?.progress.borrow() {
             Progress::Again(why) => Some(why.clone()),
-            Progress::Begun | Progress::Acknowledged => None,
+            Progress::Begun | Progress::Acknowledged | Progress::Held(_) => None,
         }
     }
 
@@ -218,15 +174,11 @@ impl Fallbacks {
         written_at.is_some_and(|at| at.elapsed() < LOST)
     }
 
-    fn begin(
-        &self,
-        at: &LostAt,
-        counts: &Arc<ClaimCounts>,
-        class: &'static str,
-        make: impl FnOnce() -> FallbackRecord,
-    ) -> watch::Receiver<Progress> {
+    fn begin(self: &Arc<Self>, falling: Falling) -> watch::Receiver<Progress> {
         let mut state = lock(&self.state);
-        if let Some(work) = state.records.get(at) {
+        if let Some(work) = state.records.get(&falling.at).cloned() {
+            drop(state);
+            self.forget_lost(&falling);
             work.touch();
             return work.progress.subscribe();
         }
@@ -235,90 +187,98 @@ impl Fallbacks {
             asked_at: Mutex::new(Instant::now()),
             written_at: OnceLock::new(),
         });
-        state.records.insert(at.clone(), Arc::clone(&work));
+        state.records.insert(falling.at.clone(), Arc::clone(&work));
         drop(state);
         let receiver = work.progress.subscribe();
-        let lost = Lost {
-            record: make(),
-            at: at.clone(),
-            class,
-            counts: Arc::clone(counts),
-        };
-        let (topics, state) = (Arc::clone(&self.topics), Arc::clone(&self.state));
-        self.background.spawn(async move {
-            lost.write(&*topics, &work, &state).await;
-        });
+        let fallbacks = Arc::clone(self);
+        self.background
+            .spawn(async move { fallbacks.fall(falling, &work).await });
         receiver
     }
-}
 
-async fn acknowledged(mut progress: watch::Receiver<Progress>) {
-    let is_over = |progress: &Progress| *progress == Progress::Acknowledged;
-    if progress.wait_for(is_over).await.is_err() {
-        // Nobody writes it any more: whoever comes upon it next begins again.
-        std::future::pending::<()>().await;
+    /// Another record may bear the same ticket, and its object may be back by then.
+    fn forget_lost(&self, falling: &Falling) {
+        self.background.values().forget_lost(&falling.wanted);
     }
-}
 
-/// A record to be written.
-struct Lost {
-    record: FallbackRecord,
-    at: LostAt,
-    class: &'static str,
-    counts: Arc<ClaimCounts>,
-}
-
-impl Lost {
-    /// Writes it until it is acknowledged, or nobody waits for that any more.
-    async fn write(self, topics: &dyn FallbackTopics, work: &Arc<Work>, state: &Mutex<State>) {
-        if self.was_written(topics, state).await {
-            self.done(work, state);
+    async fn fall(&self, falling: Falling, work: &Work) {
+        let Falling { at, failure, .. } = &falling;
+        if let Some(held) = self
+            .compacted
+            .holds(&self.cluster, &at.topic, failure)
+            .await
+        {
+            lock(&self.state).records.remove(at);
+            work.progress.send_replace(Progress::Held(held));
             return;
         }
-        let mut pause = FIRST_PAUSE;
-        loop {
-            let why = match topics.write(self.record.clone()).await {
-                Ok(()) => {
-                    self.counts.fell_back(self.class);
-                    self.done(work, state);
-                    return;
-                }
-                Err(why) => why,
-            };
-            self.counts.fallback_failures.inc();
-            work.progress.send_replace(Progress::Again(why));
-            tokio::time::sleep(pause).await;
-            pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
-            if work.is_forgotten() {
-                lock(state).records.remove(&self.at);
-                return;
-            }
+        self.forget_lost(&falling);
+        if !self.was_written(&falling).await && !self.write_while_wanted(&falling, work).await {
+            lock(&self.state).records.remove(at);
+            return;
         }
-    }
-}
-
-impl Lost {
-    fn done(self, work: &Work, state: &Mutex<State>) {
+        self.log
+            .log_fallback((&at.topic, at.partition, at.offset), failure.told());
         let _ = work.written_at.set(Instant::now());
-        lock(state).remember(self.at);
+        lock(&self.state).remember(falling.at);
         work.progress.send_replace(Progress::Acknowledged);
     }
 
+    /// Writes it until it is acknowledged by all replicas in sync; `false` when nobody waits for that any more.
+    async fn write_while_wanted(&self, falling: &Falling, work: &Work) -> bool {
+        let counts = &falling.wanted.counts;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let Err(why) = self.producer.write(falling.record.clone()).await else {
+                counts.fell_back(falling.failure.class.label());
+                return true;
+            };
+            counts.fallback_failures.inc();
+            work.progress.send_replace(Progress::Again(why.to_string()));
+            tokio::time::sleep(pause).await;
+            pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
+            if work.is_forgotten() {
+                return false;
+            }
+        }
+    }
+
     /// A process before this one wrote it. What cannot be read has nothing in it: a second record harms less than none.
-    async fn was_written(&self, topics: &dyn FallbackTopics, state: &Mutex<State>) -> bool {
-        let before = {
-            let mut state = lock(state);
-            let topic = Arc::clone(&self.record.topic);
-            Arc::clone(state.before.entry(topic).or_default())
-        };
-        let topic = &self.record.topic;
+    async fn was_written(&self, falling: &Falling) -> bool {
+        let topic = &falling.record.topic;
+        let before = Arc::clone(
+            lock(&self.state)
+                .before
+                .entry(Arc::clone(topic))
+                .or_default(),
+        );
         let read = before.get_or_init(|| async {
-            topics.written(topic).await.unwrap_or_else(|why| {
+            self.read_written(topic).await.unwrap_or_else(|why| {
                 tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read: records that a process before this one wrote there may be written again: {why}");
                 HashSet::new()
             })
         });
-        read.await.contains(&self.at)
+        read.await.contains(&falling.at)
+    }
+
+    /// What was written to a fallback topic lately.
+    async fn read_written(&self, topic: &str) -> Result<HashSet<LostAt>, String> {
+        let (cluster, topic) = (self.cluster.clone(), topic.to_owned());
+        // Reading asks whoever leads a partition, by borrowed links: it stays on one thread, and has one of its own.
+        let read = move || written::read_now(&cluster, &topic, REMEMBERED, LONGEST_READING);
+        let read = tokio::task::spawn_blocking(read).await;
+        read.map_err(|_| "the process ends".to_owned())?
+    }
+}
+
+async fn ended(mut progress: watch::Receiver<Progress>) -> Result<(), Failure> {
+    let is_over = |progress: &_| matches!(progress, Progress::Acknowledged | Progress::Held(_));
+    let over = progress.wait_for(is_over).await.map(|over| over.clone());
+    match over {
+        Ok(Progress::Held(failure)) => Err(failure),
+        Ok(_) => Ok(()),
+        // Nobody writes it any more: whoever comes upon it next begins again.
+        Err(_) => std::future::pending().await,
     }
 }
 

@@ -304,6 +304,35 @@ fn a_response_with_any_byte_changed_is_passed_closed_or_held() {
     assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
 }
 
+/// Before a record falls the cluster is asked whether its topic is compacted, which may take longer than a response waits.
+#[test]
+fn a_lost_record_goes_on_to_the_fallback_topic_when_its_response_has_left() {
+    let issued = Issued::new();
+    let shorter = Ticket {
+        size: 1_000,
+        ..issued.ticket()
+    };
+    let batches = [
+        batch([Record::value("small")]).build(),
+        batch([issued.record(&shorter)]).base_offset(1).build(),
+    ];
+    let broker = broker(&Arc::new(Mutex::new(response(batches.concat().into()))));
+    let sizegate = sizegate(&broker.bootstrap(), &issued.folder);
+    let held = broker.hold_control_plane();
+    let counted = |name| (sizegate.metrics().sum(name, &[]) > 0.0).then_some(());
+    // The last of these responses has known that the value is corrupt.
+    eventually(PATIENCE, "it is found corrupt", || {
+        let was_found = counted("claim_redeem_failures_total");
+        assert_eq!(fetch(&sizegate.bootstrap()).unwrap(), batches[0]);
+        was_found
+    });
+    held.cancel();
+    // This broker has no fallback topic.
+    eventually(PATIENCE, "it is tried", || {
+        counted("claim_fallback_failures_total")
+    });
+}
+
 #[test]
 fn what_bears_no_ticket_goes_out_as_it_came_between_what_does() {
     let issued = Issued::new();

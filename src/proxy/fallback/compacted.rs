@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::claim::Failure;
 use crate::cluster::Cluster;
 
 /// So long it is believed.
@@ -16,17 +17,43 @@ const REMEMBERED: usize = 1_024;
 
 /// What was heard of topics.
 #[derive(Debug, Default)]
-pub(in crate::proxy) struct Compacted {
+pub(super) struct Compacted {
+    /// Many records fall at once: one asks for them all.
+    turn: tokio::sync::Mutex<()>,
     heard: Mutex<HashMap<Arc<str>, (bool, Instant)>>,
 }
 
 impl Compacted {
-    /// Whether a topic is; `Err`: nobody says at the moment.
-    pub(in crate::proxy) async fn is(
+    /// Why a lost record must not be left out whatever the rule says: its topic is compacted, or nobody tells whether it is.
+    pub(super) async fn holds(
         &self,
         cluster: &Cluster,
         topic: &Arc<str>,
-    ) -> Result<bool, String> {
+        failure: &Failure,
+    ) -> Option<Failure> {
+        match self.is(cluster, topic).await {
+            Ok(false) => None,
+            Ok(true) => Some(Failure::new(
+                failure.class,
+                "CompactedTopic",
+                format_args!(
+                    "the topic is compacted, and leaving a record out would change what its key means; choose hold or pass ({failure})"
+                ),
+            )),
+            Err(why) => Some(Failure::new(
+                failure.class,
+                "CompactedUnknown",
+                format_args!("whether the topic is compacted is not known yet: {why} ({failure})"),
+            )),
+        }
+    }
+
+    /// Whether a topic is; `Err`: nobody says at the moment.
+    async fn is(&self, cluster: &Cluster, topic: &Arc<str>) -> Result<bool, String> {
+        if let Some(heard) = self.heard(topic) {
+            return Ok(heard);
+        }
+        let _turn = self.turn.lock().await;
         if let Some(heard) = self.heard(topic) {
             return Ok(heard);
         }

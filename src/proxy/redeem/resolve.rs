@@ -12,10 +12,11 @@ use super::scan::{Batch, Judged};
 use super::{Job, Times};
 use crate::batch::{Headers, RecordParts};
 use crate::claim::{Class, Failure, OpenBatch, Waiting, WantedValue, fallen};
+use crate::cluster::NewRecord;
 use crate::config::Unredeemed;
 use crate::proxy::Shared;
 use crate::proxy::claim_fetches::ClaimTopic;
-use crate::proxy::fallback::{FallbackRecord, LostAt};
+use crate::proxy::fallback::{Falling, LostAt};
 
 /// Which ticket of which partition.
 type Which = (usize, usize);
@@ -142,11 +143,12 @@ impl Lost {
         let claims = self.shared.claims.as_ref();
         let under_way = claims.and_then(|claims| claims.fallbacks().under_way(&self.at));
         match under_way {
-            Some(under_way) => under_way.await,
-            None if claims.is_some_and(|claims| claims.fallbacks().is_written(&self.at)) => {}
+            Some(under_way) => fallen_or_held(under_way.await),
+            None if claims.is_some_and(|claims| claims.fallbacks().is_written(&self.at)) => {
+                Resolution::Fallen
+            }
             None => std::future::pending().await,
         }
-        Resolution::Fallen
     }
 
     async fn resolve(self, mut waiting: Waiting) -> Resolution {
@@ -163,59 +165,25 @@ impl Lost {
         match then {
             Unredeemed::Hold => Resolution::Held(failure),
             Unredeemed::Pass => Resolution::Explained(failure),
-            Unredeemed::Fallback => match self.why_held(&failure).await {
-                Some(held) => Resolution::Held(held),
-                None => {
-                    self.fall_back(&failure).await;
-                    Resolution::Fallen
-                }
-            },
+            Unredeemed::Fallback => self.fall_back(failure).await,
         }
     }
 
-    /// Why the record must not be left out whatever the rule says: its topic is compacted, or nobody tells whether it is.
-    async fn why_held(&self, failure: &Failure) -> Option<Failure> {
-        let claims = self.shared.claims.as_ref()?;
-        let compacted = &claims.fallbacks().compacted;
-        match compacted.is(&self.shared.cluster, &self.at.topic).await {
-            Ok(false) => None,
-            Ok(true) => Some(Failure::new(
-                failure.class,
-                "CompactedTopic",
-                format_args!(
-                    "the topic is compacted, and leaving a record out would change what its key means; choose hold or pass ({failure})"
-                ),
-            )),
-            Err(why) => Some(Failure::new(
-                failure.class,
-                "CompactedUnknown",
-                format_args!("whether the topic is compacted is not known yet: {why} ({failure})"),
-            )),
-        }
-    }
-
-    async fn fall_back(&self, failure: &Failure) {
+    async fn fall_back(&self, failure: Failure) -> Resolution {
         let Some(claims) = &self.shared.claims else {
             return std::future::pending().await;
         };
-        let fallbacks = claims.fallbacks();
-        // Another record may bear the same ticket.
-        claims.handle().values().forget_lost(&self.wanted);
-        let is_new = !fallbacks.is_written(&self.at);
-        let make = || self.record(failure);
-        fallbacks
-            .write(&self.at, &self.topic.counts, failure.class.label(), make)
-            .await;
-        if is_new {
-            self.shared.redeem_log.log_fallback(
-                (&self.at.topic, self.at.partition, self.at.offset),
-                failure.told(),
-            );
-        }
+        let falling = Falling {
+            at: self.at.clone(),
+            wanted: self.wanted.clone(),
+            record: self.record(&failure),
+            failure,
+        };
+        fallen_or_held(claims.fallbacks().write(falling).await)
     }
 
     /// Key, ticket and headers as they are, and why they are there.
-    fn record(&self, failure: &Failure) -> FallbackRecord {
+    fn record(&self, failure: &Failure) -> NewRecord {
         let records = self.batch.records();
         let found = self
             .batch
@@ -246,13 +214,17 @@ impl Lost {
             .filter_map(|(name, value)| Some((name, value?)));
         let ours = ours.map(|(name, value)| (name.to_owned(), Some(Bytes::from(value))));
         headers.extend(ours);
-        FallbackRecord {
+        NewRecord {
             topic: self.topic.rules.fallback_topic(&self.at.topic).into(),
             key,
-            value: value.unwrap_or_default(),
+            value: Some(value.unwrap_or_default()),
             headers,
         }
     }
+}
+
+fn fallen_or_held(written: Result<(), Failure>) -> Resolution {
+    written.map_or_else(Resolution::Held, |()| Resolution::Fallen)
 }
 
 fn copied(records: &Bytes, range: std::ops::Range<usize>) -> Bytes {
