@@ -28,9 +28,11 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::certificates::Certificates;
 pub use self::learned::with_learned;
 use self::notify::Notify;
 use self::reload::Live;
+pub use self::reload::content_of;
 use crate::admin;
 use crate::cluster::Cluster;
 use crate::config::{Config, Overrides, OwnAddresses};
@@ -57,6 +59,8 @@ pub struct RunOptions {
     pub workers: Option<usize>,
     /// The file to read again on SIGHUP.
     pub config_path: Option<PathBuf>,
+    /// What it held before it was loaded: so no change is missed that comes while the process starts.
+    pub config_content: Option<Vec<u8>>,
     /// What the command line says over the file.
     pub overrides: Overrides,
     /// Changes the log level while the process runs.
@@ -94,6 +98,7 @@ async fn serve(
 ) -> Result<(), StartError> {
     let shutdown = CancellationToken::new();
     let sessions = TaskTracker::new();
+    let certificates = Certificates::before_loading(&config).await;
     let shared = build(&config)?;
     let listeners = Listeners::bind(config.listener.bind, &shared).await?;
     let accepting = CancellationToken::new();
@@ -116,7 +121,8 @@ async fn serve(
     };
     // Before anybody is told that it runs: until then SIGHUP would end it.
     let signals = Signals::caught()?;
-    chores.spawn(Arc::new(live).follow(signals.hangup, shutdown.clone()));
+    let seen = options.config_content;
+    chores.spawn(Arc::new(live).follow(seen, certificates, signals.hangup, shutdown.clone()));
     chores.spawn(summarise(Arc::clone(&shared), shutdown.clone()));
     start_control_plane(Arc::clone(&shared), shutdown.clone())?;
     let bound = BoundSockets {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{ConfigArgs, FAILED, FINE, USAGE, allocator, print_mistakes};
-use crate::run::{RunOptions, StartError};
+use crate::run::{RunOptions, StartError, content_of};
 use crate::telemetry::log;
 
 /// Arguments of `run`.
@@ -35,6 +35,7 @@ pub struct RunArgs {
 /// Runs the proxy until a signal ends it.
 pub fn run(args: RunArgs) -> ExitCode {
     allocator::set_thresholds();
+    let config_content = args.config.config.as_deref().and_then(content_of);
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => {
@@ -57,6 +58,7 @@ pub fn run(args: RunArgs) -> ExitCode {
         workers: args.workers.map(usize::from),
         overrides: args.config.overrides(),
         config_path: args.config.config,
+        config_content,
         log_level: Some(log_level),
     };
     match crate::run::run(config, options) {

@@ -24,8 +24,8 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    /// As they are now, which is what the process started with.
-    pub(super) async fn in_force(config: &Config) -> Self {
+    /// As they are now. Taken before the process loads them, it misses no change.
+    pub(super) async fn before_loading(config: &Config) -> Self {
         Self {
             seen: content(config).await,
             changing: None,

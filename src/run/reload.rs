@@ -3,7 +3,7 @@
 //!
 //! Invariant: what is in force is always a valid configuration. One with a mistake changes nothing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -22,6 +22,11 @@ use crate::telemetry::log::LevelHandle;
 
 /// How often the file is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What a configuration file holds now. `None` for a pipe too: it can be read once, and that is for loading it.
+pub fn content_of(path: &Path) -> Option<Vec<u8>> {
+    path.is_file().then(|| std::fs::read(path).ok())?
+}
 
 /// The configuration in force, and what follows it.
 pub(super) struct Live {
@@ -42,10 +47,14 @@ pub(super) struct Live {
 }
 
 impl Live {
-    /// Reloads until shutdown; `hangup` is SIGHUP.
-    pub(super) async fn follow(self: Arc<Self>, mut hangup: Signal, shutdown: CancellationToken) {
-        let mut seen = self.content().await;
-        let mut certificates = Certificates::in_force(&self.config.load()).await;
+    /// Reloads until shutdown. `seen` and `certificates`: what the files held at the start; `hangup` is SIGHUP.
+    pub(super) async fn follow(
+        self: Arc<Self>,
+        mut seen: Option<Vec<u8>>,
+        mut certificates: Certificates,
+        mut hangup: Signal,
+        shutdown: CancellationToken,
+    ) {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
@@ -67,7 +76,9 @@ impl Live {
     }
 
     async fn content(&self) -> Option<Vec<u8>> {
-        tokio::fs::read(self.path.as_ref()?).await.ok()
+        let path = self.path.clone()?;
+        let read = tokio::task::spawn_blocking(move || content_of(&path));
+        read.await.ok()?
     }
 
     /// With ten thousand rules, or as many families, it takes a second: never on the thread that accepts clients.

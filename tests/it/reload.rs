@@ -1,8 +1,10 @@
 //! A changed configuration in a running proxy: by SIGHUP, by content, through a ConfigMap's symlinks; and one with a
 //! mistake, which changes nothing.
 
+use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -64,6 +66,33 @@ fn folder() -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
     (dir, file)
+}
+
+#[test]
+fn a_change_while_it_starts_is_not_missed() {
+    let (dir, file) = folder();
+    // It has read the configuration when it opens the secret, and stands there until that is written.
+    let secret = dir.path().join("secret");
+    assert!(
+        Command::new("mkfifo")
+            .arg(&secret)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let claims = format!(
+        "claim_check: {{store: 'file://{}', keys: [{{id: k1, secret_file: '{}'}}]}}\n",
+        dir.path().display(),
+        secret.display()
+    );
+    std::fs::write(&file, limited(1_000) + &claims).unwrap();
+    let changed = file.clone();
+    std::thread::spawn(move || {
+        let mut secret = std::fs::File::create(secret).unwrap();
+        std::fs::write(changed, limited(2_000)).unwrap();
+        secret.write_all(&[b's'; 32]).unwrap();
+    });
+    Running::start("reload-early", dir, &file).holds(2_000);
 }
 
 #[test]
