@@ -6,7 +6,7 @@
 
 mod settings;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -197,7 +197,7 @@ async fn describe_topics(
     commands: &Commands,
 ) -> Result<(), CallError> {
     let all = facts.topics.len();
-    let (mut forbidden, mut failed) = (Vec::new(), Vec::new());
+    let (mut forbidden, mut failed, mut deleted) = (Vec::new(), Vec::new(), HashSet::new());
     for page in facts.topics.chunks_mut(PAGE) {
         let resources = page
             .iter()
@@ -219,12 +219,15 @@ async fn describe_topics(
                     }
                 }
                 // Deleted since it was listed.
-                UNKNOWN_TOPIC_OR_PARTITION => {}
+                UNKNOWN_TOPIC_OR_PARTITION => {
+                    deleted.insert(topic.name.clone());
+                }
                 code if FORBIDDEN.contains(&code) => forbidden.push(topic.name.clone()),
                 code => failed.push((topic.name.clone(), failure_name(code).unwrap_or_default())),
             }
         }
     }
+    facts.topics.retain(|topic| !deleted.contains(&topic.name));
     if let Some(first) = forbidden.first() {
         let one = forbidden.len() == 1;
         let which = if one {

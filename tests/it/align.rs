@@ -3,8 +3,12 @@
 
 use crate::support::command::{self, Ran, kafka_tool};
 use crate::support::kafka::SCRAM_256_USER;
+use crate::support::scripted::{self, Broker, Step};
 use crate::support::{Connection, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, eventually};
+use kafka_protocol::messages::ApiKey;
 use serde_json::{Value, json};
+use sizegate::cluster::Wanted;
+use sizegate::findings::Commands;
 
 const FINE: i32 = 0;
 const FINDINGS: i32 = 1;
@@ -37,6 +41,32 @@ fn changes(ran: &Ran) -> Vec<(String, String, u64, u64)> {
             )
         })
         .collect()
+}
+
+#[test]
+fn a_topic_that_is_deleted_while_the_cluster_is_read_is_not_there() {
+    let topics = [
+        ("stays", 1, 1_000),
+        ("goes", 1, 1_000),
+        ("goes-dlt", 1, 1_000),
+    ];
+    let broker = Broker::start_behind(
+        &topics,
+        |_, _| None,
+        |request, cluster| {
+            let mut cluster = cluster.clone();
+            if request.api_key == ApiKey::DescribeConfigs as i16 {
+                cluster.topics.truncate(1);
+            }
+            Some(vec![Step::Send(scripted::sound(request, &cluster)?)])
+        },
+    );
+    let cluster = crate::control_plane::unpolled(&broker.bootstrap(), &[]);
+    let commands = Commands::default();
+    let surveyed = cluster.survey(Wanted::All(&[]), &commands);
+    let facts = crate::control_plane::runtime().block_on(surveyed).unwrap();
+    let names: Vec<&str> = facts.topics.iter().map(|topic| &*topic.name).collect();
+    assert_eq!(names, ["stays"]);
 }
 
 #[test]
