@@ -45,7 +45,7 @@ impl FrameCell {
         self.asked_at.set(at);
     }
 
-    fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         self.is_older_than(if self.get().is_some() { OLD } else { UNTOLD })
     }
 

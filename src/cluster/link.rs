@@ -83,7 +83,10 @@ impl Link {
         };
         let versions = link.ask_versions(deadline).await;
         let is_loop = own.came_back(call);
-        own.set_loop(to, is_loop);
+        // A connection that just breaks proves nothing: the other proxy may have found the loop first.
+        if is_loop || versions.is_ok() {
+            own.set_loop(to, is_loop);
+        }
         if is_loop {
             let text =
                 format!("connect {to}: it leads back to this sizegate, through another proxy");

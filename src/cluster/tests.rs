@@ -12,10 +12,11 @@ use kafka_protocol::messages::ApiKey;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::link::Link;
 use super::scripted::{self, ReceivedRequest, Reply, Scripted};
 use super::{Cluster, LimitsUnread, Lookup, Origin};
 use crate::config::{Config, HostPort, Sasl, SaslMechanism};
-use crate::net::Connector;
+use crate::net::{Connector, deadline_in};
 use crate::vocabulary::Source;
 
 const NOW: Duration = Duration::ZERO;
@@ -63,6 +64,15 @@ impl Running {
     async fn until_up(&self) {
         self.until("up", |cluster| cluster.status().is_up).await;
     }
+
+    /// Up, and every broker has been asked for its own settings: no DescribeConfigs comes by itself any more.
+    async fn until_quiet(&self) {
+        self.until_up().await;
+        let registry = &self.cluster.0.shared.registry;
+        let is_asked = |id| registry.node(id).is_some_and(|node| !node.frame.is_due());
+        self.until("quiet", |_| registry.node_ids().into_iter().all(is_asked))
+            .await;
+    }
 }
 
 fn when(api: ApiKey, reply: impl Fn() -> Reply) -> impl Fn(&ReceivedRequest) -> Option<Reply> {
@@ -96,7 +106,7 @@ async fn fifty_readers_of_a_stale_limit_cost_one_request() {
     let broker = Scripted::start().await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
-    running.until_up().await;
+    running.until_quiet().await;
     let cluster = &running.cluster;
     let topic = cluster.topic("orders").unwrap();
     // Too old for a reading of a second at most, which all fifty then ask for within one.
@@ -117,7 +127,7 @@ async fn a_limit_read_a_moment_ago_is_not_read_again() {
     let broker = Scripted::start().await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
-    running.until_up().await;
+    running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
     let before = broker.count(ApiKey::DescribeConfigs);
     let reading = running.cluster.read_limits(&topic, Some(1), LATELY);
@@ -140,7 +150,8 @@ async fn brokers_with_different_defaults_are_told_apart() {
     }
     two.world.lock().unwrap().default_bytes = 2_000;
     let running = run(&one.config());
-    running.until_up().await;
+    running.until_quiet().await;
+    let before = two.count(ApiKey::DescribeConfigs);
     let cluster = &running.cluster;
     let orders = cluster.topic("orders").unwrap();
     for _ in 0..2 {
@@ -150,7 +161,7 @@ async fn brokers_with_different_defaults_are_told_apart() {
             assert_eq!(reading.await.unwrap().batch_limit(), expected, "{node_id}");
         }
     }
-    assert_eq!(two.count(ApiKey::DescribeConfigs), 1);
+    assert_eq!(two.count(ApiKey::DescribeConfigs), before + 1);
     let own = cluster.topic("own").unwrap();
     let reading = cluster.read_limits(&own, Some(2), LATELY).await;
     assert_eq!(reading.unwrap().batch_limit(), Some((777, Source::Topic)));
@@ -325,6 +336,7 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
     };
     // The poll asks on a connection of its own, and is over.
     running.until("limits of orders", is_read).await;
+    running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
     let read = || running.cluster.read_limits(&topic, Some(1), NOW);
     read().await.unwrap();
@@ -402,6 +414,19 @@ async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
 }
 
 #[tokio::test]
+async fn a_loop_is_over_when_a_broker_answers_and_not_when_a_connection_breaks() {
+    let closing = Scripted::with_tricks(|_| Some(Reply::Close)).await;
+    let answering = Scripted::start().await;
+    let connector = Connector::new(&answering.config().cluster).unwrap();
+    for (broker, stays) in [(closing, true), (answering, false)] {
+        connector.own().set_loop(&broker.address, true);
+        let link = Link::open(&connector, &broker.address, None, deadline_in(PATIENCE)).await;
+        assert_eq!(link.is_err(), stays);
+        assert_eq!(connector.own().is_loop(&broker.address), stays);
+    }
+}
+
+#[tokio::test]
 async fn a_cluster_that_gives_us_no_credentials_counts_as_reached() {
     let broker = Scripted::with_tricks(when(ApiKey::Metadata, || Reply::Close)).await;
     let running = run(&broker.config());
@@ -429,14 +454,7 @@ async fn authenticates_again() -> bool {
     let mut config = broker.config();
     config.cluster.admin_sasl = Some(plain("gate"));
     let running = run(&config);
-    running.until_up().await;
-    // The broker's own settings are asked over a connection of their own, once.
-    running
-        .until(
-            "the topics' and the broker's settings are asked for",
-            |_| broker.count(ApiKey::DescribeConfigs) >= 2,
-        )
-        .await;
+    running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
     let read = || running.cluster.read_limits(&topic, Some(1), NOW);
     let began = Instant::now();

@@ -54,13 +54,18 @@ fn note(who: &ClientInfo, close: &Close, shared: &Shared) {
         tracing::debug!(client = %who.address, client_id = who.client_id_text(), reason = close.label(), close = ?close, "connection closed");
         return;
     };
-    shared.close_log.log_close(
-        who.address,
-        who.client_id_text(),
-        close.label(),
-        &detail,
-        || write(who, close, &detail, shared),
-    );
+    // What differs by chance must not make a line of its own.
+    let (client_id, reason) = match close {
+        // Each of our links introduces itself by another id.
+        Close::Loop => ("", close.label()),
+        // The broker's close comes as an end or as a reset.
+        Close::ByBrokerOnLarge { .. } => (who.client_id_text(), Close::ByBroker.label()),
+        _ => (who.client_id_text(), close.label()),
+    };
+    let write = || write(who, close, &detail, shared);
+    shared
+        .close_log
+        .log_close(who.address, client_id, reason, &detail, write);
 }
 
 fn count(close: &Close, shared: &Shared) {

@@ -181,6 +181,10 @@ fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
         });
         closed.sum()
     };
+    // Each has a client id of its own, and there is one line for them all.
+    eventually(PATIENCE, "several have come back", || {
+        (closed() >= 5.0).then_some(())
+    });
     // A connection is counted, and then logged, when both of its sides have closed.
     let lines = eventually(PATIENCE, "the connection that came back is logged", || {
         let lines = proxies.iter().map(|sizegate| {
@@ -189,7 +193,6 @@ fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
         });
         Some(lines.sum::<usize>()).filter(|lines| *lines > 0)
     });
-    assert!(closed() >= 1.0);
     assert!((1..=2).contains(&lines), "{lines}");
     // A client makes a few connections, and none is left.
     for port in [one, two] {
