@@ -538,9 +538,13 @@ fn sorting_topics_into_families_takes_time_in_proportion() {
         );
         took
     };
-    // The best of several: the machine has other things to do.
-    let best = |mains: usize| (0..5).map(|_| took(mains)).min().expect("five");
-    let (few, many) = (best(400), best(4000));
+    // The best of several, and as many topics on both sides: the machine has other things to do, and interrupts what is
+    // long more often.
+    let best = |times: usize, mains: usize| {
+        let all = || (0..times).map(|_| took(mains)).sum::<std::time::Duration>();
+        (0..5).map(|_| all()).min().expect("five")
+    };
+    let (few, many) = (best(10, 400) / 10, best(1, 4000));
     // Ten times the topics; a hundred times the time would be out of proportion.
     assert!(many < few * 60, "{few:?} {many:?}");
 }

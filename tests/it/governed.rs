@@ -1,13 +1,14 @@
 //! Gate `config` in front of real brokers: what a rule forbids is not set, by whichever request, and what would open a
 //! gap in a family neither; everything else goes on as it came.
 
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use crate::support::client::text;
 use crate::support::process::new_dir;
-use crate::support::scripted::{Broker, Step};
+use crate::support::scripted::{self, Broker, Step};
 use crate::support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, unique,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, lock, unique,
 };
 use kafka_protocol::messages::alter_configs_request::{
     AlterConfigsResource as Replaced, AlterableConfig as ReplacedConfig,
@@ -16,9 +17,10 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource as Changed, AlterableConfig as ChangedConfig,
 };
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{
-    AlterConfigsRequest, ApiKey, CreateTopicsRequest, CreateTopicsResponse,
-    IncrementalAlterConfigsRequest, TopicName,
+    AlterConfigsRequest, ApiKey, CreateTopicsRequest, CreateTopicsResponse, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, TopicName,
 };
 use serde_json::json;
 
@@ -670,6 +672,48 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         assert_eq!(set(c, &main, &[(0, MAX, Some("800000"))]).0, 0);
         assert_eq!(set(c, &main, &[(0, "retention.ms", Some("60000"))]).0, 0);
     }
+}
+
+/// Who raises the member and at once the main topic, as the text says, is not refused for what the broker has yet to hear.
+#[test]
+fn a_broker_that_tells_a_change_late_is_waited_for_and_asked_again() {
+    let readings = Arc::new(Mutex::new(None::<Vec<Instant>>));
+    let noted = Arc::clone(&readings);
+    let broker = Broker::start_behind(
+        &[("late", 1, 100_000), ("late-dlt", 1, 165_536)],
+        |request, _| {
+            let is_change = request.api_key == ApiKey::IncrementalAlterConfigs as i16;
+            let done = AlterConfigsResourceResponse::default()
+                .with_resource_type(2)
+                .with_resource_name(text("late"));
+            let response = IncrementalAlterConfigsResponse::default().with_responses(vec![done]);
+            is_change.then(|| vec![Step::Send(request.response(&response))])
+        },
+        move |request, cluster| {
+            (request.api_key == ApiKey::DescribeConfigs as i16).then_some(())?;
+            let asked = request.decode::<DescribeConfigsRequest>().resources;
+            asked.iter().find(|of| &*of.resource_name == "late-dlt")?;
+            let mut readings = lock(&noted);
+            let readings = readings.as_mut()?;
+            readings.push(Instant::now());
+            let mut raised = cluster.clone();
+            raised.topics[1].max_message_bytes = 265_536;
+            let told = if readings.len() > 1 { &raised } else { cluster };
+            Some(vec![Step::Send(scripted::sound(request, told)?)])
+        },
+    );
+    let sizegate = Sizegate::before(&broker.bootstrap())
+        .cluster("admin: {refresh_interval: 1h}")
+        .yaml(&families("late", "enforce"))
+        .start();
+    let c = &mut Connection::open(sizegate.bootstrap());
+    let raise = [(0, "max.message.bytes", Some("200000"))];
+    is_refused(&set(c, "late", &raise), &["late-dlt"]);
+    *lock(&readings) = Some(Vec::new());
+    let sent = Instant::now();
+    assert_eq!(set(c, "late", &raise), (0, String::new()));
+    let first = lock(&readings).as_ref().unwrap()[0];
+    assert!(first - sent >= Duration::from_millis(100));
 }
 
 #[test]

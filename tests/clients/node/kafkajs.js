@@ -23,6 +23,8 @@ async function main() {
     clientId: 'kafkajs',
     logLevel: logLevel.NOTHING,
     retry: { retries: 2 },
+    // One second otherwise, for ApiVersions too.
+    connectionTimeout: 30000,
   });
   const idempotent = options.idempotent === 'true';
   const producer = kafka.producer({ idempotent, maxInFlightRequests: 1 });

@@ -18,7 +18,12 @@ function print(line) {
 }
 
 async function main() {
-  const kafka = new Kafka({ brokers: options.bootstrap.split(','), clientId: 'kafkajs', logLevel: logLevel.NOTHING });
+  const kafka = new Kafka({
+    brokers: options.bootstrap.split(','),
+    clientId: 'kafkajs',
+    logLevel: logLevel.NOTHING,
+    connectionTimeout: 30000,
+  });
   const consumer = kafka.consumer({ groupId: options.group });
   await consumer.connect();
   await consumer.subscribe({ topics: [options.topic], fromBeginning: true });
