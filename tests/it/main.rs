@@ -16,10 +16,6 @@
     reason = "tests"
 )]
 
-/// Tests make and drop gibibytes of batches. The system's allocator gives each back and has its pages faulted in again.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 #[path = "../support/mod.rs"]
 mod support;
 
