@@ -1,5 +1,6 @@
 //! Tells the binary which commit and which rustc it was built by. Without git, or outside a repository of our
-//! own, the commit is `unknown`; `SIZEGATE_COMMIT` says it where the sources come without their repository.
+//! own, the commit is `unknown`; `SIZEGATE_COMMIT` says it where the sources come without their repository. A development
+//! build does not look: else every commit would compile sizegate and all of its tests again.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,6 +24,9 @@ fn main() {
 }
 
 fn commit() -> Option<String> {
+    if std::env::var("PROFILE").ok()? != "release" {
+        return None;
+    }
     let git = |arguments: &[&str]| output(Command::new("git").arg("rev-parse").args(arguments));
     // Sources unpacked inside someone else's repository are not that repository's commit.
     let top = git(&["--show-toplevel"])?;
