@@ -26,7 +26,7 @@ code=$?
 exit $code
 "#;
 
-/// A running process with a folder of its own, which holds its `stdout` and `stderr`.
+/// A running process with a folder of its own, which holds its `stdout`, `stderr` and temporary files.
 pub struct Supervised {
     shell: Child,
     pipe: Option<ChildStdin>,
@@ -71,6 +71,8 @@ impl Supervised {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(SUPERVISOR).arg("supervisor").arg(dir);
         shell.arg(command.get_program()).args(command.get_args());
+        // What is killed does not tidy up.
+        shell.env("TMPDIR", dir);
         for (key, value) in command.get_envs() {
             match value {
                 Some(value) => shell.env(key, value),
