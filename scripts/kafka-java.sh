@@ -8,7 +8,7 @@ dir=${2:?usage: kafka-java.sh VERSION DIR [OPTIONS] CLASS [ARGUMENTS]}
 here=$(cd "$(dirname "$0")" && pwd)
 jars=$("$here/kafka-libs.sh" "$version" broker)
 
-flags=("@$here/kafka/jvm.options" "@$here/kafka/broker-log.options" "-Djava.io.tmpdir=$dir")
+flags=("@$here/kafka/jvm.options" "@$here/kafka/broker.options" "-Djava.io.tmpdir=$dir")
 # The classes come from an archive that kafka-libs.sh made (without it, or for another JVM, Java loads them one by one).
 [ -f "$jars.jsa" ] && flags+=("-XX:SharedArchiveFile=$jars.jsa")
 exec java "${flags[@]}" -cp "$jars/*${KAFKA_CLASSES:+:$KAFKA_CLASSES}" "${@:3}"

@@ -50,24 +50,29 @@ fn values(output: &crate::support::programs::Output) -> Vec<String> {
 
 #[test]
 fn members_of_a_group_share_a_topic_commit_and_resume_in_both_protocols() {
-    for version in KAFKA_VERSIONS {
-        let (kafka, sizegate) = pair(version);
-        for protocol in ["classic", "consumer"] {
-            let topic = kafka.topic("groups", 2, &[]);
-            let output = java("Groups", version, sizegate)
-                .arg("topic", &topic.name)
-                .arg("protocol", protocol)
-                .run();
-            assert_eq!(
-                output.where_is("assigned", 1).len(),
-                2,
-                "{protocol}: {output:?}"
-            );
-            output.only("read", 200);
-            output.only("committed", 200);
-            assert_eq!(output.only("resumed", 10)["repeated"], 0, "{protocol}");
+    // Side by side: each waits for heartbeats most of its time.
+    std::thread::scope(|scope| {
+        for version in KAFKA_VERSIONS {
+            let (kafka, sizegate) = pair(version);
+            for protocol in ["classic", "consumer"] {
+                let topic = kafka.topic("groups", 2, &[]);
+                let program = java("Groups", version, sizegate)
+                    .arg("topic", &topic.name)
+                    .arg("protocol", protocol);
+                scope.spawn(move || {
+                    let output = program.run();
+                    assert_eq!(
+                        output.where_is("assigned", 1).len(),
+                        2,
+                        "{protocol}: {output:?}"
+                    );
+                    output.only("read", 200);
+                    output.only("committed", 200);
+                    assert_eq!(output.only("resumed", 10)["repeated"], 0, "{protocol}");
+                });
+            }
         }
-    }
+    });
 }
 
 #[test]
