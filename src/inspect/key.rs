@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_key_that_is_long_cut_or_not_there_is_none() {
         let mut scratch = Scratch::new();
-        let long = vec![b'k'; MOST_KEY_BYTES + 1];
+        let long = vec![b'k'; 65_537];
         let (header, bytes) = batch(Codec::None, &[record(0, Some(&long), 5)]);
         assert!(key_of(&header, &bytes, 0, &mut scratch).is_none());
         let most = &long[1..];
