@@ -307,7 +307,7 @@ impl Inner {
         let mut pause = FIRST_PAUSE;
         let mut missed = None;
         loop {
-            while let Some(failure) = self.hold_off.waits(&wanted.place) {
+            while let Some(failure) = self.hold_off.waits(&wanted.place, Instant::now()) {
                 // Others may need it meanwhile.
                 room = None;
                 work.progress.send_replace(Progress::Again(failure));
@@ -325,7 +325,8 @@ impl Inner {
                 return;
             };
             let fetched = self.fetch(wanted).await;
-            self.hold_off.tell(&wanted.place, fetched.as_ref().err());
+            self.hold_off
+                .tell(&wanted.place, fetched.as_ref().err(), Instant::now());
             let failure = match fetched {
                 Ok(value) => {
                     self.here(wanted, &key, work, value, taken);

@@ -7,9 +7,9 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::super::failure::{Class, Failure};
 use super::super::object_key::{ObjectKey, prefix_of};
@@ -81,14 +81,14 @@ pub(super) struct HoldOff {
 const STORE: &str = "";
 
 impl HoldOff {
-    /// Why a request must wait; `None`: it may be made now, and what came of it is then [told](HoldOff::tell).
-    pub(super) fn waits(&self, place: &ObjectKey) -> Option<Failure> {
+    /// Why a request must wait; `None`: it may be made `now`, and what came of it is then [told](HoldOff::tell).
+    pub(super) fn waits(&self, place: &ObjectKey, now: Instant) -> Option<Failure> {
         let mut gates = self.lock();
         for scope in [STORE, prefix(place)] {
             let Some(closed) = gates.get_mut(scope).and_then(|gate| gate.closed.as_mut()) else {
                 continue;
             };
-            if closed.is_tried || closed.until > Instant::now() {
+            if closed.is_tried || closed.until > now {
                 return Some(closed.failure.clone());
             }
             closed.is_tried = true;
@@ -111,7 +111,7 @@ impl HoldOff {
         };
         match until {
             Some(until) => {
-                let _ = tokio::time::timeout_at(until, changed).await;
+                let _ = tokio::time::timeout_at(until.into(), changed).await;
             }
             // Who tries it will tell; in case it was told between the two, not for ever.
             None => {
@@ -121,7 +121,7 @@ impl HoldOff {
     }
 
     /// What came of a request.
-    pub(super) fn tell(&self, place: &ObjectKey, failure: Option<&Failure>) {
+    pub(super) fn tell(&self, place: &ObjectKey, failure: Option<&Failure>, now: Instant) {
         let reach = failure.map_or(Reach::Object, reach);
         let mut gates = self.lock();
         if gates.len() > MOST_PREFIXES {
@@ -132,13 +132,16 @@ impl HoldOff {
                 if let Some(gate) = gates.get_mut(prefix(place)) {
                     gate.untried();
                 }
-                gates.entry(STORE.to_owned()).or_default().close(failure);
+                gates
+                    .entry(STORE.to_owned())
+                    .or_default()
+                    .close(failure, now);
                 false
             }
             (Reach::Prefix, Some(failure)) => {
                 let was_closed = open(&mut gates, STORE);
                 let gate = gates.entry(prefix(place).to_owned()).or_default();
-                gate.deny(place, failure);
+                gate.deny(place, failure, now);
                 was_closed
             }
             // A store that is slow tells nothing of what it was closed for.
@@ -168,9 +171,9 @@ impl HoldOff {
 
 impl Gate {
     /// One more object is denied.
-    fn deny(&mut self, place: &ObjectKey, failure: &Failure) {
+    fn deny(&mut self, place: &ObjectKey, failure: &Failure, now: Instant) {
         if self.closed.is_some() {
-            self.close(failure);
+            self.close(failure, now);
             return;
         }
         if !self.denied.contains(place) {
@@ -178,17 +181,16 @@ impl Gate {
         }
         if self.denied.len() >= DENIED {
             self.denied.clear();
-            self.close(failure);
+            self.close(failure, now);
         }
     }
 
-    fn close(&mut self, failure: &Failure) {
+    fn close(&mut self, failure: &Failure, now: Instant) {
         let pauses = self.closed.as_ref().map_or(0, |closed| closed.pauses);
         let longest = FIRST_PAUSE
             .saturating_mul(1 << pauses.min(16))
             .min(LONGEST_PAUSE);
         let pause = longest.mul_f64(0.5 + random_share() / 2.0);
-        let now = Instant::now();
         self.closed = Some(Closed {
             failure: failure.clone(),
             until: now.checked_add(pause).unwrap_or(now),
@@ -240,59 +242,64 @@ mod tests {
 
     #[tokio::test]
     async fn without_its_bucket_one_request_at_a_time_tries_it() {
-        let hold_off = HoldOff::default();
-        assert_eq!(hold_off.waits(&place("a", 1)), None);
-        hold_off.tell(&place("a", 1), Some(&failure("NoSuchBucket")));
+        let (hold_off, now) = (HoldOff::default(), Instant::now());
+        assert_eq!(hold_off.waits(&place("a", 1), now), None);
+        hold_off.tell(&place("a", 1), Some(&failure("NoSuchBucket")), now);
         for topic in ["a", "b"] {
             assert_eq!(
-                hold_off.waits(&place(topic, 2)).unwrap().code,
+                hold_off.waits(&place(topic, 2), now).unwrap().code,
                 "NoSuchBucket"
             );
         }
         hold_off.changed(&place("b", 2)).await;
-        assert_eq!(hold_off.waits(&place("b", 2)), None);
-        assert!(hold_off.waits(&place("a", 1)).is_some(), "one at a time");
+        let now = Instant::now();
+        assert_eq!(hold_off.waits(&place("b", 2), now), None);
+        assert!(
+            hold_off.waits(&place("a", 1), now).is_some(),
+            "one at a time"
+        );
         // In vain; then it is mended.
-        hold_off.tell(&place("b", 2), Some(&failure("NoSuchBucket")));
-        assert!(hold_off.waits(&place("b", 2)).is_some());
+        hold_off.tell(&place("b", 2), Some(&failure("NoSuchBucket")), now);
+        assert!(hold_off.waits(&place("b", 2), now).is_some());
         hold_off.changed(&place("b", 2)).await;
-        assert_eq!(hold_off.waits(&place("b", 2)), None);
-        hold_off.tell(&place("b", 2), None);
+        let now = Instant::now();
+        assert_eq!(hold_off.waits(&place("b", 2), now), None);
+        hold_off.tell(&place("b", 2), None, now);
         for topic in ["a", "b"] {
-            assert_eq!(hold_off.waits(&place(topic, 3)), None);
-            assert_eq!(hold_off.waits(&place(topic, 3)), None);
+            assert_eq!(hold_off.waits(&place(topic, 3), now), None);
+            assert_eq!(hold_off.waits(&place(topic, 3), now), None);
         }
     }
 
     #[test]
     fn a_lone_object_that_is_denied_holds_off_no_other() {
-        let hold_off = HoldOff::default();
+        let (hold_off, now) = (HoldOff::default(), Instant::now());
         let denied = failure("AccessDenied");
         for _ in 0..10 {
-            hold_off.tell(&place("a", 1), Some(&denied));
-            assert_eq!(hold_off.waits(&place("a", 2)), None);
+            hold_off.tell(&place("a", 1), Some(&denied), now);
+            assert_eq!(hold_off.waits(&place("a", 2), now), None);
         }
         // One that is not, between others that are.
-        hold_off.tell(&place("a", 2), Some(&denied));
-        hold_off.tell(&place("a", 9), None);
-        hold_off.tell(&place("a", 3), Some(&denied));
-        hold_off.tell(&place("a", 4), Some(&denied));
-        assert_eq!(hold_off.waits(&place("a", 5)), None);
-        hold_off.tell(&place("a", 5), Some(&denied));
-        assert!(hold_off.waits(&place("a", 6)).is_some());
-        assert_eq!(hold_off.waits(&place("b", 6)), None, "another topic");
+        hold_off.tell(&place("a", 2), Some(&denied), now);
+        hold_off.tell(&place("a", 9), None, now);
+        hold_off.tell(&place("a", 3), Some(&denied), now);
+        hold_off.tell(&place("a", 4), Some(&denied), now);
+        assert_eq!(hold_off.waits(&place("a", 5), now), None);
+        hold_off.tell(&place("a", 5), Some(&denied), now);
+        assert!(hold_off.waits(&place("a", 6), now).is_some());
+        assert_eq!(hold_off.waits(&place("b", 6), now), None, "another topic");
     }
 
     #[test]
     fn what_says_nothing_of_others_closes_nothing_and_a_slow_store_opens_nothing() {
-        let hold_off = HoldOff::default();
+        let (hold_off, now) = (HoldOff::default(), Instant::now());
         for code in ["InvalidObjectState", "KMS.DisabledException"] {
-            hold_off.tell(&place("a", 1), Some(&failure(code)));
-            assert_eq!(hold_off.waits(&place("a", 2)), None, "{code}");
+            hold_off.tell(&place("a", 1), Some(&failure(code)), now);
+            assert_eq!(hold_off.waits(&place("a", 2), now), None, "{code}");
         }
-        hold_off.tell(&place("a", 1), Some(&failure("InvalidAccessKeyId")));
+        hold_off.tell(&place("a", 1), Some(&failure("InvalidAccessKeyId")), now);
         let slow = Failure::new(Class::Transient, "SlowDown", "x");
-        hold_off.tell(&place("a", 1), Some(&slow));
-        assert!(hold_off.waits(&place("a", 2)).is_some());
+        hold_off.tell(&place("a", 1), Some(&slow), now);
+        assert!(hold_off.waits(&place("a", 2), now).is_some());
     }
 }
