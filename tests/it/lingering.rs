@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use crate::support::programs::Output;
-use crate::support::{Kafka, Program, Sizegate, Topic, eventually, lock};
+use crate::support::{Kafka, Program, Sizegate, Topic, at_last, eventually, lock};
 use serde_json::Value;
 
 const VERSION: &str = "4.4.0";
@@ -48,19 +48,6 @@ fn acknowledged(output: &Output) -> u64 {
     output.lines.last().unwrap()["acknowledged"]
         .as_u64()
         .unwrap()
-}
-
-/// Attempts at what depends on real time: a machine that is too busy keeps records itself, or delays all of them alike.
-const ATTEMPTS: usize = 5;
-
-/// Demands that one attempt succeeds. What is wrong with the proxy is wrong in all of them.
-fn at_last(attempt: impl Fn() -> Result<(), String>) {
-    let mut failures = Vec::new();
-    while let Err(failure) = attempt() {
-        println!("{failure}");
-        failures.push(failure);
-        assert!(failures.len() < ATTEMPTS, "{failures:#?}");
-    }
 }
 
 /// `Err` with what was seen unless it is `true`.
@@ -174,6 +161,7 @@ fn ten_thousand_mixed_batches_of_three_producers_raise_no_alarm_under_any_skew()
     let _alone = alone();
     let batches = Cell::new(0.0);
     for shift_ms in [0, 300_000, -300_000] {
+        // A machine that is too busy keeps records itself, or delays all of them alike.
         at_last(|| {
             let (sent, suspects) = mixed(shift_ms);
             holds(suspects.is_empty(), "suspects", (shift_ms, &suspects))?;

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use crate::support::kafka::KafkaOptions;
 use crate::support::scripted::Broker;
-use crate::support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually, ports};
+use crate::support::{
+    Connection, Kafka, Part, Record, Sizegate, at_last, batch, eventually, ports,
+};
 use serde_json::Value;
 
 /// A guard against hanging.
@@ -158,6 +160,11 @@ fn brokers_that_advertise_its_ports_make_it_not_ready_and_no_connection_multipli
 /// What leads back through another proxy cannot be told by an address.
 #[test]
 fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
+    at_last(one_of_two_finds_the_loop);
+}
+
+/// `Err` if both find it in the same moment: then neither passes the other's connections on, and no more come back.
+fn one_of_two_finds_the_loop() -> Result<(), String> {
     let first = ports::free_ports(2);
     let (one, two) = (first, first + 1);
     let start = |bind: u16, other: u16| {
@@ -183,8 +190,11 @@ fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
     };
     // Each has a client id of its own, and there is one line for them all.
     eventually(PATIENCE, "several have come back", || {
-        (closed() >= 5.0).then_some(())
-    });
+        if proxies.iter().all(looped) {
+            return Some(Err("both have found the loop"));
+        }
+        (closed() >= 5.0).then_some(Ok(()))
+    })?;
     // A connection is counted, and then logged, when both of its sides have closed.
     let lines = eventually(PATIENCE, "the connection that came back is logged", || {
         let lines = proxies.iter().map(|sizegate| {
@@ -204,6 +214,7 @@ fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
         let open = |sizegate: &Sizegate| sizegate.metrics().sum("connections", &[]);
         (proxies.iter().map(open).sum::<f64>() <= 1.0).then_some(())
     });
+    Ok(())
 }
 
 /// The operating system gives a port again where the connection's other end differs.

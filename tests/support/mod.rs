@@ -59,6 +59,17 @@ pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Opt
     }
 }
 
+/// Demands that one of five attempts at what depends on real time succeeds. What is wrong with the proxy is wrong in all.
+pub fn at_last(attempt: impl Fn() -> Result<(), String>) {
+    const ATTEMPTS: usize = 5;
+    let mut failures = Vec::new();
+    while let Err(failure) = attempt() {
+        println!("{failure}");
+        failures.push(failure);
+        assert!(failures.len() < ATTEMPTS, "{failures:#?}");
+    }
+}
+
 /// What tests share and what costs while it lives: it ends with the last of those that need it.
 pub struct Lent<T> {
     state: Mutex<(usize, Option<Arc<T>>)>,
