@@ -62,15 +62,11 @@ pub struct ClaimRules {
     pub on_corrupt: Unredeemed,
     /// The fallback topic's name as configured.
     fallback_topic: String,
-    /// What stands before and behind a topic's name in that of its fallback topic.
-    fallback: (String, String),
 }
 
 impl ClaimRules {
     fn compile(claim: &ClaimCheck) -> Result<Self, String> {
         let keys = claim.signing_keys().map_err(|error| error.to_string())?;
-        let fallback = claim.fallback.topic.as_str();
-        let (before, behind) = fallback.split_once("{topic}").unwrap_or((fallback, ""));
         Ok(Self {
             keys: Arc::new(keys),
             layout: claim.layout,
@@ -79,8 +75,7 @@ impl ClaimRules {
             grace: claim.grace,
             on_missing: claim.fallback.on_missing,
             on_corrupt: claim.fallback.on_corrupt,
-            fallback_topic: fallback.to_owned(),
-            fallback: (before.to_owned(), behind.to_owned()),
+            fallback_topic: claim.fallback.topic.clone(),
         })
     }
 
@@ -95,8 +90,10 @@ impl ClaimRules {
     }
 
     fn is_fallback(&self, topic: &str) -> bool {
-        let (before, behind) = &self.fallback;
-        topic.starts_with(before) && topic.ends_with(behind)
+        match self.fallback_topic.split_once("{topic}") {
+            Some((before, behind)) => topic.starts_with(before) && topic.ends_with(behind),
+            None => topic == self.fallback_topic,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The section `claim_check` and a rule's `offload`.
 
 use sizegate::config::{Redeem, StoreFailure, Unredeemed};
+use sizegate::policy::Policy;
 
 use super::*;
 
@@ -78,6 +79,22 @@ rules:
     ] {
         let json = config.to_json();
         assert_eq!(json.pointer(pointer).unwrap(), expected, "{pointer}");
+    }
+}
+
+#[test]
+fn a_rule_for_all_topics_leaves_kafkas_own_and_the_fallback_topics_alone_and_no_other() {
+    for (fallback, left, offloaded) in [
+        ("{topic}.lost", "loans.lost", "loans.lost.v2"),
+        ("lost.{topic}", "lost.loans", "old.lost.loans"),
+        ("lost", "lost", "lost-luggage"),
+    ] {
+        let section = claim_check(&format!("  fallback: {{topic: '{fallback}'}}"));
+        let rule = RULE.replace("[loans]", "['*']");
+        let policy = Policy::compile(&with(&format!("{section}{rule}"))).unwrap();
+        let are_offloaded = ["loans", offloaded, left, "__consumer_offsets"]
+            .map(|topic| policy.may_offload(topic).is_some());
+        assert_eq!(are_offloaded, [true, true, false, false], "{fallback}");
     }
 }
 
