@@ -452,7 +452,8 @@ fn default_remedy(
         return remedy;
     }
     let less = || match violation.record {
-        Some(record) if fits_without_headers(record, violation) => {
+        // Headers are no part of a value.
+        Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
             "Send fewer or shorter headers, or less in one record"
         }
         _ => "Send less in one record",

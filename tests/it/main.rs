@@ -83,6 +83,7 @@ mod pieces;
 mod probe;
 mod readme;
 mod real_clients;
+mod refusal_texts;
 mod refusal_topic;
 mod reload;
 mod remedies;
