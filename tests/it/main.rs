@@ -98,3 +98,4 @@ mod suggest;
 mod support_works;
 mod tls;
 mod transparency;
+mod wire_edges;

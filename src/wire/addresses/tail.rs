@@ -257,6 +257,13 @@ mod tests {
     }
 
     #[test]
+    fn an_address_that_does_not_fit_is_left_out_and_the_other_fields_stay() {
+        let made = rewrite_tail_in_place(&tail(2), TailKind::Fetch, &Fixed(40)).unwrap();
+        // Three fields: the two empty ones, then the filling.
+        assert_eq!(made[..6], [3, 1, 0, 2, 0, 127]);
+    }
+
+    #[test]
     fn a_share_consumer_reads_our_address_or_none_and_never_the_brokers() {
         let encoded = |endpoints| {
             let mut bytes = Vec::new();
