@@ -5,6 +5,7 @@
 
 pub mod make;
 
+pub mod all_gates;
 pub mod bomb;
 mod bombs;
 mod boundaries;
