@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::config::{self, Config, Overrides};
-use crate::policy::families::{Gap, Holder, gaps};
+use crate::policy::families::{Gap, Holder, MemberRecords, gaps};
 use crate::policy::{Learned, Limit, Policy, TopicPolicy};
 use crate::vocabulary::{Action, Gate, Source};
 
@@ -195,6 +195,22 @@ fn a_member_without_a_rule_has_its_mains_limits_with_headroom() {
         assert_eq!(record, is_enforced, "{alignment}");
         assert_eq!(!warned.for_topic("orders").members.is_empty(), is_enforced);
     }
+}
+
+#[test]
+fn a_member_of_several_mains_takes_at_each_gate_what_any_of_them_takes() {
+    let policy = policy(
+        "rules:
+  - {name: a, topics: [a], limits: {key_bytes: 100, value_bytes: 2000, record_bytes: 9000}}
+  - {name: b, topics: [b], limits: {key_bytes: 200, value_bytes: 1000}}
+families: {members: [{main: a, dead_letter: [dlt]}, {main: b, dead_letter: [dlt]}]}",
+        "a b dlt",
+    );
+    let member = policy.for_topic("dlt");
+    let rule = |value, name| Some((value, Source::Rule, Some(name)));
+    assert_eq!(limit(&member, Gate::Key), rule(200, "b"));
+    assert_eq!(limit(&member, Gate::Value), rule(2_000, "a"));
+    assert_eq!(limit(&member, Gate::Record), None);
 }
 
 #[test]
@@ -481,6 +497,73 @@ proptest::proptest! {
         let text = format!("families: {{members: [{{main: {main}, retry: [{member}]}}]}}");
         let names = format!("{main} {member} {}", names.join(" "));
         proptest::prop_assert!(policy(&text, &names).families().circles().is_empty());
+    }
+}
+
+#[test]
+fn a_writer_is_compared_with_the_largest_estimate_that_any_gate_of_the_main_topic_leaves() {
+    // A value of 10,000 bytes: its record has 10,011, its batch 10,072, its estimate 10,087.
+    for limits in [
+        "estimate_bytes: 10087",
+        "record_bytes: 10011",
+        "uncompressed_bytes: 10072",
+    ] {
+        let text = format!(
+            "limits: {{{limits}}}\nfamilies: {{members: [{{main: orders, dead_letter: [dlt]}}]}}"
+        );
+        let gaps = gaps(&policy(&text, "orders dlt"), "orders", "dlt", |_| None);
+        let of_writer = gaps.iter().find(|gap| gap.holder == Holder::Writer);
+        assert_eq!(of_writer.unwrap().main_bytes, Some(10_087), "{limits}");
+    }
+}
+
+/// `orders` with the dead-letter topic `dlt`, and a rule that offloads above 1 KiB.
+fn offloading(rule: &str, redeem: bool, fallback: &str) -> Policy {
+    let text = format!(
+        "claim_check:
+  store: file:///claims
+  keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]
+  fallback: {{topic: '{fallback}'}}
+rules: [{{name: large, {rule}, action: offload, offload: {{above: 1KiB, redeem: {redeem}}}}}]
+families: {{headroom: 4KiB, members: [{{main: orders, dead_letter: [dlt]}}]}}"
+    );
+    policy(&text, "orders dlt")
+}
+
+#[test]
+fn a_member_is_written_originals_only_where_they_are_redeemed_and_not_offloaded_again() {
+    let written = |rule, redeem| offloading(rule, redeem, "lost").written("orders", "dlt");
+    assert_eq!(written("topics: [other]", true), MemberRecords::AsStored);
+    assert_eq!(written("topics: [orders]", true), MemberRecords::Originals);
+    // Beside value, key and headers a record has 36 bytes at most, and its batch 61 more.
+    for (rule, redeem, record_bytes) in [
+        ("topics: [orders, dlt]", true, KIB + 4 * KIB + 36),
+        ("topics: [orders]", false, KIB + 4 * KIB + 36),
+        (
+            "topics: [orders], limits: {key_bytes: 10, headers_bytes: 2000}",
+            false,
+            KIB + 2_010 + 36,
+        ),
+        (
+            "topics: [orders], limits: {record_bytes: 3000}",
+            false,
+            3_000,
+        ),
+    ] {
+        let batch_bytes = record_bytes + 61;
+        let tickets = MemberRecords::Tickets { batch_bytes };
+        assert_eq!(written(rule, redeem), tickets, "{rule}");
+    }
+}
+
+#[test]
+fn a_member_holds_tickets_where_its_writer_may_be_given_some() {
+    for redeem in [true, false] {
+        let policy = offloading("topics: [orders]", redeem, "{topic}.lost");
+        let holds = ["orders", "orders.lost", "dlt", "other"]
+            .map(|topic| policy.holds_tickets(topic).is_some());
+        assert_eq!(holds, [true, true, !redeem, false]);
+        assert_eq!(policy.redeems(), redeem);
     }
 }
 

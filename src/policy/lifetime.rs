@@ -269,4 +269,10 @@ mod tests {
         );
         assert_eq!(outlives(Some(&life(7, 7)), &after, KEPT), None);
     }
+
+    #[test]
+    fn replacing_all_settings_leaves_those_that_are_inherited() {
+        let after = life(7, 7).after(Manner::Replace, OwnSettings::default(), &[]);
+        assert_eq!(after, life(7, 7));
+    }
 }

@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod claim;
+mod compiled;
 mod contradictions;
 mod environment;
 mod layers;

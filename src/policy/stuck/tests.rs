@@ -142,6 +142,19 @@ fn a_process_that_ends_and_begins_at_what_is_committed_is_found_at_its_third_sta
 }
 
 #[test]
+fn a_start_more_than_ten_minutes_after_the_last_is_a_first_one() {
+    for (pause_seconds, expected) in [(600, vec![3]), (601, vec![])] {
+        let (watch, now) = watch();
+        let start = |nth: u64| {
+            let now = now + Duration::from_secs(nth * pause_seconds);
+            Connection::open(&watch, now).reads(5).ends()
+        };
+        let found: Vec<u64> = (0..3).flat_map(start).collect();
+        assert_eq!(found, expected, "{pause_seconds}");
+    }
+}
+
+#[test]
 fn what_is_committed_may_be_a_small_batch_before_the_large_one() {
     let (watch, now) = watch();
     let found: Vec<_> = (0..3)

@@ -103,6 +103,17 @@ fn a_main_topic_may_go_up_to_what_all_members_leave_and_each_that_does_not_is_na
 }
 
 #[test]
+fn where_both_change_the_member_is_blamed_only_if_it_takes_less_than_before() {
+    let main = || changed("orders", takes(10_000), takes(MAIN));
+    for (before, blamed) in [(NEEDED, 2), (NEEDED - 1, 1), (NEEDED - 2, 1)] {
+        let other = changed("other", takes(1), takes(2));
+        let member = changed("orders-dlt", takes(before), takes(NEEDED - 1));
+        let [refused, _] = judged("enforce", &[other, main(), member]);
+        assert_eq!(refused[0], (blamed, names(&["orders-dlt"])), "{before}");
+    }
+}
+
+#[test]
 fn a_family_that_warns_refuses_nothing() {
     let step = changed("orders-dlt", takes(NEEDED), takes(1));
     let found = vec![(0, names(&["orders-dlt"]))];
