@@ -35,7 +35,7 @@ impl Ran {
 /// Runs `sizegate` with these arguments and a config file of this text.
 pub fn sizegate(arguments: &[&str], yaml: &str) -> Ran {
     run(
-        Command::new(env!("CARGO_BIN_EXE_sizegate")),
+        Command::new(super::sizegate::program()),
         arguments,
         yaml,
     )

@@ -15,6 +15,11 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Ports for nodes 1 to 6: room for brokers that join later.
 const NODE_PORTS: u16 = 6;
 
+/// Returns the binary under test. `SIZEGATE_BIN` selects another build, such as an earlier release.
+pub fn program() -> std::ffi::OsString {
+    std::env::var_os("SIZEGATE_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_sizegate").into())
+}
+
 /// A running `sizegate run`; ends when dropped, or with the test process.
 pub struct Sizegate {
     process: Supervised,
@@ -214,10 +219,7 @@ impl Builder {
             self.yaml,
         );
         let dir = new_dir("proxy");
-        // Another build, for tests that somebody runs by hand at their full size.
-        let program = std::env::var_os("SIZEGATE_BIN");
-        let program = program.unwrap_or_else(|| env!("CARGO_BIN_EXE_sizegate").into());
-        let mut command = Command::new(program);
+        let mut command = Command::new(program());
         let file = if let Some(file) = self.file {
             command.envs([
                 (

@@ -1,0 +1,1 @@
+//! The admin server checks its token and uses bounded memory.

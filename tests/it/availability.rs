@@ -1,0 +1,1 @@
+//! sizegate keeps serving under faults, and `/readyz` reports whether it can.

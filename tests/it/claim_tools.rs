@@ -1,0 +1,1 @@
+//! The claim check's commands delete nothing without proof, and their advice works.

@@ -1,0 +1,1 @@
+//! Configuration, key and certificate files load as people save them.

@@ -1,0 +1,1 @@
+//! `suggest` and `probe` give safe advice and leave real topics unchanged.

@@ -1,0 +1,1 @@
+//! No key, password or token appears in any output.

@@ -1,0 +1,1 @@
+//! The public surface of the last release is still present.

@@ -1,0 +1,1 @@
+//! sizegate grants no access that the broker would not grant.
