@@ -41,7 +41,9 @@ cluster:
   #tls:
     # Trusted CAs instead of the system's, PEM.
     #ca_file: /etc/sizegate/brokers-ca.pem
-    # A certificate and key of our own, for brokers with ssl.client.auth. Both or neither, PEM.
+    # A client certificate and its key, for brokers with ssl.client.auth. Both or neither, PEM. It is presented on
+    # every client's connection, so without SASL each client has this certificate's permissions. A certificate for
+    # sizegate alone belongs in cluster.admin.tls.
     #cert_file: /etc/sizegate/client.pem
     #key_file: /etc/sizegate/client-key.pem
     # The name to verify in the brokers' certificates, where it is not the host that is connected to.
@@ -59,6 +61,11 @@ cluster:
       # One of the two: a file, or `password: ${KAFKA_PASSWORD}`.
       #password_file: /run/secrets/sizegate-password
       #password: ${KAFKA_PASSWORD}
+    # The control plane's own client certificate and key, PEM. The control plane and commands such as `check --cluster`
+    # present it instead of cluster.tls.cert_file; clients' connections never do. Needs cluster.tls.
+    #tls:
+      #cert_file: /etc/sizegate/control-plane.pem
+      #key_file: /etc/sizegate/control-plane-key.pem
     # How often topics and limits are read again. A limit is read on demand too: no record is refused by a
     # limit learned more than 5 ms ago.
     refresh_interval: 30s
@@ -297,11 +304,16 @@ inspection:
   decode: when_needed
 
 admin:
-  # HTTP: a page for people at /, /metrics, /livez, /readyz, /api/v1/… It changes nothing and asks for no password.
+  # HTTP: a page for people at /, /metrics, /livez, /readyz, /api/v1/… It is read-only.
   bind: 127.0.0.1:9644
   # The admin servers of other replicas, host:port each: the page and `/api/v1/…?peers=1` show all together. A name is
   # looked up again each time, so that of a headless service stands for all pods; this process is left out. [live]
   peers: []
+  # A file with a bearer token that the page and /api/v1 require; /livez and /readyz stay open. It is also presented
+  # to peers. Generate one with `openssl rand -base64 32`. Absent: no token is required. [live]
+  #token_file: /etc/sizegate/admin-token
+  # Whether /metrics requires the token too. [live]
+  metrics_require_token: false
 
 refusals:
   # A topic that gets each refusal, and what `observe` would refuse, as one JSON record; `none` is none. It must exist, and

@@ -166,7 +166,7 @@ fn with_cluster<T>(
     ask: impl AsyncFnOnce(&Cluster, &Commands) -> Result<T, String>,
 ) -> Result<T, String> {
     let own = Own::new(Some(OwnAddresses::new(config)));
-    let connector = Connector::new(&config.cluster)
+    let connector = Connector::for_control_plane(config)
         .map_err(|error| error.to_string())?
         .with_own(own);
     let cluster = Cluster::new(config, connector);

@@ -11,6 +11,7 @@ mod claim;
 mod clients;
 mod contradictions;
 mod defaults;
+mod files;
 mod governed;
 mod ignore;
 mod interpolate;
@@ -22,6 +23,7 @@ mod read;
 mod reload;
 mod render;
 mod scalars;
+mod secret;
 mod topics;
 mod unknown_variables;
 mod valid;
@@ -49,6 +51,8 @@ pub use raw::{KnownKey, Takes, key_table, known_keys};
 pub use reload::{Reload, reload};
 pub(crate) use render::ranges;
 pub(crate) use scalars::{any_size, duration, size, size_text, time_text};
+pub(crate) use secret::trim_secret;
+pub use secret::{AdminToken, Secret};
 pub use unknown_variables::unknown_variables;
 
 use crate::families;
@@ -87,6 +91,8 @@ pub fn load(path: Option<&Path>, overrides: &Overrides, env: &Env) -> Result<Con
 pub struct Config {
     /// The Kafka cluster behind the proxy.
     pub cluster: Cluster,
+    /// TLS settings of the control plane alone (`cluster.admin.tls`); see [`Config::control_plane`].
+    pub control_plane_tls: Option<ControlPlaneTls>,
     /// Where clients connect.
     pub listener: Listener,
     /// Refuse, or only count and log what would be refused.
@@ -111,12 +117,27 @@ pub struct Config {
     pub admin_bind: SocketAddr,
     /// Where other replicas' admin servers are, for the page.
     pub admin_peers: Vec<HostPort>,
+    /// The bearer token that the page and `/api/v1` require; `None` leaves them open.
+    pub admin_token: Option<AdminToken>,
+    /// Whether `/metrics` requires the token too. True only if there is a token.
+    pub admin_metrics_require_token: bool,
     /// Metrics and logs.
     pub telemetry: Telemetry,
     /// Where refusals are told beside the log and the API.
     pub refusals: RefusalsTopic,
     /// How it was named, for commands that are to be pasted.
     pub origin: ConfigOrigin,
+}
+
+impl Config {
+    /// Returns the cluster settings for sizegate's own connections: `cluster`, with `cluster.admin.tls` applied.
+    pub fn control_plane(&self) -> Cluster {
+        let mut cluster = self.cluster.clone();
+        if let (Some(tls), Some(own)) = (&mut cluster.tls, &self.control_plane_tls) {
+            tls.identity = Some(own.identity.clone());
+        }
+        cluster
+    }
 }
 
 /// Where a configuration was read from. It says nothing of what is configured, so any two are equal.
@@ -165,6 +186,14 @@ pub struct ClientTls {
     pub identity: Option<Identity>,
     /// The name to verify instead of the host connected to.
     pub server_name: Option<String>,
+}
+
+/// TLS settings that replace those of [`ClientTls`] for the control plane and for commands, never for clients.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct ControlPlaneTls {
+    /// The control plane's own client certificate.
+    pub identity: Identity,
 }
 
 /// A certificate chain and its private key, PEM.

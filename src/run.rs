@@ -220,7 +220,10 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let acceptor = Acceptor::new(config.listener.tls.as_ref()).map_err(|e| in_words(&e))?;
     let policy = Policy::compile(config).map_err(|e| in_words(&e))?;
     let metrics = Metrics::new(config.telemetry.topics);
-    let cluster = Cluster::new(config, connector.clone());
+    let control_plane = Connector::for_control_plane(config)
+        .map_err(|e| in_words(&e))?
+        .with_own(Arc::clone(connector.own()));
+    let cluster = Cluster::new(config, control_plane);
     let budget_bytes = usize::try_from(config.memory_budget_bytes).unwrap_or(usize::MAX);
     metrics
         .memory_budget_bytes

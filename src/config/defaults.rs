@@ -68,3 +68,6 @@ pub(super) const GRACE: Duration = Duration::from_secs(600);
 pub(super) const FALLBACK_TOPIC: &str = "{topic}.claim.missing";
 pub(super) const ON_MISSING: Unredeemed = Unredeemed::Fallback;
 pub(super) const ON_CORRUPT: Unredeemed = Unredeemed::Fallback;
+
+/// `admin.metrics_require_token`: scrapers keep working when a token is added.
+pub(super) const METRICS_REQUIRE_TOKEN: bool = false;

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::Secret;
 use super::layers::Env;
 use super::mistakes::{Report, shown};
 
@@ -40,24 +41,11 @@ pub(super) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {
     Ok(text)
 }
 
-/// The password in a file, without the line end that editors and `echo` leave.
-pub(super) fn password_from(file: PathBuf, key: &str, report: &mut Report) -> Option<String> {
-    let text = match std::fs::read_to_string(&file) {
-        Ok(text) => text,
-        Err(error) => {
-            report.note(key, cannot_read(&file, &error.to_string()));
-            return None;
-        }
-    };
-    let password = text.trim_end_matches(['\r', '\n']);
-    if password.is_empty() {
-        report.note(
-            key,
-            format!("{} is empty", shown(&file.display().to_string())),
-        );
-        return None;
-    }
-    Some(password.to_owned())
+/// Reads the secret in the file that `key` names, or notes why it cannot be used.
+pub(super) fn password_from(file: PathBuf, key: &str, report: &mut Report) -> Option<Secret> {
+    Secret::read_file(&file)
+        .map_err(|problem| report.note(key, problem))
+        .ok()
 }
 
 pub(super) fn cannot_read(path: &Path, error: &str) -> String {

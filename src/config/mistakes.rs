@@ -4,6 +4,7 @@
 //! written, not as what its `${VAR}` stood for.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::{fmt, iter, mem};
 
 use ::config::{Value, ValueKind};
@@ -233,6 +234,11 @@ pub(super) fn shown(value: &str) -> String {
             .replace("\\'", "'")
             .replace("\\\\", "\\")
     )
+}
+
+/// Formats a path for a mistake.
+pub(super) fn shown_path(path: &Path) -> String {
+    shown(&path.display().to_string())
 }
 
 /// The one of `known` most like `word`, if any is like it: at most a third of its letters differ.

@@ -17,12 +17,12 @@ use super::claim::{StoreFailure, Unredeemed};
 use super::mistakes::below;
 use super::scalars::{
     Alignment, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio,
-    RefusalTopicName, RuleName, Scalar, Secret, Share, WrittenCount, WrittenSize,
+    RefusalTopicName, RuleName, Scalar, Share, WrittenCount, WrittenSize,
 };
 use super::topics::MemberPattern;
 use super::{
     BatchLimit, Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, Mode, NamePattern,
-    RecordKey, SaslMechanism, TopicPattern,
+    RecordKey, SaslMechanism, Secret, TopicPattern,
 };
 use crate::claim::{Layout, StoreUri};
 use crate::vocabulary::{Action, Codec, ErrorCode, FindingRule};
@@ -66,7 +66,12 @@ section! {
     }
     RawClusterAdmin {
         sasl: Field<RawSasl>,
+        tls: Field<RawControlPlaneTls>,
         refresh_interval: Key<Interval<100>>,
+    }
+    RawControlPlaneTls {
+        cert_file: Key<PathBuf>,
+        key_file: Key<PathBuf>,
     }
     RawSasl {
         mechanism: Key<SaslMechanism>,
@@ -198,6 +203,8 @@ section! {
     RawAdmin {
         bind: Key<SocketAddr>,
         peers: List<Text<HostPort>>,
+        token_file: Key<PathBuf>,
+        metrics_require_token: Key<bool>,
     }
     RawRefusals {
         topic: Key<OrNone<RefusalTopicName>>,

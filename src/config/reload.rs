@@ -20,7 +20,7 @@ pub struct Reload {
 
 /// Keys, with all below them, that a reload changes in a running process. `inspection` is among them because limits
 /// are: a new limit may need a decode that the old value forbids.
-const LIVE: [&str; 15] = [
+const LIVE: &[&str] = &[
     "mode",
     "limits",
     "rules",
@@ -34,6 +34,8 @@ const LIVE: [&str; 15] = [
     "near_limit",
     "inspection",
     "admin.peers",
+    "admin.token_file",
+    "admin.metrics_require_token",
     "telemetry.histograms",
     "telemetry.log_level",
 ];
@@ -54,7 +56,8 @@ pub fn reload(old: &Config, new: &Config) -> Reload {
     {
         changed.push("cluster.admin.sasl.password".to_owned());
     }
-    for key in changed_secrets(old, new) {
+    let token = (old.admin_token != new.admin_token).then(|| "admin.token_file".to_owned());
+    for key in changed_secrets(old, new).into_iter().chain(token) {
         if !changed.contains(&key) {
             changed.push(key);
         }
@@ -100,6 +103,7 @@ fn merged_claim_check(old: &Config, new: &Config) -> Option<ClaimCheck> {
 fn merged(old: &Config, new: &Config) -> Config {
     Config {
         cluster: old.cluster.clone(),
+        control_plane_tls: old.control_plane_tls.clone(),
         listener: old.listener.clone(),
         mode: new.mode,
         limits: new.limits.clone(),
@@ -112,6 +116,8 @@ fn merged(old: &Config, new: &Config) -> Config {
         decode: new.decode,
         admin_bind: old.admin_bind,
         admin_peers: new.admin_peers.clone(),
+        admin_token: new.admin_token.clone(),
+        admin_metrics_require_token: new.admin_metrics_require_token,
         origin: old.origin.clone(),
         refusals: old.refusals.clone(),
         telemetry: Telemetry {

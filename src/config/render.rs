@@ -8,8 +8,8 @@ use serde_json::{Map, Value, json};
 use super::scalars::{size_text, time_text};
 use super::{
     Advertise, BatchLimit, ClaimCheck, ClaimKey, ClientTls, Clients, Cluster, Codecs, Config,
-    Families, Family, Identity, Ignore, InsideLimit, Limits, Listener, NamePattern, Offload,
-    Redeem, Rule, ServerTls, StoreOption, TopicConfig, TopicPattern,
+    ControlPlaneTls, Families, Family, Identity, Ignore, InsideLimit, Limits, Listener,
+    NamePattern, Offload, Redeem, Rule, ServerTls, StoreOption, TopicConfig, TopicPattern,
 };
 
 /// Stands where a secret would.
@@ -20,7 +20,7 @@ impl Config {
     /// `(hidden)`; keys that are not set are left out.
     pub fn to_json(&self) -> Value {
         let mut json = json!({
-            "cluster": cluster(&self.cluster),
+            "cluster": cluster(&self.cluster, self.control_plane_tls.as_ref()),
             "listener": listener(&self.listener),
             "mode": self.mode,
             "limits": limits(&self.limits),
@@ -30,10 +30,7 @@ impl Config {
             "near_limit": self.near_limit,
             "memory": {"budget": size_text(self.memory_budget_bytes)},
             "inspection": {"decode": self.decode},
-            "admin": {
-                "bind": self.admin_bind.to_string(),
-                "peers": self.admin_peers.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            },
+            "admin": admin(self),
             "refusals": {
                 "topic": self.refusals.topic.as_deref().unwrap_or("none"),
                 "record_key": self.refusals.record_key,
@@ -66,7 +63,25 @@ fn path(path: &std::path::Path) -> Value {
     json!(path.display().to_string())
 }
 
-fn cluster(cluster: &Cluster) -> Value {
+fn admin(config: &Config) -> Value {
+    let token = config.admin_token.as_ref();
+    let peers = config.admin_peers.iter().map(ToString::to_string);
+    section([
+        ("bind", Some(json!(config.admin_bind.to_string()))),
+        ("peers", Some(peers.collect())),
+        ("token_file", token.map(|token| path(&token.file))),
+        (
+            "metrics_require_token",
+            Some(json!(config.admin_metrics_require_token)),
+        ),
+    ])
+}
+
+fn control_plane_tls(tls: &ControlPlaneTls) -> Value {
+    json!({"cert_file": path(&tls.identity.cert_file), "key_file": path(&tls.identity.key_file)})
+}
+
+fn cluster(cluster: &Cluster, own_tls: Option<&ControlPlaneTls>) -> Value {
     let sasl = cluster.admin_sasl.as_ref().map(
         |sasl| json!({"mechanism": sasl.mechanism, "username": sasl.username, "password": HIDDEN}),
     );
@@ -86,6 +101,7 @@ fn cluster(cluster: &Cluster) -> Value {
             "admin",
             Some(section([
                 ("sasl", sasl),
+                ("tls", own_tls.map(control_plane_tls)),
                 (
                     "refresh_interval",
                     Some(json!(time_text(cluster.refresh_interval))),

@@ -13,7 +13,9 @@ pub(in crate::config) use amounts::{Interval, OrNone, Ratio, Share, WrittenCount
 pub(crate) use amounts::{any_size, duration, size, size_text, time_text};
 
 use super::claim::{StoreFailure, Unredeemed};
-use super::{Compression, Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey, SaslMechanism};
+use super::{
+    Compression, Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey, SaslMechanism, Secret,
+};
 use crate::claim::{Layout, StoreUri};
 use crate::vocabulary::{Action, Codec, ErrorCode, FindingRule, LIMITS};
 
@@ -224,9 +226,6 @@ impl Scalar for PathBuf {
     }
 }
 
-/// A password. Any text but none; it has no `Debug` and no way back to text.
-pub(super) struct Secret(pub(super) String);
-
 impl Scalar for Secret {
     fn allowed() -> String {
         "a password".to_owned()
@@ -236,7 +235,7 @@ impl Scalar for Secret {
         if text.is_empty() {
             Err("it is empty".to_owned())
         } else {
-            Ok(Self(text.to_owned()))
+            Ok(Self::new(text))
         }
     }
 }

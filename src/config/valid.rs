@@ -18,8 +18,9 @@ use super::raw::{
 use super::scalars::{Alignment, HostName, Interval, OrNone, Share, WrittenCount, WrittenSize};
 use super::topics::MemberPattern;
 use super::{
-    Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, Families, Family, Ignore,
-    InsideLimit, Limits, Listener, NamePattern, RefusalsTopic, Rule, Telemetry, TopicPattern,
+    Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, ControlPlaneTls, Families,
+    Family, Ignore, InsideLimit, Limits, Listener, NamePattern, RefusalsTopic, Rule, Telemetry,
+    TopicPattern,
 };
 use crate::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
 use crate::vocabulary::FindingRule;
@@ -33,8 +34,13 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
     // Below this section there is nothing to lift: `none` is as if it were left out.
     let mut limits = limits(raw.limits.section()).without_lifting();
     limits.batch_bytes = limits.batch_bytes.or(Some(BatchLimit::Inherit));
+    let (cluster, control_plane_tls) = cluster(raw.cluster.section(), report);
+    let admin_metrics_require_token = admin
+        .metrics_require_token
+        .or(defaults::METRICS_REQUIRE_TOKEN);
     Config {
-        cluster: cluster(raw.cluster.section(), report),
+        cluster,
+        control_plane_tls,
         listener: listener(raw.listener.section(), report),
         mode: raw.mode.or(defaults::MODE),
         limits,
@@ -62,6 +68,12 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
         decode: raw.inspection.section().decode.or(defaults::DECODE),
         admin_bind: admin.bind.or(defaults::ADMIN_BIND),
         admin_peers: admin.peers.texts(),
+        admin_token: credentials::admin_token(
+            admin.token_file,
+            admin_metrics_require_token,
+            report,
+        ),
+        admin_metrics_require_token,
         refusals: RefusalsTopic {
             topic: match refusals.topic.or(OrNone::None) {
                 OrNone::Some(topic) => Some(topic.0),
@@ -79,7 +91,7 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
     }
 }
 
-fn cluster(raw: RawCluster, report: &mut Report) -> Cluster {
+fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, Option<ControlPlaneTls>) {
     const SERVERS: &str = "cluster.bootstrap_servers";
     if raw.bootstrap_servers.is_absent() {
         report.missing(
@@ -91,7 +103,11 @@ fn cluster(raw: RawCluster, report: &mut Report) -> Cluster {
         report.note(SERVERS, "is an empty list: name at least one Kafka broker");
     }
     let admin = raw.admin.section();
-    Cluster {
+    let control_plane_tls = admin
+        .tls
+        .given()
+        .and_then(|tls| credentials::control_plane_tls(tls, !raw.tls.is_absent(), report));
+    let cluster = Cluster {
         bootstrap_servers: raw.bootstrap_servers.texts(),
         tls: raw
             .tls
@@ -105,7 +121,8 @@ fn cluster(raw: RawCluster, report: &mut Report) -> Cluster {
             .refresh_interval
             .or(Interval(defaults::REFRESH_INTERVAL))
             .0,
-    }
+    };
+    (cluster, control_plane_tls)
 }
 
 fn listener(raw: RawListener, report: &mut Report) -> Listener {

@@ -10,7 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use crate::config::{ClientTls, Identity, ServerTls};
+use super::Connector;
+use crate::config::{ClientTls, Config, Identity, ServerTls};
 
 /// Where systems keep the CAs they trust: Debian and Alpine, Fedora and RHEL, SUSE, macOS and the BSDs.
 const PLATFORM_CA_FILES: [&str; 4] = [
@@ -67,6 +68,14 @@ pub enum TlsConfigError {
         /// What is wrong.
         source: rustls::server::VerifierBuilderError,
     },
+}
+
+impl Connector {
+    /// Creates the connector for sizegate's own connections: those of the control plane and of commands. It presents
+    /// the certificate of `cluster.admin.tls` if there is one, so it must never carry a client's traffic.
+    pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
+        Self::new(&config.control_plane())
+    }
 }
 
 /// TLS towards brokers, and the name to verify if it is not the host's.

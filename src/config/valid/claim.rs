@@ -11,7 +11,8 @@ use crate::config::mistakes::{Report, below};
 use crate::config::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
 };
-use crate::config::scalars::{FallbackTopic, Interval, Secret, WrittenSize};
+use crate::config::scalars::{FallbackTopic, Interval, WrittenSize};
+use crate::config::{Secret, trim_secret};
 use crate::vocabulary::Action;
 
 const SECTION: &str = "claim_check";
@@ -83,7 +84,7 @@ fn key(raw: RawClaimKey, path: &str, report: &mut Report) -> Option<ClaimKey> {
         report.missing(&below(path, "id"), "its name in tickets, such as `k1`");
     }
     let secret = secret(raw.secret, raw.secret_file, path, report);
-    let (id, secret) = (raw.id.value()?.0, secret?);
+    let (id, secret) = (raw.id.value()?.0, secret?.expose().to_owned());
     if let Err(error) = SigningKey::new(&id, secret.as_bytes()) {
         report.note(path, format!("cannot sign: {error}"));
     }
@@ -95,7 +96,7 @@ fn secret(
     file: Key<PathBuf>,
     path: &str,
     report: &mut Report,
-) -> Option<String> {
+) -> Option<Secret> {
     let file_key = &below(path, "secret_file");
     match (secret, file) {
         (Field::Absent, Field::Absent) => {
@@ -108,7 +109,7 @@ fn secret(
         (Field::Absent, file) => file
             .value()
             .and_then(|file| password_from(file, file_key, report)),
-        (secret, Field::Absent) => secret.value().map(|secret| secret.0),
+        (secret, Field::Absent) => secret.value(),
         _ => {
             report.note(
                 file_key,
@@ -124,7 +125,7 @@ fn store_options(raw: RawOptions, store: &StoreUri, report: &mut Report) -> Vec<
     let mut options: Vec<StoreOption> = Vec::new();
     for (written, value) in raw.0 {
         let path = &below("claim_check.store_options", &written);
-        let Some(text) = value.value().map(|secret| secret.0) else {
+        let Some(text) = value.value() else {
             continue;
         };
         let from_file = written
@@ -136,7 +137,7 @@ fn store_options(raw: RawOptions, store: &StoreUri, report: &mut Report) -> Vec<
             continue;
         }
         let value = match from_file {
-            Some(_) => password_from(PathBuf::from(text), path, report),
+            Some(_) => password_from(PathBuf::from(text.expose()), path, report),
             None => Some(text),
         };
         if options.iter().any(|option| option.key == key) {
@@ -147,7 +148,7 @@ fn store_options(raw: RawOptions, store: &StoreUri, report: &mut Report) -> Vec<
         }
         options.extend(value.map(|value| StoreOption {
             key: key.to_owned(),
-            value,
+            value: trim_secret(value.expose()).to_owned(),
         }));
     }
     options

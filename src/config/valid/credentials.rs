@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config::interpolate::{cannot_read, password_from};
 use crate::config::mistakes::{Report, below, shown};
-use crate::config::raw::{Field, Key, RawClientTls, RawSasl, RawServerTls};
-use crate::config::{ClientTls, Identity, Sasl, ServerTls};
+use crate::config::raw::{Field, Key, RawClientTls, RawControlPlaneTls, RawSasl, RawServerTls};
+use crate::config::{AdminToken, ClientTls, ControlPlaneTls, Identity, Sasl, ServerTls};
 
 pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {
     const SECTION: &str = "cluster.tls";
@@ -27,6 +27,41 @@ pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {
         },
         server_name: raw.server_name.value().map(|name| name.0),
     }
+}
+
+/// Validates `cluster.admin.tls`. `has_tls`: the section `cluster.tls` is present.
+pub(super) fn control_plane_tls(
+    raw: RawControlPlaneTls,
+    has_tls: bool,
+    report: &mut Report,
+) -> Option<ControlPlaneTls> {
+    const SECTION: &str = "cluster.admin.tls";
+    if !has_tls {
+        report.note(
+            SECTION,
+            "needs `cluster.tls`, which turns TLS to the brokers on: write at least `tls: {}` under `cluster`",
+        );
+    }
+    let identity = identity(SECTION, raw.cert_file, raw.key_file, report)?;
+    Some(ControlPlaneTls { identity })
+}
+
+/// Reads `admin.token_file`. `is_required`: `admin.metrics_require_token` is true.
+pub(super) fn admin_token(
+    file: Key<PathBuf>,
+    is_required: bool,
+    report: &mut Report,
+) -> Option<AdminToken> {
+    const KEY: &str = "admin.token_file";
+    if is_required && file.is_absent() {
+        report.contradiction(
+            &["admin.metrics_require_token", KEY],
+            "needs `admin.token_file`: there is no token to require",
+        );
+    }
+    AdminToken::read(&file.value()?)
+        .map_err(|problem| report.note(KEY, problem))
+        .ok()
 }
 
 pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
@@ -59,7 +94,7 @@ pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
         (Field::Absent, file) => file
             .value()
             .and_then(|file| password_from(file, password_file, report)),
-        (password, Field::Absent) => password.value().map(|secret| secret.0),
+        (password, Field::Absent) => password.value(),
         _ => {
             report.note(
                 password_file,
@@ -71,7 +106,7 @@ pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
     Some(Sasl {
         mechanism: raw.mechanism.value()?,
         username: raw.username.value()?.0,
-        password: password?,
+        password: password?.expose().to_owned(),
     })
 }
 

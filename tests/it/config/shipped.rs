@@ -99,7 +99,7 @@ fn what_is_off_in_the_reference_can_be_switched_on() {
             || mistake.contains("listener.sni: cannot be combined with `node_ports`");
         assert!(expected, "{mistake}");
     }
-    assert_eq!(mistakes.len(), 9, "{}", mistakes.join("\n"));
+    assert_eq!(mistakes.len(), 12, "{}", mistakes.join("\n"));
 }
 
 #[test]
