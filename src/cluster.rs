@@ -6,11 +6,13 @@
 //! Invariant: nothing here refuses or delays a client for longer than [`ASK_DEADLINE`], and everything learned
 //! bears the moment of the request that brought it.
 
+mod access;
 mod alter;
 mod call_error;
 mod control_plane;
 mod describe;
 mod frame;
+mod identity;
 mod limits;
 mod link;
 mod lookups;
@@ -196,11 +198,6 @@ impl Cluster {
     /// A broker answered the last time one was asked.
     pub fn is_reached(&self) -> bool {
         self.0.shared.condition.is_reached()
-    }
-
-    /// The cluster's own id, once a broker has told it.
-    pub fn cluster_id(&self) -> Option<Arc<str>> {
-        self.0.shared.cluster_id().cloned()
     }
 
     /// How the control plane fares.

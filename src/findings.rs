@@ -6,6 +6,7 @@
 //! Invariant: every finding says where (topic, broker or rule), which values, where they come from, why it hurts, and
 //! what to do; what could not be read is never taken for fine.
 
+pub(crate) mod access;
 pub mod align;
 mod brokers;
 pub mod claims;
@@ -203,7 +204,16 @@ impl<'a> Comparison<'a> {
 
 /// Every finding, errors first, each kind by topic.
 pub fn find(comparison: &Comparison<'_>) -> Vec<Finding> {
+    find_with_access(comparison, &access::AccessFacts::default())
+}
+
+/// Returns the findings of [`find`] together with those about bootstrap servers and ACLs.
+pub(crate) fn find_with_access(
+    comparison: &Comparison<'_>,
+    facts: &access::AccessFacts,
+) -> Vec<Finding> {
     let mut found = Vec::new();
+    access::find(comparison, facts, &mut found);
     families::find(comparison, &mut found);
     topics::find(comparison, &mut found);
     brokers::find(comparison, &mut found);

@@ -101,6 +101,15 @@ fn each(errors: &[CallError]) -> String {
 }
 
 impl CallError {
+    /// Combines the errors of all brokers that were tried.
+    pub(super) fn of_all(mut errors: Vec<Self>) -> Self {
+        match errors.len() {
+            0 => Self::Connect(io::Error::other("cluster.bootstrap_servers is empty")),
+            1 => errors.remove(0),
+            _ => Self::Every(errors),
+        }
+    }
+
     /// A fixed word for logs and metrics.
     pub fn label(&self) -> &'static str {
         match self {

@@ -1,17 +1,21 @@
 //! Holds the state that the tasks of the control plane share: what is known, how it fares, and how to reach a broker.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwapOption;
+use tokio::sync::Notify;
+
 use super::call_error::CallError;
+use super::identity::ClusterIdentity;
 use super::link::Link;
 use super::registry::{LookupKey, Registry, Word};
 use super::responses::Metadata;
 use super::status::{Condition, OwnNode};
 use crate::config::{Config, HostPort, Sasl};
 use crate::net::Connector;
-use crate::net::{deadline_in, share};
+use crate::net::{deadline_in, race};
 
 /// For a name's look-up, and for a look at one broker beside the work.
 const LOOKUP: Duration = Duration::from_secs(5);
@@ -21,13 +25,14 @@ pub(super) struct ControlPlane {
     pub(super) registry: Registry,
     pub(super) condition: Condition,
     pub(super) connector: Connector,
-    bootstrap_servers: Vec<HostPort>,
-    sasl: Option<Sasl>,
+    pub(super) bootstrap_servers: Vec<HostPort>,
+    pub(super) sasl: ArcSwapOption<Sasl>,
     pub(super) refresh_interval: Duration,
     /// Where the last connection to any broker succeeded.
     last_good: Mutex<Option<HostPort>>,
-    /// The cluster's own id, which never changes.
-    cluster_id: OnceLock<Arc<str>>,
+    pub(super) identity: ClusterIdentity,
+    /// Starts the next refresh early, on a new connection.
+    pub(super) refresh_now: Notify,
 }
 
 impl ControlPlane {
@@ -37,21 +42,12 @@ impl ControlPlane {
             condition: Condition::new(config),
             connector,
             bootstrap_servers: config.cluster.bootstrap_servers.clone(),
-            sasl: config.cluster.admin_sasl.clone(),
+            sasl: ArcSwapOption::from_pointee(config.cluster.admin_sasl.clone()),
             refresh_interval: config.cluster.refresh_interval,
             last_good: Mutex::new(None),
-            cluster_id: OnceLock::new(),
+            identity: ClusterIdentity::default(),
+            refresh_now: Notify::new(),
         }
-    }
-
-    pub(super) fn learn_cluster_id(&self, id: Option<&str>) {
-        if let Some(id) = id.filter(|id| !id.is_empty()) {
-            self.cluster_id.get_or_init(|| id.into());
-        }
-    }
-
-    pub(super) fn cluster_id(&self) -> Option<&Arc<str>> {
-        self.cluster_id.get()
     }
 
     pub(super) async fn open(
@@ -59,39 +55,22 @@ impl ControlPlane {
         to: &HostPort,
         deadline: tokio::time::Instant,
     ) -> Result<Link, CallError> {
-        Link::open(&self.connector, to, self.sasl.as_ref(), deadline).await
+        let sasl = self.sasl.load_full();
+        Link::open(&self.connector, to, sasl.as_deref(), deadline).await
     }
 
-    /// A link to any broker: the last good one, the bootstrap servers in order, then every node known. Each gets
-    /// an even share of the time, so that one silent address does not spend it all. The error is that of each.
+    /// Opens a link to whichever of [`ControlPlane::candidates`] answers first. The error lists why each one failed.
     pub(super) async fn open_any(&self, deadline: tokio::time::Instant) -> Result<Link, CallError> {
-        let candidates = self.candidates();
-        let mut errors = Vec::new();
-        for (to, untried) in candidates.iter().zip((1..=candidates.len()).rev()) {
-            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            match self
-                .open(to, deadline_in(share(left, untried.min(3))))
-                .await
-            {
-                Ok(link) => {
-                    self.condition.reached();
-                    *self.lock_last_good() = Some(to.clone());
-                    return Ok(link);
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "a broker cannot be used");
-                    errors.push(error);
-                }
-            }
-        }
-        *self.lock_last_good() = None;
-        Err(match errors.len() {
-            0 => CallError::Connect(std::io::Error::other("cluster.bootstrap_servers is empty")),
-            1 => errors.remove(0),
-            _ => CallError::Every(errors),
-        })
+        let open = async |to: HostPort| self.open(&to, deadline).await;
+        let link = race(self.candidates(), open)
+            .await
+            .map_err(CallError::of_all)?;
+        self.condition.reached();
+        *self.lock_last_good() = Some(link.peer().clone());
+        Ok(link)
     }
 
+    /// Lists where a broker may be found: the last good address, the bootstrap servers in order, then every known broker.
     fn candidates(&self) -> Vec<HostPort> {
         let mut seen = HashSet::new();
         let last_good = self.lock_last_good().clone();
@@ -103,8 +82,9 @@ impl ControlPlane {
             .collect()
     }
 
-    /// Every Metadata response names all nodes that live.
+    /// Learns the cluster's id and its live brokers, which every Metadata response names.
     pub(super) fn learn_nodes(&self, metadata: &Metadata) {
+        self.learn_cluster_id(metadata.cluster_id());
         let nodes = metadata.nodes();
         // A broker that has just started may not know any yet.
         if !nodes.is_empty() && self.registry.learn_nodes(nodes) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::call_error::CallError;
@@ -51,7 +51,11 @@ pub(super) async fn run(shared: Arc<ControlPlane>) {
                 jittered(doubled.min(BACKOFF.1).min(shared.refresh_interval))
             }
         };
-        sleep(pause).await;
+        if timeout(pause, shared.refresh_now.notified()).await.is_ok() {
+            (link, pace) = (None, Pace::AtOnce);
+            // Limits the rate of early refreshes.
+            sleep(BACKOFF.0.saturating_sub(began.elapsed())).await;
+        }
     }
 }
 
@@ -90,7 +94,6 @@ async fn refresh(shared: &ControlPlane, link: &mut Link, pace: Pace) -> Result<(
     let metadata = link.metadata(&request, deadline).await?;
     shared.condition.reached();
     shared.learn_nodes(&metadata);
-    shared.learn_cluster_id(metadata.cluster_id());
     let own = shared.own_nodes(&metadata.nodes()).await;
     shared.condition.own_nodes(own);
     shared.look_for_loops().await;

@@ -288,6 +288,22 @@ impl Registry {
         }
     }
 
+    /// Retires every topic and broker, because they belong to another cluster. Addresses stay until Metadata names
+    /// the new brokers: a response to a client may just have named them.
+    pub(super) fn forget_cluster(&self) {
+        let topics = std::mem::take(&mut *self.write_topics());
+        for ByName(topic) in &topics.by_name {
+            topic.retire();
+        }
+        for node in self.write_nodes().values_mut() {
+            node.retire();
+            *node = Arc::new(Node::at(node.address.clone()));
+        }
+        self.lock_words().clear();
+        self.set_least_frame_limit();
+        self.topics_changed.notify_one();
+    }
+
     pub(super) fn node(&self, node_id: i32) -> Option<Arc<Node>> {
         self.read_nodes().get(&node_id).cloned()
     }

@@ -104,6 +104,33 @@ const SHAPES: &[Shape] = &[
             ),
         ],
     },
+    Shape {
+        api: ApiKey::DescribeAcls,
+        versions: (1, 3),
+        first_flexible: 2,
+        fields: &[
+            field("throttle_time_ms", FieldType::Fixed(4)),
+            field("error_code", FieldType::Fixed(2)),
+            field("error_message", FieldType::Text),
+            field(
+                "resources",
+                FieldType::Array(&[
+                    field("resource_type", FieldType::Fixed(1)),
+                    field("resource_name", FieldType::Text),
+                    field("pattern_type", FieldType::Fixed(1)),
+                    field(
+                        "acls",
+                        FieldType::Array(&[
+                            field("principal", FieldType::Text),
+                            field("host", FieldType::Text),
+                            field("operation", FieldType::Fixed(1)),
+                            field("permission_type", FieldType::Fixed(1)),
+                        ]),
+                    ),
+                ]),
+            ),
+        ],
+    },
     // From version 5 on there are tagged fields that kafka-protocol knows.
     Shape {
         api: ApiKey::CreateTopics,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::policy::Limit;
 use crate::text::grouped;
-use crate::vocabulary::Source;
+use crate::vocabulary::{Action, Source};
 
 /// What a Produce request has beside its one batch: header, names, counts. A topic's name is at most 249 bytes, a
 /// client id seldom more.
@@ -241,6 +241,12 @@ fn frame(comparison: &Comparison<'_>, least: u64, found: &mut Vec<Finding>) {
                 also: None,
             });
         }
+    }
+    // Offloading shrinks a request before the broker sees it, so a lower frame limit would refuse values that are
+    // delivered. A request that stays too large is refused by the frame gate with the broker's limit.
+    let rules = &comparison.config.rules;
+    if rules.iter().any(|rule| rule.action == Action::Offload) {
+        return;
     }
     let of: Of = |broker| broker.socket_request_max_bytes.as_ref();
     let key = SOCKET_REQUEST_MAX_BYTES;

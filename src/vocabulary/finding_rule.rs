@@ -55,5 +55,21 @@ labelled! {
         ClaimFallbackMissing = "claim_fallback_missing",
         /// A retry or dead-letter topic of a topic that is offloaded and redeemed is not offloaded.
         ClaimMemberInline = "claim_member_inline",
+        /// A topic holds tickets, but the configuration has no `claim_check`.
+        ClaimCheckMissing = "claim_check_missing",
+        /// Tickets were signed with a key that is no longer configured.
+        ClaimKeyMissing = "claim_key_missing",
+        /// Tickets were signed with another secret than their key has now.
+        ClaimKeyChanged = "claim_key_changed",
+        /// The bootstrap servers belong to different clusters.
+        BootstrapClustersDiffer = "bootstrap_clusters_differ",
+        /// A broker's id is not in `listener.node_ports.node_ids`.
+        BrokerOutsideNodeIds = "broker_outside_node_ids",
+        /// An ACL names a host, but brokers see only sizegate's address.
+        AclByHost = "acl_by_host",
+        /// Clients that need no credentials reach the brokers with sizegate's certificate.
+        ClientCertificateShared = "client_certificate_shared",
+        /// One of a rule's patterns matches no topic, although another does.
+        PatternMatchesNoTopic = "pattern_matches_no_topic",
     }
 }

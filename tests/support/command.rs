@@ -34,11 +34,7 @@ impl Ran {
 
 /// Runs `sizegate` with these arguments and a config file of this text.
 pub fn sizegate(arguments: &[&str], yaml: &str) -> Ran {
-    run(
-        Command::new(super::sizegate::program()),
-        arguments,
-        yaml,
-    )
+    run(Command::new(super::sizegate::program()), arguments, yaml)
 }
 
 /// As [`sizegate`], and it ends where it asks for more memory of its own than so many KiB, its threads' stacks included.

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, Wanted};
 use crate::config::{Config, Ignore, TopicPattern};
 use crate::findings::{
     Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, Unseen, Value,
-    acknowledge, find,
+    acknowledge, find_with_access,
 };
 use crate::text::{counted, grouped};
 
@@ -24,11 +24,12 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
     let names = names(config);
     let found = with_cluster(config, async |cluster: &Cluster, commands: &Commands| {
         let survey = cluster.survey(Wanted::All(&names), commands).await;
-        survey.map_err(|error| error.to_string())
+        let facts = survey.map_err(|error| error.to_string())?;
+        Ok((facts, cluster.survey_access().await))
     });
-    let found = found.and_then(|facts| {
+    let found = found.and_then(|(facts, access)| {
         let comparison = Comparison::new(config, &facts)?;
-        let mut findings = find(&comparison);
+        let mut findings = find_with_access(&comparison, &access);
         let ignored = acknowledge(&mut findings, &config.ignore);
         Ok((findings, ignored, facts))
     });

@@ -1,4 +1,4 @@
-//! The topics that a Metadata response names, read as it streams past to the client.
+//! The cluster id and the topics that a Metadata response names, read as it streams past to the client.
 //!
 //! The control plane learns of new topics by them before its own next refresh, and where it has no right to ask it is
 //! the only way to learn a topic's id. Invariant: nothing here keeps a response from the client.
@@ -79,8 +79,11 @@ impl Visitor for TopicTap {
     }
 
     fn text(&mut self, field: &'static str, bytes: Option<&[u8]>) {
-        if field == "name" {
-            self.topic.name = String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+        let text = String::from_utf8_lossy(bytes.unwrap_or_default());
+        match field {
+            "cluster_id" => self.cluster.learn_cluster_id(&text),
+            "name" => self.topic.name = text.into_owned(),
+            _ => {}
         }
     }
 }
