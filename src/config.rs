@@ -414,7 +414,7 @@ pub struct Rule {
     pub codecs: Option<Codecs>,
     /// What happens above a limit.
     pub action: Action,
-    /// How it offloads: there if, and only if, the action is [`Action::Offload`].
+    /// The claim-check settings. Present exactly when the action is [`Action::Offload`] or [`Action::Redeem`].
     pub offload: Option<Offload>,
     /// The Kafka error code of its refusals.
     pub error_code: ErrorCode,

@@ -156,6 +156,8 @@ labelled! {
         Observe = "observe",
         /// Put the value into the object store and forward a ticket.
         Offload = "offload",
+        /// Refuse it, and keep redeeming the tickets that the topic already holds.
+        Redeem = "redeem",
     }
 }
 

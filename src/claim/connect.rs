@@ -15,8 +15,8 @@ use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use super::digests::Digests;
-use super::patience::Patience;
 use super::store::Store;
+use super::transport::ObservingConnector;
 
 /// What kind of store it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,9 +121,10 @@ impl fmt::Display for StoreError {
 
 impl std::error::Error for StoreError {}
 
-/// The options that are ours to set: what `Patience` bounds must not be cut off below it, and it alone retries.
+/// Defaults that `store_options` override. [`Patience`](super::Patience) ends a transfer that stalls, so the total timeout must not end
+/// one that is merely slow.
 const CLIENT_OPTIONS: [(&str, &str); 2] =
-    [("timeout", "10 minutes"), ("connect_timeout", "3 seconds")];
+    [("timeout", "24 hours"), ("connect_timeout", "3 seconds")];
 
 fn no_retries() -> RetryConfig {
     RetryConfig {
@@ -153,7 +154,8 @@ impl Store {
                 })?;
                 let builder = builder
                     .with_retry(no_retries())
-                    .with_checksum_algorithm(Checksum::SHA256)
+                    .with_http_connector(ObservingConnector)
+                    .with_checksum_algorithm(checksum(options))
                     .with_crypto_provider(Arc::new(Digests));
                 Arc::new(builder.build().map_err(as_store_error)?)
             }
@@ -163,7 +165,9 @@ impl Store {
                 let builder = configured(builder, options, |builder, key, value| {
                     Some(builder.with_config(key.parse().ok()?, value))
                 })?;
-                let builder = builder.with_retry(no_retries());
+                let builder = builder
+                    .with_retry(no_retries())
+                    .with_http_connector(ObservingConnector);
                 Arc::new(builder.build().map_err(as_store_error)?)
             }
             Scheme::Azure => {
@@ -172,16 +176,31 @@ impl Store {
                 let builder = configured(builder, options, |builder, key, value| {
                     Some(builder.with_config(key.parse().ok()?, value))
                 })?;
-                let builder = builder.with_retry(no_retries());
+                let builder = builder
+                    .with_retry(no_retries())
+                    .with_http_connector(ObservingConnector);
                 Arc::new(builder.build().map_err(as_store_error)?)
             }
         };
-        Ok(Self::new(
-            store,
-            Path::from(uri.folder.as_str()),
-            Patience::default(),
-        ))
+        Ok(Self::remote(store, Path::from(uri.folder.as_str())))
     }
+}
+
+/// Returns the checksum that S3 is asked to verify on upload: the configured one, or SHA-256.
+fn checksum(options: &[(String, String)]) -> Checksum {
+    let is_checksum = |key: &str| {
+        let key = key.to_ascii_lowercase().parse();
+        matches!(key, Ok(AmazonS3ConfigKey::Checksum))
+    };
+    let Some((key, value)) = options.iter().rfind(|(key, _)| is_checksum(key)) else {
+        return Checksum::SHA256;
+    };
+    value.parse().unwrap_or_else(|()| {
+        tracing::warn!(
+            "claim_check.store_options.{key} must be `sha256` or `crc64nvme`; using `sha256`"
+        );
+        Checksum::SHA256
+    })
 }
 
 fn scheme_of(uri: &StoreUri) -> &'static str {
@@ -271,17 +290,25 @@ fn open_folder(uri: &StoreUri, options: &[(String, String)]) -> Result<Store, St
     let folder = format!("/{}", uri.folder);
     std::fs::create_dir_all(&folder).map_err(|error| StoreError(format!("{folder}: {error}")))?;
     let store = LocalFileSystem::new_with_prefix(&folder)
-        .map_err(as_store_error)?
+        .map_err(|error| StoreError(error.to_string()))?
         .with_fsync(true);
-    Ok(Store::new(
-        Arc::new(store),
-        Path::default(),
-        Patience::default(),
-    ))
+    Ok(Store::local(Arc::new(store)))
 }
 
+/// Describes why a store cannot be built. An error that wraps a parser's error is cut before it, because parsers quote
+/// their input, which may be a credential.
 fn as_store_error(error: object_store::Error) -> StoreError {
-    StoreError(error.to_string())
+    match &error {
+        object_store::Error::Generic { store, source } if source.source().is_some() => {
+            let text = source.to_string();
+            let summary = text.split(':').next().unwrap_or_default();
+            StoreError(format!(
+                "{store}: {summary} (details are hidden because they may quote a credential): check \
+                 claim_check.store_options and the store's environment variables"
+            ))
+        }
+        _ => StoreError(error.to_string()),
+    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
-//! Classifies failures of the store, and says what follows from each: by the error's *code*, not by its status alone.
+//! Classifies store errors by their type and error code, never by their text.
 //!
-//! S3 answers 404 both for a missing key and for a missing bucket, 403 for an expired token, 409 where it means "again":
-//! only the code in the body tells them apart.
+//! The HTTP status is not enough: S3 returns 404 for both a missing key and a missing bucket, and so does an ingress
+//! without a route. An object counts as missing only when the store's own error code says so.
 
 use std::error::Error as _;
 use std::fmt;
 
 use object_store::Error;
 use object_store::client::{HttpError, HttpErrorKind};
+
+use super::transport::{Attempt, ErrorResponse};
 
 /// What follows from a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -79,23 +81,25 @@ impl Failure {
         Self::new(Class::Transient, "Stopped", why)
     }
 
-    /// Nothing came within the time that one request has.
+    /// Returns the failure for an attempt that stalled.
     pub(super) fn timeout() -> Self {
         Self::new(
             Class::Transient,
             "Timeout",
-            "the store did not answer in time",
+            "the store made no progress within the timeout",
         )
     }
 
-    /// What the store said.
+    /// Classifies an error. Call it within the attempt that failed, which holds the store's response.
     pub(super) fn of(error: &Error) -> Self {
+        let details = ErrorDetails::of(error);
+        // After its message, an S3 error document repeats parts of the request, such as the session token.
         let text = error.to_string();
-        let said = ErrorDetails::of(error, &text);
+        let text = text.split_inclusive("</Message>").next();
         Self {
-            class: class(error, &said),
-            code: said.word(error),
-            text: one_line(&text),
+            class: class(error, &details),
+            code: details.word(error),
+            text: one_line(text.unwrap_or_default()),
         }
     }
 
@@ -108,28 +112,20 @@ impl Failure {
     }
 }
 
-/// What can be read of an error.
-struct ErrorDetails<'a> {
+/// The typed parts of an error.
+pub(super) struct ErrorDetails {
     status: Option<u16>,
-    code: Option<&'a str>,
+    code: Option<String>,
     connection: Option<HttpErrorKind>,
 }
 
-impl<'a> ErrorDetails<'a> {
-    fn of(error: &Error, text: &'a str) -> Self {
-        let after = |mark: &str| text.split_once(mark).map(|(_, behind)| behind);
-        let status = after("status code: ")
-            .and_then(|behind| behind.get(..3))
-            .and_then(|digits| digits.parse().ok());
-        // S3 and Azure answer in XML, Google in JSON.
-        let code = after("<Code>")
-            .and_then(|behind| behind.split_once("</Code>"))
-            .or_else(|| {
-                let reason = after("\"reason\":")?.trim_start().strip_prefix('"')?;
-                reason.split_once('"')
-            })
-            .map(|(code, _)| code)
-            .filter(|code| code.len() <= 64 && code.bytes().all(|b| b.is_ascii_graphic()));
+impl ErrorDetails {
+    /// Reads an error within the attempt that failed.
+    pub(super) fn of(error: &Error) -> Self {
+        let (status, code) = match Attempt::current().error_response() {
+            Some(ErrorResponse { status, code }) => (Some(status), code),
+            None => (None, None),
+        };
         Self {
             status,
             code,
@@ -137,9 +133,25 @@ impl<'a> ErrorDetails<'a> {
         }
     }
 
+    /// Returns whether the connection broke, so that the request may or may not have taken effect.
+    pub(super) fn is_connection_lost(&self) -> bool {
+        self.connection
+            .is_some_and(|kind| kind != HttpErrorKind::Connect)
+    }
+
+    /// Returns whether the store or its client lacks the requested operation.
+    pub(super) fn is_not_implemented(&self, error: &Error) -> bool {
+        self.status == Some(501) || matches!(error, Error::NotImplemented { .. })
+    }
+
+    /// Returns whether the response is a 404 that names no cause, as every response to HEAD is.
+    pub(super) fn is_bare_not_found(&self) -> bool {
+        self.status == Some(404) && self.code.is_none()
+    }
+
     fn word(&self, error: &Error) -> String {
-        if let Some(code) = self.code {
-            return code.to_owned();
+        if let Some(code) = &self.code {
+            return code.clone();
         }
         if let Some(status) = self.status {
             return format!("HTTP {status}");
@@ -169,17 +181,16 @@ fn http_error(error: &Error) -> Option<HttpErrorKind> {
     None
 }
 
-fn class(error: &Error, said: &ErrorDetails<'_>) -> Class {
-    if let Some(class) = said.code.and_then(class_of_code) {
+fn class(error: &Error, said: &ErrorDetails) -> Class {
+    if let Some(class) = said.code.as_deref().and_then(class_of_code) {
         return class;
     }
     match (said.status, error) {
         (Some(408 | 429 | 500..), _) => Class::Transient,
-        // A 404 without a code: the response to a HEAD has no body.
-        (Some(404), _) | (None, Error::NotFound { .. }) => Class::Missing,
+        // No HTTP response is involved: the file system reports it.
+        (None, Error::NotFound { .. }) => Class::Missing,
         // A 409 that does not say what conflicts.
         (Some(409), _) => Class::Transient,
-        (Some(200..300), _) => Class::Transient,
         (Some(_), _) => Class::Config,
         (None, _) if said.connection.is_some() => Class::Transient,
         (None, Error::Generic { source, .. }) => class_of_io(source.as_ref()),

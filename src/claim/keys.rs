@@ -4,6 +4,7 @@
 //! credentials read another tenant's object. The first key signs, all are accepted: a new one is put in front, the old
 //! one leaves when the last ticket that it signed has.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use base64::Engine;
@@ -24,12 +25,18 @@ const MAC_BYTES: usize = 16;
 const MOST_ID_BYTES: usize = 32;
 /// RFC 2104 advises against keys shorter than the digest.
 const LEAST_SECRET_BYTES: usize = 32;
+/// Enough to tell keys apart.
+const FINGERPRINT_BYTES: usize = 8;
+/// Some editors on Windows start a file with this character.
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// One key.
 #[derive(Clone)]
 pub struct SigningKey {
     id: String,
     mac: Hmac<Sha256>,
+    /// Other spellings of the secret, which verify tickets but never sign them.
+    variants: Vec<Hmac<Sha256>>,
 }
 
 impl fmt::Debug for SigningKey {
@@ -83,7 +90,44 @@ impl SigningKey {
         Ok(Self {
             id: id.to_owned(),
             mac,
+            variants: Vec::new(),
         })
+    }
+
+    /// Creates a key from a configured secret, ignoring a byte order mark and trailing line breaks.
+    ///
+    /// Earlier releases signed with these characters included, depending on where the secret came from. The key
+    /// therefore also verifies tickets that were signed with any such spelling of the secret.
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub(crate) fn from_text(id: &str, secret: &str) -> Result<Self, KeyError> {
+        let trimmed = secret.strip_prefix(BYTE_ORDER_MARK).unwrap_or(secret);
+        let trimmed = trimmed.trim_end_matches(['\r', '\n']);
+        let mac = |secret: &str| {
+            Hmac::new_from_slice(secret.as_bytes()).map_err(|_| KeyError::ShortSecret)
+        };
+        let mut spellings = BTreeSet::from([secret.to_owned()]);
+        for start in ["", BYTE_ORDER_MARK] {
+            spellings.extend(["", "\n", "\r\n"].map(|end| format!("{start}{trimmed}{end}")));
+        }
+        spellings.remove(trimmed);
+        let variants = spellings.iter().map(|spelling| mac(spelling));
+        Ok(Self {
+            mac: mac(trimmed)?,
+            variants: variants.collect::<Result<_, _>>()?,
+            // The minimum length applies to the secret as configured.
+            ..Self::new(id, secret.as_bytes())?
+        })
+    }
+
+    /// Returns 16 hexadecimal digits that identify the secret without revealing it.
+    pub fn fingerprint(&self) -> String {
+        // Every signed message starts with a zero byte, so this is never the signature of a ticket.
+        let mac = self.mac.clone().chain_update(b"sizegate key fingerprint");
+        let bytes = mac.finalize().into_bytes();
+        let shown = bytes.iter().take(FINGERPRINT_BYTES);
+        shown.map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Its id.
@@ -93,8 +137,8 @@ impl SigningKey {
 
     /// The MAC of what a ticket promises, and of whose it is. Each field behind its length, so that no two tickets
     /// have the same bytes.
-    fn covers(&self, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
-        let mut mac = self.mac.clone();
+    fn covers(key: &Hmac<Sha256>, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
+        let mut mac = key.clone();
         let size = ticket.size.to_be_bytes();
         let fields: [&[u8]; 6] = [
             VERSION.as_bytes(),
@@ -176,17 +220,23 @@ impl Keys {
         Ok(all)
     }
 
+    /// Iterates over the keys, starting with the one that signs.
+    pub fn iter(&self) -> impl Iterator<Item = &SigningKey> {
+        std::iter::once(&self.first).chain(&self.others)
+    }
+
+    /// Returns the key that signs.
+    pub(super) const fn signer(&self) -> &SigningKey {
+        &self.first
+    }
+
     fn by_id(&self, id: &str) -> Option<&SigningKey> {
-        std::iter::once(&self.first)
-            .chain(&self.others)
-            .find(|key| key.id == id)
+        self.iter().find(|key| key.id == id)
     }
 
     /// The header's value for a ticket on a topic.
     pub fn sign(&self, cluster: &str, topic: &str, ticket: &Ticket) -> String {
-        let mac = self
-            .first
-            .covers(cluster, topic, ticket)
+        let mac = SigningKey::covers(&self.first.mac, cluster, topic, ticket)
             .finalize()
             .into_bytes();
         let mac = mac.get(..MAC_BYTES).unwrap_or_default();
@@ -222,9 +272,12 @@ impl Keys {
             .ok_or(Refuted::Malformed)?;
         let key = self.by_id(id).ok_or(Refuted::UnknownKey)?;
         // In a time that says nothing of where the first difference is.
-        key.covers(cluster, topic, ticket)
-            .verify_truncated_left(&mac)
-            .map_err(|_| Refuted::WrongMac)
+        let mut spellings = std::iter::once(&key.mac).chain(&key.variants);
+        let is_valid = spellings.any(|spelling| {
+            let expected = SigningKey::covers(spelling, cluster, topic, ticket);
+            expected.verify_truncated_left(&mac).is_ok()
+        });
+        is_valid.then_some(()).ok_or(Refuted::WrongMac)
     }
 }
 
@@ -326,6 +379,29 @@ mod tests {
             both.verify("cl", "t", &ticket(), swapped.as_bytes()),
             Err(Refuted::WrongMac)
         );
+    }
+
+    #[test]
+    fn every_spelling_of_a_secret_is_the_same_key() {
+        let secret = "s".repeat(32);
+        let spellings = ["{}", "{}\n", "{}\r\n", "\u{feff}{}", "\u{feff}{}\r\n"];
+        let spellings = spellings.map(|spelling| spelling.replace("{}", &secret));
+        let verbatim = |secret: &str| SigningKey::new("k1", secret.as_bytes()).unwrap();
+        let sign = |key: SigningKey| Keys::new([key]).unwrap().sign("cl", "t", &ticket());
+        for configured in &spellings {
+            let key = SigningKey::from_text("k1", configured).unwrap();
+            assert_eq!(key.fingerprint(), verbatim(&secret).fingerprint());
+            assert_eq!(sign(key.clone()), sign(verbatim(&secret)));
+            let keys = Keys::new([key]).unwrap();
+            let verify = |mark: String| keys.verify("cl", "t", &ticket(), mark.as_bytes());
+            for earlier in &spellings {
+                assert_eq!(verify(sign(verbatim(earlier))), Ok(()), "{earlier:?}");
+            }
+            let other = verbatim(&format!("{secret} "));
+            assert_ne!(other.fingerprint(), keys.signer().fingerprint());
+            assert_eq!(verify(sign(other)), Err(Refuted::WrongMac));
+        }
+        assert!(SigningKey::from_text("k1", &format!("{}\n", "s".repeat(31))).is_ok());
     }
 
     #[test]

@@ -21,6 +21,10 @@ const MOST_NAME_BYTES: usize = 249;
 /// Where stores are tried: no encoded name is this.
 const TRIAL: &str = "=trial";
 
+/// The folder of key markers; no encoded topic name is this.
+const KEY_MARKERS: &str = "=keys";
+/// The marker below a topic's prefix; no layout produces this name.
+const TOPIC_MARKER: &str = "=topic";
 /// Below a topic's prefix: where its objects lie that nothing names any more. No name by any layout is this.
 const TRASH: &str = "trash";
 
@@ -31,7 +35,7 @@ labelled! {
         Day = "day",
         /// `SHA256`: the same value once.
         Content = "content",
-        /// A random UUID: every record has its own object.
+        /// A UUID: every record has its own object.
         Event = "event",
     }
 }
@@ -53,6 +57,11 @@ impl ObjectKey {
         let prefix = prefix_of(&self.0);
         let name = self.0.strip_prefix(prefix).unwrap_or_default();
         Self(format!("{prefix}{TRASH}/{name}"))
+    }
+
+    /// Returns the key of the marker below a topic's [prefix](Namespace::prefix).
+    pub(super) fn topic_marker(prefix: &str) -> Self {
+        Self(format!("{prefix}{TOPIC_MARKER}"))
     }
 }
 
@@ -143,6 +152,31 @@ impl Namespace {
         key.split('/').nth(1) == Some(TRIAL)
     }
 
+    /// Returns whether a key is that of a topic marker or a key marker.
+    pub fn is_marker(key: &str) -> bool {
+        key.split('/').nth(1) == Some(KEY_MARKERS)
+            || key.strip_prefix(prefix_of(key)) == Some(TOPIC_MARKER)
+    }
+
+    /// Returns the prefix of the key markers, ending with a slash.
+    pub(super) fn key_markers(&self) -> String {
+        format!("{}{KEY_MARKERS}/", self.root())
+    }
+
+    pub(super) fn key_marker(&self, id: &str, fingerprint: &str) -> ObjectKey {
+        ObjectKey(format!("{}{id}.{fingerprint}", self.key_markers()))
+    }
+
+    /// Returns the topic that a folder below the [root](Namespace::root) belongs to. The only character of a legal
+    /// topic name that is encoded is a leading dot.
+    pub(super) fn topic_of(folder: &str) -> Option<String> {
+        let topic = match folder.strip_prefix("=2E") {
+            Some(rest) => format!(".{rest}"),
+            None => folder.to_owned(),
+        };
+        (encoded(&topic) == folder).then_some(topic)
+    }
+
     /// The place for a value written at `now`. The two forms of one value are two objects.
     pub fn place(
         &self,
@@ -152,12 +186,24 @@ impl Namespace {
         digest: &Digest,
         now: SystemTime,
     ) -> ObjectKey {
+        self.place_of_event(topic, layout, form, (digest, Uuid::new_v4()), now)
+    }
+
+    /// Like [`Namespace::place`], with the name that [`Layout::Event`] uses.
+    pub(super) fn place_of_event(
+        &self,
+        topic: &str,
+        layout: Layout,
+        form: ObjectForm,
+        (digest, event): (&Digest, Uuid),
+        now: SystemTime,
+    ) -> ObjectKey {
         let prefix = self.prefix(topic);
         let suffix = form.suffix();
         ObjectKey(match layout {
             Layout::Day => format!("{prefix}dt={}/{digest}{suffix}", day(now)),
             Layout::Content => format!("{prefix}{digest}{suffix}"),
-            Layout::Event => format!("{prefix}{}{suffix}", Uuid::new_v4()),
+            Layout::Event => format!("{prefix}{event}{suffix}"),
         })
     }
 

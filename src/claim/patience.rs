@@ -4,6 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::failure::{Class, Failure};
+use super::transport::Attempt;
 
 /// Bounds of one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,9 +16,10 @@ pub struct Patience {
     pub first_pause: Duration,
     /// The most that is ever waited.
     pub longest_pause: Duration,
-    /// What one attempt has for everything but the object's bytes.
+    /// An attempt times out when it makes no progress for this long.
     pub attempt: Duration,
-    /// Bytes a second that an attempt is given time for.
+    /// The rate in bytes per second that is assumed for data whose progress cannot be observed, such as the part of an
+    /// upload that waits in socket buffers.
     pub least_rate_bytes: u32,
 }
 
@@ -28,14 +30,14 @@ impl Default for Patience {
             first_pause: Duration::from_millis(100),
             longest_pause: Duration::from_secs(5),
             attempt: Duration::from_secs(8),
-            least_rate_bytes: 2 * 1024 * 1024,
+            least_rate_bytes: 256 * 1024,
         }
     }
 }
 
 impl Patience {
-    /// What one attempt may take that moves so many bytes.
-    pub(super) fn one_attempt(&self, bytes: usize) -> Duration {
+    /// Returns how long an attempt may go without progress while `bytes` are being transferred unobserved.
+    fn stall_timeout(&self, bytes: usize) -> Duration {
         let millis = (bytes as u64).saturating_mul(1_000);
         let millis = millis
             .checked_div(u64::from(self.least_rate_bytes))
@@ -43,7 +45,8 @@ impl Patience {
         self.attempt.saturating_add(Duration::from_millis(millis))
     }
 
-    /// Tries until it is done, or the failure is not one that passes, or all attempts are spent.
+    /// Runs an operation and retries transient failures with backoff. `bytes` is the amount of data whose progress
+    /// cannot be observed.
     pub(super) async fn attempt<T, F>(
         &self,
         bytes: usize,
@@ -56,11 +59,10 @@ impl Patience {
         let mut left = self.attempts.max(1);
         loop {
             left = left.saturating_sub(1);
-            let done = tokio::time::timeout(self.one_attempt(bytes), once()).await;
-            let failure = match done {
-                Ok(Ok(done)) => return Ok(done),
-                Ok(Err(failure)) => failure,
-                Err(_) => Failure::timeout(),
+            let failure = match Attempt::run(self.stall_timeout(bytes), once()).await {
+                Some(Ok(done)) => return Ok(done),
+                Some(Err(failure)) => failure,
+                None => Failure::timeout(),
             };
             if left == 0 || failure.class != Class::Transient {
                 return Err(failure);

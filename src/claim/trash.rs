@@ -62,8 +62,11 @@ impl Store {
         };
         match self.get_made(&place.in_trash(), bytes, make).await {
             Ok(object) => Ok(object),
-            Err(failure) if failure.class == Class::Transient => Err(failure),
-            Err(_) => Err(missing),
+            Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
+                Err(missing)
+            }
+            // The object may be in the trash.
+            Err(failure) => Err(failure),
         }
     }
 
@@ -142,7 +145,7 @@ impl Store {
         let copied = self
             .patience
             .attempt(0, || async {
-                let copied = self.store.copy(&source, &target).await;
+                let copied = self.client().copy(&source, &target).await;
                 copied.map_err(|error| Failure::of(&error))
             })
             .await;

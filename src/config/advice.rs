@@ -67,7 +67,7 @@ impl Config {
     /// A request to the store, a ticket of 300 bytes and a header cost more than a small value does.
     fn advise_on_small_values(&self, advice: &mut Vec<String>) {
         for rule in &self.rules {
-            let above = rule.offload.as_ref().map(|offload| offload.above_bytes);
+            let above = rule.offloading().map(|offload| offload.above_bytes);
             if let Some(above) = above.filter(|above| *above < WORTH_OFFLOADING_BYTES) {
                 advice.push(format!(
                     "rule `{}` offloads values above {}: below {} a request to the store costs more than the value does \

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Clients;
 use crate::claim::{KeyError, Keys, Layout, SigningKey, Store, StoreError, StoreUri};
-use crate::vocabulary::labelled;
+use crate::vocabulary::{Action, labelled};
 
 /// The most that [`ClaimCheck::renew_after`] is.
 const RENEW_AFTER: Duration = Duration::from_secs(86_400);
@@ -51,7 +51,7 @@ impl ClaimCheck {
         let keys: Result<Vec<SigningKey>, _> = self
             .keys
             .iter()
-            .map(|key| SigningKey::new(&key.id, key.secret.as_bytes()))
+            .map(|key| SigningKey::from_text(&key.id, &key.secret))
             .collect();
         keys.and_then(Keys::new)
     }
@@ -144,6 +144,15 @@ pub struct Offload {
     pub on_store_failure: StoreFailure,
     /// Who gets originals.
     pub redeem: Redeem,
+}
+
+impl super::Rule {
+    /// Returns the settings with which this rule offloads new values. A rule with `action: redeem` has none.
+    pub(crate) fn offloading(&self) -> Option<&Offload> {
+        self.offload
+            .as_ref()
+            .filter(|_| self.action == Action::Offload)
+    }
 }
 
 /// Who gets originals instead of tickets.

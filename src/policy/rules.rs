@@ -285,7 +285,7 @@ impl Policy {
 
     /// What requests set configs to is looked at.
     pub fn governs_configs(&self) -> bool {
-        let governs = |rule: &Rule| rule.topic_config.is_some() || rule.offload.is_some();
+        let governs = |rule: &Rule| rule.topic_config.is_some() || rule.offloading().is_some();
         self.names_families() || self.rules.iter().any(governs)
     }
 
@@ -368,8 +368,8 @@ impl Policy {
         let rule = self.rule_for_client(topic, client);
         let action = match rule {
             _ if self.observes() => Action::Observe,
-            Some(rule) => rule.action,
-            None => Action::Reject,
+            Some(rule) if rule.action != Action::Redeem => rule.action,
+            Some(_) | None => Action::Reject,
         };
         let of_rule = rule.map(|rule| &rule.limits);
         let in_force = of_rule.map_or_else(
@@ -434,7 +434,7 @@ impl Policy {
         let mut matching = self.matching(topic);
         matching.sort_unstable();
         let mut rules = matching.into_iter().filter_map(|at| self.rules.get(at));
-        rules.find(|rule| rule.offload.is_some())
+        rules.find(|rule| rule.offloading().is_some())
     }
 
     /// The rule whose tickets a topic may hold: it is offloaded itself, a fallback topic, or a retry or dead-letter topic
@@ -445,7 +445,7 @@ impl Policy {
         let of_fallback = || {
             let is_fallback = claims.is_fallback(topic);
             let mut rules = self.rules.iter().filter(|_| is_fallback);
-            rules.find(|rule| rule.offload.is_some())
+            rules.find(|rule| rule.offloading().is_some())
         };
         let of_family = || {
             let mut mains = self.families().of_member(topic);
@@ -461,7 +461,7 @@ impl Policy {
 
     fn offloading(&self, topic: &str, rule: Option<&Rule>) -> Option<Offloading> {
         let rule = rule?;
-        let offload = rule.offload.as_ref()?;
+        let offload = rule.offloading()?;
         let claims = self.claims.as_ref()?;
         (!claims.leaves(topic)).then(|| Offloading {
             above_bytes: offload.above_bytes,

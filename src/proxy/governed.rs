@@ -568,7 +568,7 @@ const SHORT: &str =
 const fn enforcement(action: Action) -> Enforcement {
     match action {
         Action::Observe => Enforcement::Observed,
-        Action::Reject | Action::Offload => Enforcement::Refused,
+        Action::Reject | Action::Offload | Action::Redeem => Enforcement::Refused,
     }
 }
 

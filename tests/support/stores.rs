@@ -203,6 +203,11 @@ impl Bucket {
         objects
     }
 
+    /// Makes the bucket keep every version of an object.
+    pub fn enable_versioning(&self) {
+        self.ask("versioning", &[]);
+    }
+
     pub fn delete(&self, key: &str) {
         self.ask("delete", &[("object", key)]);
     }

@@ -16,11 +16,14 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             if report.is_empty() {
                 report.contradiction(
                     &[action, SECTION],
-                    "`offload` needs the section `claim_check`: where values go, and what signs their tickets",
+                    format!("`{}` needs the section `claim_check`: where values go, and what signs their tickets", rule.action),
                 );
             }
             continue;
         };
+        if rule.offloading().is_none() {
+            continue;
+        }
         if config.decode == Decode::Never {
             report.contradiction(
                 &[action, "inspection.decode"],

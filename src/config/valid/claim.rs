@@ -161,7 +161,7 @@ pub(super) fn offload(
     path: &str,
     report: &mut Report,
 ) -> Option<Offload> {
-    if action != Action::Offload {
+    if !matches!(action, Action::Offload | Action::Redeem) {
         if !raw.is_absent() {
             report.note(
                 path,

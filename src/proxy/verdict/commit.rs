@@ -101,7 +101,7 @@ impl Judge {
                         verdict.sent.push(measured.sent(partition));
                         None
                     }
-                    Action::Reject | Action::Offload => {
+                    Action::Reject | Action::Offload | Action::Redeem => {
                         look_inside(&mut measured, batch);
                         Some(self.refuse(&measured, violation, (partition, batch), client, now))
                     }

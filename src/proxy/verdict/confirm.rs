@@ -184,7 +184,9 @@ impl Outcome {
         *self = match std::mem::replace(self, Self::Pass) {
             Self::Over(measured, _) => match measured.topic.policy.action {
                 Action::Observe => Self::Within(measured),
-                Action::Reject | Action::Offload => Self::Response(error_code, PLACE_UNKNOWN),
+                Action::Reject | Action::Offload | Action::Redeem => {
+                    Self::Response(error_code, PLACE_UNKNOWN)
+                }
             },
             Self::NoRecords(_) => Self::Response(error_code, NO_RECORDS),
             other @ (Self::Pass

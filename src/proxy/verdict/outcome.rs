@@ -72,7 +72,7 @@ impl Outcome {
             Self::Over(measured, _) => match measured.topic.policy.action {
                 Action::Observe => false,
                 // Over even with tickets, or not to be mended by any.
-                Action::Reject | Action::Offload => true,
+                Action::Reject | Action::Offload | Action::Redeem => true,
             },
             Self::NoRecords(_) | Self::Response(..) | Self::Undone(..) => true,
         }

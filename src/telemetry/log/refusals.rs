@@ -146,7 +146,7 @@ macro_rules! at_level_of {
     ($action:expr, $($rest:tt)+) => {
         match $action {
             Action::Observe => info!(target: "sizegate::refusal", $($rest)+),
-            Action::Reject | Action::Offload => warn!(target: "sizegate::refusal", $($rest)+),
+            Action::Reject | Action::Offload | Action::Redeem => warn!(target: "sizegate::refusal", $($rest)+),
         }
     };
 }
