@@ -106,6 +106,17 @@ where
     )
 }
 
+/// Validates the level variable as [`init`] does, without setting up logging.
+///
+/// # Errors
+/// The variable holds no level.
+pub fn validate_level_variable() -> Result<(), LogError> {
+    match std::env::var(LEVEL_VARIABLE) {
+        Ok(level) if !level.trim().is_empty() => targets(&level).map(drop),
+        _ => Ok(()),
+    }
+}
+
 /// What `SIZEGATE_LOG` may say: a level, or levels of parts.
 fn targets(level: &str) -> Result<Targets, LogError> {
     let level = level.trim();
