@@ -1,11 +1,13 @@
 //! Serves HTTP to operators: metrics, health, what is in force and what was refused. `/` lists it for people.
 //!
 //! Invariants: nothing here changes state; nothing that a topic or a client is called can be executed by a browser;
-//! a slow or greedy peer holds one of a few connections for a bounded time.
+//! a slow or greedy peer holds one of a few connections for a bounded time, and memory is bounded (`renderer.rs`).
 
+mod access;
 mod exposition;
 mod families;
 mod page;
+mod renderer;
 mod replicas;
 mod routes;
 mod server;
@@ -22,9 +24,11 @@ use crate::telemetry::{
 };
 use crate::vocabulary::{Action, Gate, Histograms, Source};
 
+pub(crate) use access::Access;
 pub use families::{FamilyView, FixView, GapView, MemberView};
 pub use replicas::Replicas;
 pub use server::serve;
+pub(crate) use server::serve_with;
 pub use status::{ControlPlaneView, ReloadView, StatusView};
 
 /// Answers `POST /api/v1/explain`.
@@ -63,6 +67,24 @@ pub struct AdminState {
 impl std::fmt::Debug for AdminState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AdminState").finish_non_exhaustive()
+    }
+}
+
+/// The settings and state that a running proxy adds to [`AdminState`]. The default requires no token.
+#[derive(Clone)]
+pub(crate) struct AdminOptions {
+    /// Who may read.
+    pub access: access::CurrentAccess,
+    /// Degraded states that have no field of their own in [`StatusView`], one sentence each.
+    pub warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+}
+
+impl Default for AdminOptions {
+    fn default() -> Self {
+        Self {
+            access: Arc::new(Access::default),
+            warnings: Arc::new(Vec::new),
+        }
     }
 }
 

@@ -106,8 +106,14 @@ async fn serve(
     let config = Arc::new(ArcSwap::from_pointee(config));
     let reloaded = Arc::new(ArcSwapOption::empty());
     let state = view::admin_state(&config, &shared, &reloaded, accepting.clone());
-    let (admin_address, admin) =
-        admin::serve(config.load().admin_bind, state, shutdown.clone()).await?;
+    let admin_options = view::admin_options(&config, &shared);
+    let (admin_address, admin) = admin::serve_with(
+        config.load().admin_bind,
+        state,
+        admin_options,
+        shutdown.clone(),
+    )
+    .await?;
     chores.spawn(admin);
     let notify = Arc::new(Notify::from_env());
     let live = Live {

@@ -13,20 +13,23 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use axum::Extension;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::Response;
 use futures_util::future::join_all;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
 use self::merge::{Together, merged};
 use self::shapes::together_of;
-use super::routes::{blocking, failed};
-use crate::config::HostPort;
+use super::Access;
+use super::renderer::{Failed, MIN_BODIES, Renderer, blocking};
+use crate::config::{HostPort, Secret};
 use crate::net::http::{self, Get};
 use crate::text::printable;
 
@@ -40,8 +43,11 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const MOST_BYTES: usize = 8 * 1024 * 1024;
 /// Addresses that are asked.
 const MOST_PEERS: usize = 16;
-/// Questions to all peers at once: more wait. Each holds a place among the admin server's responses.
-const AT_ONCE: usize = 4;
+/// Requests to all peers at once: more wait. Each holds this replica's own body while it waits for the renderer, so there
+/// must be fewer of them than bodies that always fit its budget.
+const AT_ONCE: u32 = MIN_BODIES - 1;
+/// The one path whose response grows with the cluster. A request for it takes all turns.
+const LARGEST_PATH: &str = "/api/v1/topics";
 /// A peer that did not answer in time is not waited for again this soon: a page asks several questions at a time.
 const SILENT: Duration = Duration::from_secs(15);
 
@@ -56,6 +62,14 @@ pub struct Replicas {
     turns: Arc<Semaphore>,
     /// Those that did not answer in time, and when; no more than are asked.
     silent: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
+}
+
+/// One request to all peers. Every task that works on it holds a reference, so that the turn outlasts a client that
+/// disconnects.
+struct Round {
+    path: String,
+    token: Option<Secret>,
+    _turn: OwnedSemaphorePermit,
 }
 
 /// What one peer answered.
@@ -74,7 +88,7 @@ impl Replicas {
             instance: instance.into(),
             run: Uuid::new_v4().to_string().into(),
             peers: Arc::new(peers),
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
+            turns: Arc::new(Semaphore::new(AT_ONCE as usize)),
             silent: Arc::default(),
         }
     }
@@ -86,7 +100,7 @@ impl Replicas {
     }
 
     /// Every other replica's response, in the order of their addresses.
-    async fn ask(&self, path: &str) -> Vec<PeerResponse> {
+    async fn ask(&self, round: &Arc<Round>) -> Vec<PeerResponse> {
         let found = join_all((self.peers)().into_iter().map(addresses)).await;
         let mut asked: BTreeSet<SocketAddr> = BTreeSet::new();
         let mut responses = Vec::new();
@@ -109,7 +123,7 @@ impl Replicas {
             });
         }
         let asked = asked.into_iter().take(MOST_PEERS);
-        let all = join_all(asked.map(|address| self.ask_one(address, path))).await;
+        let all = join_all(asked.map(|address| self.ask_one(address, round))).await;
         let others = all
             .into_iter()
             .filter(|(run, _)| run.as_deref() != Some(&*self.run));
@@ -120,20 +134,24 @@ impl Replicas {
     }
 
     /// The process that answered, and what.
-    async fn ask_one(&self, address: SocketAddr, path: &str) -> (Option<String>, PeerResponse) {
+    async fn ask_one(
+        &self,
+        address: SocketAddr,
+        round: &Arc<Round>,
+    ) -> (Option<String>, PeerResponse) {
         if self.is_silent(address) {
             return (None, PeerResponse::none(address, no_response()));
         }
-        let path = path.to_owned();
+        let round = Arc::clone(round);
         let response = blocking(move || {
             let get = Get {
                 host: &address.to_string(),
-                path: &path,
+                path: &round.path,
                 silence: PATIENCE,
                 total: PATIENCE,
                 most_bytes: MOST_BYTES,
             };
-            get.ask(address)
+            get.ask_with_token(address, round.token.as_ref())
         });
         match response.await {
             Ok(Ok(response)) => PeerResponse::of(address, response),
@@ -207,6 +225,9 @@ fn name(said: &str) -> String {
 fn body_of(response: http::HttpResponse) -> Result<String, String> {
     match response.status {
         200 => Ok(response.body),
+        401 => Err(
+            "it answers 401 Unauthorized: all replicas need the same admin.token_file".to_owned(),
+        ),
         _ => Err(format!("it answers `{}`", name(&response.status_line))),
     }
 }
@@ -232,39 +253,46 @@ fn in_words(error: &io::Error) -> String {
 /// `?peers=1`: the response of this process, and those of its peers, as one.
 pub(super) async fn together(
     State(replicas): State<Replicas>,
+    Extension(renderer): Extension<Renderer>,
+    Extension(access): Extension<Access>,
     mut request: Request,
     next: Next,
-) -> Response {
+) -> Result<Response, Failed> {
     let uri = request.uri();
     let rest = without_asking(uri.query().unwrap_or_default());
     let shape = together_of(uri.path()).filter(|_| request.method() == Method::GET);
     let (Some(rest), Some(shape)) = (rest, shape) else {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     };
     let path = if rest.is_empty() {
         uri.path().to_owned()
     } else {
         format!("{}?{rest}", uri.path())
     };
-    let Ok(alone) = Uri::try_from(&path) else {
-        return failed();
+    let turns = if uri.path() == LARGEST_PATH {
+        AT_ONCE
+    } else {
+        1
     };
-    *request.uri_mut() = alone;
+    *request.uri_mut() = Uri::try_from(&path).map_err(Failed::because)?;
+    let turn = Arc::clone(&replicas.turns).acquire_many_owned(turns).await;
+    let round = Arc::new(Round {
+        path,
+        token: access.token,
+        _turn: turn.map_err(Failed::because)?,
+    });
     let own = next.run(request).await;
     if own.status() != StatusCode::OK {
-        return own;
+        return Ok(own);
     }
-    let Ok(_turn) = replicas.turns.acquire().await else {
-        return failed();
+    let (own, responses) =
+        tokio::join!(to_bytes(own.into_body(), usize::MAX), replicas.ask(&round));
+    let own = own.map_err(Failed::because)?;
+    let merge = move || {
+        let _round = round;
+        all_as_one(shape, &own, &replicas.instance, responses)
     };
-    let (own, responses) = tokio::join!(to_bytes(own.into_body(), usize::MAX), replicas.ask(&path));
-    let Ok(own) = own else { return failed() };
-    let instance = Arc::clone(&replicas.instance);
-    let body = blocking(move || all_as_one(shape, &own, &instance, responses));
-    match body.await {
-        Ok(body) => Json(body).into_response(),
-        Err(response) => response,
-    }
+    Ok(renderer.json(merge).await)
 }
 
 fn all_as_one(
@@ -288,13 +316,18 @@ fn all_as_one(
             // Two hosts that call themselves alike.
             name = format!("{name} ({address})");
         }
-        let body = body.and_then(|body| {
-            serde_json::from_str(&body).map_err(|_| "it answers no JSON".to_owned())
+        let body = body.and_then(|body| match serde_json::from_str::<IgnoredAny>(&body) {
+            Ok(_) => Ok(body),
+            Err(_) => Err("it answers no JSON".to_owned()),
         });
         let error = body.as_ref().err();
         told.push(json!({"instance": name, "address": address, "error": error}));
         bodies.extend(body.ok().map(|body| (name, body)));
     }
+    // Parsed one at a time: a parsed response takes over ten times the memory of its text.
+    let bodies = bodies
+        .into_iter()
+        .map(|(name, body)| (name, serde_json::from_str(&body).unwrap_or_default()));
     merged(together, (instance.to_owned(), own), bodies, told)
 }
 

@@ -2,8 +2,8 @@
 //! question; it changes nothing either. JSON under `/api/v1/`.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Query, Request, State};
 use axum::http::request::Parts;
@@ -11,12 +11,16 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state, map_response};
 use axum::response::{Html, IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use serde::Deserialize;
+use axum::{Extension, Router};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
+use super::access::authorize;
+use super::renderer::{Failed, Renderer, blocking};
 use super::replicas::{INSTANCE, together};
-use super::{AdminState, exposition, page};
+use super::{AdminOptions, AdminState, StatusView, exposition, page};
 use crate::explain::{BadQuestion, Question};
 use crate::telemetry::RefusalQuery;
 use crate::vocabulary::{Gate, Histograms};
@@ -37,11 +41,15 @@ const STRICT: [(HeaderName, &str); 5] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
+pub(super) const METRICS: &str = "/metrics";
 const LIVEZ: &str = "/livez";
 const READYZ: &str = "/readyz";
 
 /// Bytes of a question: a topic's name and a handful of numbers.
 const LONGEST_QUESTION: usize = 4096;
+
+/// The number of explanations that are computed at once.
+const MAX_EXPLANATIONS: usize = 4;
 
 /// What asks whether the process is well: it is answered whoever else is being served.
 pub(super) fn is_health_check(path: &str) -> bool {
@@ -49,13 +57,13 @@ pub(super) fn is_health_check(path: &str) -> bool {
 }
 
 /// `is_loopback`: only whoever is on this machine is meant, so that only this machine's names are answered to.
-pub(super) fn router(state: AdminState, is_loopback: bool) -> Router {
+pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool) -> Router {
     let replicas = state.replicas.clone();
     let instance = replicas.header();
     let routes = Router::new()
         .route("/", get(index))
         .route("/page/{file}", get(page::file))
-        .route("/metrics", get(metrics))
+        .route(METRICS, get(metrics))
         .route(LIVEZ, get(async || "alive\n"))
         .route(READYZ, get(ready))
         .route("/api/v1/status", get(status))
@@ -71,11 +79,17 @@ pub(super) fn router(state: AdminState, is_loopback: bool) -> Router {
         .route("/api/v1/config", get(config))
         .route(
             "/api/v1/explain",
-            post(explain).layer(DefaultBodyLimit::max(LONGEST_QUESTION)),
+            post(explain).layer((
+                DefaultBodyLimit::max(LONGEST_QUESTION),
+                Extension(Arc::new(Semaphore::new(MAX_EXPLANATIONS))),
+            )),
         )
         .fallback(nothing)
         .with_state(state)
-        .layer(from_fn_with_state(replicas, together));
+        .layer(from_fn_with_state(replicas, together))
+        .layer(Extension(Renderer::new()))
+        .layer(from_fn_with_state(Arc::clone(&options.access), authorize))
+        .layer(Extension(options));
     let routes = if is_loopback {
         routes.layer(from_fn(only_for_this_machine))
     } else {
@@ -128,8 +142,26 @@ async fn index(State(state): State<AdminState>) -> impl IntoResponse {
     (policy, Html(page::index(&(state.ready)())))
 }
 
-async fn status(State(state): State<AdminState>) -> Response {
-    Json((state.status)()).into_response()
+/// The response of `/api/v1/status`.
+#[derive(Serialize)]
+struct StatusResponse {
+    #[serde(flatten)]
+    status: StatusView,
+    /// Every degraded state, as in the body of `/readyz`.
+    notes: Vec<String>,
+    /// The notes that no other field of the API describes.
+    warnings: Vec<String>,
+}
+
+async fn status(
+    State(state): State<AdminState>,
+    Extension(options): Extension<AdminOptions>,
+) -> Json<StatusResponse> {
+    Json(StatusResponse {
+        status: (state.status)(),
+        notes: (state.notes)(),
+        warnings: (options.warnings)(),
+    })
 }
 
 async fn ready(State(state): State<AdminState>) -> (StatusCode, String) {
@@ -151,6 +183,7 @@ struct MetricsQuery {
 
 async fn metrics(
     State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
     headers: HeaderMap,
     Params(query): Params<MetricsQuery>,
 ) -> Response {
@@ -173,27 +206,21 @@ async fn metrics(
     let form = exposition::Form::wanted(&all_of(header::ACCEPT));
     let started_at = state.metrics.started_at();
     let render = move || {
-        let mut text = state.metrics.render_with(histograms)?;
+        let text = state.metrics.render_with(histograms);
+        let mut text = text.map_err(Failed::because)?;
         exposition::write_process(&mut text, started_at);
         let text = form.of(text);
-        let packed = takes_gzip.then(|| exposition::gzipped(&text)).transpose();
-        // Memory cannot fail to be written to; the text is right all the same.
-        Ok::<_, prometheus::Error>((text, packed.ok().flatten()))
+        if takes_gzip {
+            return exposition::gzipped(&text).map_err(Failed::because);
+        }
+        Ok(text.into_bytes())
     };
     let varies = (header::VARY, "accept, accept-encoding");
     let kind = (header::CONTENT_TYPE, form.media_type());
-    match blocking(render).await {
-        Ok(Ok((_, Some(packed)))) => {
-            let packing = (header::CONTENT_ENCODING, "gzip");
-            ([kind, varies, packing], packed).into_response()
-        }
-        Ok(Ok((text, None))) => ([kind, varies], text).into_response(),
-        Ok(Err(error)) => {
-            tracing::error!(%error, "metrics cannot be rendered");
-            failed()
-        }
-        Err(response) => response,
-    }
+    let packing = takes_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]);
+    let body = renderer.body(render).await;
+    body.map(|body| ([kind, varies], packing, body))
+        .into_response()
 }
 
 /// A query's parameters; one that is wrong is answered as JSON, like everything under `/api/v1/`.
@@ -216,15 +243,19 @@ struct TopicsQuery {
     topic: Option<String>,
 }
 
-async fn topics(State(state): State<AdminState>, Params(query): Params<TopicsQuery>) -> Response {
+async fn topics(
+    State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
+    Params(query): Params<TopicsQuery>,
+) -> Response {
     let wanted = query.topic.filter(|topic| !topic.is_empty());
-    let body = blocking(move || {
+    let rows = move || {
         let mut topics = (state.topics)();
         topics.retain(|view| wanted.as_ref().is_none_or(|topic| *topic == view.topic));
         topics.sort_by(|a, b| a.topic.cmp(&b.topic));
-        json!({ "topics": topics })
-    });
-    json_or_failed(body.await)
+        topics
+    };
+    renderer.list("topics", rows).await
 }
 
 #[derive(Debug, Deserialize)]
@@ -281,26 +312,33 @@ impl RefusalsQuery {
 
 async fn refusals(
     State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
     Params(query): Params<RefusalsQuery>,
 ) -> Response {
     match query.understood() {
         Ok(query) => {
-            let body = blocking(move || {
-                let refusals = state.refusals.query(&query);
-                json!({ "refusals": refusals })
-            });
-            json_or_failed(body.await)
+            renderer
+                .list("refusals", move || state.refusals.query(&query))
+                .await
         }
         Err(error) => no(StatusCode::BAD_REQUEST, error),
     }
 }
 
-async fn recent(State(state): State<AdminState>) -> Response {
-    json_or_failed(blocking(move || json!({ "groups": state.refusals.recent() })).await)
+async fn recent(
+    State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
+    renderer
+        .list("groups", move || state.refusals.recent())
+        .await
 }
 
-async fn families(State(state): State<AdminState>) -> Response {
-    json_or_failed(blocking(move || json!({ "families": (state.families)() })).await)
+async fn families(
+    State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
+    renderer.list("families", move || (state.families)()).await
 }
 
 async fn lingering(State(state): State<AdminState>) -> Json<Value> {
@@ -312,39 +350,46 @@ async fn fetch(State(state): State<AdminState>) -> Json<Value> {
     Json(json!({ "oversized": observed.oversized.view(), "stuck": observed.stuck.view() }))
 }
 
-async fn claims(State(state): State<AdminState>) -> Response {
+async fn claims(
+    State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
     let view = move || {
         let metrics = state.metrics;
         let log_bytes = |topic: &str| Some(metrics.known_topic(topic)?.log_bytes());
-        json!(metrics.claims().view(log_bytes))
+        metrics.claims().view(log_bytes)
     };
-    json_or_failed(blocking(view).await)
+    renderer.json(view).await
 }
 
 async fn clients(State(state): State<AdminState>) -> Json<Value> {
     Json(json!({ "clients": state.metrics.clients().view() }))
 }
 
-async fn config(State(state): State<AdminState>) -> Json<Value> {
-    Json((state.config)())
+async fn config(
+    State(state): State<AdminState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
+    renderer.json(move || (state.config)()).await
 }
 
 /// A question that is none gets 400 with what is wrong, whatever is wrong with it.
 async fn explain(
     State(state): State<AdminState>,
+    Extension(turns): Extension<Arc<Semaphore>>,
     question: Result<Json<Question>, JsonRejection>,
-) -> Response {
-    match question {
-        Ok(Json(question)) => match blocking(move || (state.explain)(&question)).await {
-            Ok(Ok(explanation)) => Json(explanation).into_response(),
-            Ok(Err(error @ BadQuestion::UnknownTopic(_))) => {
-                no(StatusCode::NOT_FOUND, error.to_string())
-            }
-            Ok(Err(error)) => no(StatusCode::BAD_REQUEST, error.to_string()),
-            Err(response) => response,
-        },
-        Err(rejection) => no(StatusCode::BAD_REQUEST, rejection.body_text()),
-    }
+) -> Result<Response, Failed> {
+    let question = match question {
+        Ok(Json(question)) => question,
+        Err(rejection) => return Ok(no(StatusCode::BAD_REQUEST, rejection.body_text())),
+    };
+    let turn = turns.acquire_owned().await.map_err(Failed::because)?;
+    let (explained, _turn) = blocking(move || ((state.explain)(&question), turn)).await?;
+    Ok(match explained {
+        Ok(explanation) => Json(explanation).into_response(),
+        Err(error @ BadQuestion::UnknownTopic(_)) => no(StatusCode::NOT_FOUND, error.to_string()),
+        Err(error) => no(StatusCode::BAD_REQUEST, error.to_string()),
+    })
 }
 
 /// As JSON where a program asks.
@@ -356,28 +401,6 @@ async fn nothing(uri: Uri) -> Response {
     (StatusCode::NOT_FOUND, format!("{NOTHING}\n")).into_response()
 }
 
-fn no(status: StatusCode, error: String) -> Response {
+pub(super) fn no(status: StatusCode, error: String) -> Response {
     (status, Json(json!({ "error": error }))).into_response()
-}
-
-/// Away from this thread: with a thousand topics it takes tens of milliseconds, and this thread accepts clients.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Response> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
-        tracing::error!(%error, "an admin request could not be answered");
-        failed()
-    })
-}
-
-fn json_or_failed(body: Result<Value, Response>) -> Response {
-    match body {
-        Ok(body) => Json(body).into_response(),
-        Err(response) => response,
-    }
-}
-
-pub(super) fn failed() -> Response {
-    let text = "this could not be answered; the log says why\n";
-    (StatusCode::INTERNAL_SERVER_ERROR, text).into_response()
 }

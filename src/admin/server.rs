@@ -22,12 +22,12 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::AdminState;
 use super::routes::{is_health_check, router};
+use super::{AdminOptions, AdminState};
 
 /// Connections at once: each holds a socket, and until its request is here at most [`HEAD_BYTES`].
 const CONNECTIONS: usize = 64;
-/// Responses at once, but for health checks: each is held in memory (a few MB) until its peer has read it.
+/// Responses at once, but for health checks: `renderer.rs` bounds the memory of the large ones.
 const RESPONSES: usize = 16;
 /// From the accept to the end of the request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,13 +49,23 @@ pub async fn serve(
     state: AdminState,
     shutdown: CancellationToken,
 ) -> io::Result<(SocketAddr, impl Future<Output = ()> + Send + 'static)> {
+    serve_with(bind, state, AdminOptions::default(), shutdown).await
+}
+
+/// Serves like [`serve`], with access control.
+pub(crate) async fn serve_with(
+    bind: SocketAddr,
+    state: AdminState,
+    options: AdminOptions,
+    shutdown: CancellationToken,
+) -> io::Result<(SocketAddr, impl Future<Output = ()> + Send + 'static)> {
     let named = |error: io::Error| {
         let text = format!("cannot listen on {bind} for the admin server (admin.bind): {error}");
         io::Error::new(error.kind(), text)
     };
     let listener = TcpListener::bind(bind).await.map_err(named)?;
     let address = listener.local_addr().map_err(named)?;
-    let router = router(state, address.ip().is_loopback());
+    let router = router(state, options, address.ip().is_loopback());
     Ok((address, accept(listener, router, shutdown)))
 }
 

@@ -6,6 +6,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use crate::config::Secret;
 use crate::text::first_bytes;
 
 /// What is asked, and how long for.
@@ -37,11 +38,23 @@ pub(crate) struct HttpResponse {
 impl Get<'_> {
     /// Asks `address`. HTTP/1.0: the server closes after its response and does not cut it into chunks.
     pub(crate) fn ask(&self, address: SocketAddr) -> io::Result<HttpResponse> {
+        self.ask_with_token(address, None)
+    }
+
+    /// Asks `address`, and presents `token` as a bearer token if there is one.
+    pub(crate) fn ask_with_token(
+        &self,
+        address: SocketAddr,
+        token: Option<&Secret>,
+    ) -> io::Result<HttpResponse> {
         let began = Instant::now();
         let mut stream = TcpStream::connect_timeout(&address, self.silence)?;
         stream.set_write_timeout(Some(self.silence))?;
+        let authorization = token.map_or(String::new(), |token| {
+            format!("Authorization: Bearer {}\r\n", token.expose())
+        });
         let request = format!(
-            "GET {} HTTP/1.0\r\nHost: {}\r\nConnection: close\r\n\r\n",
+            "GET {} HTTP/1.0\r\nHost: {}\r\n{authorization}Connection: close\r\n\r\n",
             self.path, self.host
         );
         // In one piece: who answers the first and hangs up would break what is still being written.
@@ -62,7 +75,7 @@ impl Get<'_> {
                 read => response.extend_from_slice(chunk.get(..read).unwrap_or_default()),
             }
         }
-        HttpResponse::read(&response).ok_or_else(|| io::Error::other("it does not speak HTTP"))
+        HttpResponse::read(response).ok_or_else(|| io::Error::other("it does not speak HTTP"))
     }
 }
 
@@ -75,17 +88,23 @@ impl HttpResponse {
         })
     }
 
-    fn read(response: &[u8]) -> Option<Self> {
-        let response = String::from_utf8_lossy(response);
-        let (head, body) = response.split_once("\r\n\r\n")?;
+    /// Parses a response. The body reuses the buffer, which may hold megabytes.
+    fn read(mut response: Vec<u8>) -> Option<Self> {
+        const HEAD_END: &[u8] = b"\r\n\r\n";
+        let head_bytes = memchr::memmem::find(&response, HEAD_END)?;
+        let head = String::from_utf8_lossy(response.get(..head_bytes)?).into_owned();
+        response.drain(..head_bytes.saturating_add(HEAD_END.len()));
+        response.shrink_to_fit();
+        let body = String::from_utf8(response)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
         let status_line = head.lines().next()?;
         let (version, rest) = status_line.split_once(' ')?;
         version.strip_prefix("HTTP/")?;
         Some(Self {
             status: first_bytes(rest, 3).parse().ok()?,
             status_line: status_line.to_owned(),
-            head: head.to_owned(),
-            body: body.to_owned(),
+            head,
+            body,
         })
     }
 }
@@ -97,7 +116,8 @@ mod tests {
     #[test]
     fn a_response_has_a_status_and_a_body_or_is_none() {
         let response =
-            HttpResponse::read(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot").unwrap();
+            HttpResponse::read(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot".to_vec())
+                .unwrap();
         assert_eq!(response.status, 503);
         assert_eq!(response.status_line, "HTTP/1.0 503 Not Ready");
         assert_eq!(response.body, "why\r\n\r\nnot");
@@ -112,7 +132,10 @@ mod tests {
             b"\x15\x03\x03\x00\x02\x02\x32",
             b"",
         ] {
-            assert!(HttpResponse::read(foreign).is_none(), "{foreign:?}");
+            assert!(
+                HttpResponse::read(foreign.to_vec()).is_none(),
+                "{foreign:?}"
+            );
         }
     }
 }

@@ -9,9 +9,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::instance;
 use crate::admin::{
-    AdminState, ControlPlaneView, LimitView, Readiness, ReloadView, Replicas, StatusView, TopicView,
+    Access, AdminOptions, AdminState, ControlPlaneView, LimitView, Readiness, ReloadView, Replicas,
+    StatusView, TopicView,
 };
-use crate::cluster::{Cluster, Status, Topic};
+use crate::cluster::{Cluster, Topic};
 use crate::config::{Codecs, Config, TopicConfig};
 use crate::explain::{self, BadQuestion, Explanation, Facts, Question};
 use crate::findings::Unseen;
@@ -27,7 +28,7 @@ pub(super) fn admin_state(
     reloaded: &Arc<ArcSwapOption<ReloadView>>,
     draining: CancellationToken,
 ) -> AdminState {
-    let for_notes = shared.cluster.clone();
+    let for_notes = Arc::clone(shared);
     let (for_ready, for_topics, for_explain) =
         (Arc::clone(shared), Arc::clone(shared), Arc::clone(shared));
     let (explained, config) = (Arc::clone(config), Arc::clone(config));
@@ -55,7 +56,7 @@ pub(super) fn admin_state(
         observed: Arc::clone(&shared.observed),
         ready: Arc::new(move || for_ready.readiness(draining.is_cancelled())),
         status: Arc::new(status),
-        notes: Arc::new(move || notes(for_notes.status())),
+        notes: Arc::new(move || notes(&for_notes)),
         topics: Arc::new(move || for_topics.topic_views()),
         explain: Arc::new(move |question| for_explain.explain(&explained.load(), question)),
         replicas,
@@ -64,8 +65,43 @@ pub(super) fn admin_state(
     }
 }
 
-/// What the control plane lacks while clients are served: rules hold all the same.
-fn notes(status: Status) -> Vec<String> {
+/// Returns the admin server's access control, which follows the configuration in force, and its warnings.
+pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>) -> AdminOptions {
+    let (config, shared) = (Arc::clone(config), Arc::clone(shared));
+    AdminOptions {
+        access: Arc::new(move || {
+            let config = config.load();
+            Access {
+                token: config
+                    .admin_token
+                    .as_ref()
+                    .map(|token| token.secret.clone()),
+                metrics_require_token: config.admin_metrics_require_token,
+            }
+        }),
+        warnings: Arc::new(move || warnings(&shared)),
+    }
+}
+
+/// Lists the degraded states that no field of the API describes.
+fn warnings(shared: &Shared) -> Vec<String> {
+    shared.cluster.id_change().into_iter().collect()
+}
+
+/// Describes each kind of store operation whose last attempt failed.
+fn store_failures(shared: &Shared) -> impl Iterator<Item = String> {
+    let store = shared.metrics.claims().view(|_| None).store;
+    store.into_iter().filter_map(|view| {
+        Some(format!(
+            "the object store is failing ({}: {} error, first {} s ago, last {} s ago): only offloaded topics are affected",
+            view.operation, view.failing?, view.failing_seconds?, view.failed_age_seconds?
+        ))
+    })
+}
+
+/// Lists the degraded states in which this replica still serves clients.
+fn notes(shared: &Shared) -> Vec<String> {
+    let status = shared.cluster.status();
     let unlearned = status
         .error
         .map(|error| format!("limits are not learned now, and the last known hold: {error}"));
@@ -74,6 +110,8 @@ fn notes(status: Status) -> Vec<String> {
         .into_iter()
         .chain(status.missing_rights)
         .chain(unlearned)
+        .chain(store_failures(shared))
+        .chain(warnings(shared))
         .collect()
 }
 

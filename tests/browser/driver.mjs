@@ -48,9 +48,10 @@ export async function run(checks) {
   }
 }
 
-/** A page of its own: `hash` is the view; `mayFail`: requests are meant to fail. */
-async function open(browser, opened, { hash = "", width = 1200, height = 900, scheme = "light", script = true, mayFail = false, wait = true } = {}) {
-  const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, javaScriptEnabled: script });
+/** A page of its own: `hash` is the view; `mayFail`: requests are meant to fail; `token` answers the password prompt. */
+async function open(browser, opened, { hash = "", width = 1200, height = 900, scheme = "light", script = true, mayFail = false, wait = true, token } = {}) {
+  const httpCredentials = token && { username: "anyone", password: token };
+  const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, javaScriptEnabled: script, httpCredentials });
   context.setDefaultTimeout(PATIENCE_MS);
   const faults = [];
   opened.push({ context, faults });

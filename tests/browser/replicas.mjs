@@ -1,15 +1,40 @@
-// The page of one of two sizegates that are shown together, and after the other one was killed.
+// The page of one of two sizegates that are shown together, and after the other one was killed. Phase `token`: both
+// require the admin token.
 //
-// url= topic= phase= gone=
+// url= topic= phase= gone= token=
 
-import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run } from "./driver.mjs";
+import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run, settled } from "./driver.mjs";
 
-const { topic, phase, gone } = OPTIONS;
+const { topic, phase, gone, token } = OPTIONS;
 const text = async (locator) => (await locator.innerText()).replace(/\s+/g, " ");
 const attention = (page) => page.getByRole("region", { name: "Needs attention" });
 const group = (page, client) => attention(page).getByRole("listitem").filter({ hasText: topic }).filter({ hasText: client });
 
-await run(phase === "together" ? {
+const withToken = {
+  "the token as the password opens the page, its peers and its form": async (open) => {
+    const page = await open({ token, mayFail: true });
+    assert.match(await text(page.locator("#summary")), /^Ready.*2 of 2 replicas/);
+    const explained = await page.evaluate(async () => {
+      const { ask } = await import("/page/ask.js");
+      return ask.post("/api/v1/explain", {}).catch((error) => error.message);
+    });
+    assert.match(explained, /topic/);
+  },
+
+  "a wrong password shows only why it is wrong": async (open) => {
+    const page = await open({ token: "wrong", wait: false, mayFail: true });
+    assert.match(await text(page.locator("body")), /the token does not match/);
+  },
+
+  "the token can be part of the address": async (open) => {
+    const page = await open({ token: "wrong", wait: false, mayFail: true });
+    await page.goto(OPTIONS.url.replace("://", `://anyone:${encodeURIComponent(token)}@`));
+    await settled(page);
+    assert.match(await text(page.locator("#summary")), /^Ready/);
+  },
+};
+
+await run(phase === "token" ? withToken : phase === "together" ? {
   "refusals of both are one group that says where, and what only one had says so": async (open) => {
     const page = await open();
     assert.match(await text(group(page, ", app")), /^5 refused in the last ten minutes: .*gate record, app.* at .*:\d+, .*:\d+$/);

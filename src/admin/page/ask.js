@@ -6,7 +6,8 @@ const PATIENCE_MS = 15_000;
 export class Missing extends Error {}
 
 async function json(path, options) {
-  const response = await fetch(path, { signal: AbortSignal.timeout(PATIENCE_MS), cache: "no-store", ...options });
+  // Not relative to the page: its address may contain the admin token, and fetch() rejects such URLs.
+  const response = await fetch(new URL(path, location.origin), { signal: AbortSignal.timeout(PATIENCE_MS), cache: "no-store", ...options });
   if (response.status === 404) throw new Missing(path);
   const text = await response.text();
   if (!response.ok) throw new Error(sentence(text) ?? `${path} answered ${response.status}`);

@@ -34,6 +34,7 @@ export function troubles({ status }) {
       continue;
     }
     for (const why of replica.why_not_ready ?? []) found.push(["over", el("strong", {}, "Replica ", name, " is not ready: "), why]);
+    for (const warning of replica.warnings ?? []) found.push(["over", el("strong", {}, "Replica ", name, " warns: "), warning]);
     if (replica.control_plane?.is_up === false) found.push(["over", el("strong", {}, "Replica ", name, " cannot read topics and limits. "), replica.control_plane.error ?? ""]);
     if (replica.reload?.error) found.push(["over", el("strong", {}, "Replica ", name, " has a mistake in its changed configuration"), "; the last good one stays in force.", el("pre", {}, replica.reload.error)]);
     if (own && replica.mode && replica.mode !== own.mode) found.push(["near", el("strong", {}, "Replicas differ: "), name, ` has mode ${replica.mode}, this one ${own.mode}.`]);

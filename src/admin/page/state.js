@@ -56,6 +56,7 @@ export function attention(state) {
     add("near", el("strong", {}, "Changed, but in force only after a restart: "), reload.needs_restart.join(", "));
   }
   for (const outside of plane.brokers_outside) add("over", el("strong", {}, "A broker cannot be reached. "), outside);
+  for (const warning of status.warnings ?? []) add("over", el("strong", {}, "Warning: "), warning);
   if (plane.missing_rights) add("near", el("strong", {}, "ACLs are missing. "), plane.missing_rights);
   for (const trouble of [...replicas.troubles(state), ...claims.troubles(state)]) add(...trouble);
   const groups = now(state.recent);

@@ -77,7 +77,7 @@ pub(super) enum Order {
 pub(super) fn merged(
     together: &Together,
     own: (String, Value),
-    others: Vec<(String, Value)>,
+    others: impl IntoIterator<Item = (String, Value)>,
     mut told: Vec<Value>,
 ) -> Value {
     let (name, mut body) = own;
@@ -349,7 +349,7 @@ mod tests {
 
     fn all(path: &str, own: Value, others: &[Value]) -> Value {
         let names = ["b", "c", "d"].map(str::to_owned);
-        let others = names.into_iter().zip(others.iter().cloned()).collect();
+        let others = names.into_iter().zip(others.iter().cloned());
         let told = ["a", "b", "c"].map(|name| json!({"instance": name}));
         merged(
             together_of(path).unwrap(),

@@ -75,6 +75,8 @@ const STATE: Fields = &[
     ("version", Text),
     ("mode", Text),
     ("why_not_ready", Texts),
+    ("notes", Maybe(&Texts)),
+    ("warnings", Maybe(&Texts)),
     ("connections", Count),
     ("held_bytes", Count),
     ("memory_budget_bytes", Count),

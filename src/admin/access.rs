@@ -1,0 +1,122 @@
+//! Checks the admin token (`admin.token_file`).
+//!
+//! Programs send it as a bearer token. Browsers cannot, so it is also accepted as the password of HTTP Basic
+//! authentication. Invariant: with a token configured, every path needs it unless [`Access::is_open`] lists the path.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::routes::{METRICS, is_health_check, no};
+use crate::config::Secret;
+
+/// The challenges of a 401 response. Browsers skip the first and prompt for the second.
+const CHALLENGES: [&str; 2] = [
+    r#"Bearer realm="sizegate""#,
+    r#"Basic realm="sizegate: enter the admin token as the password""#,
+];
+
+/// The access settings in force. The default is open to everyone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Access {
+    /// The token that clients must present, and that this replica presents to its peers.
+    pub token: Option<Secret>,
+    /// Whether `/metrics` needs the token too.
+    pub metrics_require_token: bool,
+}
+
+/// Returns the current settings. It is called for each request, so a reload takes effect at once.
+pub(crate) type CurrentAccess = Arc<dyn Fn() -> Access + Send + Sync>;
+
+impl Access {
+    fn is_open(&self, path: &str) -> bool {
+        is_health_check(path) || (path == METRICS && !self.metrics_require_token)
+    }
+
+    /// Returns why the request is denied, if it is.
+    fn denial(&self, path: &str, authorization: Option<&HeaderValue>) -> Option<&'static str> {
+        let token = self.token.as_ref().filter(|_| !self.is_open(path))?;
+        match authorization.and_then(presented_token) {
+            Some(presented) if token.matches(&presented) => None,
+            Some(_) => Some("the token does not match admin.token_file"),
+            None => Some(
+                "the admin token is required: send `Authorization: Bearer TOKEN`, or enter it as the password in a browser",
+            ),
+        }
+    }
+}
+
+/// Extracts the token from an `Authorization` header. The user name of Basic authentication is ignored.
+fn presented_token(authorization: &HeaderValue) -> Option<Vec<u8>> {
+    let (scheme, credentials) = authorization.to_str().ok()?.split_once(' ')?;
+    let credentials = credentials.trim();
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some(credentials.into());
+    }
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let pair = STANDARD.decode(credentials).ok()?;
+    let password = pair.splitn(2, |byte| *byte == b':').nth(1)?;
+    Some(password.trim_ascii().to_vec())
+}
+
+/// Answers 401 unless the request may proceed. Passes the [`Access`] on as a request extension.
+pub(super) async fn authorize(
+    State(current): State<CurrentAccess>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let access = current();
+    let authorization = request.headers().get(header::AUTHORIZATION);
+    if let Some(denial) = access.denial(request.uri().path(), authorization) {
+        let mut response = no(StatusCode::UNAUTHORIZED, denial.to_owned());
+        for challenge in CHALLENGES.map(HeaderValue::from_static) {
+            response
+                .headers_mut()
+                .append(header::WWW_AUTHENTICATE, challenge);
+        }
+        return response;
+    }
+    request.extensions_mut().insert(access);
+    next.run(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_token_is_accepted_in_either_scheme() {
+        let access = Access {
+            token: Some(Secret::new("s3:cret")),
+            metrics_require_token: false,
+        };
+        let basic = |pair: &str| format!("Basic {}", STANDARD.encode(pair));
+        for (authorization, is_accepted) in [
+            ("Bearer s3:cret".to_owned(), true),
+            ("bearer  s3:cret".to_owned(), true),
+            (basic("anyone:s3:cret"), true),
+            (basic(":s3:cret"), true),
+            (basic("s3:cret"), false),
+            (basic("no colon"), false),
+            ("Basic s3:cret".to_owned(), false),
+            ("Bearer s3:cre".to_owned(), false),
+            ("Bearer s3:crets".to_owned(), false),
+            ("Bearer S3:CRET".to_owned(), false),
+            ("Bearer ".to_owned(), false),
+            ("Digest s3:cret".to_owned(), false),
+            ("s3:cret".to_owned(), false),
+            ("Bearer s3:cr\u{e9}t".to_owned(), false),
+        ] {
+            let value = HeaderValue::from_bytes(authorization.as_bytes()).unwrap();
+            let denial = access.denial("/", Some(&value));
+            assert_eq!(denial.is_none(), is_accepted, "{authorization}");
+        }
+    }
+}

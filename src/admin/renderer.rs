@@ -1,0 +1,153 @@
+//! Builds large responses within a memory bound, however many clients ask and however slowly they read.
+//!
+//! One response is built at a time, off the thread that accepts clients. Its body is then charged to a budget until the
+//! last byte is sent or the connection closes. Invariant: memory holds at most the budget (or [`MIN_BODIES`] very large
+//! bodies) plus the one response being built. A client that disconnects does not release the turn before the work ends.
+
+use std::sync::Arc;
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The bytes of finished bodies that clients have not read yet.
+const BUDGET_BYTES: u32 = 64 * 1024 * 1024;
+/// This many bodies always fit, so that one slow reader of a huge response blocks nobody.
+pub(super) const MIN_BODIES: u32 = 4;
+
+/// The queue in front of response building, and the budget behind it.
+#[derive(Clone)]
+pub(super) struct Renderer {
+    turn: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
+}
+
+/// A body that returns its share of the budget when dropped.
+struct ChargedBody {
+    bytes: Vec<u8>,
+    _charge: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for ChargedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// A response could not be built. The cause has been logged.
+pub(super) struct Failed;
+
+impl Failed {
+    pub(super) fn because(error: impl std::fmt::Display) -> Self {
+        tracing::error!(%error, "an admin request could not be answered");
+        Self
+    }
+}
+
+impl IntoResponse for Failed {
+    fn into_response(self) -> Response {
+        let text = "this could not be answered; the log says why\n";
+        (StatusCode::INTERNAL_SERVER_ERROR, text).into_response()
+    }
+}
+
+impl Renderer {
+    pub(super) fn new() -> Self {
+        Self {
+            turn: Arc::new(Semaphore::new(1)),
+            budget: Arc::new(Semaphore::new(BUDGET_BYTES as usize)),
+        }
+    }
+
+    /// Waits for the turn, builds a body, and waits until the budget has room for it.
+    pub(super) async fn body(
+        &self,
+        build: impl FnOnce() -> Result<Vec<u8>, Failed> + Send + 'static,
+    ) -> Result<Bytes, Failed> {
+        let turn = Arc::clone(&self.turn).acquire_owned().await;
+        let turn = turn.map_err(Failed::because)?;
+        let (built, _turn) = blocking(move || (build(), turn)).await?;
+        let mut bytes = built?;
+        bytes.shrink_to_fit();
+        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let charge =
+            Arc::clone(&self.budget).acquire_many_owned(size.min(BUDGET_BYTES / MIN_BODIES));
+        Ok(Bytes::from_owner(ChargedBody {
+            bytes,
+            _charge: charge.await.map_err(Failed::because)?,
+        }))
+    }
+
+    /// Responds with the JSON of `view`.
+    pub(super) async fn json<T: Serialize>(
+        &self,
+        view: impl FnOnce() -> T + Send + 'static,
+    ) -> Response {
+        let body = self.body(|| serde_json::to_vec(&view()).map_err(Failed::because));
+        let body = body
+            .await
+            .map(|body| ([(header::CONTENT_TYPE, "application/json")], body));
+        body.into_response()
+    }
+
+    /// Responds with `{name: rows}`. Skips `serde_json::Value`, which takes over ten times the memory of its text.
+    pub(super) async fn list<T: Serialize>(
+        &self,
+        name: &'static str,
+        rows: impl FnOnce() -> T + Send + 'static,
+    ) -> Response {
+        self.json(move || std::collections::BTreeMap::from([(name, rows())]))
+            .await
+    }
+}
+
+/// Runs `work` off the current thread, which also accepts Kafka clients. The work continues if its caller is cancelled.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failed> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(Failed::because)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_holds_its_share_of_the_budget_until_it_is_dropped() {
+        let renderer = Renderer::new();
+        let free = || renderer.budget.available_permits();
+        for (size, charged) in [(1_000, 1_000), (20 << 20, 16 << 20)] {
+            let body = renderer.body(move || Ok(vec![0; size])).await.ok().unwrap();
+            let unsent = body.slice(size - 1..);
+            drop(body);
+            assert_eq!(free(), (64 << 20) - charged);
+            drop(unsent);
+            assert_eq!(free(), 64 << 20);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_request_keeps_the_turn_until_its_work_ends() {
+        let renderer = Renderer::new();
+        let (started, has_started) = tokio::sync::oneshot::channel();
+        let (finish, may_finish) = mpsc::channel::<()>();
+        let request = renderer.body(move || {
+            started.send(()).unwrap();
+            may_finish.recv().unwrap();
+            Ok(Vec::new())
+        });
+        tokio::select! {
+            _ = request => panic!("the work cannot have ended"),
+            _ = has_started => {}
+        }
+        assert_eq!(renderer.turn.available_permits(), 0);
+        finish.send(()).unwrap();
+        assert!(renderer.body(|| Ok(Vec::new())).await.is_ok());
+    }
+}
