@@ -5,6 +5,7 @@
 //! was named.
 
 mod ladder;
+mod target;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -31,18 +32,27 @@ use crate::text::{grouped, row, table};
 #[command(after_help = "\
 Examples:
   sizegate probe --config sizegate.yaml
+  sizegate probe --like orders --config sizegate.yaml
   sizegate probe orders-test --config sizegate.yaml --through kafka.example:9092 --ca-file ca.pem
   sizegate probe --config sizegate.yaml --output json
 
-Without TOPIC a topic `sizegate-probe-…` is created, and deleted afterwards: rules by names do not match it. With TOPIC a few
-dozen records are written to that one, and stay there. The principal is that of cluster.admin: it needs Create and Delete on
-the topic, or Write on the one that is named.
+Without TOPIC, a scratch topic `sizegate-probe-…` is created and deleted afterwards. With --like it has the limits and the rule of that topic.
+
+With TOPIC, up to a few dozen records are written to that topic and stay there. If it is not empty, probe asks for confirmation on a terminal and warns otherwise. Probe records have the header `sizegate-probe`.
+
+The principal of cluster.admin needs Create and Delete on the scratch topic and DescribeConfigs on the topic in --like, or Write on TOPIC.
 
 Exit codes: 0 the ladder was climbed, 2 it could not be, 64 bad config or usage.")]
 pub struct ProbeArgs {
     /// The topic to write to; one of its own if not given
     #[arg(value_name = "TOPIC")]
     pub topic: Option<String>,
+    /// Give the scratch topic the limits and the rule of this topic, which is not written to
+    #[arg(long, value_name = "TOPIC", conflicts_with = "topic")]
+    pub like: Option<String>,
+    /// Write to a TOPIC that is not empty without asking for confirmation
+    #[arg(long, requires = "topic")]
+    pub yes: bool,
     /// Where the configuration comes from.
     #[command(flatten)]
     pub config: ConfigArgs,
@@ -68,12 +78,12 @@ pub fn run(args: ProbeArgs) -> ExitCode {
         Ok(through) => through,
         Err(error) => return fail(is_json, USAGE, &error),
     };
-    let past = match Connector::new(&config.cluster) {
+    let past = match Connector::for_control_plane(&config) {
         Ok(connector) => Cluster::new(&config, connector),
         Err(error) => return fail(is_json, USAGE, &error.to_string()),
     };
     let climbed = with_learned(&through, async |shared: &Arc<Shared>| {
-        climb(shared, &past, args.topic.as_deref()).await
+        climb(shared, &past, &args).await
     });
     match climbed {
         Ok(climbed) => {
@@ -109,13 +119,10 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
     config.cluster.bootstrap_servers = vec![address];
     config.cluster.tls = config.listener.tls.is_some().then(|| ClientTls {
         ca_file: args.ca_file.clone(),
-        identity: config
-            .cluster
-            .tls
-            .as_ref()
-            .and_then(|tls| tls.identity.clone()),
+        identity: config.control_plane().tls.and_then(|tls| tls.identity),
         server_name: None,
     });
+    config.control_plane_tls = None;
     let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     (config.listener.bind, config.admin_bind) = (nowhere, nowhere);
     config.listener.advertise = Advertise::NodePorts {
@@ -131,7 +138,10 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
 /// One rung, and what became of it on each way.
 struct Climbed {
     topic: String,
+    like: Option<String>,
     is_own: bool,
+    /// The topic's rule offloads, so the running proxy may have stored objects for it.
+    may_leave_objects: bool,
     left_behind: Option<String>,
     rungs: Vec<(Rung, Refuser, Refuser)>,
 }
@@ -143,30 +153,25 @@ enum Refuser {
     Unreachable(String),
 }
 
-async fn climb(
-    shared: &Arc<Shared>,
-    past: &Cluster,
-    topic: Option<&str>,
-) -> Result<Climbed, String> {
+async fn climb(shared: &Arc<Shared>, past: &Cluster, args: &ProbeArgs) -> Result<Climbed, String> {
     let proxy = &shared.cluster;
-    let own = format!("sizegate-probe-{}", first_part(uuid::Uuid::new_v4()));
-    let name = topic.unwrap_or(&own).to_owned();
-    if topic.is_none() {
-        let created = proxy.create_probe_topic(&name).await;
-        created
-            .map_err(|error| format!("through the proxy: {error}"))?
-            .map_err(|error| {
-                format!("the topic {name} cannot be created ({error}); name one that may be written to: `sizegate probe TOPIC`")
-            })?;
-    }
-    let rungs = climb_all(shared, past, &name).await;
-    let left_behind = match topic {
-        Some(_) => None,
-        None => left_behind(proxy, &name).await,
+    let topic = target::prepare(proxy, args).await?;
+    let rungs = climb_all(shared, past, &topic.name).await;
+    let left_behind = if topic.is_scratch {
+        left_behind(proxy, &topic.name).await
+    } else {
+        None
     };
     Ok(Climbed {
-        topic: name,
-        is_own: topic.is_none(),
+        may_leave_objects: shared
+            .policy
+            .load()
+            .for_topic(&topic.name)
+            .offload
+            .is_some(),
+        topic: topic.name,
+        like: args.like.clone(),
+        is_own: topic.is_scratch,
         left_behind,
         rungs: rungs?,
     })
@@ -225,10 +230,6 @@ async fn climb_all(
         climbed.push((rung, through, past));
     }
     Ok(climbed)
-}
-
-fn first_part(id: uuid::Uuid) -> String {
-    id.simple().to_string().chars().take(8).collect()
 }
 
 impl Refuser {
@@ -290,7 +291,10 @@ impl Climbed {
                 past.refused_by(),
             ]));
         }
-        let mut text = format!("topic {}\n{}\n", self.topic, table(&rows));
+        let like = self.like.as_ref().map_or(String::new(), |model| {
+            format!(", with the limits and rule of {model}")
+        });
+        let mut text = format!("topic {}{like}\n{}\n", self.topic, table(&rows));
         let mut told = Vec::new();
         for (_, through, past) in &self.rungs {
             for (way, found) in [("through sizegate", through), ("past it", past)] {
@@ -309,6 +313,9 @@ impl Climbed {
         } else if self.is_own {
             text.push_str("\nThe topic was deleted.\n");
         }
+        if self.is_own && self.may_leave_objects {
+            text.push_str("Its rule offloads: large probe values stay in the object store, under the scratch topic's name.\n");
+        }
         text
     }
 
@@ -321,7 +328,7 @@ impl Climbed {
             })
         });
         json!({
-            "topic": self.topic, "is_deleted": self.is_own && self.left_behind.is_none(),
+            "topic": self.topic, "like": self.like, "is_deleted": self.is_own && self.left_behind.is_none(),
             "left_behind": self.left_behind, "rungs": rungs.collect::<Vec<_>>(),
         })
     }

@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, ProduceRequest, TopicName,
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest, MetadataRequest,
+    ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
@@ -16,7 +18,7 @@ use tokio::time::sleep;
 use super::call_error::CallError;
 use super::link::Link;
 use super::responses::failure_name;
-use super::survey::{CALL_DEADLINE, OPEN_DEADLINE};
+use super::survey::{CALL_DEADLINE, OPEN_DEADLINE, RESOURCE_TOPIC};
 use super::{Cluster, LimitsUnread, Lookup};
 use crate::error_code::{LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::net::deadline_in;
@@ -25,6 +27,21 @@ use crate::net::deadline_in;
 const SETTLING: u32 = 100;
 const PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT_MS: i32 = 15_000;
+
+/// The topic configs that decide whether a batch is accepted, and those that a rule checks when a topic is created.
+const COPIED_CONFIGS: [&str; 6] = [
+    "max.message.bytes",
+    "max.decompressed.message.bytes",
+    "segment.bytes",
+    "compression.type",
+    "retention.ms",
+    "segment.ms",
+];
+/// `ConfigSource.DYNAMIC_TOPIC_CONFIG`: the topic overrides the broker's value.
+const SET_ON_TOPIC: i8 = 1;
+
+/// The name and value of a topic config.
+type ConfigEntry = (StrBytes, Option<StrBytes>);
 
 /// The broker's response to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,8 +59,46 @@ impl Cluster {
     /// # Errors
     /// No broker answered.
     pub async fn create_probe_topic(&self, name: &str) -> Result<Result<(), String>, CallError> {
+        self.create_probe_topic_with(name, &[]).await
+    }
+
+    /// Reads the overrides that a scratch topic needs to have the limits of `model`. The inner error is the broker's.
+    pub(crate) async fn configs_for_probe(
+        &self,
+        model: &str,
+    ) -> Result<Result<Vec<ConfigEntry>, String>, CallError> {
         let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(RESOURCE_TOPIC)
+            .with_resource_name(topic_name(model).0)
+            .with_configuration_keys(Some(COPIED_CONFIGS.map(StrBytes::from_static_str).into()));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let result = response.results.into_iter().next();
+        let code = result.as_ref().map_or(-1, |result| result.error_code);
+        let configs = result.into_iter().flat_map(|result| result.configs);
+        let overrides = configs.filter(|config| config.config_source == SET_ON_TOPIC);
+        Ok(outcome(code, None).map(|()| {
+            overrides
+                .map(|config| (config.name, config.value))
+                .collect()
+        }))
+    }
+
+    /// Creates a topic like [`Cluster::create_probe_topic`], with these overrides.
+    pub(crate) async fn create_probe_topic_with(
+        &self,
+        name: &str,
+        configs: &[ConfigEntry],
+    ) -> Result<Result<(), String>, CallError> {
+        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let configs = configs.iter().cloned().map(|(name, value)| {
+            CreatableTopicConfig::default()
+                .with_name(name)
+                .with_value(value)
+        });
         let topic = CreatableTopic::default()
+            .with_configs(configs.collect())
             .with_name(topic_name(name))
             .with_num_partitions(1)
             .with_replication_factor(-1);

@@ -9,6 +9,7 @@ use regex::RegexSet;
 
 use super::clients::{Client, ClientMatchers, ClientRules};
 use super::codecs::CodecRule;
+use super::scratch::policy_name;
 use super::{BatchFacts, Limit, Size, Violation};
 use crate::claim::{Keys, Layout};
 use crate::config::{
@@ -325,6 +326,7 @@ impl Policy {
 
     /// The rules whose topics match, whoever they are for, in no order.
     fn matching(&self, topic: &str) -> Vec<usize> {
+        let topic = policy_name(topic);
         let exact = self.exact.get(topic).into_iter().flatten().copied();
         let globs = self.globs.matches(topic);
         let glob = globs
@@ -355,6 +357,7 @@ impl Policy {
 
     /// What holds for a topic and a client, the topic's families included.
     pub fn for_client(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
+        let topic = policy_name(topic);
         let mut policy = self.own_for(topic, client);
         self.allow_for_members(topic, &mut policy);
         // Not inherited by members of a family: who writes dead letters is another producer.

@@ -39,7 +39,7 @@ pub(super) struct Rung {
 struct Record {
     key_bytes: usize,
     value_bytes: usize,
-    /// Of the value of one header.
+    /// Of the value of the header [`HEADER_NAME`]; `None`: the record has no header.
     header_bytes: Option<usize>,
 }
 
@@ -56,12 +56,19 @@ pub(super) fn limits(shared: &Arc<Shared>, topic: &str, known: &Lookup) -> Vec<L
 
 /// Just within, just above, and just above where compression helps, for each limit.
 pub(super) fn rungs(limits: &[Limit]) -> Vec<Rung> {
+    // A limit too small for the header would refuse every rung and hide all other limits.
+    let forbids_header =
+        |limit: &Limit| limit.gate == Gate::Headers && limit.value < NAME.len() as u64;
+    let smallest = Record {
+        header_bytes: (!limits.iter().any(forbids_header)).then_some(0),
+        ..Record::default()
+    };
     let mut rungs = Vec::new();
     for limit in limits {
         for (more, codec) in [(0, Codec::None), (1, Codec::None), (1, Codec::Zstd)] {
             let size_bytes = limit.value.saturating_add(more);
             // A length of some sizes takes a byte more: they do not exist.
-            if let Some(record) = Record::of(limit.gate, size_bytes) {
+            if let Some(record) = smallest.grown_to(limit.gate, size_bytes) {
                 rungs.push(Rung {
                     gate: limit.gate,
                     size_bytes,
@@ -77,20 +84,20 @@ pub(super) fn rungs(limits: &[Limit]) -> Vec<Rung> {
 }
 
 impl Record {
-    /// A record whose size at this gate is exactly that.
-    fn of(gate: Gate, bytes: u64) -> Option<Self> {
+    /// Returns this record with one part grown until its size at `gate` is exactly `bytes`.
+    fn grown_to(self, gate: Gate, bytes: u64) -> Option<Self> {
         let with = |part: usize| match gate {
             Gate::Key => Self {
                 key_bytes: part,
-                ..Self::default()
+                ..self
             },
             Gate::Headers => Self {
                 header_bytes: Some(part),
-                ..Self::default()
+                ..self
             },
             _ => Self {
                 value_bytes: part,
-                ..Self::default()
+                ..self
             },
         };
         // Every size grows with the part: the first that reaches it.
@@ -157,7 +164,9 @@ impl Record {
     }
 }
 
-const NAME: &[u8] = b"probe";
+/// The header that marks a probe record, so that consumers can skip it.
+pub(super) const HEADER_NAME: &str = "sizegate-probe";
+const NAME: &[u8] = HEADER_NAME.as_bytes();
 
 /// What a record's parts hold.
 #[derive(Clone, Copy)]
@@ -259,6 +268,19 @@ mod tests {
             name: None,
             headroom_bytes: 0,
             member_limit: None,
+        }
+    }
+
+    #[test]
+    fn every_record_is_marked_unless_the_header_itself_would_be_refused() {
+        for (headers_bytes, is_marked) in [(13, false), (14, true), (15, true)] {
+            let limits = [
+                limit(Gate::Record, 1_000),
+                limit(Gate::Headers, headers_bytes),
+            ];
+            let rung = rungs(&limits).remove(0);
+            let has_header = memchr::memmem::find(&rung.batch(), b"sizegate-probe").is_some();
+            assert_eq!(has_header, is_marked, "{headers_bytes}");
         }
     }
 

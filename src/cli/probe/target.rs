@@ -1,0 +1,88 @@
+//! Chooses and prepares the topic that `probe` writes to, and protects topics that hold real data.
+
+use std::io::{self, IsTerminal as _};
+
+use super::ProbeArgs;
+use super::ladder::HEADER_NAME;
+use crate::cluster::{Cluster, ReadError};
+use crate::policy::scratch_topic;
+use crate::text::counted;
+
+/// The topic that the probe records go to.
+pub(super) struct ProbeTopic {
+    pub(super) name: String,
+    /// Whether the probe created it and must delete it.
+    pub(super) is_scratch: bool,
+}
+
+/// Creates a scratch topic, or checks that the named topic may be written to.
+pub(super) async fn prepare(proxy: &Cluster, args: &ProbeArgs) -> Result<ProbeTopic, String> {
+    let name = match &args.topic {
+        Some(topic) => {
+            confirm(proxy, topic, args.yes).await?;
+            topic.clone()
+        }
+        None => create_scratch(proxy, args.like.as_deref()).await?,
+    };
+    Ok(ProbeTopic {
+        name,
+        is_scratch: args.topic.is_none(),
+    })
+}
+
+async fn create_scratch(proxy: &Cluster, model: Option<&str>) -> Result<String, String> {
+    let unreached = |error| format!("through the proxy: {error}");
+    let (id, ..) = uuid::Uuid::new_v4().as_fields();
+    let name = scratch_topic(id, model)
+        .ok_or("--like: the topic's name is too long to be part of a scratch topic's name")?;
+    let configs = match model {
+        None => Vec::new(),
+        Some(model) => {
+            let configs = proxy.configs_for_probe(model).await.map_err(unreached)?;
+            configs.map_err(|error| {
+                format!("--like: cannot read the configuration of topic {model} ({error})")
+            })?
+        }
+    };
+    let created = proxy.create_probe_topic_with(&name, &configs).await;
+    created.map_err(unreached)?.map_err(|error| {
+        format!("the topic {name} cannot be created ({error}); name one that may be written to: `sizegate probe TOPIC`")
+    })?;
+    Ok(name)
+}
+
+/// Warns if the topic is not known to be empty. On a terminal, also asks for confirmation unless `is_confirmed`.
+async fn confirm(proxy: &Cluster, topic: &str, is_confirmed: bool) -> Result<(), String> {
+    let state = match stored_records(proxy, topic).await {
+        // A missing topic is reported by the probe itself.
+        Ok(0) | Err(ReadError::NoTopic(_)) => return Ok(()),
+        Ok(records) => format!("is not empty (about {})", counted(records, "record")),
+        Err(error) => format!("may not be empty ({error})"),
+    };
+    eprintln!(
+        "sizegate: warning: topic {topic} {state}. Probe records stay in it and reach its consumers; they have the header \
+         `{HEADER_NAME}`. `sizegate probe --like {topic}` tests the same limits on a scratch topic."
+    );
+    if is_confirmed || !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return Ok(());
+    }
+    eprint!("Write probe records to {topic}? [y/N] ");
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;
+    match answer {
+        Ok(Some(Ok(line))) if matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes") => {
+            Ok(())
+        }
+        _ => Err(format!("cancelled: nothing was written to {topic}")),
+    }
+}
+
+/// Sums the offset ranges of all partitions. Compaction and transaction markers make this an upper bound.
+async fn stored_records(proxy: &Cluster, topic: &str) -> Result<u64, ReadError> {
+    let mut reader = proxy.reader(topic).await?;
+    let mut records = 0u64;
+    for partition in reader.partitions() {
+        let (start, end) = reader.start_and_end(partition).await?;
+        records = records.saturating_add(end.abs_diff(start));
+    }
+    Ok(records)
+}
