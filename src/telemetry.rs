@@ -8,6 +8,7 @@ mod claims;
 mod clients;
 mod counters;
 mod kafka_names;
+mod labels;
 pub mod log;
 mod metrics;
 mod observations;
@@ -16,6 +17,7 @@ mod prometheus_text;
 mod recent;
 mod refusals;
 mod topic;
+mod unmeasured;
 
 pub use claims::{ClaimCounts, ClaimMetrics, ClaimTopicView, ClaimsView, HeldView, StoreView};
 pub use clients::{ClientConnection, ClientView, ConnectedClients};
@@ -31,3 +33,4 @@ pub use refusals::{BrokerRefusal, RefusalQuery, RefusalRecord, Refusals, Refused
 pub use topic::{
     BatchCounts, CodecMetrics, GateCounts, LargestSizes, LastSizes, OTHER, TopicMetrics,
 };
+pub use unmeasured::SizeBounds;

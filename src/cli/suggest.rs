@@ -8,16 +8,17 @@ mod source;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-pub(super) use self::exposition::{Histogram, MeasuredTopic};
-use self::limits::{Proposal, Target, TopicLimits};
+pub(super) use self::exposition::{Histogram, MeasuredTopic, Unmeasured};
+use self::limits::{Proposal, Target, TopicLimits, Unknown};
 use self::offload::Gain;
 use super::{FAILED, FINE, print};
-use crate::config::{OFFLOAD_ABOVE_BYTES, size_text};
+use crate::config::{AdminToken, OFFLOAD_ABOVE_BYTES, size_text};
 use crate::findings::{Owner, side_kind};
 use crate::telemetry::OTHER;
 use crate::text::noun;
@@ -36,6 +37,9 @@ pub struct SuggestArgs {
     /// A running proxy's admin address, or a file in Prometheus' text format; replicas in one file are added up
     #[arg(long, value_name = "URL|FILE", default_value = "http://127.0.0.1:9644")]
     pub from: String,
+    /// The file with the admin token, for a proxy that sets admin.metrics_require_token
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
     /// Only these topics
     #[arg(long, value_name = "NAME")]
     pub topic: Vec<String>,
@@ -84,7 +88,9 @@ pub fn run(args: SuggestArgs) -> ExitCode {
 }
 
 fn suggested(args: &SuggestArgs) -> Result<String, String> {
-    let text = source::read(&args.from)?;
+    let token = args.token_file.as_deref().map(AdminToken::read).transpose();
+    let token = token.map_err(|error| format!("--token-file: {error}"))?;
+    let text = source::read(&args.from, token.as_ref().map(|token| &token.secret))?;
     let mut topics = exposition::read(&text).map_err(|error| format!("{}: {error}", args.from))?;
     // What is counted there is of many topics.
     let has_other = topics.remove(OTHER).is_some();
@@ -124,6 +130,7 @@ struct TopicSuggestions {
 pub(super) fn of_measured(measured: BTreeMap<String, MeasuredTopic>, from: &str) -> Suggested {
     let args = SuggestArgs {
         from: from.to_owned(),
+        token_file: None,
         topic: Vec::new(),
         keep: Keep::All,
         margin: 25,
@@ -199,14 +206,20 @@ fn yaml(
         .iter()
         .partition(|(_, found)| found.limits.says_anything());
     for (name, found) in &unsure {
-        let measured = counted(found.limits.record.measured(), "record");
-        line(
-            &mut out,
-            format_args!(
-                "# {}: nothing to suggest: {measured} measured, fewer than {}",
-                one_line(name),
+        let why = match &found.limits.record {
+            Proposal::Withheld { reason, .. } => reason.explanation().to_owned(),
+            Proposal::Leave { .. } => {
+                "some records are too large for a limit to make sense".to_owned()
+            }
+            other => format!(
+                "{} measured, fewer than {}",
+                counted(other.measured(), "record"),
                 args.at_least
             ),
+        };
+        line(
+            &mut out,
+            format_args!("# {}: nothing to suggest: {why}", one_line(name)),
         );
     }
     for (name, found) in &unsure {
@@ -282,10 +295,13 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
                     size_text(bytes)
                 )
             });
+            let raised = found.raised_for.map_or(String::new(), |bytes| {
+                format!("; raised because unmeasured batches may hold up to {bytes} bytes")
+            });
             line(
                 out,
                 format_args!(
-                    "      {key}: {}   # {refuses}{tighter}",
+                    "      {key}: {}   # {refuses}{raised}{tighter}",
                     size_text(found.bytes)
                 ),
             );
@@ -309,6 +325,12 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
                     "      # {key}: of {} some are too large for a limit to make sense",
                     counted(*measured, what)
                 ),
+            );
+        }
+        Proposal::Withheld { reason, .. } => {
+            line(
+                out,
+                format_args!("      # no {key}: {}", reason.explanation()),
             );
         }
         Proposal::TooFew { measured } => {
@@ -358,8 +380,10 @@ fn to_json(
             Proposal::Limit(found) => json!({
                 "bytes": found.bytes, "measured": found.measured, "refuses": found.refuses,
                 "tighter": found.tighter.map(|(bytes, refuses)| json!({"bytes": bytes, "refuses": refuses})),
+                "raised_for_bytes": found.raised_for,
             }),
             Proposal::Leave { measured, all_within } => json!({"measured": measured, "all_within": all_within}),
+            Proposal::Withheld { measured, reason } => json!({"measured": measured, "withheld": reason.label()}),
             Proposal::TooFew { measured } => json!({"measured": measured}),
         };
         json!({
@@ -382,8 +406,31 @@ impl TopicLimits {
 impl Proposal {
     fn measured(&self) -> f64 {
         match self {
-            Self::TooFew { measured } | Self::Leave { measured, .. } => *measured,
+            Self::TooFew { measured }
+            | Self::Leave { measured, .. }
+            | Self::Withheld { measured, .. } => *measured,
             Self::Limit(found) => found.measured,
+        }
+    }
+}
+
+impl Unknown {
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Compressed => "compressed_batches_unmeasured",
+            Self::Offloaded => "offloaded",
+        }
+    }
+
+    const fn explanation(self) -> &'static str {
+        match self {
+            Self::Compressed => {
+                "some compressed batches were not measured and may hold records of any size. Restart the proxy with \
+                 `inspection: {decode: always}` and collect traffic again, or run `sizegate scan` without --sample"
+            }
+            Self::Offloaded => {
+                "the topic's values are offloaded, so tickets were measured instead of what producers send"
+            }
         }
     }
 }

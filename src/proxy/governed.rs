@@ -556,7 +556,7 @@ impl<'a> Case<'a> {
         let known = self.shared.cluster.topic(topic);
         let label = known.as_ref().map_or(telemetry::OTHER, |known| &known.name);
         let limit = &found.refusal.violation.limit;
-        let metrics = self.shared.metrics.topic(label);
+        let metrics = self.shared.metrics.topic_with_refusals(label);
         metrics.violation(limit.gate, limit.source, found.action);
     }
 }

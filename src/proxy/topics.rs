@@ -37,6 +37,8 @@ pub(super) struct TopicHandle {
     pub policy: TopicPolicy,
     /// Its counters.
     pub metrics: Arc<TopicMetrics>,
+    /// The [`TopicMetrics::epoch`] at which `metrics` was resolved.
+    metrics_epoch: u32,
     /// What the control plane knows of it; `None` while it knows no such topic.
     pub known: Option<Arc<cluster::Topic>>,
     /// The family members whose limits count, as [`TopicPolicy::members`]; `None` for one that is gone.
@@ -59,6 +61,13 @@ impl TopicHandle {
             self.policy.remembered_bytes(),
             self.members.len().saturating_mul(member_bytes),
         ])
+    }
+
+    /// Returns the counters for a refusal. Unlike `metrics`, they have the topic's own label whenever one can be freed.
+    pub(super) fn refusal_metrics(&self, shared: &Shared) -> Arc<TopicMetrics> {
+        let known = self.known.as_ref();
+        let label = known.map_or(telemetry::OTHER, |known| &known.name);
+        shared.metrics.topic_with_refusals(label)
     }
 
     /// The topic's own limit at this session's broker, as last read.
@@ -131,7 +140,7 @@ impl TopicHandle {
         };
         is_known
             && is_there
-            && !self.metrics.is_forgotten()
+            && self.metrics.epoch() == self.metrics_epoch
             && (self.members.is_empty() || self.holds_members(shared))
     }
 
@@ -351,9 +360,9 @@ impl TopicCache {
             None => shared.policy.load().for_client(name, &self.client),
         };
         // Only topics that exist get labels of their own: anybody can invent names.
-        let metrics = shared
+        let (metrics, metrics_epoch) = shared
             .metrics
-            .topic(known.as_ref().map_or(telemetry::OTHER, |known| &known.name));
+            .topic_at_epoch(known.as_ref().map_or(telemetry::OTHER, |known| &known.name));
         let node = self.node_id.and_then(|id| shared.cluster.node(id));
         let members = policy.members.iter();
         let members = members.map(|bound| shared.cluster.topic(&bound.topic));
@@ -366,6 +375,7 @@ impl TopicCache {
             members: members.collect(),
             policy,
             metrics,
+            metrics_epoch,
             known,
             node,
             node_id: self.node_id,

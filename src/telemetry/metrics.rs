@@ -19,8 +19,9 @@ use self::scrape::{ProcessCounters, Scrape};
 use super::claims::ClaimMetrics;
 use super::clients::{ClientConnection, ConnectedClients};
 use super::counters::TimeHistogram;
+use super::labels::Topics;
 use super::prometheus_text::NAMESPACE;
-use super::topic::{TopicMetrics, Topics};
+use super::topic::TopicMetrics;
 use crate::version::VERSION;
 use crate::vocabulary::{Codec, Histograms};
 
@@ -161,6 +162,17 @@ impl Metrics {
     /// Only for topics that the cluster has: a client that invents names would use up the labels.
     pub fn topic(&self, name: &str) -> Arc<TopicMetrics> {
         self.topics.resolve(name)
+    }
+
+    /// Returns the same as [`Metrics::topic`], and the [`TopicMetrics::epoch`] until which it may be cached.
+    pub(crate) fn topic_at_epoch(&self, name: &str) -> (Arc<TopicMetrics>, u32) {
+        self.topics.resolve_at_epoch(name)
+    }
+
+    /// Returns the counters for a refusal on a topic that the cluster has. If no label is free, the topic takes the label
+    /// of a topic without refusals. Takes a lock.
+    pub(crate) fn topic_with_refusals(&self, name: &str) -> Arc<TopicMetrics> {
+        self.topics.pin(name)
     }
 
     /// The handle of a topic that was produced to and has a label of its own.

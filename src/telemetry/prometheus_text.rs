@@ -57,6 +57,8 @@ impl MetricFamily {
         self.series("", values);
         if value == f64::NEG_INFINITY {
             put(&mut self.samples, format_args!(" -Inf\n"));
+        } else if value == f64::INFINITY {
+            put(&mut self.samples, format_args!(" +Inf\n"));
         } else {
             put(&mut self.samples, format_args!(" {value}\n"));
         }

@@ -1,15 +1,13 @@
-//! Counts by topic, for a bounded set of topics.
-//!
-//! Invariant: at most `telemetry.topics` topics have a label of their own, and a forgotten topic is never exported
-//! again, whoever still holds its handle.
+//! Holds the counters of one topic. `labels.rs` decides which topics have their own.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 
 use serde::Serialize;
 
 use super::counters::{Counter, SizeHistogram, TimeHistogram};
+use super::unmeasured::{SharedBounds, SizeBounds};
 use crate::count::Count as _;
 use crate::error_code::error_name;
 use crate::inspect::{LargestParts, SizesTally};
@@ -25,7 +23,9 @@ pub const OTHER: &str = "_other";
 #[derive(Debug, Default)]
 pub struct TopicMetrics {
     name: Box<str>,
-    forgotten: AtomicBool,
+    epoch: AtomicU32,
+    /// The topic has had a refusal, so no other topic may take its label.
+    is_pinned: AtomicBool,
     /// Batches forwarded within every limit.
     pub forwarded: Counter,
     /// Batches refused.
@@ -58,6 +58,7 @@ pub struct TopicMetrics {
     near_limit: [Counter; Gate::ALL.len()],
     /// By gate; only of key, value and headers, the other sizes have histograms.
     largest_parts: [AtomicU64; Gate::ALL.len()],
+    unmeasured: SharedBounds,
     rare: Mutex<Rare>,
 }
 
@@ -138,7 +139,7 @@ pub struct GateCounts {
 }
 
 impl TopicMetrics {
-    fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str) -> Self {
         Self {
             name: name.into(),
             ..Self::default()
@@ -150,10 +151,56 @@ impl TopicMetrics {
         &self.name
     }
 
-    /// The topic was deleted; what is counted here is no longer exported. Whoever holds this handle resolves the
-    /// topic again when it is written to again.
+    /// Returns whether the topic was deleted or lost its label, so that these counters are no longer exported.
     pub fn is_forgotten(&self) -> bool {
-        self.forgotten.load(Relaxed)
+        self.epoch() > 0 && self.label() != OTHER
+    }
+
+    /// Returns a number that changes whenever the holders of these counters must resolve their topic again.
+    pub(crate) fn epoch(&self) -> u32 {
+        self.epoch.load(Relaxed)
+    }
+
+    pub(super) fn advance_epoch(&self) {
+        self.epoch.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.is_pinned.load(Relaxed)
+    }
+
+    pub(super) fn pin(&self) {
+        self.is_pinned.store(true, Relaxed);
+    }
+
+    /// Returns the number of batches that went on to the broker.
+    pub(super) fn passed_batches(&self) -> u64 {
+        let counters = [&self.forwarded, &self.observed, &self.offloaded];
+        counters
+            .map(Counter::get)
+            .into_iter()
+            .fold(0, u64::saturating_add)
+    }
+
+    /// Records the bounds of stored batches whose records are not in the histograms.
+    pub fn unmeasured(&self, bounds: SizeBounds) {
+        self.unmeasured.raise(bounds);
+    }
+
+    pub(super) fn unmeasured_bounds(&self) -> SizeBounds {
+        self.unmeasured.get()
+    }
+
+    /// Treats everything counted in `earlier` as possible unmeasured traffic of this topic.
+    pub(super) fn inherit_bounds(&self, earlier: &Self) {
+        let bounds = earlier.unmeasured_bounds();
+        let max = |bound: u64, sizes: &SizeHistogram| bound.max(sizes.largest().unwrap_or(0));
+        self.unmeasured(SizeBounds {
+            max_batch: max(bounds.max_batch, &earlier.wire_bytes),
+            max_uncompressed: max(bounds.max_uncompressed, &earlier.uncompressed_bytes),
+            max_record: max(bounds.max_record, &earlier.record_bytes),
+            ..SizeBounds::default()
+        });
     }
 
     /// What is counted by codec.
@@ -270,11 +317,14 @@ impl TopicMetrics {
             // Parts are known where records are, and a key may well be empty.
             self.record_bytes.largest().map(|_| bytes)
         };
+        let bounds = self.unmeasured_bounds();
+        let largest =
+            |sizes: &SizeHistogram, known: u64| sizes.largest().max((known > 0).then_some(known));
         LargestSizes {
             batch_bytes: self.wire_bytes.largest(),
-            uncompressed_bytes: self.uncompressed_bytes.largest(),
-            record_bytes: self.record_bytes.largest(),
-            estimate_bytes: self.estimate_bytes.largest(),
+            uncompressed_bytes: largest(&self.uncompressed_bytes, bounds.known_uncompressed),
+            record_bytes: largest(&self.record_bytes, bounds.known_record),
+            estimate_bytes: largest(&self.estimate_bytes, bounds.known_estimate()),
             key_bytes: part(Gate::Key),
             value_bytes: part(Gate::Value),
             headers_bytes: part(Gate::Headers),
@@ -313,125 +363,9 @@ impl TopicMetrics {
     }
 }
 
-/// The topics that have a label of their own, and the one that stands for the rest.
-#[derive(Debug)]
-pub(super) struct Topics {
-    bound: usize,
-    named: RwLock<HashMap<Box<str>, Arc<TopicMetrics>>>,
-    other: Arc<TopicMetrics>,
-}
-
-impl Topics {
-    pub(super) fn new(bound: usize) -> Self {
-        Self {
-            bound,
-            named: RwLock::default(),
-            other: Arc::new(TopicMetrics::new(OTHER)),
-        }
-    }
-
-    pub(super) fn resolve(&self, name: &str) -> Arc<TopicMetrics> {
-        if name == OTHER {
-            return Arc::clone(&self.other);
-        }
-        if let Some(known) = self.read().get(name) {
-            return Arc::clone(known);
-        }
-        let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
-        // Someone else may have been first between the two locks.
-        if let Some(known) = named.get(name) {
-            return Arc::clone(known);
-        }
-        if named.len() >= self.bound {
-            return Arc::clone(&self.other);
-        }
-        let topic = Arc::new(TopicMetrics::new(name));
-        named.insert(name.into(), Arc::clone(&topic));
-        topic
-    }
-
-    /// The topic's handle if it was ever resolved and has a label of its own.
-    pub(super) fn find(&self, name: &str) -> Option<Arc<TopicMetrics>> {
-        self.read().get(name).cloned()
-    }
-
-    pub(super) fn forget(&self, name: &str) {
-        let removed = self
-            .named
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(name);
-        if let Some(topic) = removed {
-            topic.forgotten.store(true, Relaxed);
-        }
-    }
-
-    /// All that are exported: the named ones, and `_other` once something was counted there.
-    pub(super) fn exported(&self) -> Vec<Arc<TopicMetrics>> {
-        let mut topics: Vec<_> = self.read().values().cloned().collect();
-        if self.other_is_used() {
-            topics.push(Arc::clone(&self.other));
-        }
-        topics
-    }
-
-    /// So many topics have a label of their own at most.
-    pub(super) const fn bound(&self) -> usize {
-        self.bound
-    }
-
-    fn other_is_used(&self) -> bool {
-        let other = &self.other;
-        let verdicts = [
-            &other.forwarded,
-            &other.refused,
-            &other.observed,
-            &other.offloaded,
-        ];
-        verdicts.iter().any(|counter| counter.get() > 0)
-            || other.wire_bytes.last().is_some()
-            || other.fetch_batch_bytes.last().is_some()
-    }
-
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, HashMap<Box<str>, Arc<TopicMetrics>>> {
-        self.named.read().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_topic_is_resolved_to_the_same_handle_until_it_is_forgotten() {
-        let topics = Topics::new(10);
-        let first = topics.resolve("orders");
-        assert!(Arc::ptr_eq(&first, &topics.resolve("orders")));
-        topics.forget("orders");
-        assert!(first.is_forgotten());
-        assert!(topics.exported().is_empty());
-        let again = topics.resolve("orders");
-        assert!(!Arc::ptr_eq(&first, &again) && !again.is_forgotten());
-    }
-
-    #[test]
-    fn topics_beyond_the_bound_share_one_label_and_forgetting_makes_room() {
-        let topics = Topics::new(2);
-        assert_eq!(topics.resolve("a").label(), "a");
-        assert_eq!(topics.resolve("b").label(), "b");
-        assert_eq!(topics.resolve("c").label(), OTHER);
-        assert_eq!(topics.resolve("b").label(), "b");
-        topics.forget("a");
-        assert_eq!(topics.resolve("c").label(), "c");
-    }
-
-    #[test]
-    fn a_topic_called_like_the_rest_is_counted_with_the_rest() {
-        let topics = Topics::new(2);
-        assert!(Arc::ptr_eq(&topics.resolve(OTHER), &topics.other));
-        topics.forget(OTHER);
-        assert!(!topics.other.is_forgotten());
-    }
 
     #[test]
     fn a_broker_cannot_make_labels_with_invented_codes() {

@@ -509,7 +509,7 @@ async fn metrics_come_as_open_metrics_and_with_other_histograms_for_who_asks() {
         few.contains(&format!("{bound}\"}} 1\n")) && !few.contains("le=\"8192\""),
         "{few}"
     );
-    assert!(!few.contains("estimate_bytes_bucket") && !few.contains("# EOF"));
+    assert!(few.contains("estimate_bytes_bucket") && !few.contains("# EOF"));
     assert!(few.contains("sizegate_largest_bytes{topic=\"orders\",gate=\"estimate\"} 5000\n"));
     let all = asked("/metrics?histograms=all", "*/*").await.body;
     assert!(all.contains("le=\"8192\"") && all.contains("estimate_bytes_bucket"));

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use sizegate::policy::Limit;
-use sizegate::telemetry::{FamilyFit, LiveState, Metrics, OTHER, TopicMetrics};
+use sizegate::telemetry::{FamilyFit, LiveState, Metrics, OTHER, SizeBounds, TopicMetrics};
 use sizegate::vocabulary::{Action, Codec, Gate, Histograms, Source};
 
 /// A cluster that has the topics beginning with `orders`, all with the same limits.
@@ -96,6 +96,9 @@ fn use_everything(topic: &TopicMetrics) {
     }
     topic.record_bytes.observe(1_048_588);
     topic.estimate_bytes.observe(1_048_589);
+    let mut unmeasured = SizeBounds::default();
+    unmeasured.add(None, 1, None);
+    topic.unmeasured(unmeasured);
     for &gate in Gate::ALL {
         topic.near_limit(gate);
         topic.violation(gate, Source::Rule, Action::Reject);
@@ -230,7 +233,7 @@ fn promtool_finds_nothing_to_say_about_any_family() {
 fn every_family_of_the_contract_is_there_once_it_is_used() {
     let (metrics, _cluster) = everything();
     let text = metrics.render().unwrap();
-    let mut expected: Vec<_> = "produce_batches_total violations_total near_limit_total limit_bytes largest_bytes batch_wire_bytes \
+    let mut expected: Vec<_> = "produce_batches_total violations_total near_limit_total limit_bytes largest_bytes unmeasured_max_bytes batch_wire_bytes \
          batch_uncompressed_bytes record_bytes estimate_bytes batches_by_codec_total records_total wire_bytes_total \
          uncompressed_bytes_total inspection_total inspection_seconds broker_refusals_total frames_refused_total \
          malformed_total connections connections_total connections_closed_total client_connections_total \

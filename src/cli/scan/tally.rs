@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::sketch::Sketch;
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordSizes, RecordStream};
-use crate::cli::suggest::{Histogram, MeasuredTopic};
+use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
 use crate::codec::{Decoders, Output};
 use crate::count::Count as _;
 use crate::inspect::Measures;
@@ -100,6 +100,8 @@ pub(super) struct TopicTally {
     pub(super) found: BTreeMap<ScanFinding, Occurrences>,
     /// What is inside one batch in so many is measured.
     pub(super) sample: u64,
+    /// An upper bound on the uncompressed size of the batches that `sample` skipped; infinite if one was compressed.
+    skipped_max_bytes: f64,
     most_examples: usize,
 }
 
@@ -130,6 +132,11 @@ impl TopicTally {
         };
         if !nth.is_multiple_of(self.sample.max(1)) {
             self.records.increase_by(count.into());
+            let bound = match codec {
+                Codec::None => wire_bytes as f64,
+                _ => f64::INFINITY,
+            };
+            self.skipped_max_bytes = self.skipped_max_bytes.max(bound);
             return None;
         }
         let payload = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
@@ -191,6 +198,7 @@ impl TopicTally {
         ] {
             ours.increase_by(theirs);
         }
+        self.skipped_max_bytes = self.skipped_max_bytes.max(other.skipped_max_bytes);
         for (word, count) in other.fates {
             self.fates.entry(word).or_default().increase_by(count);
         }
@@ -306,6 +314,11 @@ impl TopicTally {
             batch: of(Gate::Batch),
             record: of(Gate::Record),
             uncompressed: of(Gate::Uncompressed),
+            unmeasured: Unmeasured {
+                record: self.skipped_max_bytes,
+                uncompressed: self.skipped_max_bytes,
+                ..Unmeasured::default()
+            },
         }
     }
 

@@ -1,10 +1,10 @@
 //! Reads the histograms of sizes from a text of Prometheus' format: `/metrics` of a running proxy, or a file of it.
 //!
-//! Invariant: what is not a bucket of a known histogram with a topic is passed over; series that differ only in
-//! other labels (replicas: `instance`, `pod`) are added up.
+//! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
+//! combined.
 
 use crate::text::first_chars;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// What was measured of one topic.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -15,6 +15,28 @@ pub(crate) struct MeasuredTopic {
     pub record: Histogram,
     /// `batch_uncompressed_bytes`
     pub uncompressed: Histogram,
+    /// Bounds on the traffic that the histograms miss.
+    pub unmeasured: Unmeasured,
+}
+
+/// Upper bounds in bytes on sizes that passed but are in no histogram: zero if there are none, infinite if unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Unmeasured {
+    /// On wire sizes of batches.
+    pub batch: f64,
+    /// On record sizes.
+    pub record: f64,
+    /// On uncompressed sizes of batches.
+    pub uncompressed: f64,
+    /// The histograms hold the sizes of tickets instead of the values that producers sent.
+    pub is_offloaded: bool,
+}
+
+/// The counters of one topic that reveal unmeasured records where the text has no `unmeasured_max_bytes`.
+#[derive(Default)]
+struct Traffic {
+    records: f64,
+    is_compressed: bool,
 }
 
 /// How many sizes were at most so many bytes.
@@ -39,25 +61,62 @@ pub(super) struct NoSample {
 /// # Errors
 /// A line that begins like one of our histograms and cannot be read.
 pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, NoSample> {
-    let mut topics = BTreeMap::new();
+    let mut topics: BTreeMap<String, MeasuredTopic> = BTreeMap::new();
+    let mut unmeasured: HashMap<String, Unmeasured> = HashMap::new();
+    let mut traffic: HashMap<String, Traffic> = HashMap::new();
     for (number, line) in (1..).zip(text.lines()) {
+        let malformed = || NoSample {
+            line: number,
+            text: first_chars(line, 200).to_owned(),
+        };
         let histogram: fn(&mut MeasuredTopic) -> &mut Histogram = match line.split('{').next() {
             Some("sizegate_batch_wire_bytes_bucket") => |measured| &mut measured.batch,
             Some("sizegate_record_bytes_bucket") => |measured| &mut measured.record,
             Some("sizegate_batch_uncompressed_bytes_bucket") => {
                 |measured| &mut measured.uncompressed
             }
+            Some("sizegate_unmeasured_max_bytes") => {
+                let sample = sample(line, "gate").ok_or_else(malformed)?;
+                let bounds = unmeasured.entry(sample.topic).or_default();
+                let bound = match sample.label.as_str() {
+                    "batch" => &mut bounds.batch,
+                    "record" => &mut bounds.record,
+                    "uncompressed" => &mut bounds.uncompressed,
+                    _ => continue,
+                };
+                *bound = bound.max(sample.value);
+                continue;
+            }
+            // Aggregation may have removed the second label of these two counters, so they are optional.
+            Some("sizegate_produce_batches_total") => {
+                let offloaded = sample(line, "verdict")
+                    .filter(|sample| sample.label == "offloaded" && sample.value > 0.0);
+                if let Some(sample) = offloaded {
+                    unmeasured.entry(sample.topic).or_default().is_offloaded = true;
+                }
+                continue;
+            }
+            Some("sizegate_records_total") => {
+                if let Some(sample) = sample(line, "codec") {
+                    let traffic = traffic.entry(sample.topic).or_default();
+                    traffic.records += sample.value;
+                    traffic.is_compressed |= sample.label != "none";
+                }
+                continue;
+            }
             _ => continue,
         };
-        let bucket = bucket(line).ok_or_else(|| NoSample {
-            line: number,
-            text: first_chars(line, 200).to_owned(),
-        })?;
-        let measured: &mut MeasuredTopic = topics.entry(bucket.topic).or_default();
-        let histogram = histogram(measured);
+        let bucket = bucket(line).ok_or_else(malformed)?;
+        let histogram = histogram(topics.entry(bucket.topic).or_default());
         match bucket.bound {
             Some(bytes) => *histogram.at_most.entry(bytes).or_default() += bucket.count,
             None => histogram.count += bucket.count,
+        }
+    }
+    for (name, measured) in &mut topics {
+        measured.unmeasured = unmeasured.remove(name).unwrap_or_default();
+        if let Some(traffic) = traffic.get(name) {
+            measured.infer_unmeasured(traffic);
         }
     }
     for measured in topics.values_mut() {
@@ -66,13 +125,28 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, NoSamp
             &mut measured.record,
             &mut measured.uncompressed,
         ] {
-            // With no bound but `+Inf` (`histograms: few`) nothing is known of sizes.
+            // With no bound but `+Inf` nothing is known of sizes.
             if histogram.at_most.is_empty() {
                 histogram.count = 0.0;
             }
         }
     }
     Ok(topics)
+}
+
+impl MeasuredTopic {
+    /// Bounds the unmeasured records by the largest batch, for metrics that state no bound themselves.
+    fn infer_unmeasured(&mut self, traffic: &Traffic) {
+        if self.unmeasured.record > 0.0 || traffic.records <= self.record.count {
+            return;
+        }
+        let mut bounds = self.batch.at_most.iter();
+        let largest_batch = bounds.find(|(_, count)| **count >= self.batch.count);
+        let bound = largest_batch
+            .filter(|_| !traffic.is_compressed)
+            .map_or(f64::INFINITY, |(bytes, _)| *bytes as f64);
+        (self.unmeasured.record, self.unmeasured.uncompressed) = (bound, bound);
+    }
 }
 
 struct Bucket {
@@ -83,35 +157,52 @@ struct Bucket {
 }
 
 fn bucket(line: &str) -> Option<Bucket> {
+    let sample = sample(line, "le").filter(|sample| sample.value.is_finite())?;
+    let bound = match sample.label.as_str() {
+        "+Inf" => None,
+        bytes => Some(bytes.parse::<f64>().ok().filter(|bytes| *bytes >= 0.0)? as u64),
+    };
+    Some(Bucket {
+        topic: sample.topic,
+        bound,
+        count: sample.value,
+    })
+}
+
+/// A sample with its topic and one other label.
+struct Sample {
+    topic: String,
+    label: String,
+    value: f64,
+}
+
+/// Parses a line that has the labels `topic` and `label_name` and a value of zero or more.
+fn sample(line: &str, label_name: &str) -> Option<Sample> {
     let (_, rest) = line.split_once('{')?;
-    let (mut topic, mut bound) = (None, None);
+    let (mut topic, mut label) = (None, None);
     let mut rest = rest.trim_start();
     while !rest.starts_with('}') {
         let (name, after) = rest.split_once("=\"")?;
         let (value, after) = quoted(after)?;
         match name.trim() {
             "topic" => topic = Some(value),
-            "le" => bound = Some(value),
+            name if name == label_name => label = Some(value),
             _ => {}
         }
         rest = after.trim_start();
         rest = rest.strip_prefix(',').unwrap_or(rest).trim_start();
     }
     // A timestamp may follow the value.
-    let count: f64 = rest
+    let value: f64 = rest
         .strip_prefix('}')?
         .split_whitespace()
         .next()?
         .parse()
         .ok()?;
-    let bound = match bound?.as_str() {
-        "+Inf" => None,
-        bytes => Some(bytes.parse::<f64>().ok().filter(|bytes| *bytes >= 0.0)? as u64),
-    };
-    (count.is_finite() && count >= 0.0).then_some(Bucket {
+    (value >= 0.0).then_some(Sample {
         topic: topic?,
-        bound,
-        count,
+        label: label?,
+        value,
     })
 }
 
@@ -158,6 +249,37 @@ go_goroutines 12
             }
         );
         assert_eq!(topics["a\"}\\ \n"].batch.at_most, [(1_048_576, 1.0)].into());
+    }
+
+    #[test]
+    fn unmeasured_sizes_are_the_largest_of_all_replicas_or_inferred_from_the_record_count() {
+        let histograms = r#"sizegate_record_bytes_bucket{topic="t",le="512"} 100
+sizegate_record_bytes_bucket{topic="t",le="+Inf"} 100
+sizegate_batch_wire_bytes_bucket{topic="t",le="512"} 100
+sizegate_batch_wire_bytes_bucket{topic="t",le="1048576"} 106
+sizegate_batch_wire_bytes_bucket{topic="t",le="+Inf"} 106"#;
+        let stated = r#"sizegate_unmeasured_max_bytes{pod="a",topic="t",gate="record"} 700000
+sizegate_unmeasured_max_bytes{pod="b",topic="t",gate="record"} 400000
+sizegate_records_total{topic="t",codec="lz4"} 106"#;
+        for (more, bound) in [
+            (stated, 700_000.0),
+            (
+                r#"sizegate_unmeasured_max_bytes{topic="t",gate="record"} +Inf"#,
+                f64::INFINITY,
+            ),
+            (r#"sizegate_records_total{topic="t",codec="lz4"} 100"#, 0.0),
+            (
+                r#"sizegate_records_total{topic="t",codec="lz4"} 106"#,
+                f64::INFINITY,
+            ),
+            (
+                r#"sizegate_records_total{topic="t",codec="none"} 106"#,
+                1_048_576.0,
+            ),
+        ] {
+            let topics = read(&format!("{histograms}\n{more}\n")).unwrap();
+            assert_eq!(topics["t"].unmeasured.record, bound, "{more}");
+        }
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //!
 //! A histogram knows how many sizes lie on either side of its bounds and nothing in between, so only bounds are
 //! suggested: of these it is known exactly what they would have refused. They are powers of two, a person's numbers.
+//!
+//! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes that they miss.
 
 use super::exposition::{Histogram, MeasuredTopic};
 use crate::vocabulary::BATCHING_BYTES;
@@ -39,8 +41,24 @@ pub(super) enum Proposal {
         /// All of them were at most so large; `None` where that is beyond every bound.
         all_within: Option<u64>,
     },
+    /// Any limit might refuse traffic that passed.
+    Withheld {
+        /// The number of measured sizes.
+        measured: f64,
+        /// Why the sizes that passed are unknown.
+        reason: Unknown,
+    },
     /// This.
     Limit(Suggestion),
+}
+
+/// The reason why nothing bounds the sizes that passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unknown {
+    /// Some compressed batches were not decompressed.
+    Compressed,
+    /// Tickets were measured instead of the original values.
+    Offloaded,
 }
 
 /// A limit, what it would have refused, and one that is tighter.
@@ -54,6 +72,8 @@ pub(super) struct Suggestion {
     pub refuses: f64,
     /// The limit at p99.9 and margin, and what it would have refused, where it is lower.
     pub tighter: Option<(u64, f64)>,
+    /// The upper bound on unmeasured sizes, if it raised the limit.
+    pub raised_for: Option<u64>,
 }
 
 /// How much is to pass.
@@ -69,11 +89,62 @@ pub(super) struct Target {
 
 /// For one topic.
 pub(super) fn suggest(measured: &MeasuredTopic, wish: &Target) -> TopicLimits {
+    let unmeasured = &measured.unmeasured;
+    let propose = |histogram: &Histogram, bound: f64, least: u64, inherits: bool| match of(
+        histogram, wish, least, inherits,
+    ) {
+        Proposal::Limit(found) if unmeasured.is_offloaded => Proposal::Withheld {
+            measured: found.measured,
+            reason: Unknown::Offloaded,
+        },
+        Proposal::Limit(found) => covering(found, histogram, bound, wish),
+        other => other,
+    };
     TopicLimits {
-        record: of(&measured.record, wish, LEAST_RECORD_BYTES, false),
-        uncompressed: of(&measured.uncompressed, wish, BATCHING_BYTES, false),
-        batch: of(&measured.batch, wish, BATCHING_BYTES, true),
+        record: propose(
+            &measured.record,
+            unmeasured.record,
+            LEAST_RECORD_BYTES,
+            false,
+        ),
+        uncompressed: propose(
+            &measured.uncompressed,
+            unmeasured.uncompressed,
+            BATCHING_BYTES,
+            false,
+        ),
+        batch: propose(&measured.batch, unmeasured.batch, BATCHING_BYTES, true),
     }
+}
+
+/// Raises a limit until it accepts unmeasured sizes of up to `bound` bytes, plus the margin.
+fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, wish: &Target) -> Proposal {
+    let measured = found.measured;
+    if bound.is_infinite() {
+        return Proposal::Withheld {
+            measured,
+            reason: Unknown::Compressed,
+        };
+    }
+    // Nobody can count how many unmeasured sizes a tighter limit would refuse.
+    found.tighter = found.tighter.filter(|(bytes, _)| *bytes as f64 >= bound);
+    let needed = (bound * (1.0 + wish.margin)).ceil() as u64;
+    if needed <= found.bytes {
+        return Proposal::Limit(found);
+    }
+    if needed > MOST_BYTES {
+        return Proposal::Leave {
+            measured,
+            all_within: None,
+        };
+    }
+    let bytes = needed.next_power_of_two();
+    Proposal::Limit(Suggestion {
+        bytes,
+        refuses: refused(histogram, bytes),
+        raised_for: Some(bound as u64),
+        ..found
+    })
 }
 
 /// `least`: no lower limit makes sense. `inherits`: below it the topic's own limit does.
@@ -109,6 +180,7 @@ fn of(histogram: &Histogram, wish: &Target, least: u64, inherits: bool) -> Propo
         measured,
         refuses: refused(histogram, bytes),
         tighter,
+        raised_for: None,
     })
 }
 
@@ -220,6 +292,7 @@ mod tests {
                 measured: 100_000.0,
                 refuses: 0.0,
                 tighter: Some((16_384, 10.0)),
+                raised_for: None,
             })
         );
         let tight = Target {
@@ -233,6 +306,7 @@ mod tests {
                 measured: 100_000.0,
                 refuses: 10.0,
                 tighter: None,
+                raised_for: None,
             })
         );
     }
@@ -333,6 +407,48 @@ mod tests {
             assert_eq!((found.bytes, found.refuses), (expected, 0.0), "{largest}");
             assert!(largest as f64 <= 0.8 * found.bytes as f64);
         }
+    }
+
+    #[test]
+    fn no_limit_is_below_a_size_that_may_have_passed_unmeasured() {
+        let mut measured = MeasuredTopic {
+            record: histogram(&[(300, 2_000)]),
+            ..MeasuredTopic::default()
+        };
+        for (bound, margin, expected) in [
+            (16_383.0, 0.0, 16_384),
+            (16_384.0, 0.0, 16_384),
+            (16_385.0, 0.0, 32_768),
+            (700_000.0, 0.25, 1_048_576),
+            (900_000.0, 0.25, 2_097_152),
+        ] {
+            for tight in [false, true] {
+                measured.unmeasured.record = bound;
+                let wish = Target {
+                    tight,
+                    margin,
+                    ..WISH
+                };
+                let Proposal::Limit(found) = suggest(&measured, &wish).record else {
+                    panic!("{bound} is a bound");
+                };
+                assert_eq!((found.bytes, found.tighter), (expected, None), "{bound}");
+            }
+        }
+        let withheld = |reason| Proposal::Withheld {
+            measured: 2_000.0,
+            reason,
+        };
+        measured.unmeasured.record = f64::INFINITY;
+        assert_eq!(
+            suggest(&measured, &WISH).record,
+            withheld(Unknown::Compressed)
+        );
+        measured.unmeasured.is_offloaded = true;
+        assert_eq!(
+            suggest(&measured, &WISH).record,
+            withheld(Unknown::Offloaded)
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::config::Secret;
 use crate::net::http::{Get, HttpResponse};
 
 /// How long a proxy may say nothing, and how long it may take for everything over a slow line.
@@ -17,9 +18,9 @@ const MOST_BYTES: usize = 256 * 1024 * 1024;
 ///
 /// # Errors
 /// In words, with what to do.
-pub(super) fn read(from: &str) -> Result<String, String> {
+pub(super) fn read(from: &str, token: Option<&Secret>) -> Result<String, String> {
     if let Some(rest) = from.strip_prefix("http://") {
-        return over_http(rest).map_err(|error| format!("{from}: {error}"));
+        return over_http(rest, token).map_err(|error| format!("{from}: {error}"));
     }
     if from.contains("://") {
         return Err(format!(
@@ -38,7 +39,7 @@ fn read_file(path: &Path) -> io::Result<String> {
 }
 
 /// `HOST:PORT[/PATH]`; if no path is given it is that of all histograms.
-fn over_http(rest: &str) -> Result<String, String> {
+fn over_http(rest: &str, token: Option<&Secret>) -> Result<String, String> {
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let path = if path.is_empty() {
         "metrics?histograms=all"
@@ -60,18 +61,20 @@ fn over_http(rest: &str) -> Result<String, String> {
         total: PATIENCE_FOR_ALL,
         most_bytes: MOST_BYTES,
     };
-    let response = ask(&with_port, &get).map_err(|error| error.to_string())?;
+    let response = ask(&with_port, &get, token).map_err(|error| error.to_string())?;
     match response.status {
         200 => Ok(response.body),
+        401 if token.is_some() => Err("401 Unauthorized: the token in --token-file does not match the proxy's admin.token_file".to_owned()),
+        401 => Err("401 Unauthorized: pass the proxy's admin token with --token-file FILE".to_owned()),
         _ => Err(format!("the response is `{}`", response.status_line)),
     }
 }
 
 /// The first of the host's addresses that answers.
-fn ask(address: &str, get: &Get<'_>) -> io::Result<HttpResponse> {
+fn ask(address: &str, get: &Get<'_>, token: Option<&Secret>) -> io::Result<HttpResponse> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for address in address.to_socket_addrs()? {
-        match get.ask(address) {
+        match get.ask_with_token(address, token) {
             Ok(response) => return Ok(response),
             Err(error) => last = error,
         }

@@ -81,7 +81,7 @@ impl Explainer<'_> {
             let metrics = self
                 .shared
                 .metrics
-                .topic(known.as_ref().map_or(telemetry::OTHER, |known| &known.name));
+                .topic_with_refusals(known.as_ref().map_or(telemetry::OTHER, |known| &known.name));
             metrics.violation(Gate::Frame, Source::Rule, action);
             let place = TopicPartition {
                 topic: topic.into(),
@@ -155,7 +155,8 @@ impl Explainer<'_> {
                 ) {
                     continue;
                 }
-                sent.topic.metrics.broker_refusal(result.error_code);
+                let metrics = sent.topic.refusal_metrics(self.shared);
+                metrics.broker_refusal(result.error_code);
                 sent.refused_by_broker();
                 // The broker knows a limit better: it is learned before the next batch. Once for each topic.
                 if result.error_code != INVALID_RECORD && outdated.insert(&sent.topic.name) {

@@ -187,7 +187,7 @@ impl Judge {
         undone: Undone,
         partition: i32,
     ) -> Option<PartitionResult> {
-        topic.metrics.refused.inc();
+        topic.refusal_metrics(&self.shared).refused.inc();
         let log = &self.shared.offload_log;
         match undone {
             Undone::Forged(record, why) => {
@@ -318,13 +318,12 @@ impl Judge {
             is_loop,
         );
         let flagged = flagged_records(error_code, is_loop, header, &violation, client);
-        topic.metrics.refused.inc();
+        let metrics = topic.refusal_metrics(&self.shared);
+        metrics.refused.inc();
         if is_loop {
-            topic.metrics.loops.inc();
+            metrics.loops.inc();
         }
-        topic
-            .metrics
-            .violation(violation.limit.gate, violation.limit.source, Action::Reject);
+        metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
         let key = self.key_of_record(measured, &violation, batch);
         let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
         self.shared
@@ -341,7 +340,8 @@ impl Judge {
         client: &ClientInfo,
     ) {
         let topic = &measured.topic;
-        topic.metrics.observed.inc();
+        let metrics = topic.refusal_metrics(&self.shared);
+        metrics.observed.inc();
         let would_offload = |violation: &Violation| {
             let is_mended =
                 violation.unreadable.is_none() && violation.limit.gate.is_mended_by_a_ticket();
@@ -356,9 +356,7 @@ impl Judge {
                 (true, true) => Enforcement::AlsoWouldOffload,
             };
             let limit = &violation.limit;
-            topic
-                .metrics
-                .violation(limit.gate, limit.source, Action::Observe);
+            metrics.violation(limit.gate, limit.source, Action::Observe);
             let key = self.key_of_record(measured, &violation, batch);
             let refusal = self.refusal(measured, violation, partition, enforcement, client);
             if is_beside {

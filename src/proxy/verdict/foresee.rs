@@ -78,7 +78,8 @@ impl Judge {
         let Some(parts) = self.foresee_parts(here) else {
             return Foresight::Hold;
         };
-        if sampling::holds(policy.decode(), head.request_bytes, now) {
+        let batches = parts.iter().map(|(measured, _)| measured);
+        if sampling::holds(policy.decode(), head.request_bytes, batches, now) {
             return Foresight::Measure;
         }
         Foresight::Passes(Box::new(Passing {

@@ -12,6 +12,7 @@ use super::{Measured, TopicHandle};
 use crate::count::{Count as _, total};
 use crate::inspect::{Sizes, SizesTally};
 use crate::policy::{BatchFacts, Size};
+use crate::telemetry::SizeBounds;
 use crate::vocabulary::Codec;
 
 /// A partition that was forwarded.
@@ -35,6 +36,8 @@ pub(crate) struct Sent {
     sizes: Option<Box<Sizes>>,
     /// And 61 + all of them.
     uncompressed_bytes: Option<u64>,
+    /// The size of its largest record, if the verdict had to walk all of them.
+    largest_record_bytes: Option<u64>,
     /// The broker refused it for its size.
     is_refused: Cell<bool>,
 }
@@ -68,6 +71,7 @@ impl Measured {
             codec,
             records,
             uncompressed,
+            largest,
             ..
         } = facts;
         Sent {
@@ -80,6 +84,7 @@ impl Measured {
             objects: 0,
             sizes,
             uncompressed_bytes,
+            largest_record_bytes: largest.map(|record| record.record_bytes),
             is_refused: Cell::new(false),
         }
     }
@@ -145,6 +150,7 @@ pub(crate) struct Stored {
     of: Option<(Arc<TopicHandle>, Codec)>,
     wire_bytes: SizesTally,
     records: u64,
+    unmeasured: SizeBounds,
 }
 
 impl Stored {
@@ -166,8 +172,8 @@ impl Stored {
         self.of
             .get_or_insert_with(|| (Arc::clone(&sent.topic), codec));
         self.wire_bytes.add(sent.wire_bytes);
-        self.records
-            .increase_by(sent.records.max(0).unsigned_abs().into());
+        let records = sent.records.max(0).unsigned_abs();
+        self.records.increase_by(records.into());
         let metrics = &sent.topic.metrics;
         if let Some(bytes) = sent.uncompressed_bytes {
             metrics.uncompressed(codec, bytes);
@@ -176,6 +182,14 @@ impl Stored {
             metrics.record_bytes.observe_tally(&sizes.record_bytes);
             metrics.estimate_bytes.observe_tally(&sizes.estimate_bytes);
             metrics.largest_parts(&sizes.largest);
+        } else {
+            let uncompressed = match (codec, sent.uncompressed) {
+                (Codec::None, _) => Some(sent.wire_bytes),
+                (_, Some(Size::Exact(bytes))) => Some(bytes),
+                (_, Some(Size::AtLeast(_)) | None) => None,
+            };
+            self.unmeasured
+                .add(uncompressed, records, sent.largest_record_bytes);
         }
     }
 }
@@ -186,6 +200,7 @@ impl Drop for Stored {
             return;
         };
         let (metrics, sizes) = (&topic.metrics, &self.wire_bytes);
+        metrics.unmeasured(self.unmeasured);
         match sizes.count() {
             1 => metrics.batch(*codec, sizes.sum_bytes(), self.records),
             _ => metrics.batches(*codec, sizes, self.records),

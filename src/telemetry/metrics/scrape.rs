@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use crate::telemetry::counters::{Counter, Snapshot, TimeHistogram};
 use crate::telemetry::kafka_names::{API_COUNT, api_name};
+use crate::telemetry::labels::Topics;
 use crate::telemetry::prometheus_text::{MetricFamily, MetricSpec};
-use crate::telemetry::topic::{CodecMetrics, OTHER, TopicMetrics, Topics};
+use crate::telemetry::topic::{CodecMetrics, OTHER, TopicMetrics};
+use crate::telemetry::unmeasured::UNBOUNDED;
 use crate::vocabulary::{Codec, FEW_BYTES, FEW_SECONDS, Gate, Histograms, Limit};
 
 /// How the sizes of a batch were found; the labels of `inspection_total`. The last stands for any other word.
@@ -61,6 +63,12 @@ const LARGEST_BYTES: MetricSpec = (
     "largest_bytes",
     "The largest size since the start that went on to the broker, by the gate that compares it: batch, uncompressed, record, \
      estimate.",
+    &["topic", "gate"],
+);
+const UNMEASURED_MAX_BYTES: MetricSpec = (
+    "unmeasured_max_bytes",
+    "Upper bound on the sizes that were forwarded but are missing from the histograms, by gate. +Inf: a compressed batch was \
+     forwarded without being decompressed. Absent while every batch was measured.",
     &["topic", "gate"],
 );
 const BATCHES_BY_CODEC: MetricSpec = (
@@ -236,16 +244,12 @@ struct Shown {
 }
 
 impl Shown {
-    /// `few`: the bounds where a few are asked for; empty: number and sum; `None`: not at all.
-    fn new(spec: MetricSpec, histograms: Histograms, few: Option<&'static [f64]>) -> Self {
+    /// Starts a family that shows the bounds in `few` under `histograms: few`.
+    fn new(spec: MetricSpec, histograms: Histograms, few: &'static [f64]) -> Self {
         Self {
             family: MetricFamily::histograms(spec),
-            bounds: few.filter(|_| histograms == Histograms::Few),
-            is_left_out: match histograms {
-                Histograms::None => true,
-                Histograms::Few => few.is_none(),
-                Histograms::All => false,
-            },
+            bounds: (histograms == Histograms::Few).then_some(few),
+            is_left_out: histograms == Histograms::None,
         }
     }
 
@@ -329,6 +333,8 @@ impl Scrape {
             });
         }
         let mut metrics = topic_counts(&topics);
+        // Records are counted after their sizes and read before them. `suggest` compares the two counts.
+        metrics.extend(topic_codecs(&topics));
         metrics.extend(topic_sizes(&topics, histograms));
         metrics.extend(observed(&topics, histograms));
         metrics.extend(process(&self.process));
@@ -371,10 +377,10 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
 }
 
 fn topic_sizes(topics: &[Arc<TopicMetrics>], histograms: Histograms) -> Vec<MetricFamily> {
-    let mut wire = Shown::new(BATCH_WIRE_BYTES, histograms, Some(&FEW_BYTES));
-    let mut uncompressed = Shown::new(BATCH_UNCOMPRESSED_BYTES, histograms, Some(&[]));
-    let mut record = Shown::new(RECORD_BYTES, histograms, Some(&FEW_BYTES));
-    let mut estimate = Shown::new(ESTIMATE_BYTES, histograms, None);
+    let mut wire = Shown::new(BATCH_WIRE_BYTES, histograms, &FEW_BYTES);
+    let mut uncompressed = Shown::new(BATCH_UNCOMPRESSED_BYTES, histograms, &FEW_BYTES);
+    let mut record = Shown::new(RECORD_BYTES, histograms, &FEW_BYTES);
+    let mut estimate = Shown::new(ESTIMATE_BYTES, histograms, &FEW_BYTES);
     let mut largest = MetricFamily::gauges(LARGEST_BYTES);
     for topic in topics {
         wire.add(topic, |topic| topic.wire_bytes.snapshot());
@@ -393,6 +399,38 @@ fn topic_sizes(topics: &[Arc<TopicMetrics>], histograms: Histograms) -> Vec<Metr
             }
         }
     }
+    [
+        wire.family,
+        uncompressed.family,
+        record.family,
+        estimate.family,
+        largest,
+        unmeasured(topics),
+    ]
+    .into()
+}
+
+fn unmeasured(topics: &[Arc<TopicMetrics>]) -> MetricFamily {
+    let mut family = MetricFamily::gauges(UNMEASURED_MAX_BYTES);
+    for topic in topics {
+        let bounds = topic.unmeasured_bounds();
+        for (gate, bytes) in [
+            (Gate::Batch, bounds.max_batch),
+            (Gate::Uncompressed, bounds.max_uncompressed),
+            (Gate::Record, bounds.max_record),
+        ] {
+            let labels = &[topic.label(), gate.label()];
+            match bytes {
+                0 => {}
+                UNBOUNDED => family.gauge(labels, f64::INFINITY),
+                _ => family.gauge(labels, bytes as f64),
+            }
+        }
+    }
+    family
+}
+
+fn topic_codecs(topics: &[Arc<TopicMetrics>]) -> [MetricFamily; 4] {
     let by_codec = |spec, count: fn(&CodecMetrics) -> &Counter| {
         let mut family = MetricFamily::counters(spec);
         for topic in topics {
@@ -404,24 +442,18 @@ fn topic_sizes(topics: &[Arc<TopicMetrics>], histograms: Histograms) -> Vec<Metr
         family
     };
     [
-        wire.family,
-        uncompressed.family,
-        record.family,
-        estimate.family,
-        largest,
         by_codec(BATCHES_BY_CODEC, |codec| &codec.batches),
         by_codec(RECORDS, |codec| &codec.records),
         by_codec(WIRE_BYTES, |codec| &codec.wire_bytes),
         by_codec(UNCOMPRESSED_BYTES, |codec| &codec.uncompressed_bytes),
     ]
-    .into()
 }
 
 /// What the gates that only observe have seen.
 fn observed(topics: &[Arc<TopicMetrics>], histograms: Histograms) -> Vec<MetricFamily> {
     let mut linger_suspects = MetricFamily::counters(LINGER_SUSPECTS);
-    let mut linger_seconds = Shown::new(LINGER_SECONDS, histograms, Some(&FEW_SECONDS));
-    let mut fetched = Shown::new(FETCH_BATCH_BYTES, histograms, Some(&[]));
+    let mut linger_seconds = Shown::new(LINGER_SECONDS, histograms, &FEW_SECONDS);
+    let mut fetched = Shown::new(FETCH_BATCH_BYTES, histograms, &FEW_BYTES);
     let mut oversized = MetricFamily::counters(FETCH_OVERSIZED);
     let mut stuck = MetricFamily::counters(FETCH_STUCK);
     for topic in topics {
