@@ -36,7 +36,10 @@ impl Commands {
             ""
         };
         Self {
-            to: format!("--bootstrap-server {}{credentials}", servers.join(",")),
+            to: format!(
+                "--bootstrap-server {}{credentials}",
+                quoted(&servers.join(","))
+            ),
             principal: match &cluster.admin_sasl {
                 Some(sasl) => format!("User:{}", sasl.username),
                 None if cluster.tls.is_some() => "<the proxy's principal>".to_owned(),
@@ -78,8 +81,9 @@ impl Commands {
             .map(|(key, value)| format!(" --config {key}={value}"))
             .collect();
         format!(
-            "kafka-topics.sh {} --create --topic {topic}{}",
+            "kafka-topics.sh {} --create --topic {}{}",
             self.to,
+            quoted(topic),
             configs.concat()
         )
     }
@@ -104,21 +108,22 @@ impl Commands {
             .map(|operation| format!("--operation {operation}"))
             .collect();
         let on = match on {
-            AclResource::Topic(topic) => format!("--topic '{topic}'"),
+            AclResource::Topic(topic) => format!("--topic {}", in_quotes(topic)),
             AclResource::Cluster => "--cluster".to_owned(),
         };
         format!(
-            "kafka-acls.sh {} --add --allow-principal '{}' {} {on}",
+            "kafka-acls.sh {} --add --allow-principal {} {} {on}",
             self.to,
-            self.principal,
+            in_quotes(&self.principal),
             operations.join(" ")
         )
     }
 
     fn alter_topic(&self, topic: &str, change: &str) -> String {
         format!(
-            "kafka-configs.sh {} --alter --entity-type topics --entity-name {topic} {change}",
-            self.to
+            "kafka-configs.sh {} --alter --entity-type topics --entity-name {} {change}",
+            self.to,
+            quoted(topic)
         )
     }
 }
@@ -143,8 +148,13 @@ fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
     } else {
-        format!("'{}'", word.replace('\'', "'\\''"))
+        in_quotes(word)
     }
+}
+
+/// Wraps a word in single quotes, so that a shell passes it on unchanged.
+fn in_quotes(word: &str) -> String {
+    format!("'{}'", word.replace('\'', "'\\''"))
 }
 
 #[cfg(test)]
