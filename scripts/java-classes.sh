@@ -2,7 +2,7 @@
 # java-classes.sh [SET] [VERSION]   compiles the client programs in tests/clients/java once; prints their folder
 #
 # SET is client (the default: what every kafka-clients since 3.9 can run), kafka4 (needs kafka-clients 4),
-# streams (needs kafka-streams), spring (needs Spring Kafka), connect (plugins of Kafka Connect), host (many brokers in one
+# streams (needs kafka-streams), spring (needs Spring Kafka), debezium (needs Debezium), connect (plugins of Kafka Connect), host (many brokers in one
 # JVM), reference (a broker's own reader of batches) or soak (`make soak`). Each is compiled against 4.3.0 and runs with the
 # jars of other releases too.
 #
@@ -18,10 +18,10 @@ version=${2:-}
 case $set_name in
   client) sources=tests/clients/java && jars=client ;;
   kafka4 | soak) sources=tests/clients/java/$set_name && jars=client ;;
-  streams | spring | connect) sources=tests/clients/java/$set_name && jars=$set_name ;;
+  streams | spring | debezium | connect) sources=tests/clients/java/$set_name && jars=$set_name ;;
   host) sources=tests/clients/java/host && jars=broker ;;
   reference) sources=tests/clients/reference && jars=broker ;;
-  *) echo "no such set: $set_name (client, kafka4, streams, spring, connect, host, reference, soak)" >&2 && exit 64 ;;
+  *) echo "no such set: $set_name (client, kafka4, streams, spring, debezium, connect, host, reference, soak)" >&2 && exit 64 ;;
 esac
 
 # By content, not by date: a fresh clone of an unchanged program finds its classes.

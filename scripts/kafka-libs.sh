@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
 # kafka-libs.sh VERSION [SET]   the jars of Apache Kafka VERSION from Maven Central; prints their folder
 #
-# SET is broker, client (the default), streams, connect, mirror (MirrorMaker 2), spring (Spring Kafka) or tools; `all` fetches
-# every one but mirror and prints the folder that holds them. Each is in .cache/kafka/VERSION/SET and is fetched once for what
-# scripts/kafka/pom.xml says; what Maven downloads on the way stays in .cache/maven. Progress goes to stderr.
+# SET is broker, client (the default), streams, connect, mirror (MirrorMaker 2), spring (Spring Kafka), debezium or tools; `all`
+# fetches every one but mirror and debezium and prints the folder that holds them. Each is in .cache/kafka/VERSION/SET and is
+# fetched once for what scripts/kafka/pom.xml (or debezium.xml) says; what Maven downloads on the way stays in .cache/maven. Progress goes to stderr.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-version=${1:?usage: kafka-libs.sh VERSION [broker|client|streams|connect|mirror|spring|tools|all]}
+version=${1:?usage: kafka-libs.sh VERSION [broker|client|streams|connect|mirror|spring|debezium|tools|all]}
 set_name=${2:-client}
 pom=scripts/kafka/pom.xml
+if [ "$set_name" = debezium ]; then pom=scripts/kafka/debezium.xml; fi
 cache=$PWD/.cache
 home=$cache/kafka/$version
 
@@ -52,7 +53,7 @@ fetch() {
 }
 
 case $set_name in
-  broker | client | streams | connect | mirror | spring | tools)
+  broker | client | streams | connect | mirror | spring | debezium | tools)
     fetch "$set_name"
     echo "$home/$set_name"
     ;;
@@ -61,7 +62,7 @@ case $set_name in
     echo "$home"
     ;;
   *)
-    echo "no such set: $set_name (broker, client, streams, connect, mirror, spring, tools, all)" >&2
+    echo "no such set: $set_name (broker, client, streams, connect, mirror, spring, debezium, tools, all)" >&2
     exit 64
     ;;
 esac

@@ -29,12 +29,16 @@ step ./kafka-libs.sh 4.3.0 streams
 step ./kafka-libs.sh 4.3.0 connect
 step ./kafka-libs.sh 4.4.0 tools
 step ./kafka-libs.sh 4.3.0 spring
+step ./kafka-libs.sh 4.3.0 debezium
 for version in 3.9.1 4.3.0 4.4.0; do step ./java-classes.sh client "$version"; done
-for set_name in kafka4 streams spring connect host reference; do step ./java-classes.sh "$set_name"; done
+for set_name in kafka4 streams spring debezium connect host reference; do step ./java-classes.sh "$set_name"; done
 step ./python-env.sh
 step ./node-env.sh
 step ./go-clients.sh
 step ./kcat.sh
+step ./rsyslog.sh
+# Tests run the openssl commands that error messages advise.
+(. ./lib.sh && need openssl openssl)
 step ./browser-env.sh
 step ./prometheus.sh
 for store in "${stores[@]}"; do wait "$store"; done

@@ -6,6 +6,7 @@
 
 mod checks;
 mod clients;
+mod consumer;
 mod limits;
 mod offloaded;
 mod record;
@@ -84,14 +85,31 @@ pub fn client_names() -> Vec<&'static str> {
 impl Question {
     /// The client library that is asked about.
     pub fn library(&self) -> Library {
-        let known = self.client.as_deref().and_then(Library::from_label);
-        known.unwrap_or(Library::Java)
+        self.known_library().unwrap_or(Library::Java)
+    }
+
+    /// Returns the library that `client` names or, without one, that the client id or the framework implies.
+    fn known_library(&self) -> Option<Library> {
+        let named = match &self.client {
+            Some(client) => Library::from_label(client),
+            None => Library::of(None, self.client_id.as_deref())
+                .filter(|library| clients::KNOWN.contains(library)),
+        };
+        named.or_else(|| self.framework().map(|_| Library::Java))
     }
 
     /// The framework that is asked about, or that the client id tells: its producer is Java's.
     pub fn framework(&self) -> Option<Framework> {
         let named = self.client.as_deref().and_then(Framework::from_label);
-        named.or_else(|| self.client_id.as_deref().and_then(Framework::of))
+        let by_id = self.client_id.as_deref().and_then(Framework::of);
+        let is_history =
+            by_id == Some(Framework::DebeziumHistory) || Framework::is_schema_history(&self.topic);
+        match named {
+            Some(Framework::Debezium | Framework::Connect) if is_history => {
+                Some(Framework::DebeziumHistory)
+            }
+            named => named.or(by_id),
+        }
     }
 
     /// Sizes that a record can have.
@@ -209,11 +227,14 @@ pub struct Explanation {
 pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, BadQuestion> {
     question.check()?;
     let policy = facts.policy.for_topic(&question.topic);
-    let limits = limits::in_force(question, facts, &policy);
+    let mut limits = limits::in_force(question, facts, &policy);
     let record = question.has_sizes().then(|| EstimatedRecord::of(question));
     let then = record
         .as_ref()
         .and_then(|record| offloaded::travels(question, facts, &policy, &limits, record));
+    if let Some(then) = &then {
+        limits::lift_socket_limit(&mut limits, facts, then.record.request_bytes);
+    }
     let after = then.as_ref().map(|then| (&then.question, &then.record));
     let checks = record
         .as_ref()
@@ -223,11 +244,14 @@ pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, Ba
         .iter()
         .find(|check| check.outcome == CheckOutcome::Refuses);
     let verdict = match &record {
-        Some(record) => text::verdict(question, record, &checks),
+        Some(record) => text::verdict(question, record, &checks, then.is_some()),
         None => String::new(),
     };
     let remedy = match &record {
-        Some(record) => triage::steps(question, facts, &policy, &limits, record, &checks),
+        Some(record) => {
+            let records = (record, then.as_ref().map(|then| &then.record));
+            triage::steps(question, facts, &policy, &limits, records, &checks)
+        }
         None => Vec::new(),
     };
     Ok(Explanation {

@@ -5,20 +5,15 @@ use serde::Serialize;
 use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, own_limit};
 use super::limits::GateLimit;
 use super::{EstimatedRecord, Facts, Question};
+use crate::config::Redeem;
 use crate::findings::{Setting, TopicFacts};
 use crate::inspect::{RATIO_FROM_BYTES, ratio_bytes};
-use crate::policy::{Library, TopicPolicy};
+use crate::policy::{Framework, Library, TopicPolicy};
 use crate::text::grouped;
 use crate::vocabulary::{
     Action, COMPRESSION_TYPE, Codec, Gate, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, labelled,
 };
-
-/// What the Java consumer asks of one partition unless it says otherwise: soft.
-const MAX_PARTITION_FETCH_BYTES: u64 = 1_048_576;
-
-/// What librdkafka takes of one response unless it says otherwise (`receive.message.max.bytes`): hard.
-const LIBRDKAFKA_RECEIVE_BYTES: u64 = 100_000_000;
 
 labelled! {
     /// Who compares.
@@ -103,9 +98,17 @@ pub(super) fn on_the_way(
             None => checks.extend(came),
         }
     }
-    let (question, record) = after.unwrap_or((question, record));
-    checks.extend(broker(question, facts, record));
-    checks.push(consumer(record));
+    let (stored_question, stored) = after.unwrap_or((question, record));
+    checks.extend(broker(stored_question, facts, stored));
+    let is_redeemed = facts
+        .policy
+        .may_offload(&question.topic)
+        .is_some_and(|offload| offload.redeem != Redeem::Nobody);
+    checks.push(super::consumer::check(match after {
+        // A response is cut between redeemed records, which are sent uncompressed.
+        Some(_) if is_redeemed => record.alone_bytes,
+        _ => stored.batch_bytes,
+    }));
     checks
 }
 
@@ -136,12 +139,19 @@ fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
         own.note,
     )];
     if library == Library::Java {
-        let limit = question.buffer_memory.unwrap_or(DEFAULT_BUFFER_MEMORY);
+        let of_framework = question
+            .framework()
+            .and_then(Framework::buffer_memory_bytes);
+        let (limit, source) = match (question.buffer_memory, of_framework) {
+            (Some(given), _) => (given, source(true)),
+            (None, Some(bytes)) => (bytes, "the framework's default"),
+            (None, None) => (DEFAULT_BUFFER_MEMORY, source(false)),
+        };
         checks.push(check(
             BUFFER_MEMORY,
             record.estimate_bytes,
             limit,
-            source(question.buffer_memory.is_some()),
+            source,
             over(record.estimate_bytes, limit, record.spread_bytes),
             "the same estimate against all the memory that the producer keeps records in",
         ));
@@ -419,36 +429,4 @@ fn stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Option<Ch
         outcome,
         note: note.to_owned(),
     })
-}
-
-fn consumer(record: &EstimatedRecord) -> Check {
-    let (limit, outcome, note) = if record.batch_bytes > LIBRDKAFKA_RECEIVE_BYTES {
-        (
-            LIBRDKAFKA_RECEIVE_BYTES,
-            CheckOutcome::MayRefuse,
-            "librdkafka's receive.message.max.bytes is hard; Java's fetch settings are soft",
-        )
-    } else if record.batch_bytes > MAX_PARTITION_FETCH_BYTES {
-        (
-            MAX_PARTITION_FETCH_BYTES,
-            CheckOutcome::Memory,
-            "soft since KIP-74: the first batch always comes whole, so readers need memory for all of it, uncompressed too",
-        )
-    } else {
-        (MAX_PARTITION_FETCH_BYTES, CheckOutcome::Passes, "")
-    };
-    Check {
-        by: Party::Consumer,
-        what: if limit == LIBRDKAFKA_RECEIVE_BYTES {
-            "receive.message.max.bytes"
-        } else {
-            "max.partition.fetch.bytes"
-        }
-        .to_owned(),
-        size_bytes: record.batch_bytes,
-        limit_bytes: Some(limit),
-        source: "the client's default".to_owned(),
-        outcome,
-        note: note.to_owned(),
-    }
 }

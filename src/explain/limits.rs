@@ -77,7 +77,10 @@ pub(super) fn in_force(
     policy: &TopicPolicy,
 ) -> Vec<GateLimit> {
     let limit = batch_in_force(facts, policy);
-    let mut limits = vec![batch(question, facts, policy, limit.as_ref()), frame(facts)];
+    let mut limits = vec![
+        batch(question, facts, policy, limit.as_ref()),
+        frame(facts, socket_limit(facts)),
+    ];
     limits.extend(policy.inside_limits().iter().map(|limit| GateLimit {
         gate: limit.gate,
         limit_bytes: Some(limit.value),
@@ -112,14 +115,31 @@ pub(super) fn batch_in_force(facts: &Facts<'_>, policy: &TopicPolicy) -> Option<
     policy.batch_limit(policy.tightest(learned, of_member))
 }
 
-/// The frame gate: the configuration's number, or the smallest that a broker takes.
-fn frame(facts: &Facts<'_>) -> GateLimit {
-    let own = u64::from(facts.config.listener.frame_bytes);
+/// Removes the brokers' socket limit from the frame gate if the request fits it after offloading. The request that
+/// the client sent is then compared with `listener.frame_bytes` only.
+pub(super) fn lift_socket_limit(
+    limits: &mut [GateLimit],
+    facts: &Facts<'_>,
+    offloaded_request_bytes: u64,
+) {
+    let fits = socket_limit(facts).is_some_and(|socket| offloaded_request_bytes <= socket);
+    if fits && let Some(limit) = limits.iter_mut().find(|limit| limit.gate == Gate::Frame) {
+        *limit = frame(facts, None);
+    }
+}
+
+/// Returns the smallest `socket.request.max.bytes` of the brokers.
+fn socket_limit(facts: &Facts<'_>) -> Option<u64> {
     let sockets = facts.brokers.iter();
-    let socket = sockets
+    sockets
         .filter_map(|broker| broker.socket_request_max_bytes.as_ref())
         .map(Setting::value)
-        .min();
+        .min()
+}
+
+/// The frame gate: the configuration's number, or the smallest that a broker takes.
+fn frame(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
+    let own = u64::from(facts.config.listener.frame_bytes);
     let of_broker = socket.filter(|bytes| *bytes < own);
     let role = |is_smallest| {
         if is_smallest {

@@ -3,12 +3,18 @@
 use std::fmt::Write;
 
 use super::checks::{Check, CheckOutcome, Party};
+use super::consumer::is_unreadable;
 use super::{EstimatedRecord, Explanation, Question};
 use crate::text::{counted, grouped, row, table};
 use crate::vocabulary::Gate;
 
 /// The response in a sentence or two.
-pub(super) fn verdict(question: &Question, record: &EstimatedRecord, checks: &[Check]) -> String {
+pub(super) fn verdict(
+    question: &Question,
+    record: &EstimatedRecord,
+    checks: &[Check],
+    is_offloaded: bool,
+) -> String {
     let what = if record.records == 1 {
         "the record".to_owned()
     } else {
@@ -20,14 +26,32 @@ pub(super) fn verdict(question: &Question, record: &EstimatedRecord, checks: &[C
     let Some(first) = refusing.next() else {
         let is_sure = checks
             .iter()
-            .all(|check| check.outcome != CheckOutcome::MayRefuse);
-        let mut text = if is_sure {
+            .all(|check| check.outcome != CheckOutcome::MayRefuse || is_unreadable(check));
+        let mut text = if is_sure && checks.iter().any(is_unreadable) {
+            format!(
+                "{} accepts {what}, but not every consumer can read it.",
+                question.topic
+            )
+        } else if is_sure {
             format!("Nobody refuses it: {what} passes {}.", question.topic)
         } else {
             format!("It may pass {}: {what} is near a limit.", question.topic)
         };
         text.extend(checks.iter().filter_map(|check| aside(check, record)));
         return text;
+    };
+    // The client and these gates see the record as it was sent; the other checks see it with its ticket.
+    let sees_ticket = is_offloaded
+        && first.by != Party::Client
+        && ![Gate::Frame, Gate::Ratio, Gate::Codec]
+            .iter()
+            .any(|gate| first.what == format!("gate {gate}"));
+    let what = match record.value_bytes {
+        Some(bytes) if sees_ticket => format!(
+            "{what}, with a ticket in place of its {}-byte value,",
+            grouped(bytes)
+        ),
+        _ => what,
     };
     let mut text = format!(
         "{} refuses it first: {what} is {} bytes for {}, which allows {} ({}).",

@@ -12,7 +12,7 @@ use super::limits::{GateLimit, Role};
 use super::text::{fewer_records, is_of_many};
 use super::{EstimatedRecord, Facts, Question};
 use crate::findings::{Commands, side_kind};
-use crate::policy::{Library, Limit, TopicPolicy, setting_for};
+use crate::policy::{Framework, Library, Limit, TopicPolicy, setting_for};
 use crate::text::grouped;
 use crate::vocabulary::{
     ErrorCode, Gate, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
@@ -49,20 +49,23 @@ struct Triage<'a> {
     facts: &'a Facts<'a>,
     policy: &'a TopicPolicy,
     limits: &'a [GateLimit],
+    /// The record as the user sends it.
     record: &'a EstimatedRecord,
+    /// The same with a ticket in place of its value, if that is offloaded.
+    with_ticket: Option<&'a EstimatedRecord>,
     checks: &'a [Check],
     commands: Commands,
     /// The batch limit in force, where a member of the family keeps it down.
     family_batch: Option<Limit>,
 }
 
-/// The five steps, in order.
+/// Returns the five steps in order, and a sixth if consumers need a setting.
 pub(super) fn steps(
     question: &Question,
     facts: &Facts<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
-    record: &EstimatedRecord,
+    (record, with_ticket): (&EstimatedRecord, Option<&EstimatedRecord>),
     checks: &[Check],
 ) -> Vec<Advice> {
     let triage = Triage {
@@ -71,18 +74,21 @@ pub(super) fn steps(
         policy,
         limits,
         record,
+        with_ticket,
         checks,
         commands: Commands::new(facts.config),
         family_batch: super::limits::batch_in_force(facts, policy)
             .filter(|limit| limit.source == Source::Family),
     };
-    vec![
+    let mut steps = vec![
         triage.client(),
         triage.topic(),
         triage.broker(),
         triage.compression(),
         triage.side_topics(),
-    ]
+    ];
+    steps.extend(super::consumer::advice(checks));
+    steps
 }
 
 fn advice(
@@ -185,31 +191,37 @@ impl Triage<'_> {
     fn own_refusal(&self, step: &'static str, library: Library, check: &Check) -> Advice {
         let (size, limit) = (check.size_bytes, check.limit_bytes.unwrap_or_default());
         let settings = self.refusals(Party::Client);
-        let settings = settings.map(|check| format!("{}={}", check.what, check.size_bytes));
+        let framework = self.question.framework();
+        let prefix = framework.map_or("", Framework::settings_prefix);
+        let settings = settings.map(|check| format!("{prefix}{}={}", check.what, check.size_bytes));
+        let place =
+            framework.map(|framework| format!(" {}.", framework.place_of(check.what.as_str())));
+        let place = place.unwrap_or_default();
         let command = settings.collect::<Vec<_>>().join("\n");
         if check.what == BUFFER_MEMORY {
             let text = format!(
                 "“The message is {size} bytes when serialized which is larger than the total memory buffer you have \
                  configured with the buffer.memory configuration.” are the producer's own words: nothing was sent. Set \
-                 {BUFFER_MEMORY} to {} or more in this producer, and give its process the memory.",
+                 {BUFFER_MEMORY} to {} or more in this producer, and give its process the memory.{place}",
                 grouped(size)
             );
             return advice(step, State::Change, text, Some(command));
         }
-        let others = match library {
-            Library::Java => {
-                " (librdkafka: message.max.bytes; sarama: Producer.MaxMessageBytes; franz-go: ProducerBatchMaxBytes)"
+        let others = match self.question.known_library() {
+            None => {
+                " if it is Java's (librdkafka: message.max.bytes; sarama: Producer.MaxMessageBytes; franz-go: \
+                 ProducerBatchMaxBytes; name your client with --client for its own numbers)"
             }
-            _ => "",
+            Some(_) => "",
         };
-        let framework = self.question.framework();
-        let place =
-            framework.map(|framework| format!(" {}.", framework.place_of(check.what.as_str())));
-        let place = place.unwrap_or_default();
-        let memory = self.refusals(Party::Client).nth(1).map_or(
-            "",
-            |_| " Its buffer.memory, which is compared next, is too small as well.",
-        );
+        let memory = self
+            .refusals(Party::Client)
+            .nth(1)
+            .map_or_else(String::new, |_| {
+                format!(
+                    " Its {prefix}{BUFFER_MEMORY}, which is compared next, is too small as well."
+                )
+            });
         let text = format!(
             "“{}” are the producer's own words: nothing was sent, and neither sizegate nor the broker knows of it. Set {} to \
              {} or more in this producer{others}.{place}{memory} A dead-letter or Streams producer has a setting of its own.",
@@ -285,6 +297,14 @@ impl Triage<'_> {
                     State::Look,
                     format!("The limits of {topic} at the broker are not known here."),
                 )
+            } else if self.with_ticket.is_some() {
+                (
+                    State::Fine,
+                    format!(
+                        "{topic} takes a record of these sizes: its {}-byte value goes to the object store.",
+                        grouped(self.record.value_bytes.unwrap_or(0))
+                    ),
+                )
             } else {
                 (
                     State::Fine,
@@ -345,8 +365,8 @@ impl Triage<'_> {
             check.is_some_and(|check| {
                 matches!(
                     check.outcome,
-                    CheckOutcome::Refuses | CheckOutcome::Observes | CheckOutcome::Offloads
-                )
+                    CheckOutcome::Refuses | CheckOutcome::Observes
+                ) || (check.outcome == CheckOutcome::Offloads && self.with_ticket.is_none())
             })
         });
         let set = over
@@ -369,6 +389,11 @@ impl Triage<'_> {
                 text.push_str(&part);
                 command = command.or(align);
             }
+        } else if first.gate == Gate::Frame && self.with_ticket.is_some() {
+            text.push_str(
+                " The request must pass it before its value is offloaded: raise it there, keep memory.budget at least as \
+                 large, and restart sizegate. The brokers need no change.",
+            );
         } else if first.gate == Gate::Frame {
             text.push_str(" Raise it there, up to the brokers' socket.request.max.bytes, and restart sizegate.");
         } else if self.policy.remedy.is_none() {
@@ -461,7 +486,15 @@ impl Triage<'_> {
                     self.refusals(Party::Client).next().map_or("its limit", |check| &check.what)
                 ),
             ),
+            None if self.with_ticket.is_some() && refusing.is_empty() => (
+                State::Fine,
+                "Not needed: the value is offloaded, and consumers receive it uncompressed.".to_owned(),
+            ),
             None => (State::Fine, "Nothing to gain: the batch fits as it is.".to_owned()),
+            Some(_) if self.with_ticket.is_some() => (
+                State::Fine,
+                "It does not help: the value is offloaded, and the rest of the record is still too large.".to_owned(),
+            ),
             Some(limit) if record.is_compressed => (
                 State::Fine,
                 format!(

@@ -231,7 +231,8 @@ fn small_limit(
 
 pub(super) fn small_batches_hurt() -> String {
     "librdkafka, franz-go, kafka-go and sarama gather up to about 1 MiB of small records in a batch and lose all of them \
-     when it is refused; Java before 4.2 resends it without end. A limit for each record (record_bytes) refuses large \
-     records without that."
+     when it is refused; Java before 4.2 resends it without end. A limit for each record (record_bytes) lets batches \
+     of small records pass. A large record still fails its batch, unless the client's own size limit (librdkafka: \
+     message.max.bytes) stops it first or the rule has action: offload."
         .to_owned()
 }

@@ -20,6 +20,8 @@ labelled! {
         Debezium = "debezium",
         /// Confluent's REST Proxy.
         RestProxy = "rest-proxy",
+        /// The producer of Debezium's schema history, which ignores the connector's producer settings.
+        DebeziumHistory = "debezium-schema-history",
     }
 }
 
@@ -31,11 +33,50 @@ const SETTINGS: [&str; 4] = [
     "buffer.memory",
 ];
 
+/// The prefix of the settings that Debezium passes to the producer of its schema history.
+const HISTORY_PREFIX: &str = "schema.history.internal.producer.";
+
+/// The `buffer.memory` that Debezium gives that producer (`KafkaSchemaHistory.configure`).
+const HISTORY_BUFFER_BYTES: u64 = 1_048_576;
+
 impl Framework {
+    /// Returns whether a topic has one of the usual names of a Debezium schema history: `schemahistory.inventory`,
+    /// `schema-changes.inventory`, `dbhistory.inventory`, `inventory.schema_history`. The name is the user's choice.
+    pub(crate) fn is_schema_history(topic: &str) -> bool {
+        let words = format!("-{}-", topic.to_ascii_lowercase().replace(['.', '_'], "-"));
+        [
+            "-schemahistory-",
+            "-schema-history-",
+            "-schema-changes-",
+            "-dbhistory-",
+            "-db-history-",
+            "-database-history-",
+        ]
+        .iter()
+        .any(|name| words.contains(name))
+    }
+
+    /// Returns the `buffer.memory` that the framework sets instead of Java's default.
+    pub(crate) const fn buffer_memory_bytes(self) -> Option<u64> {
+        match self {
+            Self::DebeziumHistory => Some(HISTORY_BUFFER_BYTES),
+            _ => None,
+        }
+    }
+
+    /// Returns the prefix of the producer's settings, or nothing if it depends on how the framework is deployed.
+    pub(crate) const fn settings_prefix(self) -> &'static str {
+        match self {
+            Self::DebeziumHistory => HISTORY_PREFIX,
+            _ => "",
+        }
+    }
+
     /// By a client id as the framework gives it; of Spring, Debezium and the REST proxy it is the user's own.
     ///
     /// Connect: `connector-producer-NAME-TASK`, `connector-dlq-producer-NAME-TASK` (`Worker`, `ConnectorTaskId`).
     /// MirrorMaker 2 runs as such connectors. Streams: `…-StreamThread-N-producer` (`ClientUtils`).
+    /// Debezium's schema history: `PREFIX-schemahistory`.
     pub fn of(client_id: &str) -> Option<Self> {
         let in_connect = ["connector-producer-", "connector-dlq-producer-"]
             .iter()
@@ -46,6 +87,7 @@ impl Framework {
             None if client_id.contains("-StreamThread-") && client_id.ends_with("-producer") => {
                 Some(Self::Streams)
             }
+            None if client_id.ends_with("-schemahistory") => Some(Self::DebeziumHistory),
             None => None,
         }
     }
@@ -69,7 +111,11 @@ impl Framework {
             ),
             Self::Debezium => format!(
                 "With Debezium that is producer.override.{setting} in the connector's configuration (Debezium Server: \
-                 debezium.sink.kafka.producer.{setting})"
+                 debezium.sink.kafka.producer.{setting}). The schema history topic has its own producer, which needs \
+                 {HISTORY_PREFIX}max.request.size and {HISTORY_PREFIX}buffer.memory instead"
+            ),
+            Self::DebeziumHistory => format!(
+                "For Debezium's schema history that is {HISTORY_PREFIX}{setting} in the connector's configuration"
             ),
             Self::RestProxy => {
                 format!("In the REST Proxy that is producer.{setting} in kafka-rest.properties")
@@ -125,6 +171,7 @@ mod tests {
                 Some(Framework::Streams),
             ),
             ("orders-3f0a-StreamThread-1-consumer", None),
+            ("inventory-schemahistory", Some(Framework::DebeziumHistory)),
             ("producer-1", None),
             ("", None),
         ] {

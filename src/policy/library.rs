@@ -41,6 +41,14 @@ const NAMES: &[(&str, Library)] = &[
 ];
 
 impl Library {
+    /// [`Library::fewer_records`] for a client that was not recognised.
+    pub(crate) const FEWER_RECORDS_ANY: &str = "Lower the producer's batch.size (kafkajs: split the messages over more send() \
+        calls) or your client library's equivalent";
+
+    /// [`Library::smaller_requests`] for a client that was not recognised.
+    pub(crate) const SMALLER_REQUESTS_ANY: &str = "Lower the producer's request size limit (Java: max.request.size; \
+        librdkafka: message.max.bytes; kafkajs: split the messages over more send() calls)";
+
     /// By the software's name and version, else by the client id.
     pub fn of(software: Option<(&str, &str)>, client_id: Option<&str>) -> Option<Self> {
         let by_software = software.and_then(|(name, version)| {
@@ -89,6 +97,18 @@ impl Library {
             Self::Aiokafka => "Lower the producer's max_request_size or max_batch_size",
             Self::Sarama => "Lower the producer's MaxMessageBytes or Flush.MaxMessages",
             Self::Kafkajs | Self::FranzGo | Self::KafkaGo => self.fewer_records(),
+        }
+    }
+
+    /// Returns the setting with which the library rejects a large record before it joins a batch, if the library
+    /// fails every record of a refused batch. Java and kafka-python split the batch instead.
+    pub(crate) const fn record_limit_setting(self) -> Option<&'static str> {
+        match self {
+            Self::Librdkafka => Some("message.max.bytes"),
+            Self::Aiokafka => Some("max_request_size"),
+            Self::FranzGo => Some("ProducerBatchMaxBytes"),
+            Self::Sarama => Some("Producer.MaxMessageBytes"),
+            Self::Java | Self::KafkaPython | Self::Kafkajs | Self::KafkaGo => None,
         }
     }
 

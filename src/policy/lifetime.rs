@@ -158,7 +158,8 @@ pub fn refusal(
             let _ = write!(
                 text,
                 "it holds tickets of rule \"{rule}\" and would keep them for ever, but their objects are kept for {kept} \
-                 (claim_check.retention). Give it a retention.ms and cleanup.policy=delete, or take it out of the rule."
+                 (claim_check.retention). Give it a retention.ms and cleanup.policy=delete, or stop offloading it with \
+                 action: redeem."
             );
             "forever".to_owned()
         }

@@ -468,17 +468,37 @@ fn default_remedy(
         Gate::Key => "Send a shorter key.".to_owned(),
         Gate::Headers => "Send fewer or shorter headers.".to_owned(),
         Gate::Record | Gate::Estimate | Gate::Value => format!(
-            "{}, or keep its content elsewhere and send a reference.",
-            less()
+            "{}, or keep its content elsewhere and send a reference.{}",
+            less(),
+            save_small_records(limit, facts, library).unwrap_or_default()
         ),
         // These have remedies of their own.
         Gate::Codec | Gate::Config => String::new(),
     }
 }
 
+/// The smallest `message.max.bytes` that librdkafka accepts.
+const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;
+
+/// Advises how to keep one large record from failing the other records of its batch.
+fn save_small_records(
+    limit: &Limit,
+    facts: Option<&BatchFacts>,
+    library: Option<Library>,
+) -> Option<String> {
+    let library = library.filter(|_| facts.is_some_and(|facts| facts.records > 1))?;
+    let setting = library.record_limit_setting()?;
+    (limit.value >= MIN_CLIENT_LIMIT_BYTES).then(|| {
+        format!(
+            " {library} fails the whole batch: to save the other records, set {setting}={} in the producer, or use \
+             action: offload.",
+            limit.value
+        )
+    })
+}
+
 fn frame_remedy(source: Source, library: Option<Library>) -> String {
-    const ANY: &str = "Lower the producer's max.request.size or batch.size (kafkajs: split the messages over more send() calls)";
-    let smaller = library.map_or(ANY, Library::smaller_requests);
+    let smaller = library.map_or(Library::SMALLER_REQUESTS_ANY, Library::smaller_requests);
     let larger = match source {
         Source::Broker => ", or raise socket.request.max.bytes in the brokers' server.properties",
         _ => "",
@@ -488,10 +508,8 @@ fn frame_remedy(source: Source, library: Option<Library>) -> String {
 
 /// Of the gates that compare a whole batch.
 fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Library>) -> String {
-    const ANY: &str =
-        "Lower the producer's batch.size (kafkajs: split the messages over more send() calls)";
     let limit = &violation.limit;
-    let fewer = library.map_or(ANY, Library::fewer_records);
+    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
     let larger = larger_limit(limit);
     if is_grown(facts, limit) {
         let plain = library.map_or(

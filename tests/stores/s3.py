@@ -1,7 +1,7 @@
 """An S3 client that is not sizegate's: boto3. It stays, because to load it takes most of a second.
 
-A request is one JSON line: {"endpoint", "key", "secret", "bucket", "do": create|list|delete|put|rename, "object", "text",
-"to"}. What it did is one JSON line each, and then an empty one.
+A request is one JSON line: {"endpoint", "key", "secret", "bucket", "do": create|list|delete|put|rename|versioning,
+"object", "text", "to"}. What it did is one JSON line each, and then an empty one.
 
 list reads every object and says its key, size, sha256 and the checksum that the store keeps.
 """
@@ -54,6 +54,8 @@ def act(asked):
     elif action == "rename":
         s3.copy_object(Bucket=bucket, Key=asked["to"], CopySource={"Bucket": bucket, "Key": key})
         s3.delete_object(Bucket=bucket, Key=key)
+    elif action == "versioning":
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     elif action == "list":
         for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket):
             for entry in page.get("Contents", []):

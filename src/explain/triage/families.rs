@@ -4,7 +4,9 @@
 //! Invariant: who refuses here is who the limits in force are kept for.
 
 use super::Triage;
+use crate::config::Redeem;
 use crate::families::Membership;
+use crate::policy::families::MemberRecords;
 use crate::policy::families::Reach;
 use crate::policy::{Limit, MemberLimit};
 use crate::text::grouped;
@@ -55,7 +57,18 @@ impl Triage<'_> {
 
     /// How a record of these sizes fares as a retry or dead letter.
     pub(super) fn fit(&self, reach: &Reach<'_>) -> Excess {
-        let (record, member) = (self.record, &reach.member.topic);
+        let (policy, member) = (self.facts.policy, &reach.member.topic);
+        let topic = &self.question.topic;
+        // The member stores a ticket if it offloads too, or if its writer is given tickets.
+        let stores_ticket = matches!(policy.written(topic, member), MemberRecords::Tickets { .. });
+        let record = self
+            .with_ticket
+            .filter(|_| stores_ticket)
+            .unwrap_or(self.record);
+        let is_redeemed = policy
+            .may_offload(topic)
+            .is_none_or(|offload| offload.redeem != Redeem::Nobody);
+        let written = if is_redeemed { self.record } else { record };
         let headroom = reach.headroom_bytes;
         let taken = (self.facts.batch_limit_of)(member);
         let travels = record.batch_bytes.saturating_add(headroom);
@@ -81,7 +94,7 @@ impl Triage<'_> {
         let uncompressed = record.uncompressed_bytes.saturating_add(headroom);
         let grows = taken
             .filter(|taken| record.is_compressed && *taken >= travels && *taken < uncompressed);
-        let estimate = record.estimate_bytes.saturating_add(headroom);
+        let estimate = written.estimate_bytes.saturating_add(headroom);
         let writer = reach
             .family
             .writer_max_bytes

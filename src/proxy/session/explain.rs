@@ -321,13 +321,11 @@ fn cause(
 
 /// What to send instead, or what else to do. Of a batch of many nobody knows here whether one record is to blame.
 fn less(sent: &Sent, library: Option<Library>, or: Option<&str>) -> String {
-    const ANY: &str =
-        "Lower the producer's batch.size (kafkajs: split the messages over more send() calls)";
     let less = match sent.records {
         ..=1 => "Send less in one record".to_owned(),
         _ => format!(
             "{}, or send less in one record",
-            library.map_or(ANY, Library::fewer_records)
+            library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records)
         ),
     };
     match or {

@@ -1,6 +1,7 @@
 """Reads records and says what each is.
 
 bootstrap= topic= records=5 client=confluent|kafka-python|aiokafka [group=] [from=OFFSET] [back=N] [seconds=60] [committed=true]
+[c.NAME=VALUE, a setting of confluent]
 
 With `group` it subscribes and commits what it has read; else it is assigned partition 0 from `from` on. With `back` it seeks
 back to offset N once, after it has read all. One JSON line a record; at the end `committed`, and `position`.
@@ -48,6 +49,7 @@ def confluent():
         "enable.auto.commit": False,
         "check.crcs": True,
         "isolation.level": ISOLATION,
+        **{key[2:]: value for key, value in OPTIONS.items() if key.startswith("c.")},
     }
     consumer = Consumer(settings)
     if GROUP:
