@@ -12,6 +12,7 @@ mod call_error;
 mod control_plane;
 mod describe;
 mod frame;
+mod health;
 mod identity;
 mod limits;
 mod link;
@@ -200,6 +201,11 @@ impl Cluster {
         self.0.shared.condition.is_reached()
     }
 
+    /// Returns whether the brokers' listener is known to serve connections that have not logged in. One atomic load.
+    pub(crate) fn serves_anonymous(&self) -> bool {
+        self.0.shared.serves_anonymous()
+    }
+
     /// How the control plane fares.
     pub fn status(&self) -> Status {
         let shared = &self.0.shared;
@@ -224,8 +230,9 @@ impl Cluster {
     /// A broker's response to a client named this node.
     pub fn learn_node(&self, node_id: i32, address: HostPort) {
         let shared = &self.0.shared;
+        shared.broker_named();
         if shared.registry.learn_node(node_id, address) {
-            shared.condition.nodes(&shared.registry.node_ids());
+            shared.brokers_changed();
         }
     }
 

@@ -26,6 +26,8 @@ pub const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
 pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 /// A permission on the cluster is missing.
 pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+/// A permission on the transactional id is missing.
+pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 /// A request came that SASL does not allow at this point.
 pub const ILLEGAL_SASL_STATE: i16 = 34;
 /// ApiVersions with this code is in version 0, whatever was asked.

@@ -33,6 +33,7 @@ use tokio::sync::Semaphore;
 pub use advertised::Advertised;
 pub use budget::Budget;
 pub use claims::Claims;
+pub use governed::FamilyTurns;
 pub use listener::{BoundSockets, Listeners};
 pub use refusal_topic::RefusalTopic;
 pub use verdict::{Fate, SharedConfirmed, Trial, Tried};
@@ -105,6 +106,8 @@ pub struct Shared {
     pub decoding: Arc<Semaphore>,
     /// Readings of the cluster for requests that set configs, at once.
     pub governing: Semaphore,
+    /// Makes changes to families take turns.
+    pub family_turns: FamilyTurns,
 }
 
 impl Shared {

@@ -6,6 +6,7 @@
 
 mod certificates;
 mod claim_margins;
+mod descriptors;
 mod families;
 mod learned;
 mod notify;
@@ -39,7 +40,9 @@ use crate::config::{Config, Overrides, OwnAddresses};
 use crate::findings::Commands;
 use crate::net::{Acceptor, Connector, Own};
 use crate::policy::{Policy, StuckWatch};
-use crate::proxy::{Advertised, BoundSockets, Budget, Claims, Listeners, RefusalTopic, Shared};
+use crate::proxy::{
+    Advertised, BoundSockets, Budget, Claims, FamilyTurns, Listeners, RefusalTopic, Shared,
+};
 use crate::telemetry::log::{CloseLog, LevelHandle, OffloadLog, RefusalLog};
 use crate::telemetry::{LiveState, Metrics};
 use crate::version::VERSION;
@@ -83,9 +86,10 @@ pub enum StartError {
 /// # Errors
 /// What kept it from starting. Kafka being down is not among it: the proxy waits for it.
 pub fn run(config: Config, options: RunOptions) -> Result<(), StartError> {
+    let open_files = descriptors::raise_limit();
     let workers = start_workers(options.workers)?;
     let main = Builder::new_current_thread().enable_all().build()?;
-    let ended = main.block_on(serve(config, options, workers));
+    let ended = main.block_on(serve(config, options, workers, open_files));
     // What still computes, a reload or a response of the admin server, has no owner left.
     main.shutdown_background();
     ended
@@ -95,6 +99,7 @@ async fn serve(
     config: Config,
     options: RunOptions,
     workers: Vec<Handle>,
+    open_files: Option<usize>,
 ) -> Result<(), StartError> {
     let shutdown = CancellationToken::new();
     let sessions = TaskTracker::new();
@@ -131,11 +136,17 @@ async fn serve(
     chores.spawn(Arc::new(live).follow(seen, certificates, signals.hangup, shutdown.clone()));
     chores.spawn(summarise(Arc::clone(&shared), shutdown.clone()));
     start_control_plane(Arc::clone(&shared), shutdown.clone())?;
+    let max_connections = descriptors::fit_connections(
+        open_files,
+        config.load().listener.max_connections,
+        shared.advertised.node_ports().len().saturating_add(1),
+        workers.len(),
+    );
     let bound = BoundSockets {
         workers,
         sessions: sessions.clone(),
         shutdown: accepting.clone(),
-        max_connections: config.load().listener.max_connections,
+        max_connections,
     };
     listeners.serve(&shared, bound);
     say_what_runs(&config.load(), admin_address);
@@ -182,6 +193,7 @@ fn say_what_runs(config: &Config, admin: SocketAddr) {
         brokers = %brokers.join(","),
         rules = config.rules.len(),
         bind = %config.listener.bind,
+        %admin,
         page = %format_args!("http://{admin}/"),
         "sizegate is listening"
     );
@@ -279,6 +291,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         is_control_plane_lost: AtomicBool::new(false),
         decoding: Arc::new(Semaphore::new(decoders())),
         governing: Semaphore::new(READINGS),
+        family_turns: FamilyTurns::default(),
         refusal_ids: AtomicU64::new(u64::from(uuid::Uuid::new_v4().as_fields().0)),
     });
     let known: Arc<dyn LiveState> = shared.clone();
@@ -328,11 +341,12 @@ fn start_control_plane(shared: Arc<Shared>, shutdown: CancellationToken) -> std:
         shutdown: shutdown.clone(),
     };
     let work = async move {
-        let cluster = shared.cluster.clone();
+        let (cluster, connector) = (shared.cluster.clone(), shared.connector.clone());
         tokio::join!(
             cluster.run(shutdown.clone()),
+            shutdown.run_until_cancelled(cluster.watch_health(&connector)),
             claim_margins::follow(Arc::clone(&shared), shutdown.clone()),
-            families::follow(shared, shutdown)
+            families::follow(shared, shutdown.clone())
         );
     };
     start_watched(watch, work)?;

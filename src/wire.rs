@@ -13,6 +13,7 @@ pub mod consumer;
 pub mod fetch;
 pub mod fetch_request;
 pub mod fetch_response;
+pub(crate) mod probe;
 pub mod produce;
 pub mod produce_response;
 mod reader;

@@ -1,6 +1,7 @@
 //! Holds the state that the tasks of the control plane share: what is known, how it fares, and how to reach a broker.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
 
 use super::call_error::CallError;
+use super::health::Health;
 use super::identity::ClusterIdentity;
 use super::link::Link;
 use super::registry::{LookupKey, Registry, Word};
@@ -33,6 +35,11 @@ pub(super) struct ControlPlane {
     pub(super) identity: ClusterIdentity,
     /// Starts the next refresh early, on a new connection.
     pub(super) refresh_now: Notify,
+    pub(super) health: Health,
+    /// The control plane presents the same TLS identity as the sessions.
+    shares_certificate: bool,
+    /// A connection like a session's was served without a login.
+    serves_anonymous: AtomicBool,
 }
 
 impl ControlPlane {
@@ -47,6 +54,9 @@ impl ControlPlane {
             last_good: Mutex::new(None),
             identity: ClusterIdentity::default(),
             refresh_now: Notify::new(),
+            health: Health::default(),
+            shares_certificate: config.control_plane_tls.is_none(),
+            serves_anonymous: AtomicBool::new(false),
         }
     }
 
@@ -66,12 +76,12 @@ impl ControlPlane {
             .await
             .map_err(CallError::of_all)?;
         self.condition.reached();
-        *self.lock_last_good() = Some(link.peer().clone());
+        self.set_last_good(link.peer().clone());
         Ok(link)
     }
 
     /// Lists where a broker may be found: the last good address, the bootstrap servers in order, then every known broker.
-    fn candidates(&self) -> Vec<HostPort> {
+    pub(super) fn candidates(&self) -> Vec<HostPort> {
         let mut seen = HashSet::new();
         let last_good = self.lock_last_good().clone();
         last_good
@@ -88,8 +98,34 @@ impl ControlPlane {
         let nodes = metadata.nodes();
         // A broker that has just started may not know any yet.
         if !nodes.is_empty() && self.registry.learn_nodes(nodes) {
-            self.condition.nodes(&self.registry.node_ids());
+            self.brokers_changed();
         }
+    }
+
+    /// Reacts to a broker that came, went or moved.
+    pub(super) fn brokers_changed(&self) {
+        self.condition.nodes(&self.registry.node_ids());
+        self.health.check_now.notify_one();
+    }
+
+    pub(super) fn serves_anonymous(&self) -> bool {
+        self.serves_anonymous.load(Relaxed)
+    }
+
+    pub(super) fn set_serves_anonymous(&self, serves: bool) {
+        self.serves_anonymous.store(serves, Relaxed);
+    }
+
+    /// Records that the control plane was served. Without credentials of its own, any client would have been.
+    pub(super) fn served(&self) {
+        self.condition.reached();
+        if self.shares_certificate && self.sasl.load().is_none() {
+            self.set_serves_anonymous(true);
+        }
+    }
+
+    pub(super) fn set_last_good(&self, address: HostPort) {
+        *self.lock_last_good() = Some(address);
     }
 
     /// The brokers whose advertised addresses lead to ourselves.

@@ -45,6 +45,7 @@ pub(super) async fn run(shared: Arc<ControlPlane>) {
             }
             Err(error) => {
                 shared.condition.failed(&error);
+                shared.health.check_now.notify_one();
                 link = None;
                 let doubled = BACKOFF.0.saturating_mul(1 << failures.min(10));
                 failures = failures.saturating_add(1);
@@ -92,7 +93,7 @@ async fn refresh(shared: &ControlPlane, link: &mut Link, pace: Pace) -> Result<(
         .with_allow_auto_topic_creation(false);
     let deadline = deadline_in(CALL_DEADLINE);
     let metadata = link.metadata(&request, deadline).await?;
-    shared.condition.reached();
+    shared.served();
     shared.learn_nodes(&metadata);
     let own = shared.own_nodes(&metadata.nodes()).await;
     shared.condition.own_nodes(own);

@@ -129,6 +129,23 @@ impl Condition {
         self.is_reached.load(Relaxed)
     }
 
+    /// Returns whether the last refresh succeeded.
+    pub(super) fn is_up(&self) -> bool {
+        self.lock().was_up
+    }
+
+    /// Returns whether the last successful refresh is older than `age`.
+    pub(super) fn is_older_than(&self, age: Duration) -> bool {
+        self.refreshed_at.get().is_some_and(|at| at.elapsed() > age)
+    }
+
+    /// Returns whether clients can be sent to this broker.
+    pub(super) fn has_address(&self, node_id: i32) -> bool {
+        self.node_ids
+            .as_ref()
+            .is_none_or(|ids| ids.contains(&node_id))
+    }
+
     pub(super) fn reached(&self) {
         self.is_reached.store(true, Relaxed);
     }

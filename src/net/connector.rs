@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::deadline::{deadline_in, share};
+use super::keepalive;
 use super::own::Own;
 use super::read_ahead::ReadAhead;
 use super::reasons::{Side, explained, tls_reason};
@@ -158,6 +159,7 @@ async fn connect_tcp(to: &HostPort, deadline: Instant, own: &Own) -> io::Result<
         match timeout(share, TcpStream::connect(address)).await {
             Ok(Ok(tcp)) => {
                 tcp.set_nodelay(true)?;
+                keepalive::enable(&tcp);
                 return Ok(tcp);
             }
             Ok(Err(error)) => last = error,
@@ -176,7 +178,7 @@ pub struct Acceptor {
 /// Why a connection just accepted is no stream.
 #[derive(Debug)]
 pub enum NotAccepted {
-    /// The client speaks without TLS on a port with TLS: `kafka`, `http` or `unknown`.
+    /// The client speaks without TLS on a port with TLS: `kafka`, `http`, `proxy_protocol` or `unknown`.
     Plaintext(&'static str),
     /// There is no TLS session, and this is why.
     Tls(String),
@@ -207,6 +209,7 @@ impl Acceptor {
     /// Await it in the connection's own task: it waits for the peer.
     pub async fn accept(&self, tcp: TcpStream) -> Result<Stream, NotAccepted> {
         tcp.set_nodelay(true)?;
+        keepalive::enable(&tcp);
         let Some(config) = &self.tls else {
             return Ok(Stream::Plain(tcp, None));
         };

@@ -5,6 +5,7 @@
 //! gone with it. Where the system has no splice, or no pipe of a useful size to give, none is lent, and bytes are copied.
 
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 use tokio::net::TcpStream;
@@ -18,6 +19,14 @@ const LEAST_BYTES: usize = 64 * 1024;
 /// Pipes kept by one worker.
 #[cfg(target_os = "linux")]
 const KEPT_PIPES: usize = 8;
+
+/// Pipes that may be open at once in this process.
+static MAX_PIPES: AtomicUsize = AtomicUsize::new(usize::MAX);
+
+/// Limits the pipes that are open at once, so that they do not take the file descriptors of connections.
+pub(crate) fn limit_pipes(max_pipes: usize) {
+    MAX_PIPES.store(max_pipes, Relaxed);
+}
 
 /// A pipe, and how many bytes are in it.
 #[derive(Debug)]
@@ -57,7 +66,10 @@ mod linux {
     };
     use tokio::io::Interest;
 
-    use super::{Context, KEPT_PIPES, LEAST_BYTES, PIPE_BYTES, Pipe, Poll, TcpStream, io};
+    use super::{
+        AtomicUsize, Context, KEPT_PIPES, LEAST_BYTES, MAX_PIPES, PIPE_BYTES, Pipe, Poll, Relaxed,
+        TcpStream, io,
+    };
     use crate::count::Count as _;
 
     /// After a pipe was refused, none is asked for in this time.
@@ -67,6 +79,25 @@ mod linux {
     pub(super) struct Ends {
         reader: OwnedFd,
         writer: OwnedFd,
+    }
+
+    static OPEN_PIPES: AtomicUsize = AtomicUsize::new(0);
+
+    impl Ends {
+        fn open() -> Option<Self> {
+            if OPEN_PIPES.load(Relaxed) >= MAX_PIPES.load(Relaxed) {
+                return None;
+            }
+            let (reader, writer) = pipe_with(PipeFlags::NONBLOCK | PipeFlags::CLOEXEC).ok()?;
+            OPEN_PIPES.fetch_add(1, Relaxed);
+            Some(Self { reader, writer })
+        }
+    }
+
+    impl Drop for Ends {
+        fn drop(&mut self) {
+            OPEN_PIPES.fetch_sub(1, Relaxed);
+        }
     }
 
     thread_local! {
@@ -91,14 +122,11 @@ mod linux {
     }
 
     fn make() -> Option<Pipe> {
-        let (reader, writer) = pipe_with(PipeFlags::NONBLOCK | PipeFlags::CLOEXEC).ok()?;
+        let ends = Ends::open()?;
         // Refused, it stays as large as it is.
-        let _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
-        let granted = fcntl_getpipe_size(&writer).ok()?;
-        (granted >= LEAST_BYTES).then_some(Pipe {
-            ends: Ends { reader, writer },
-            bytes: 0,
-        })
+        let _ = fcntl_setpipe_size(&ends.writer, PIPE_BYTES);
+        let granted = fcntl_getpipe_size(&ends.writer).ok()?;
+        (granted >= LEAST_BYTES).then_some(Pipe { ends, bytes: 0 })
     }
 
     impl Pipe {

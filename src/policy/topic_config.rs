@@ -79,17 +79,17 @@ pub enum ConfigValue {
 }
 
 impl ConfigValue {
-    /// As the broker reads a text (`ConfigDef.parseType`): numbers are trimmed and may have a sign.
+    /// Parses a value as the broker does (`ConfigDef.parseType`): it is trimmed, and a number may have either sign.
     pub fn read(key: GovernedKey, text: &str) -> Self {
+        let trimmed = java_trim(text);
         if key == GovernedKey::CompressionType {
-            return Self::Word(text.to_owned());
+            return Self::Word(trimmed.to_owned());
         }
-        let trimmed = text.trim_matches(|c: char| c <= ' ');
-        let digits = trimmed.strip_prefix('+').unwrap_or(trimmed);
-        let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        match digits.parse::<u64>() {
-            Ok(bytes) if is_number && i32::try_from(bytes).is_ok() => Self::Bytes(bytes),
-            _ => Self::Word(text.to_owned()),
+        match trimmed.parse::<i32>().map(u64::try_from) {
+            Ok(Ok(bytes)) => Self::Bytes(bytes),
+            // The broker does not check the range of `internal.segment.bytes`; such a segment takes no batch.
+            Ok(Err(_)) if key == GovernedKey::SegmentBytes => Self::Bytes(0),
+            Ok(Err(_)) | Err(_) => Self::Word(text.to_owned()),
         }
     }
 
@@ -99,6 +99,25 @@ impl ConfigValue {
             Self::Word(word) => shortened(word.clone(), 64),
         }
     }
+}
+
+/// Trims as Java's `String.trim` does: control characters too, but no space outside ASCII.
+fn java_trim(text: &str) -> &str {
+    text.trim_matches(|c: char| c <= ' ')
+}
+
+/// Rewrites a value so that Rust parses it as the broker does: trimmed, with the digits of every script in ASCII.
+pub(crate) fn normalized(text: &str) -> String {
+    java_trim(text).chars().map(ascii_digit).collect()
+}
+
+/// Maps a decimal digit to ASCII. Unicode encodes each script's digits as a run from zero to nine.
+fn ascii_digit(c: char) -> char {
+    if c.is_ascii() || !c.is_numeric() {
+        return c;
+    }
+    let before = ('\0'..c).rev().take_while(|other| other.is_numeric());
+    ('0'..='9').nth(before.count()).unwrap_or(c)
 }
 
 /// What is known of one config before the change.
@@ -244,10 +263,11 @@ fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<Fault> {
         (Bound::Size(Bounds { max: Some(max), .. }), ConfigValue::Bytes(bytes)) if *bytes > max => {
             Some(Fault::Above(max))
         }
-        // Java reads the digits of every script; what is no number at all is the broker's to refuse.
+        // Java reads the digits of every script, and a config provider replaces `${…}`. What is no number at all is the
+        // broker's to refuse.
         (Bound::Size(_), ConfigValue::Word(word)) => {
             let is_foreign = |c: char| !c.is_ascii() && c.is_numeric();
-            word.chars().any(is_foreign).then_some(Fault::Illegible)
+            (word.chars().any(is_foreign) || word.contains("${")).then_some(Fault::Illegible)
         }
         (Bound::Words(words), ConfigValue::Word(word))
             if !words.iter().any(|allowed| allowed.label() == word) =>
@@ -474,6 +494,18 @@ fn default_remedy(change: &Change, breach: &Breach) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_is_normalized_to_what_java_parses() {
+        for (written, parsed) in [
+            ("\u{1}-1\n", "-1"),
+            ("-\u{661}", "-1"),
+            ("\u{ff19}\u{966}", "90"),
+            (" compact,delete ", "compact,delete"),
+        ] {
+            assert_eq!(normalized(written), parsed);
+        }
+    }
     use GovernedKey::{CompressionType, MaxMessageBytes, SegmentBytes};
 
     fn governed() -> TopicConfig {

@@ -5,11 +5,14 @@
 //! so that a few clients that are slow over large ones do not stop everybody. Where waiting could never end
 //! (every byte is held by somebody who waits), the first in a queue is let in over the budget: one frame of each
 //! lane at most.
+//!
+//! Responses that clients have not read get half of the budget. Above that, responses are read in small steps, and the
+//! excess does not count against frames: consumers that never read cannot make producers wait.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -26,6 +29,9 @@ const RESERVE: usize = 8;
 /// A frame of at most this share of the budget is small: 8 MiB of 512.
 const SMALL: usize = 64;
 
+/// The share of the budget that unread responses may take: a half.
+const RESPONSES: usize = 2;
+
 /// The budget. Cheap to share.
 #[derive(Debug)]
 pub struct Budget {
@@ -33,13 +39,19 @@ pub struct Budget {
     state: Mutex<State>,
     /// What `state` says, to be read without its lock.
     used: AtomicUsize,
+    /// Bytes of unread responses above their share; not part of `used`.
+    excess: AtomicUsize,
+    is_response_share_spent: AtomicBool,
     waiting: AtomicUsize,
     waits: IntCounter,
 }
 
 #[derive(Debug)]
 struct State {
+    /// Includes `responses` up to their share.
     used: usize,
+    /// Bytes of unread responses.
+    responses: usize,
     /// From small frames to large ones: a frame goes into the first that takes it.
     lanes: [Lane; 2],
     /// Numbers those who come to wait.
@@ -67,10 +79,13 @@ struct Turn {
 }
 
 /// What a lease is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Purpose {
     /// Bytes that are here already.
+    #[default]
     Backlog,
+    /// The same, of a response that its client has not read.
+    Response,
     /// A frame that its lane has let in.
     Frame,
 }
@@ -86,10 +101,13 @@ impl Budget {
             limit,
             state: Mutex::new(State {
                 used: 0,
+                responses: 0,
                 lanes,
                 next_ticket: 0,
             }),
             used: AtomicUsize::new(0),
+            excess: AtomicUsize::new(0),
+            is_response_share_spent: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             waits,
         })
@@ -97,12 +115,19 @@ impl Budget {
 
     /// Bytes held now.
     pub fn held_bytes(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+        let excess = self.excess.load(Ordering::Relaxed);
+        self.used.load(Ordering::Relaxed).saturating_add(excess)
     }
 
     /// Sessions wait, or soon will: read in small steps.
     pub fn is_short(&self) -> bool {
-        self.has_waiters() || self.held_bytes().saturating_mul(8) > self.limit.saturating_mul(7)
+        let used = self.used.load(Ordering::Relaxed);
+        self.has_waiters() || used.saturating_mul(8) > self.limit.saturating_mul(7)
+    }
+
+    /// Returns whether responses must be read in small steps.
+    pub(super) fn is_short_for_responses(&self) -> bool {
+        self.is_response_share_spent.load(Ordering::Relaxed) || self.is_short()
     }
 
     /// Somebody waits for bytes to come back.
@@ -112,10 +137,35 @@ impl Budget {
 
     /// Spends bytes that are already here, over the budget if need be.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Lease {
+        self.charge_for(bytes, Purpose::Backlog)
+    }
+
+    /// Spends the bytes of a response that its client has not read.
+    pub(super) fn charge_response(self: &Arc<Self>, bytes: usize) -> Lease {
+        self.charge_for(bytes, Purpose::Response)
+    }
+
+    fn charge_for(self: &Arc<Self>, bytes: usize, purpose: Purpose) -> Lease {
         let mut state = self.lock();
-        state.used.increase_by(bytes);
+        if purpose == Purpose::Response {
+            let responses = state.responses.saturating_add(bytes);
+            self.set_responses(&mut state, responses);
+        } else {
+            state.used.increase_by(bytes);
+        }
         self.publish(&state);
-        Lease::new(self, bytes, Purpose::Backlog)
+        Lease::new(self, bytes, purpose)
+    }
+
+    fn set_responses(&self, state: &mut State, bytes: usize) {
+        let share = self.limit / RESPONSES;
+        state.used.decrease_by(state.responses.min(share));
+        state.used.increase_by(bytes.min(share));
+        state.responses = bytes;
+        self.excess
+            .store(bytes.saturating_sub(share), Ordering::Relaxed);
+        self.is_response_share_spent
+            .store(bytes >= share, Ordering::Relaxed);
     }
 
     /// Spends the bytes of a frame before they are read, if nobody waits and they fit.
@@ -151,7 +201,12 @@ impl Budget {
 
     fn give_back(self: &Arc<Self>, bytes: usize, purpose: Purpose) {
         let mut state = self.lock();
-        state.used.decrease_by(bytes);
+        if purpose == Purpose::Response {
+            let responses = state.responses.saturating_sub(bytes);
+            self.set_responses(&mut state, responses);
+        } else {
+            state.used.decrease_by(bytes);
+        }
         if purpose == Purpose::Frame {
             lane_for(&mut state.lanes, bytes).admitted.decrement();
         }
@@ -308,6 +363,7 @@ impl Drop for Admission {
 #[derive(Debug, Default)]
 pub(super) struct Account {
     lease: Lease,
+    purpose: Purpose,
 }
 
 impl Account {
@@ -315,6 +371,14 @@ impl Account {
     pub(super) const FREE_BYTES: usize = 16 * 1024;
     /// What is charged is a multiple of this.
     const STEP_BYTES: usize = 64 * 1024;
+
+    /// Opens an account that is charged to the share of unread responses.
+    pub(super) fn for_responses() -> Self {
+        Self {
+            lease: Lease::default(),
+            purpose: Purpose::Response,
+        }
+    }
 
     /// Sees to it that `bytes` are charged, over the budget if need be: they are here already.
     pub(super) fn cover(&mut self, budget: &Arc<Budget>, bytes: usize) {
@@ -327,7 +391,7 @@ impl Account {
             let steps = bytes.div_ceil(Self::STEP_BYTES);
             let wanted = steps.saturating_mul(Self::STEP_BYTES);
             self.lease
-                .join(budget.charge(wanted.saturating_sub(charged)));
+                .join(budget.charge_for(wanted.saturating_sub(charged), self.purpose));
         } else if charged > Self::STEP_BYTES && bytes < charged / 2 {
             // In this order: both at once would be too much.
             self.lease = Lease::default();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::session::Close;
 use super::{ClientInfo, Shared};
 use crate::net::{Side, tls_reason};
+use crate::wire::api::PROXY_PROTOCOL;
 
 /// A connection that counts as open until it is noted why it ended, or until its session is gone without a word: then
 /// it has panicked, which is one connection's misfortune.
@@ -75,6 +76,7 @@ fn count(close: &Close, shared: &Shared) {
             shared.metrics.malformed(malformed.reason.label());
         }
         Close::Foreign(protocol) => shared.metrics.frames_refused(protocol),
+        Close::Plaintext(PROXY_PROTOCOL) => shared.metrics.frames_refused(PROXY_PROTOCOL),
         Close::Plaintext(_) => shared.metrics.frames_refused("plaintext"),
         Close::FrameTooLarge { .. } => shared.metrics.frames_refused("closed"),
         _ => {}
@@ -96,9 +98,11 @@ fn detail(close: &Close) -> Option<String> {
         Close::FrameTooLarge { api_key, .. } => Some(format!("api_key {api_key}")),
         Close::Unreachable(error) => Some(error.to_string()),
         Close::ByBrokerOnLarge { .. } => Some("large Produce".to_owned()),
-        Close::RefusedWithoutResponse | Close::Stalled | Close::HeadLate | Close::Loop => {
-            Some(String::new())
-        }
+        Close::RefusedWithoutResponse
+        | Close::Stalled
+        | Close::HeadLate
+        | Close::Loop
+        | Close::Unauthenticated => Some(String::new()),
     }
 }
 
@@ -113,6 +117,12 @@ fn write(who: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
         }
         Close::MalformedResponse(malformed) => {
             tracing::error!(%client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response is not what was asked for");
+        }
+        Close::Foreign(PROXY_PROTOCOL) | Close::Plaintext(PROXY_PROTOCOL) => {
+            tracing::warn!(%client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, which sizegate does not accept; turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
+        }
+        Close::Unauthenticated => {
+            tracing::warn!(%client, client_id, reason, "connection closed: the broker did not accept it before its first request; if the broker requires SASL, the client has not logged in (security.protocol, sasl.mechanism)");
         }
         Close::Foreign(protocol) => {
             tracing::warn!(%client, reason, protocol, "connection closed: the client speaks {protocol}, this port speaks the Kafka protocol without TLS");

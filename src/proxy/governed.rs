@@ -3,11 +3,16 @@
 //! Deciding only looks. Where it needs to know what the cluster has (a deleted override, what a new topic inherits, a
 //! family), [`gather`] reads it now and it is decided again; nothing is refused by what was read before another attempt.
 
+mod turns;
+
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::turns::FamilyTurns;
+pub(super) use self::turns::{ForwardedTurn, Turn};
 use super::{ClientInfo, Shared};
 use crate::cluster::Wanted;
 use crate::config::{Rule, TopicConfig};
@@ -26,7 +31,7 @@ use crate::wire::config_requests::{
 use crate::wire::config_response::RefusedResource;
 
 /// POLICY_VIOLATION
-const POLICY_VIOLATION: i16 = 44;
+pub(super) const POLICY_VIOLATION: i16 = 44;
 /// TOPIC_ALREADY_EXISTS
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -55,6 +60,19 @@ pub(super) struct ReadFacts {
     cluster: Option<ClusterFacts>,
     /// So many readings were made.
     readings: usize,
+    turn: Option<Turn>,
+}
+
+impl ReadFacts {
+    /// Returns the request's turn, which it keeps until the broker has answered.
+    pub(super) fn turn(&self) -> Option<Turn> {
+        self.turn.clone()
+    }
+
+    fn is_in_family(&self, topic: &str) -> bool {
+        let families = self.policy.families();
+        families.of_main(topic).is_some() || families.of_member(topic).next().is_some()
+    }
 }
 
 /// What to read.
@@ -65,6 +83,7 @@ pub(super) struct ToRead {
     /// Waited for before.
     delay: Duration,
     readings: usize,
+    turn: Option<Turn>,
 }
 
 /// What becomes of a request.
@@ -93,14 +112,37 @@ struct Objection {
     action: Action,
 }
 
-/// Reads what a decision wishes for.
-pub(super) async fn gather(shared: Arc<Shared>, to_read: ToRead) -> ReadFacts {
+impl Objection {
+    fn rejects(&self) -> bool {
+        self.action != Action::Observe
+    }
+}
+
+/// Reads what a decision needs. Where families are governed, it first waits for the request's turn.
+pub(super) async fn gather(shared: Arc<Shared>, mut to_read: ToRead) -> ReadFacts {
+    let takes_turns = to_read.readings == 0 && shared.policy.load().names_families();
+    if !takes_turns {
+        return read(&shared, &mut to_read).await;
+    }
+    // Which topics form families is known only after a reading.
+    to_read.turn = shared.family_turns.shared().await;
+    let facts = read(&shared, &mut to_read).await;
+    if facts.turn.is_none() || !to_read.topics.iter().any(|topic| facts.is_in_family(topic)) {
+        return facts;
+    }
+    drop(facts);
+    to_read.turn = shared.family_turns.exclusive().await;
+    read(&shared, &mut to_read).await
+}
+
+/// Reads the cluster once; the result takes over the turn.
+async fn read(shared: &Shared, to_read: &mut ToRead) -> ReadFacts {
     tokio::time::sleep(to_read.delay).await;
     let policy = shared.policy.load_full();
     let readings = to_read.readings.saturating_add(1);
     let read = async {
-        let _turn = shared.governing.acquire().await.ok()?;
-        let (enlarged, names) = relatives(&shared, &policy, to_read.topics).await?;
+        let _permit = shared.governing.acquire().await.ok()?;
+        let (enlarged, names) = relatives(shared, &policy, to_read.topics.clone()).await?;
         let commands = Commands::default();
         let cluster = shared
             .cluster
@@ -118,6 +160,7 @@ pub(super) async fn gather(shared: Arc<Shared>, to_read: ToRead) -> ReadFacts {
         policy,
         cluster,
         readings,
+        turn: to_read.turn.take(),
     }
 }
 
@@ -182,14 +225,15 @@ pub(super) fn decide(
         policy: &policy,
         client: &rules,
         facts,
-        changes: changes(layout, frame),
+        changes: changes(layout, frame, true),
+        underneath: changes(layout, frame, false),
         lives: lives(layout, frame),
     };
     if let Some(to_read) = case.to_read() {
         return Deciding::ToRead(to_read);
     }
     let (mut found, is_governed) = case.find();
-    let is_read = |found: &Objection| found.is_read && found.action != Action::Observe;
+    let is_read = |found: &Objection| found.is_read && found.rejects();
     if let Some(facts) = facts.filter(|facts| facts.cluster.is_some())
         && found.values().any(is_read)
         && let Some(delay) = AGAIN.get(facts.readings.saturating_sub(1))
@@ -222,12 +266,27 @@ struct Case<'a> {
     facts: Option<&'a ReadFacts>,
     /// By entry; `None`: of a kind or a name that nobody governs.
     changes: Vec<Option<Change>>,
+    /// The same without `internal.segment.bytes`, which hides `segment.bytes` only until it is deleted.
+    underneath: Vec<Option<Change>>,
     /// By entry: what it does to how long records are kept.
     lives: Vec<Vec<(LifeKey, Op)>>,
 }
 
 /// What was found, by entry.
 type ByEntry = HashMap<usize, Objection>;
+
+/// Records an objection to an entry. The first one counts, except that a rejection replaces an observation.
+fn object(found: &mut ByEntry, at: usize, objection: Objection) {
+    match found.entry(at) {
+        Entry::Occupied(mut known) if objection.rejects() && !known.get().rejects() => {
+            known.insert(objection);
+        }
+        Entry::Occupied(_) => {}
+        Entry::Vacant(vacant) => {
+            vacant.insert(objection);
+        }
+    }
+}
 
 /// Something of the request is governed.
 struct Governed;
@@ -257,6 +316,12 @@ impl<'a> Case<'a> {
         changes.filter_map(|(at, change)| Some((at, change.as_ref()?)))
     }
 
+    /// Returns an entry's change, and then what it sets underneath `internal.segment.bytes` if that differs.
+    fn layers<'c>(&'c self, at: usize, change: &'c Change) -> impl Iterator<Item = &'c Change> {
+        let underneath = self.underneath.get(at).and_then(Option::as_ref);
+        std::iter::once(change).chain(underneath.filter(|other| *other != change))
+    }
+
     /// What must be read before anything is decided.
     fn to_read(&self) -> Option<ToRead> {
         if self.facts.is_some() {
@@ -274,9 +339,9 @@ impl<'a> Case<'a> {
                         || (change.manner == Manner::Create && breaks())
                 })
         };
-        let needed = self
-            .all()
-            .any(|(at, change)| needs(change) || self.tickets_of(at, change).is_some());
+        let needed = self.all().any(|(at, change)| {
+            self.layers(at, change).any(needs) || self.tickets_of(at, change).is_some()
+        });
         needed.then(|| self.wished(0))
     }
 
@@ -286,6 +351,7 @@ impl<'a> Case<'a> {
             topics: topics.map(|(_, change)| Arc::clone(&change.name)).collect(),
             delay: PROPAGATION,
             readings,
+            turn: self.facts.and_then(ReadFacts::turn),
         }
     }
 
@@ -305,10 +371,15 @@ impl<'a> Case<'a> {
             let known = self.known(change);
             for (rule, governed) in self.rules(change) {
                 is_governed = Some(Governed);
-                let breaches = topic_config::breaches(change, governed, known.as_ref());
+                let mut layers = self
+                    .layers(at, change)
+                    .map(|layer| topic_config::breaches(layer, governed, known.as_ref()));
+                let breaches = layers
+                    .find(|breaches| !breaches.is_empty())
+                    .unwrap_or_default();
                 let action = self.action(rule.action);
                 if let Some(breach) = self.breach(change, &breaches, rule, action) {
-                    found.entry(at).or_insert(breach);
+                    object(&mut found, at, breach);
                 }
             }
         }
@@ -354,17 +425,12 @@ impl<'a> Case<'a> {
             return false;
         };
         let families = facts.policy.families();
-        let is_relative = |topic: &str| {
-            families.of_main(topic).is_some() || families.of_member(topic).next().is_some()
-        };
         let mut places = Vec::new();
         let mut steps = Vec::new();
         for (at, change) in self.all() {
-            let is_refused = found
-                .get(&at)
-                .is_some_and(|found| found.action != Action::Observe);
+            let is_refused = found.get(&at).is_some_and(Objection::rejects);
             // Brokers refuse one that is named twice, and one that is there already is not created.
-            let is_step = !change.is_broker && !is_refused && is_relative(&change.name);
+            let is_step = !change.is_broker && !is_refused && facts.is_in_family(&change.name);
             let step = self
                 .cluster()
                 .and_then(|facts| findings::governed::step(change, facts));
@@ -395,12 +461,15 @@ impl<'a> Case<'a> {
             let id = self.shared.next_refusal_id();
             let refusal = opening::refusal(id, enforcement(action), change, step, opened, headroom);
             if let Some(refusal) = refusal {
-                let found = found.entry(*at);
-                found.or_insert(Objection {
-                    refusal,
-                    is_read: true,
-                    action,
-                });
+                object(
+                    found,
+                    *at,
+                    Objection {
+                        refusal,
+                        is_read: true,
+                        action,
+                    },
+                );
             }
         }
         true
@@ -424,10 +493,9 @@ impl<'a> Case<'a> {
                 continue;
             };
             is_concerned = true;
-            let is_refused = |found: &Objection| found.action != Action::Observe;
             let topic = self.topic(&change.name);
             // What is not known is not judged, and a topic that is there is not created.
-            if found.get(&at).is_some_and(is_refused)
+            if found.get(&at).is_some_and(Objection::rejects)
                 || (change.manner == Manner::Create) == topic.is_some()
             {
                 continue;
@@ -443,12 +511,15 @@ impl<'a> Case<'a> {
             let refusal =
                 lifetime::refusal(id, enforcement(action), change, ops, &need, &rule.name);
             if let Some(refusal) = refusal {
-                let found = found.entry(at);
-                found.or_insert(Objection {
-                    refusal,
-                    is_read: true,
-                    action,
-                });
+                object(
+                    found,
+                    at,
+                    Objection {
+                        refusal,
+                        is_read: true,
+                        action,
+                    },
+                );
             }
         }
         is_concerned
@@ -468,17 +539,21 @@ impl<'a> Case<'a> {
             by_name.entry(key).or_default().push(at);
         }
         for entries in by_name.into_values().filter(|entries| entries.len() > 1) {
-            let guilty = entries.iter().copied().find(|at| found.contains_key(at));
-            let Some(guilty) = guilty.and_then(|at| found.get(&at)) else {
+            let objections = entries.iter().filter_map(|at| found.get(at));
+            let Some(guilty) = objections.min_by_key(|objection| !objection.rejects()) else {
                 continue;
             };
             let (refusal, action) = (guilty.refusal.clone(), guilty.action);
             for at in entries {
-                found.entry(at).or_insert_with(|| Objection {
-                    refusal: refusal.clone(),
-                    is_read: false,
-                    action,
-                });
+                object(
+                    found,
+                    at,
+                    Objection {
+                        refusal: refusal.clone(),
+                        is_read: false,
+                        action,
+                    },
+                );
             }
         }
     }
@@ -572,8 +647,8 @@ const fn enforcement(action: Action) -> Enforcement {
     }
 }
 
-/// What each entry of a request does.
-fn changes(layout: &Layout, frame: &[u8]) -> Vec<Option<Change>> {
+/// What each entry of a request does, with or without what it does to `internal.segment.bytes`.
+fn changes(layout: &Layout, frame: &[u8], with_internal: bool) -> Vec<Option<Change>> {
     let change = |resource: &Resource| {
         let is_broker = match resource.resource_type {
             RESOURCE_TOPIC => false,
@@ -596,7 +671,9 @@ fn changes(layout: &Layout, frame: &[u8]) -> Vec<Option<Change>> {
                 ConfigApi::Change => Manner::Change,
             },
             // The last counts, and the internal one stands over the other.
-            ops: ops(false).chain(ops(true)).collect(),
+            ops: ops(false)
+                .chain(ops(true).filter(|_| with_internal))
+                .collect(),
         })
     };
     layout.resources.iter().map(change).collect()
@@ -632,7 +709,7 @@ fn lives(layout: &Layout, frame: &[u8]) -> Vec<Vec<(LifeKey, Op)>> {
         };
         let text = |range: &Range<usize>| {
             let text = frame.get(range.clone())?;
-            Some(String::from_utf8_lossy(text).into_owned())
+            Some(topic_config::normalized(&String::from_utf8_lossy(text)))
         };
         let op = match operation {
             Operation::Set(range) => Op::Set(text(range)?),

@@ -3,14 +3,16 @@
 //! A broker answers one connection's requests in order, so a response made here queues behind those in flight.
 //! Invariant: exactly one entry per request that gets a response; a Produce with acks 0 gets none.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use super::claim_fetches::FetchAsked;
-use super::verdict::{RefusedPartition, SentBatches, Stored};
+use super::governed::ForwardedTurn;
+use super::verdict::{RefusedPartition, Sent, SentBatches, Stored};
 use crate::count::{Count as _, total};
 use crate::wire::api::FrameHead;
 use crate::wire::config_response::RefusedResource;
@@ -67,11 +69,39 @@ pub(super) enum Response {
     /// By the broker; tickets in its response are redeemed.
     Fetch(Box<FetchAsked>),
     /// By the broker; refusals are put into its response.
-    Configs(Vec<RefusedResource>),
+    Configs {
+        refused: Vec<RefusedResource>,
+        /// Ends with the response.
+        _turn: Option<ForwardedTurn>,
+    },
     /// By the broker; if it says yes, the client is who it claims to be.
     Authenticate(SaslIdentity),
     /// Here, with these bytes.
     Made(Bytes),
+    /// By the broker, to a request of sizegate's own; the client does not see it.
+    Probe(Box<Probe>),
+}
+
+/// Why sizegate sent a request of its own on a client's broker connection.
+#[derive(Debug)]
+pub(super) enum Probe {
+    /// To learn whether the broker has accepted the client's login.
+    Login,
+    /// To learn which topics the client may write to.
+    WriteAccess(oneshot::Sender<Denials>),
+    /// To learn whether the `acks=0` request before it, which has tickets for these objects, was stored.
+    Stored(Orphans),
+}
+
+/// The topics that a client may not write to, each with the broker's error code.
+pub(super) type Denials = HashMap<Arc<str>, i16>;
+
+/// Counts of new objects by topic, which are orphans unless their tickets are stored.
+pub(super) type Orphans = Vec<(Arc<str>, u64)>;
+
+/// Returns a batch's topic and the number of objects created for it, if there are any.
+pub(super) fn new_objects(sent: &Sent) -> Option<(Arc<str>, u64)> {
+    (sent.objects > 0).then(|| (Arc::clone(&sent.topic.name), sent.objects))
 }
 
 /// Who a client says it is, in a SASL exchange.
@@ -167,6 +197,21 @@ impl InFlight {
         matches!(next.response, Response::Produce(_)).then_some(next.request_bytes)
     }
 
+    /// Lists the new objects of the requests that the broker has not answered.
+    pub(super) fn unanswered_objects(&self) -> Orphans {
+        let mut objects = Orphans::new();
+        for expected in &self.expected {
+            if let Response::Produce(produced) = &expected.response {
+                objects.extend(produced.sent.all().iter().filter_map(new_objects));
+            } else if let Response::Probe(probe) = &expected.response
+                && let Probe::Stored(unconfirmed) = &**probe
+            {
+                objects.extend_from_slice(unconfirmed);
+            }
+        }
+        objects
+    }
+
     /// About the memory for all of it.
     pub(super) fn remembered_bytes(&self) -> usize {
         let entries = self.expected.len().saturating_mul(size_of::<Expected>());
@@ -186,13 +231,16 @@ impl InFlight {
             Response::Produce(produced) => self
                 .remembered_bytes
                 .increase_by(produced.remembered_bytes()),
-            Response::Configs(refused) => {
+            Response::Configs { refused, .. } => {
                 self.remembered_bytes.increase_by(remembered_bytes(refused));
             }
             Response::Fetch(asked) => {
                 self.remembered_bytes.increase_by(asked.remembered_bytes());
             }
-            Response::Forwarded | Response::Token | Response::Authenticate(_) => {}
+            Response::Forwarded
+            | Response::Token
+            | Response::Authenticate(_)
+            | Response::Probe(_) => {}
         }
         self.expected.push_back(expected);
     }
@@ -260,7 +308,7 @@ impl InFlight {
                 self.remembered_bytes
                     .decrease_by(produced.remembered_bytes());
             }
-            Some(Response::Configs(refused)) => {
+            Some(Response::Configs { refused, .. }) => {
                 self.remembered_bytes.decrease_by(remembered_bytes(refused))
             }
             Some(Response::Fetch(asked)) => {

@@ -93,7 +93,7 @@ async fn accept(
                 shared.metrics.connection_opened();
                 shared.metrics.connection_closed("too_many");
                 shared.close_log.log_close(address, "", "too_many", "", || {
-                    tracing::warn!(client = %address, max_connections = bound.max_connections, "connection refused: listener.max_connections are open");
+                    tracing::warn!(client = %address, max_connections = bound.max_connections, "connection refused: listener.max_connections are open, or as many as the limit on open files allows");
                 });
             }
             Ok((stream, address)) => {

@@ -6,14 +6,17 @@
 //!
 //! What one part can do with its own fields and little more is a method of that part. A method of `Session` needs several.
 
+mod bootstrap;
 mod buffers;
 mod clock;
 mod closing;
 mod consumer;
 mod explain;
 mod gather;
+mod login;
 mod metadata_tap;
 mod offload;
+mod permissions;
 mod requests;
 mod responses;
 mod runs;
@@ -33,7 +36,9 @@ pub(super) use self::closing::Close;
 use self::consumer::Consumer;
 use self::explain::Explainer;
 pub(super) use self::gather::confirm;
+use self::login::Login;
 pub(super) use self::offload::{plan_one, rebuilt};
+use self::permissions::Permissions;
 use self::requests::Requests;
 use self::responses::Responses;
 pub(super) use self::runs::RESPONSE_RUN_BYTES;
@@ -69,6 +74,8 @@ pub(super) struct Session {
     who: ClientInfo,
     client: Stream,
     upstream: Upstream,
+    login: Login,
+    permissions: Permissions,
     requests: Requests,
     responses: Responses,
     in_flight: InFlight,
@@ -78,6 +85,8 @@ pub(super) struct Session {
     to_client: WriteQueue,
     /// What is remembered beyond frames and write queue.
     remembered: Account,
+    /// Responses that are held or wait for the client, beyond what the write queue has paid for.
+    unread: Account,
     clock: Clock,
     /// Only wakes this task; whether it is time is in [`Shared::is_draining`].
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -97,6 +106,8 @@ impl Session {
             who,
             client,
             upstream: Upstream::new(route),
+            login: Login::default(),
+            permissions: Permissions::default(),
             requests: Requests::default(),
             responses: Responses::default(),
             in_flight: InFlight::default(),
@@ -105,6 +116,7 @@ impl Session {
             to_upstream: WriteQueue::default(),
             to_client: WriteQueue::default(),
             remembered: Account::default(),
+            unread: Account::for_responses(),
             clock: Clock::start(shared.idle_timeout),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             is_draining: false,
@@ -118,12 +130,15 @@ impl Session {
         .await;
         let close = std::future::poll_fn(|cx| session.poll(cx)).await;
         session.consumer.leave(&session.shared);
-        let close = session.closed_on_large(close);
+        let close = session.closed_on_large(session.login.explain(close));
+        session.count_abandoned_objects(&close);
+        let awaits_responses =
+            !session.requests.is_unacknowledged && !matches!(close, Close::RefusedWithoutResponse);
         session.give_up();
-        let client = (&mut session.client, &mut session.to_client);
+        let client = (session.client, &mut session.to_client);
         let broker = session.upstream.stream();
         let broker = broker.map(|stream| (stream, &mut session.to_upstream));
-        closing::finish(&close, client, broker).await;
+        closing::finish(&close, client, awaits_responses, broker).await;
         (session.who, close)
     }
 
@@ -166,12 +181,15 @@ impl Session {
         let bytes = total([
             topics.remembered_bytes(),
             self.in_flight.remembered_bytes(),
-            self.responses.held_bytes(),
             self.requests.remembered_bytes(),
             self.consumer.remembered_bytes(),
-            self.to_client.uncovered_bytes(),
         ]);
         self.remembered.cover(budget, bytes);
+        let unread = total([
+            self.responses.held_bytes(),
+            self.to_client.uncovered_bytes(),
+        ]);
+        self.unread.cover(budget, unread);
     }
 
     /// What this session is in the middle of. The one place that tells: a client that has half-closed, a drain and the

@@ -175,7 +175,13 @@ impl WriteQueue {
         Poll::Ready(Ok(()))
     }
 
-    fn advance(&mut self, mut written: usize) {
+    /// Returns the piece that is written next.
+    pub(super) fn front(&self) -> Option<&Bytes> {
+        self.pieces.front()
+    }
+
+    /// Removes bytes that have been written from the front of the pieces.
+    pub(super) fn advance(&mut self, mut written: usize) {
         self.bytes.decrease_by(written);
         self.written.increase_by(written as u64);
         while let Some(front) = self.pieces.front_mut() {

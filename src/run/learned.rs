@@ -57,7 +57,7 @@ pub fn with_learned<T>(
 async fn until_learned(shared: &Arc<Shared>) -> Result<(), String> {
     let (deadline, believed) = (deadline_in(FIRST_READING), deadline_in(BELIEVED));
     loop {
-        let readiness = shared.readiness(false);
+        let readiness = shared.readiness_to_judge(false);
         if readiness.why_not.is_empty() {
             return Ok(());
         }

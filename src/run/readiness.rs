@@ -6,8 +6,22 @@ use crate::admin::Readiness;
 use crate::proxy::Shared;
 
 impl Shared {
-    /// Clients are served as the configuration says: brokers are reached, and what is learned of them is in force.
+    /// Checks that clients can be served: a broker is usable, and what was learned of the cluster is in force. A fault
+    /// that all replicas share and that affects only some traffic, such as a store outage, does not count.
     pub(super) fn readiness(&self, is_draining: bool) -> Readiness {
+        let mut readiness = self.readiness_to_judge(is_draining);
+        // Otherwise the control plane has already reported that no broker is reached.
+        if self.cluster.is_reached() {
+            let unusable = self.cluster.unusable();
+            readiness
+                .why_not
+                .extend(unusable.map(|why| why.to_string()));
+        }
+        readiness
+    }
+
+    /// Checks that batches can be judged as the configuration says, which is enough for commands that serve no clients.
+    pub(super) fn readiness_to_judge(&self, is_draining: bool) -> Readiness {
         let status = self.cluster.status();
         let mut why_not = Vec::new();
         if is_draining {

@@ -38,13 +38,15 @@ pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 pub const SHARE_FETCH: i16 = 78;
 /// ShareAcknowledge
 pub const SHARE_ACKNOWLEDGE: i16 = 79;
+/// StreamsGroupHeartbeat
+pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
 /// The highest version of each request this product reads, or whose response it rewrites. Every other request
 /// passes in whatever version; these are clamped in the ApiVersions response, because a response that cannot be
 /// rewritten would send the client past the proxy.
 ///
 /// Source: the message definitions of Apache Kafka 4.4.0.
-const HIGHEST_READ: [(i16, i16); 12] = [
+const HIGHEST_READ: [(i16, i16); 13] = [
     (PRODUCE, 13),
     (FETCH, 18),
     (METADATA, 13),
@@ -57,6 +59,7 @@ const HIGHEST_READ: [(i16, i16); 12] = [
     (DESCRIBE_CLUSTER, 2),
     (SHARE_FETCH, 2),
     (SHARE_ACKNOWLEDGE, 2),
+    (STREAMS_GROUP_HEARTBEAT, 1),
 ];
 
 /// The highest version of `api_key` this product understands; `None` where it need not understand any.
@@ -115,6 +118,16 @@ pub fn whole_response(here: &[u8], correlation_id: i32) -> Option<&[u8]> {
     here.get(..r.position()).filter(|_| is_expected)
 }
 
+/// Returns whether `here` begins like the response to the request with this correlation id.
+pub(crate) fn begins_response(here: &[u8], correlation_id: i32) -> bool {
+    let r = &mut Reader::new(here);
+    let has_length = r.int32("response_length").is_ok_and(|length| length >= 4);
+    has_length && r.int32("correlation_id") == Ok(correlation_id)
+}
+
+/// The name that [`foreign_protocol`] gives to HAProxy's PROXY protocol.
+pub(crate) const PROXY_PROTOCOL: &str = "proxy_protocol";
+
 /// A request's declared length, if a request can have it: Kafka closes on anything below a header.
 pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     match u32::try_from(declared) {
@@ -134,6 +147,8 @@ pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
         _ => match &first {
             b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"DELE" | b"PATC" | b"CONN"
             | b"TRAC" | b"PRI " => Some("http"),
+            // The signatures of versions 1 and 2 (proxy-protocol.txt, sections 2.1 and 2.2).
+            b"PROX" | b"\r\n\r\n" => Some(PROXY_PROTOCOL),
             _ => None,
         },
     }

@@ -4,6 +4,8 @@
 //!
 //! Invariant: of configs that nobody governs nothing is remembered, and nothing is allocated by a declared count.
 
+pub(crate) mod streams;
+
 use std::ops::Range;
 
 use super::splice::{Piece, Pieces};

@@ -1,1 +1,8 @@
 //! sizegate keeps serving under faults, and `/readyz` reports whether it can.
+
+mod brokers;
+mod connections;
+
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);

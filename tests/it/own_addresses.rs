@@ -252,7 +252,7 @@ fn a_client_on_a_port_from_which_we_are_connected_to_a_broker_is_no_loop() {
 
 #[test]
 fn a_broker_outside_node_ids_leaves_the_replica_ready_for_the_others() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::start("4.4.0", crate::support::KafkaOptions::nodes(2));
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "2-7")
         .start();
@@ -273,9 +273,13 @@ fn a_broker_outside_node_ids_leaves_the_replica_ready_for_the_others() {
         .unwrap();
     assert!(told.contains(named), "{told}");
 
-    // Who needs no address of a broker is served.
-    let topic = kafka.topic("outside", 1, &[]);
-    let mut connection = Connection::open(sizegate.bootstrap());
-    let part = Part::new(&topic, batch([Record::of_a(10)]).build());
-    assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
+    // Broker 2 has the first port, and leads one of the two partitions.
+    let topic = kafka.topic("outside", 2, &[]);
+    let mut connection = Connection::open(sizegate.node(1));
+    let parts = [0, 1].map(|index| Part::at(&topic, index, batch([Record::of_a(10)]).build()));
+    let responses = connection.produce(9, -1, &parts);
+    assert!(
+        responses.iter().any(|response| response.code == 0),
+        "{responses:?}"
+    );
 }

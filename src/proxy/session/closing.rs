@@ -48,6 +48,8 @@ pub(in crate::proxy) enum Close {
     },
     /// A refused Produce with acks 0: closing is the only response it can have.
     RefusedWithoutResponse,
+    /// The broker did not accept the connection: the client has not logged in.
+    Unauthenticated,
     /// No broker to talk to.
     Unreachable(io::Error),
     /// Nothing came or went for `idle_timeout`.
@@ -86,6 +88,7 @@ impl Close {
             Self::NoTls(_) => "tls",
             Self::FrameTooLarge { .. } => "frame_too_large",
             Self::RefusedWithoutResponse => "refused_without_response",
+            Self::Unauthenticated => "unauthenticated",
             Self::Unreachable(_) => "broker_unreachable",
             Self::Idle => "idle",
             Self::HeadLate => "head_late",
@@ -96,6 +99,14 @@ impl Close {
             Self::ByBrokerOnLarge { reason, .. } => reason,
             Self::Loop => "loop",
         }
+    }
+
+    /// Returns whether the broker ended the connection, or its side broke.
+    pub(super) const fn is_by_broker(&self) -> bool {
+        matches!(
+            self,
+            Self::ByBroker | Self::Upstream(_) | Self::ByBrokerOnLarge { .. }
+        )
     }
 
     /// The broker closed while so many bytes of a Produce were unanswered: if they are many, it most likely found them too
@@ -124,9 +135,13 @@ impl Close {
 type Side<'a> = (&'a mut Stream, &'a mut WriteQueue);
 
 /// Lets the last bytes leave, then closes both sides. `broker`: if there is a connection to one.
+///
+/// A client that `awaits_responses` may go on sending for a moment. One that produces with `acks=0` notices the end only
+/// when a write fails, so its socket is closed at once: every record that it sends until then is lost.
 pub(super) async fn finish(
     close: &Close,
-    (client, to_client): Side<'_>,
+    (mut client, to_client): (Stream, &mut WriteQueue),
+    awaits_responses: bool,
     mut broker: Option<Side<'_>>,
 ) {
     if matches!(close, Close::Downstream(_)) {
@@ -144,17 +159,22 @@ pub(super) async fn finish(
         {
             let _ = poll_fn(|cx| to_broker.poll_write(stream, cx)).await;
         }
-        let _ = poll_fn(|cx| to_client.poll_write(client, cx)).await;
-        let _ = poll_fn(|cx| Pin::new(&mut *client).poll_shutdown(cx)).await;
+        let _ = poll_fn(|cx| to_client.poll_write(&mut client, cx)).await;
+        let _ = poll_fn(|cx| Pin::new(&mut client).poll_shutdown(cx)).await;
         // Unread bytes would turn a close into a reset, and a reset can overtake what was sent.
-        let from_client = timeout(CLIENT_LINGER, discard(client));
+        let from_client = async move {
+            if awaits_responses {
+                let _ = timeout(CLIENT_LINGER, discard(&mut client)).await;
+            }
+            drop(client);
+        };
         let from_broker = async {
             if let Some((stream, _)) = broker.filter(|_| close.leaves_broker_sound()) {
                 let _ = poll_fn(|cx| Pin::new(&mut *stream).poll_shutdown(cx)).await;
                 discard(stream).await;
             }
         };
-        let _ = join(from_client, from_broker).await;
+        join(from_client, from_broker).await;
     };
     let _ = timeout(LINGER, flush).await;
 }

@@ -370,6 +370,7 @@ fn finished(
         Ok((chain, created)) => {
             chains.insert(entry, chain);
             Stage::Done {
+                topic: Arc::clone(&topic.name),
                 records: plan.claims.len() as u64,
                 bytes: plan.value_bytes(),
                 created,

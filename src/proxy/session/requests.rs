@@ -24,6 +24,7 @@ use self::passing::{Foreseen, PassingFrame};
 use self::queue::Queue;
 use super::buffers::{self, BUFFER_BYTES, READ_BYTES};
 use super::clock::{HEAD, LONGEST_GATHERING, STALL, STALL_BYTES};
+use super::login::Login;
 use super::offload::Original;
 use super::runs::PEEK_BYTES;
 use super::sasl::Exchange;
@@ -75,6 +76,8 @@ pub(super) struct Requests {
     /// The client authenticates with bare tokens (SaslHandshake version 0).
     sends_tokens: bool,
     exchange: Exchange,
+    /// The last Produce had `acks=0`, so the client may not be reading at all.
+    pub is_unacknowledged: bool,
     /// Read to the end in this turn: whatever comes now wakes the task.
     pub is_read: bool,
 }
@@ -115,6 +118,8 @@ enum Waiting {
     },
     /// What the verdict on a request that sets configs needs to know.
     Configs(configs::PendingConfigs),
+    /// The broker's answer to the probe that tells whether the client has logged in.
+    Login,
 }
 
 /// A request in hand: whole, and not judged yet.
@@ -134,9 +139,9 @@ pub(super) struct Pending {
 }
 
 impl Requests {
-    /// Memory or knowledge is waited for.
+    /// Memory or knowledge is waited for. A login probe does not count: it is a request in flight, with that timeout.
     pub(super) fn is_waiting(&self) -> bool {
-        self.waiting.is_some() || !self.queue.is_empty()
+        !matches!(self.waiting, None | Some(Waiting::Login)) || !self.queue.is_empty()
     }
 
     /// What is in `rest` waits.
@@ -299,10 +304,11 @@ impl Session {
     }
 
     fn poll_write_upstream(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Close> {
-        let (client, who, shared) = (&self.client, &self.who, &self.shared);
-        let stream = match self.upstream.poll_stream(client, who, shared, cx) {
-            Poll::Pending => return Ok(Poll::Pending),
-            Poll::Ready(stream) => stream?,
+        if self.upstream.stream().is_none() {
+            self.poll_connect(cx)?;
+        }
+        let Some(stream) = self.upstream.stream() else {
+            return Ok(Poll::Pending);
         };
         match self.to_upstream.poll_write(stream, cx) {
             Poll::Pending => Ok(Poll::Pending),
@@ -333,6 +339,14 @@ impl Session {
                     self.requests
                         .expect_rest_of_frame(frame_bytes, begun, lease, &mut self.clock);
                     Ok(Poll::Ready(true))
+                }
+            },
+            Some(Waiting::Login) => match self.login {
+                Login::Refused => Err(Close::Unauthenticated),
+                Login::Accepted | Login::NotRequired => self.consume().map(|()| Poll::Ready(true)),
+                Login::Unknown | Login::Probing => {
+                    self.requests.waiting = Some(Waiting::Login);
+                    Ok(Poll::Pending)
                 }
             },
             Some(Waiting::Configs(mut pending)) => match pending.poll(cx) {

@@ -138,6 +138,10 @@ impl Responses {
                     false => buffers::read_bytes(is_short),
                 };
                 self.rest = ready!(buffers::poll_read_chunk(upstream, cx, most))?;
+                if is_short {
+                    // A client that does not read must not keep the worker's buffer.
+                    self.rest = Bytes::copy_from_slice(&self.rest);
+                }
                 self.rest.len()
             }
         };
@@ -205,8 +209,9 @@ fn plan(expected: &Expected) -> Treatment {
     match (&expected.response, expected.api_key) {
         (
             Response::Produce(_)
-            | Response::Configs(_)
+            | Response::Configs { .. }
             | Response::Authenticate(_)
+            | Response::Probe(_)
             | Response::Fetch(_),
             _,
         ) => Treatment::Whole,
@@ -257,7 +262,7 @@ impl Session {
         let Some(upstream) = self.upstream.stream() else {
             return Ok(had_responses);
         };
-        let is_short = self.shared.budget.is_short();
+        let is_short = self.shared.budget.is_short_for_responses();
         match self.responses.poll_read(upstream, is_short, cx) {
             Poll::Pending => {
                 self.responses.is_read = true;
@@ -277,10 +282,18 @@ impl Session {
             let (consumer, to_client) = (&self.consumer, &mut self.to_client);
             self.responses.begin_run(consumer, to_client);
         }
-        if !self.to_client.is_empty() && self.poll_write_client(cx)?.is_pending() {
-            self.to_client.hold(self.shared.budget.charge(BUFFER_BYTES));
+        // What waits keeps the worker's buffer, unless it was read into a small one.
+        if !self.to_client.is_empty() && self.poll_write_client(cx)?.is_pending() && !is_short {
+            self.to_client
+                .hold(self.shared.budget.charge_response(BUFFER_BYTES));
         }
         Ok(true)
+    }
+
+    /// Handles the first bytes from the broker, which were read while connecting.
+    pub(super) fn receive(&mut self, received: Bytes) -> Result<(), Malformed> {
+        self.responses.rest = received;
+        self.consume_responses()
     }
 
     fn poll_write_client(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Close> {
@@ -442,7 +455,7 @@ impl Session {
             return Ok(());
         };
         let (frame_bytes, is_whole) = (*frame_bytes, frame.len() == *frame_bytes);
-        if expected.api_key == api::METADATA {
+        if expected.api_key == api::METADATA && !matches!(expected.response, Response::Probe(_)) {
             let Some((head, replaced)) = addresses::rewrite_metadata_head(
                 frame,
                 expected.api_version,
@@ -502,7 +515,12 @@ impl Session {
         ) {
             (Response::Produce(produced), _) => self.produce_response(frame, version, produced)?,
             (Response::Fetch(asked), _) => return self.begin_redeeming(frame, expected, asked),
-            (Response::Configs(refused), key) => configs::merged(frame, key, version, &refused)?,
+            (Response::Configs { refused, .. }, key) => {
+                configs::merged(frame, key, version, &refused)?
+            }
+            (Response::Probe(purpose), _) => {
+                return self.on_probe_answered(&frame, version, *purpose);
+            }
             (Response::Authenticate(claim), _) => {
                 sasl::on_authenticated(&mut self.who, &frame, version, claim);
                 frame

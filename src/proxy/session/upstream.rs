@@ -7,14 +7,16 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::{Close, runs};
-use crate::config::HostPort;
+use bytes::Bytes;
+
+use super::{Close, Session, bootstrap, runs};
 use crate::net::Stream;
+use crate::proxy::Shared;
 use crate::proxy::advertised::Route;
-use crate::proxy::{ClientInfo, Shared};
+use crate::wire::api::FrameHead;
 
 /// How long a broker is given to accept a connection, over all addresses tried.
 const CONNECT: Duration = Duration::from_secs(15);
@@ -28,8 +30,28 @@ pub(super) struct Upstream {
 enum Connection {
     /// No byte has come yet that it would be needed for.
     Unneeded,
-    Connecting(Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>),
+    Connecting(Pin<Box<dyn Future<Output = io::Result<Connected>> + Send>>),
     Open(Stream),
+}
+
+/// A new connection to a broker, and what was exchanged while choosing it.
+pub(super) struct Connected {
+    pub stream: Stream,
+    /// Bytes of the queued requests that are already sent.
+    pub sent_bytes: usize,
+    /// The first bytes of the response.
+    pub received: Bytes,
+}
+
+impl Connected {
+    /// Wraps a connection on which nothing was exchanged.
+    pub(super) const fn unused(stream: Stream) -> Self {
+        Self {
+            stream,
+            sent_bytes: 0,
+            received: Bytes::new(),
+        }
+    }
 }
 
 impl Upstream {
@@ -61,86 +83,66 @@ impl Upstream {
             Connection::Unneeded | Connection::Connecting(_) => false,
         }
     }
+}
 
-    /// The connection, which is opened first if need be: the client has sent something.
-    pub(super) fn poll_stream(
-        &mut self,
-        client: &Stream,
-        who: &ClientInfo,
-        shared: &Arc<Shared>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<&mut Stream, Close>> {
-        if !matches!(self.connection, Connection::Open(_)) {
-            ready!(self.poll_connect(client, who, shared, cx))?;
-        }
-        self.stream()
-            .map_or(Poll::Pending, |stream| Poll::Ready(Ok(stream)))
-    }
-
-    fn poll_connect(
-        &mut self,
-        client: &Stream,
-        who: &ClientInfo,
-        shared: &Arc<Shared>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<(), Close>> {
-        if let Connection::Unneeded = self.connection {
+impl Session {
+    /// Opens the connection to the broker, or makes progress on that: the client has sent something.
+    #[cold]
+    pub(super) fn poll_connect(&mut self, cx: &mut Context<'_>) -> Result<(), Close> {
+        if let Connection::Unneeded = self.upstream.connection {
             // Its first byte came, and an upstream connection is known before it sends one.
-            let own = shared.connector.own();
-            let here = client.tcp().local_addr();
-            if here.is_ok_and(|here| own.is_upstream(who.address, here)) {
-                return Poll::Ready(Err(Close::Loop));
+            let own = self.shared.connector.own();
+            let here = self.client.tcp().local_addr();
+            if here.is_ok_and(|here| own.is_upstream(self.who.address, here)) {
+                return Err(Close::Loop);
             }
-            let connecting = connect(Arc::clone(shared), self.route);
-            self.connection = Connection::Connecting(Box::pin(connecting));
+            let greeting = self.to_upstream.front().and_then(bootstrap::greeting);
+            let connecting = connect(Arc::clone(&self.shared), self.upstream.route, greeting);
+            self.upstream.connection = Connection::Connecting(Box::pin(connecting));
         }
-        if let Connection::Connecting(connecting) = &mut self.connection {
-            let stream = ready!(connecting.as_mut().poll(cx)).map_err(Close::Unreachable)?;
-            self.connection = Connection::Open(stream);
+        if let Connection::Connecting(connecting) = &mut self.upstream.connection
+            && let Poll::Ready(connected) = connecting.as_mut().poll(cx)
+        {
+            let connected = connected.map_err(Close::Unreachable)?;
+            self.upstream.connection = Connection::Open(connected.stream);
+            self.to_upstream.advance(connected.sent_bytes);
+            self.receive(connected.received)
+                .map_err(Close::MalformedResponse)?;
         }
-        Poll::Ready(Ok(()))
+        Ok(())
     }
 }
 
-/// Connects where the client wants to go.
-async fn connect(shared: Arc<Shared>, route: Route) -> io::Result<Stream> {
+/// Connects where the client wants to go. `greeting`: the client's first request, if it may be sent more than once.
+async fn connect(
+    shared: Arc<Shared>,
+    route: Route,
+    greeting: Option<(FrameHead, Bytes)>,
+) -> io::Result<Connected> {
     let connecting = async {
         match route {
-            Route::Bootstrap => connect_to_first(&shared, &shared.bootstrap_servers).await,
-            Route::Node(node_id) => {
-                let known = shared.cluster.node_address(node_id);
-                let address = match known {
-                    Some(address) => Some(address),
-                    None => shared.cluster.find_node(node_id).await,
-                };
-                let address = address.ok_or_else(|| {
-                    io::Error::new(
-                        io::ErrorKind::NotFound,
-                        format!("the cluster has no broker {node_id}"),
-                    )
-                })?;
-                shared.connector.connect(&address).await
-            }
+            Route::Bootstrap => bootstrap::connect(&shared, greeting).await,
+            Route::Node(node_id) => connect_to_node(&shared, node_id)
+                .await
+                .map(Connected::unused),
         }
     };
     tokio::time::timeout(CONNECT, connecting)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .inspect_err(|_| shared.cluster.note_connect_failure())
 }
 
-/// The bootstrap list is tried in order.
-async fn connect_to_first(shared: &Shared, servers: &[HostPort]) -> io::Result<Stream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "no bootstrap server is configured");
-    for server in servers {
-        match shared.connector.connect(server).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => {
-                last = io::Error::new(
-                    error.kind(),
-                    format!("{}:{}: {error}", server.host, server.port),
-                )
-            }
-        }
-    }
-    Err(last)
+async fn connect_to_node(shared: &Shared, node_id: i32) -> io::Result<Stream> {
+    let address = match shared.cluster.node_address(node_id) {
+        Some(address) => Some(address),
+        None => shared.cluster.find_node(node_id).await,
+    };
+    let address = address.ok_or_else(|| {
+        io::Error::new(
+            io::ErrorKind::NotFound,
+            format!("the cluster has no broker {node_id}"),
+        )
+    })?;
+    shared.connector.connect(&address).await
 }

@@ -127,6 +127,7 @@ impl Judge {
             };
             match result {
                 Some(mut result) => {
+                    self.count_orphans(asked, partition_entry);
                     client.fit(&mut result);
                     verdict.refused.push(RefusedPartition {
                         topic_key: self.encoded_key(frame, topic_entry),
@@ -144,6 +145,22 @@ impl Judge {
             (false, false) => Forward::Spliced(self.grouped(frame, &kept)),
         };
         verdict
+    }
+
+    /// Counts the objects of a batch that is refused here although its values were uploaded.
+    fn count_orphans(&self, asked: &Gathered, partition_entry: usize) {
+        let stage = asked
+            .offload
+            .as_ref()
+            .and_then(|offload| offload.stages.get(&partition_entry));
+        if let Some(Stage::Done { topic, created, .. }) = stage {
+            self.shared
+                .metrics
+                .claims()
+                .topic(topic)
+                .orphans
+                .inc_by(*created);
+        }
     }
 
     /// Counts a batch that is within all limits, as it came or with tickets.
@@ -173,6 +190,7 @@ impl Judge {
                 | Stage::Forged(..)
                 | Stage::Planned(_)
                 | Stage::GivenUp
+                | Stage::Unauthorized(_)
                 | Stage::Failed(_),
             ) => {
                 topic.metrics.forwarded.inc();

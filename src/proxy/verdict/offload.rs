@@ -15,6 +15,9 @@ use crate::claim::{Failure, Fit, OpenBatch, Plan, Refuted};
 use crate::config::StoreFailure;
 use crate::vocabulary::Action;
 
+/// Names neither the rule nor the topic: the client may not know them.
+const UNAUTHORIZED: &str = "Authorization failed.";
+
 /// A batch that may be offloaded.
 #[derive(Debug)]
 pub(crate) struct ToOffload {
@@ -52,8 +55,12 @@ pub(crate) enum Stage {
     Failed(Failure),
     /// It cannot be offloaded, and goes as it came, if it fits.
     Inline(Failure),
+    /// Nothing was uploaded, because the broker denies its client with this error code.
+    Unauthorized(i16),
     /// Its objects are there, and the tickets are in the frame.
     Done {
+        /// Its topic's name.
+        topic: Arc<str>,
         /// Records with a ticket.
         records: u64,
         /// Bytes of their values.
@@ -73,6 +80,7 @@ impl Stage {
             | Self::Planned(_)
             | Self::GivenUp
             | Self::Failed(_)
+            | Self::Unauthorized(_)
             | Self::Inline(_) => 0,
         }
     }
@@ -109,6 +117,18 @@ pub(super) enum Undone {
 }
 
 impl OffloadedParts {
+    /// Lists the objects created for this request, by topic.
+    pub(crate) fn new_objects(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        self.stages.values().filter_map(|stage| match stage {
+            Stage::Done {
+                topic,
+                created: created @ 1..,
+                ..
+            } => Some((Arc::clone(topic), *created)),
+            _ => None,
+        })
+    }
+
     /// Gives back what was kept for uploads: there will be no more.
     pub(crate) fn end(&mut self) {
         self.is_over = true;
@@ -130,6 +150,9 @@ impl OffloadedParts {
         match (self.stages.get(&partition_entry), outcome) {
             (None | Some(Stage::Left | Stage::Done { .. }), outcome) => outcome,
             (Some(Stage::Forged(record, why)), _) => undone(Undone::Forged(*record, *why)),
+            (Some(Stage::Unauthorized(error_code)), _) => {
+                Outcome::Response(*error_code, UNAUTHORIZED)
+            }
             (Some(Stage::Planned(_)), outcome) if !self.is_over => outcome,
             (Some(Stage::Planned(_) | Stage::GivenUp), outcome) if outcome.is_refused() => outcome,
             (Some(Stage::Planned(_) | Stage::GivenUp), _) => undone(Undone::Failed(None)),

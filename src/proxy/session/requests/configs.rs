@@ -9,12 +9,13 @@ use bytes::Bytes;
 
 use super::{Session, Waiting};
 use crate::proxy::budget::Lease;
-use crate::proxy::governed::{self, Deciding, Decision, ReadFacts};
+use crate::proxy::governed::{self, Deciding, Decision, ReadFacts, Turn};
 use crate::proxy::in_flight::Response;
 use crate::proxy::session::Close;
 use crate::proxy::session::buffers::BUFFER_BYTES;
 use crate::wire::Malformed;
 use crate::wire::api::{self, FrameHead};
+use crate::wire::config_requests::streams::heartbeat_refusal;
 use crate::wire::config_requests::{ConfigApi, Layout};
 use crate::wire::config_response::{self, RefusedResource};
 use crate::wire::splice::Piece;
@@ -42,15 +43,29 @@ pub(crate) fn merged(
     refused: &[RefusedResource],
 ) -> Result<Bytes, Malformed> {
     match ConfigApi::of(api_key, version) {
-        Some(kind) => config_response::merge(&frame, kind, version, refused).map(Bytes::from),
-        None => Ok(frame),
+        Some(kind) if !refused.is_empty() => {
+            config_response::merge(&frame, kind, version, refused).map(Bytes::from)
+        }
+        Some(_) | None => Ok(frame),
+    }
+}
+
+/// Describes the response to a request that goes to the broker without its `refused` entries.
+fn forwarded(refused: Vec<RefusedResource>, turn: Option<Turn>) -> Response {
+    if refused.is_empty() && turn.is_none() {
+        return Response::Forwarded;
+    }
+    Response::Configs {
+        refused,
+        _turn: turn.map(Turn::until_answered),
     }
 }
 
 impl Session {
     /// The request sets configs, and something governs them. One in a version that no broker has passes.
     pub(super) fn governs(&self, head: &FrameHead) -> bool {
-        ConfigApi::of(head.api_key, head.api_version).is_some()
+        let is_heartbeat = head.api_key == api::STREAMS_GROUP_HEARTBEAT && head.api_version >= 0;
+        (is_heartbeat || ConfigApi::of(head.api_key, head.api_version).is_some())
             && self.shared.policy.load().governs_configs()
     }
 
@@ -62,10 +77,11 @@ impl Session {
         mut lease: Lease,
         facts: Option<&ReadFacts>,
     ) {
-        let Some(kind) = ConfigApi::of(head.api_key, head.api_version) else {
-            return;
+        let read = match ConfigApi::of(head.api_key, head.api_version) {
+            Some(kind) => Layout::read(&frame, kind, head.api_version),
+            None => Layout::read_streams_heartbeat(&frame, head.api_version),
         };
-        let layout = match Layout::read(&frame, kind, head.api_version) {
+        let layout = match read {
             Ok(layout) => layout,
             Err(malformed) => return self.end(Close::MalformedRequest(malformed)),
         };
@@ -85,7 +101,12 @@ impl Session {
                 }));
             }
             Deciding::Decided(decision) => {
-                self.carry_out_configs(head, frame, &layout, decision);
+                let turn = facts.and_then(ReadFacts::turn);
+                if head.api_key == api::STREAMS_GROUP_HEARTBEAT {
+                    self.carry_out_heartbeat(head, frame, &decision, turn);
+                } else {
+                    self.carry_out_configs(head, frame, &layout, decision, turn);
+                }
                 self.to_upstream.hold(lease);
             }
         }
@@ -99,16 +120,43 @@ impl Session {
         self.on_configs(head, frame, lease, Some(&facts));
     }
 
+    /// Forwards a heartbeat, or refuses all of it if the broker would create a topic that is refused.
+    fn carry_out_heartbeat(
+        &mut self,
+        head: FrameHead,
+        frame: Bytes,
+        decision: &Decision,
+        turn: Option<Turn>,
+    ) {
+        let mut refused = decision.refused.iter();
+        match refused.find(|topic| topic.error_code == governed::POLICY_VIOLATION) {
+            Some(topic) => {
+                let response = heartbeat_refusal(
+                    head.api_version,
+                    head.correlation_id,
+                    topic.error_code,
+                    &topic.message,
+                );
+                self.expect(&head, Response::Made(response.into()));
+            }
+            None => {
+                self.expect(&head, forwarded(Vec::new(), turn));
+                self.to_upstream.push(frame);
+            }
+        }
+    }
+
     fn carry_out_configs(
         &mut self,
         head: FrameHead,
         frame: Bytes,
         layout: &Layout,
         decision: Decision,
+        turn: Option<Turn>,
     ) {
         let Decision { kept, refused } = decision;
         if refused.is_empty() {
-            self.expect(&head, Response::Forwarded);
+            self.expect(&head, forwarded(refused, turn));
             self.to_upstream.push(frame);
             return;
         }
@@ -129,6 +177,6 @@ impl Session {
                 Piece::Made(bytes) => bytes,
             });
         }
-        self.expect(&head, Response::Configs(refused));
+        self.expect(&head, forwarded(refused, turn));
     }
 }

@@ -212,6 +212,10 @@ impl Session {
         };
         self.requests.is_kafka = true;
         self.requests.head_begun = None;
+        if !self.login.is_settled() && needs_login(&head, &plan) && !self.settle_login() {
+            self.requests.waiting = Some(Waiting::Login);
+            return Ok(false);
+        }
         let (is_held, budget) = (matches!(plan, FramePlan::Hold), &self.shared.budget);
         if !self.requests.may_begin(head.api_key, is_held, budget) {
             return Ok(self.requests.hold_up());
@@ -333,7 +337,10 @@ impl Session {
                 self.on_produce(pending);
                 return Ok(());
             }
-            api::CREATE_TOPICS | api::ALTER_CONFIGS | api::INCREMENTAL_ALTER_CONFIGS => {
+            api::CREATE_TOPICS
+            | api::ALTER_CONFIGS
+            | api::INCREMENTAL_ALTER_CONFIGS
+            | api::STREAMS_GROUP_HEARTBEAT => {
                 self.on_configs(pending.head, pending.frame, pending.lease, None);
                 return Ok(());
             }
@@ -392,6 +399,15 @@ impl Session {
             let connection = self.shared.metrics.client_software("", "", client_id);
             self.requests.counted = Some(connection);
         }
+    }
+}
+
+/// Returns whether sizegate may act on a request or answer it, rather than only forward it or read the client's name.
+const fn needs_login(head: &FrameHead, plan: &FramePlan) -> bool {
+    match head.api_key {
+        api::API_VERSIONS | api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE => false,
+        api::FETCH => true,
+        _ => !matches!(plan, FramePlan::Pass),
     }
 }
 

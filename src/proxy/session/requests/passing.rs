@@ -192,6 +192,7 @@ impl Session {
             in_flight: self.in_flight.len(),
         };
         let wants_response = frame.verdict.wants_response;
+        self.requests.is_unacknowledged = !wants_response;
         let sent = self
             .judge
             .commit_passing(*frame.verdict, &self.who, &arrival);

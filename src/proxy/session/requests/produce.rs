@@ -109,6 +109,7 @@ impl Session {
         } = verdict;
         sent.forget_unknown(MOST_UNKNOWN_SENT);
         let wants_response = self.judge.layout().acks != 0;
+        self.requests.is_unacknowledged = !wants_response;
         let is_refused = !refused.is_empty();
         let is_forwarded = match forward {
             Forward::Whole => {
@@ -138,7 +139,7 @@ impl Session {
             }
             // The broker, too, stores the sound partitions of an acks 0 request and then closes.
             (false, _) if is_refused => self.end_after(0, Close::RefusedWithoutResponse),
-            (false, _) => {}
+            (false, _) => self.confirm_stored(sent.all()),
         }
     }
 

@@ -14,9 +14,10 @@ use bytes::Bytes;
 use super::{Pending, Requests, Session};
 use crate::count::Count as _;
 use crate::proxy::budget::Budget;
+use crate::proxy::in_flight::Orphans;
 use crate::proxy::session::Close;
 use crate::proxy::session::buffers::BUFFER_BYTES;
-use crate::proxy::session::gather::{Gathering, gather};
+use crate::proxy::session::gather::Gathering;
 use crate::proxy::verdict::Step;
 use crate::wire::api;
 
@@ -88,6 +89,19 @@ impl Queue {
 }
 
 impl Requests {
+    /// Lists the new objects of requests that have their tickets and wait for their turn.
+    pub(in crate::proxy::session) fn queued_objects(&self) -> Orphans {
+        let ready = self
+            .queue
+            .requests
+            .iter()
+            .filter_map(|waiter| match waiter {
+                Waiter::Ready(pending) => pending.asked.offload.as_ref(),
+                Waiter::Gathering(_) => None,
+            });
+        ready.flat_map(|offload| offload.new_objects()).collect()
+    }
+
     /// A frame with this head may begin: nothing waits before it, or it may wait too. While memory is short, those that
     /// wait are enough; a frame whose memory is there already goes on.
     pub(super) fn may_begin(&self, api_key: i16, is_held: bool, budget: &Budget) -> bool {
@@ -155,8 +169,7 @@ impl Session {
                 Waiter::Ready(Box::new(pending))
             }
             step @ (Step::Ask(_) | Step::Do(_)) => {
-                let node_id = self.upstream.node_id();
-                Waiter::Gathering(gather(&self.shared, node_id, step, pending))
+                Waiter::Gathering(self.gather_permitted(step, pending))
             }
         };
         self.requests.queue.requests.insert(at, waiter);

@@ -66,6 +66,8 @@ impl Session {
         }
         let mut response = ProduceResponse::read(&frame, version)?;
         self.responses.throttle_ms = response.throttle_time_ms;
+        self.permissions
+            .note_errors(&response, version, produced.sent.all())?;
         self.explainer()
             .explain_broker_refusals(&mut response, version, produced.sent.all())?;
         response.rewrite_addresses(&self.shared.advertised)?;

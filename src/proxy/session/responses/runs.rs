@@ -71,7 +71,7 @@ impl Session {
             return Ok(None);
         }
         let most = self.responses.opaque_bytes(&self.consumer);
-        let is_short = self.shared.budget.is_short();
+        let is_short = self.shared.budget.is_short_for_responses();
         let Some(upstream) = self.upstream.stream() else {
             return Ok(None);
         };

@@ -23,7 +23,7 @@ import org.apache.kafka.streams.kstream.Produced;
 /**
  * The word count, exactly once, with a repartition topic and a change log.
  *
- * <p>{@code bootstrap= input= output= state= [lines=300] [pad=0]}. With {@code pad} each line has a
+ * <p>{@code bootstrap= input= output= state= [lines=300] [pad=0] [protocol=classic]}. With {@code pad} each line has a
  * word of so many letters beside those that count. It ends when the counts that are read back (read_committed)
  * are complete: one line with {@code counts}.
  */
@@ -54,7 +54,7 @@ public final class StreamsWordCount {
             .to(cli.get("output"), Produced.with(Serdes.String(), Serdes.Long()));
         var properties = cli.client("application.id", "words-" + UUID.randomUUID(), "processing.guarantee",
             "exactly_once_v2", "commit.interval.ms", 100, "auto.offset.reset", "earliest", "state.dir", cli.get("state"),
-            "num.stream.threads", 1, "replication.factor", 1);
+            "num.stream.threads", 1, "replication.factor", 1, "group.protocol", cli.get("protocol", "classic"));
 
         Map<String, Long> counts = new HashMap<>();
         try (KafkaStreams streams = new KafkaStreams(builder.build(), properties);

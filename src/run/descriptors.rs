@@ -1,0 +1,111 @@
+//! Raises the limit on open files, and divides it so that clients cannot take the descriptors of the admin server.
+
+/// Kept for the admin server (64 connections), the control plane, the object store, reloads and the runtimes.
+const RESERVED: usize = 192;
+/// Each worker's runtime has an epoll instance, a copy of it, a waker and a signal pipe.
+const PER_WORKER: usize = 4;
+/// One for the client and one for its broker.
+const PER_CONNECTION: usize = 2;
+/// The two ends of a pipe.
+const PER_PIPE: usize = 2;
+/// Pipes get one in this many of the descriptors that are not reserved. Without a pipe, bytes are copied.
+const PIPE_SHARE: usize = 8;
+
+/// How many connections and pipes fit within a limit.
+#[derive(Debug, PartialEq, Eq)]
+struct Allowance {
+    connections: usize,
+    pipes: usize,
+}
+
+impl Allowance {
+    fn within(limit: usize, listeners: usize, workers: usize) -> Self {
+        // A very low limit still serves some clients.
+        let reserved = RESERVED.min(limit / 2).saturating_add(listeners);
+        let reserved = reserved.saturating_add(workers.saturating_mul(PER_WORKER));
+        let free = limit.saturating_sub(reserved);
+        let for_pipes = free / PIPE_SHARE;
+        Self {
+            connections: (free.saturating_sub(for_pipes) / PER_CONNECTION).max(1),
+            pipes: for_pipes / PER_PIPE,
+        }
+    }
+}
+
+/// Returns how many of `max_connections` fit within `limit`, and limits pipes to their share.
+pub(super) fn fit_connections(
+    limit: Option<usize>,
+    max_connections: usize,
+    listeners: usize,
+    workers: usize,
+) -> usize {
+    let Some(limit) = limit else {
+        return max_connections;
+    };
+    let allowance = Allowance::within(limit, listeners, workers);
+    crate::net::limit_pipes(allowance.pipes);
+    if allowance.connections < max_connections {
+        tracing::warn!(
+            open_files = limit,
+            max_connections,
+            effective_max_connections = allowance.connections,
+            "the limit on open files is too low for listener.max_connections, so fewer connections are accepted; \
+             raise the hard limit (ulimit -Hn, or LimitNOFILE in systemd)"
+        );
+    }
+    allowance.connections.min(max_connections)
+}
+
+/// Raises the soft limit on open files to the hard limit, and returns the limit in force; `None` is unlimited.
+#[cfg(target_os = "linux")]
+pub(super) fn raise_limit() -> Option<usize> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let before = getrlimit(Resource::Nofile);
+    if before.current != before.maximum {
+        let raised = Rlimit {
+            current: before.maximum,
+            ..before
+        };
+        match setrlimit(Resource::Nofile, raised) {
+            Ok(()) => tracing::info!(
+                from = before.current,
+                to = raised.current,
+                "raised the limit on open files"
+            ),
+            Err(error) => tracing::warn!(%error, "the limit on open files could not be raised"),
+        }
+    }
+    usize::try_from(getrlimit(Resource::Nofile).current?).ok()
+}
+
+/// Returns `None`: the limit is read on Linux only.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn raise_limit() -> Option<usize> {
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_and_pipes_leave_the_reserve_free() {
+        for limit in [512, 1024, 4096, 65_536, 1 << 30] {
+            let Allowance { connections, pipes } = Allowance::within(limit, 11, 2);
+            let used = 2 * connections + 2 * pipes + 11 + 8;
+            assert!((192..196).contains(&(limit - used)), "{limit}: {used}");
+        }
+    }
+
+    #[test]
+    fn a_tiny_limit_still_allows_a_connection() {
+        assert_eq!(
+            Allowance::within(16, 11, 2),
+            Allowance {
+                connections: 1,
+                pipes: 0
+            }
+        );
+    }
+}

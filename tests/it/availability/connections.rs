@@ -1,0 +1,240 @@
+//! Clients that are many, idle, deaf, or behind a load balancer that speaks the PROXY protocol.
+
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+use kafka_protocol::messages::{ApiKey, ListGroupsRequest};
+
+use super::PATIENCE;
+use crate::support::certs::Certs;
+use crate::support::client::{frame, produce_request};
+use crate::support::process::{Supervised, new_dir};
+use crate::support::scripted::{Broker, Step};
+use crate::support::sizegate::Metrics;
+use crate::support::{
+    Connection, Inside, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, at_last, batch,
+    batch_of_bytes, eventually, http, ports,
+};
+
+const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
+
+/// Starts a proxy under these limits on open files; returns it with its client and admin addresses.
+fn with_open_files(broker: &Broker, soft: u32, hard: u32) -> (Supervised, SocketAddr, SocketAddr) {
+    let (dir, port) = (new_dir("limited"), ports::free_ports(3));
+    let [clients, admin] = [port, port + 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let config = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\nadmin: {{bind: '{admin}'}}\n\
+         listener: {{bind: '{clients}', node_ports: {{first: {}, node_ids: [1]}}}}\n",
+        broker.bootstrap(),
+        port + 1
+    );
+    std::fs::write(dir.join("sizegate.yaml"), config).unwrap();
+    let program =
+        std::env::var_os("SIZEGATE_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_sizegate").into());
+    let mut command = Command::new("bash");
+    command.arg("-c").arg(format!(
+        "ulimit -Sn {soft} && ulimit -Hn {hard} && exec \"$0\" run --config \"$1\""
+    ));
+    command.arg(program).arg(dir.join("sizegate.yaml"));
+    let process = Supervised::spawn(&command, &dir);
+    eventually(PATIENCE, "ready", || {
+        matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
+    });
+    (process, clients, admin)
+}
+
+/// Connects `count` clients, and returns those that the broker answered.
+fn served_of(count: usize, address: SocketAddr) -> Vec<Connection> {
+    let served = (0..count).filter_map(|_| {
+        let mut connection = Connection::open(address);
+        connection.send(&kafka_protocol::messages::ApiVersionsRequest::default(), 0);
+        match connection.read_frame() {
+            Ok(_) => Some(connection),
+            Err(end) => {
+                assert_eq!(
+                    end,
+                    crate::support::ErrorKind::Closed,
+                    "a client is left waiting"
+                );
+                None
+            }
+        }
+    });
+    served.collect()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_soft_limit_on_open_files_is_raised() {
+    let broker = Broker::sound(&TOPICS);
+    let (_process, clients, _) = with_open_files(&broker, 64, 1024);
+    assert_eq!(served_of(60, clients).len(), 60);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn connections_are_capped_to_the_hard_limit_and_the_admin_server_still_answers() {
+    let broker = Broker::sound(&TOPICS);
+    let (process, clients, admin) = with_open_files(&broker, 200, 200);
+    let served = served_of(120, clients);
+    let log = process.stdout() + &process.stderr();
+    assert!(
+        log.contains(&format!("effective_max_connections={}", served.len())),
+        "{}: {log}",
+        served.len()
+    );
+    assert_eq!(http::get(admin, "/livez").unwrap().0, 200);
+    let metrics = Metrics::parse(&http::get(admin, "/metrics").unwrap().1);
+    let refused = metrics.sum("connections_closed_total", &[("reason", "too_many")]);
+    assert_eq!(refused as usize, 120 - served.len());
+}
+
+/// Sends an oversized record with acks=0, then small ones without ever reading, as kafka-go does. Returns how many of
+/// those were written without an error.
+fn written_after_refusal(address: &str, oversized: &Part) -> usize {
+    let mut connection = Connection::open(address);
+    connection.api_versions("raw", "1");
+    connection.send_produce(9, 0, std::slice::from_ref(oversized));
+    assert!(connection.is_closed_within(PATIENCE));
+    let small = Part::new(&oversized.topic, batch([Record::value("x")]).build());
+    let request = frame(&produce_request(None, 0, &[small]), 9, 9, None);
+    let written = (0..50).take_while(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        connection.stream().write_all(&request).is_ok()
+    });
+    written.count()
+}
+
+#[test]
+fn a_producer_without_acks_loses_no_more_records_than_with_the_broker_alone() {
+    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let topic = kafka.topic("unacked", 1, &[("max.message.bytes", "1000")]);
+    let oversized = Part::new(&topic, batch_of_bytes(2000).build());
+    let direct = written_after_refusal(&kafka.bootstrap(), &oversized);
+    // sizegate refuses the batch in one mode, and leaves that to the broker in the other.
+    for mode in ["enforce", "observe"] {
+        let sizegate = Sizegate::start(kafka, &format!("mode: {mode}"));
+        at_last(
+            || match written_after_refusal(&sizegate.node(1), &oversized) {
+                lost if lost <= direct => Ok(()),
+                lost => Err(format!("{mode}: {lost} lost, directly {direct}")),
+            },
+        );
+    }
+}
+
+#[test]
+fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
+    const BUDGET: usize = 8 << 20;
+    const DEAF_CLIENTS: usize = 24;
+    let broker = Broker::start(&TOPICS, |request, _| {
+        (request.api_key == ApiKey::ListGroups as i16).then(|| {
+            // More than the sockets between the proxy and the client hold.
+            let mut response = vec![0; 6 << 20];
+            let length = response.len() as u32 - 4;
+            response[..4].copy_from_slice(&length.to_be_bytes());
+            response[4..8].copy_from_slice(&request.correlation_id.to_be_bytes());
+            vec![Step::Send(response)]
+        })
+    });
+    let yaml = "memory: {budget: 8MiB}\nlimits: {record_bytes: 1000000}";
+    let proxy = Inside::start(&broker, &["frame_bytes: 2MiB"], yaml);
+    let deaf: Vec<Connection> = (0..DEAF_CLIENTS)
+        .map(|_| {
+            let mut connection = proxy.connect();
+            connection.send(&ListGroupsRequest::default(), 0);
+            connection
+        })
+        .collect();
+    let budget = &proxy.shared.budget;
+    eventually(PATIENCE, "responses pile up", || {
+        (budget.held_bytes() >= BUDGET / 2).then_some(())
+    });
+
+    // The first frame of a size is always admitted, so one that never completes takes that place.
+    let records = batch([Record::of_a(600_000), Record::of_a(600_000)]).build();
+    let part = [Part::new(&broker.topic("orders"), records)];
+    let mut slow = proxy.connect();
+    slow.send_bytes(&frame(&produce_request(None, 1, &part), 9, 1, None)[..100_000]);
+    for _ in 0..10 {
+        assert_eq!(proxy.connect().produce(9, 1, &part)[0].code, 0);
+    }
+    assert_eq!(proxy.metric("memory_waits_total", &[]), 0.0);
+    drop((deaf, slow));
+    proxy.wait_until_nothing_is_held();
+}
+
+/// Returns the seconds until the kernel's next keepalive probe on the socket with these ports, if it has that timer.
+#[cfg(target_os = "linux")]
+fn keepalive_seconds(local_port: u16, remote_port: u16) -> Option<u64> {
+    let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let mut rows = sockets
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let has = |address: &str, port: u16| address.ends_with(&format!(":{port:04X}"));
+    let row = rows.find(|row| has(row[1], local_port) && has(row[2], remote_port))?;
+    // Timer 2 is keepalive; its time is in hundredths of a second (proc_net_tcp in the kernel's documentation).
+    Some(u64::from_str_radix(row[5].strip_prefix("02:")?, 16).unwrap() / 100)
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn both_sides_of_an_idle_connection_are_kept_alive() {
+    let broker = Broker::sound(&TOPICS);
+    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let mut connection = Connection::open(sizegate.node(1));
+    connection.api_versions("raw", "1");
+    let client: &TcpStream = connection.stream();
+    let upstream = broker.peers()[broker.received()[0].connection];
+    for (local, remote) in [
+        (client.peer_addr().unwrap(), client.local_addr().unwrap()),
+        (upstream, broker.cluster.address),
+    ] {
+        let seconds = eventually(PATIENCE, "a keepalive timer", || {
+            keepalive_seconds(local.port(), remote.port())
+        });
+        assert!(
+            seconds < 240,
+            "Azure drops the connection before the probe in {seconds} s"
+        );
+    }
+}
+
+#[test]
+fn the_log_names_the_proxy_protocol_on_plain_and_tls_listeners() {
+    let (broker, dir) = (Broker::sound(&TOPICS), tempfile::tempdir().unwrap());
+    let certs = Certs::make(&dir.path().join("certs"));
+    let tls = format!(
+        "tls: {{cert_file: {}, key_file: {}}}",
+        certs.cert("server").display(),
+        certs.key("server").display()
+    );
+    let version_1 = b"PROXY TCP4 127.0.0.1 127.0.0.1 40000 9092\r\n".as_slice();
+    let version_2 = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0".as_slice();
+    for (listener, header) in [
+        ("", version_1),
+        ("", version_2),
+        (&tls, version_1),
+        (&tls, version_2),
+    ] {
+        let sizegate = Sizegate::before(&broker.bootstrap())
+            .listener(listener)
+            .start();
+        Connection::open(sizegate.bootstrap()).send_bytes(header);
+        let line = sizegate.log_line(&["connection closed"]);
+        assert!(line.contains("PROXY protocol header"), "{line}");
+    }
+}
+
+#[test]
+fn the_start_up_line_has_the_admin_address() {
+    let broker = Broker::sound(&TOPICS);
+    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let line = sizegate.log_line(&["sizegate is listening"]);
+    assert!(
+        line.contains(&format!(" admin={}", sizegate.admin())),
+        "{line}"
+    );
+}
