@@ -131,6 +131,20 @@ impl Producer {
         self.offer(record)?.wait().await
     }
 
+    /// Like [`Producer::write`], but writes to this partition whatever the record's key is.
+    ///
+    /// # Errors
+    /// As [`Producer::write`].
+    pub(crate) async fn write_to(
+        &self,
+        partition: i32,
+        record: NewRecord,
+    ) -> Result<Written, NotWritten> {
+        let (reply, outcome) = oneshot::channel();
+        self.enqueue(record, Some(partition), |ended| drop(reply.send(ended)))?;
+        PendingWrite(outcome).wait().await
+    }
+
     /// Accepts a record or refuses it, at once. Dropping what comes back does not call the record back.
     ///
     /// # Errors
@@ -151,6 +165,15 @@ impl Producer {
         record: NewRecord,
         then: impl FnOnce(Result<Written, NotWritten>) + Send + Sync + 'static,
     ) -> Result<(), NotWritten> {
+        self.enqueue(record, None, then)
+    }
+
+    fn enqueue(
+        &self,
+        record: NewRecord,
+        partition: Option<i32>,
+        then: impl FnOnce(Result<Written, NotWritten>) + Send + Sync + 'static,
+    ) -> Result<(), NotWritten> {
         // A record larger than all of the room takes all of it.
         let bytes = u32::try_from(record.room_bytes())
             .unwrap_or(u32::MAX)
@@ -160,6 +183,7 @@ impl Producer {
             .map_err(|_| NotWritten::NoRoom)?;
         let pending = QueuedRecord {
             record,
+            partition,
             deadline: deadline_in(DELIVERY),
             then: Some(Box::new(then)),
             _room: room,
@@ -183,6 +207,8 @@ type Then = Box<dyn FnOnce(Result<Written, NotWritten>) + Send + Sync>;
 /// A record that waits for its outcome; dropped without one, that is [`NotWritten::Ended`].
 pub(super) struct QueuedRecord {
     record: NewRecord,
+    /// Overrides the choice of the partition by key.
+    partition: Option<i32>,
     deadline: Instant,
     then: Option<Then>,
     _room: OwnedSemaphorePermit,

@@ -35,9 +35,9 @@ Examples:
   sizegate claim redrive scans --config sizegate.yaml
   sizegate claim redrive scans --apply --config sizegate.yaml
 
-Without --apply it only says what it would do. A record comes back at the end of its topic, with its key,
-its headers and a new timestamp; groups that had its original before get it a second time. The partition
-follows from the key. What was brought back before is left out: the topic is read for that.
+Without --apply it only says what it would do. A record comes back at the end of its original
+partition, with its key, its headers and a new timestamp; groups that had its original before get it a
+second time. What was brought back before is left out: the topic is read for that.
 
 Exit codes: 0 nothing is left to do, 1 something cannot be brought back (or would be, without --apply),
 2 could not do it, 64 bad config or usage.")]
@@ -99,8 +99,8 @@ async fn redrive(
     let (mut all, _) = fallen::read(topic, context, cluster, commands, &mut progress).await?;
     // In the order in which they were: what is missing falls later than what is corrupt.
     all.sort_by(|a, b| a.original.cmp(&b.original));
-    let before = match all.is_empty() {
-        true => HashSet::new(),
+    let (before, partitions) = match all.is_empty() {
+        true => (HashSet::new(), Vec::new()),
         false => redriven(topic, cluster, commands, &mut progress).await?,
     };
     let mut fates = Vec::new();
@@ -109,8 +109,12 @@ async fn redrive(
         let place = from(&fallen);
         // One record may lie there twice.
         let is_before = before.contains(&place) || !begun.insert(place);
+        let (_, partition, _) = fallen.original;
         let fate = match is_before {
             true => Redriven::Before,
+            false if !partitions.contains(&partition) => Redriven::Not(format!(
+                "topic {topic} has no partition {partition} any more"
+            )),
             false => one(args, context, &fallen, producer).await?,
         };
         progress.say(|| counted(fates.len() as u64, "record"));
@@ -125,13 +129,13 @@ fn from(fallen: &Fallen) -> String {
     format!("{topic}/{partition}/{offset}")
 }
 
-/// Where the records were that have come back to a topic.
+/// Returns where the records were that have come back to a topic, and the topic's partitions.
 async fn redriven(
     topic: &str,
     cluster: &Cluster,
     commands: &Commands,
     progress: &mut ProgressLine,
-) -> Result<HashSet<String>, String> {
+) -> Result<(HashSet<String>, Vec<i32>), String> {
     let told = |error| read_error(&error, commands);
     let mut reader = cluster.reader(topic).await.map_err(told)?;
     let mut decoders = Decoders::new();
@@ -158,7 +162,7 @@ async fn redriven(
             });
         }
     }
-    Ok(found)
+    Ok((found, reader.partitions()))
 }
 
 fn places(batch: &OpenBatch, found: &mut HashSet<String>) {
@@ -197,12 +201,16 @@ async fn one(
     renew(context, ticket, place).await?;
     let mut headers = fallen.headers.clone();
     headers.push((FROM.to_owned(), Some(Bytes::from(from(fallen)))));
-    let written = producer.write(NewRecord {
-        topic: args.topic.as_str().into(),
-        key: fallen.key.clone(),
-        value: Some(fallen.value.clone()),
-        headers,
-    });
+    let (_, partition, _) = fallen.original;
+    let written = producer.write_to(
+        partition,
+        NewRecord {
+            topic: args.topic.as_str().into(),
+            key: fallen.key.clone(),
+            value: Some(fallen.value.clone()),
+            headers,
+        },
+    );
     written
         .await
         .map_err(|error| format!("{}: {error}", args.topic))?;

@@ -52,7 +52,9 @@ pub(super) async fn serve(
                 Some(key) => partitioner::of_key(key, partitions),
                 None => turn.checked_rem(partitions).unwrap_or(0),
             };
-            let index = i32::try_from(index).unwrap_or(0);
+            let index = pending
+                .partition
+                .unwrap_or_else(|| i32::try_from(index).unwrap_or(0));
             let lane = lanes.entry(index).or_insert_with(|| {
                 let (lane, records) = mpsc::unbounded_channel();
                 tasks.spawn(partition::serve(Arc::clone(&directory), index, records));
