@@ -31,6 +31,7 @@ mod store;
 mod ticket;
 mod transport;
 mod trash;
+mod trial;
 mod values;
 
 pub use capacity::{Capacity, Costs, Prices, Rates};

@@ -16,6 +16,7 @@ mod triage;
 use serde::{Deserialize, Serialize};
 
 pub use checks::{Check, CheckOutcome, Party};
+pub(crate) use consumer::LIBRDKAFKA_RECEIVE_BYTES;
 pub use limits::{Candidate, GateLimit, Role};
 pub use record::EstimatedRecord;
 pub use triage::{Advice, State};

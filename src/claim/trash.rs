@@ -140,7 +140,7 @@ impl Store {
     }
 
     /// Copies an object; the copy is as young as any that is written now. `false`: there is nothing to copy.
-    async fn copy(&self, from: &ObjectKey, to: &ObjectKey) -> Result<bool, Failure> {
+    pub(crate) async fn copy(&self, from: &ObjectKey, to: &ObjectKey) -> Result<bool, Failure> {
         let (source, target) = (self.path(from.key()), self.path(to.key()));
         let copied = self
             .patience

@@ -1,10 +1,12 @@
 //! `sizegate claim …`: looks at the claim check from outside: its store, its tickets, what it costs. A file per command.
 //!
 //! Invariant: nothing here changes a topic or an object, but `redrive --apply` and `gc --apply`, which say so; `doctor`
-//! writes one object of its own and takes it away again.
+//! writes trial objects and deletes them again.
 
+mod audit;
 mod capacity;
 mod doctor;
+mod doubt;
 mod fallen;
 mod gc;
 mod orphans;
@@ -12,6 +14,8 @@ mod progress;
 mod redrive;
 mod references;
 mod retention;
+mod samples;
+mod sources;
 mod tickets;
 mod verify;
 
@@ -26,6 +30,8 @@ use crate::claim::{Keys, Namespace, Store};
 use crate::cluster::{Cluster, ReadError, TopicReader};
 use crate::config::{ClaimCheck, Config};
 use crate::findings::Commands;
+
+pub(super) use audit::audit;
 
 /// Arguments of `claim`.
 #[derive(Debug, Args)]
@@ -118,6 +124,14 @@ impl ClaimContext<'_> {
             cluster.ok_or("the cluster does not tell its id, which objects' keys begin with")?;
         Ok(Namespace::new(&self.claim.store.to_string(), cluster))
     }
+}
+
+/// Asks the cluster for its id and returns its namespace in a store.
+async fn cluster_namespace(store: &str, cluster: &Cluster) -> Result<Namespace, String> {
+    let id = cluster.read_cluster_id().await;
+    let id = id.map_err(|error| format!("the cluster could not be read: {error}"))?;
+    let id = id.ok_or("the cluster does not tell its id, which objects' keys begin with")?;
+    Ok(Namespace::new(store, &id))
 }
 
 /// Reads the configuration, opens the store, asks, and prints.

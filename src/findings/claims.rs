@@ -1,6 +1,9 @@
 //! Topics whose values are offloaded, and the topics that their tickets come into: how long each keeps a ticket, and
 //! what does not go together. Pure.
 
+pub(crate) mod keys;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +59,48 @@ impl Holder<'_> {
     }
 }
 
+/// The default of `claim_check.fallback.topic`, without the topic's name.
+pub(crate) const DEFAULT_FALLBACK_SUFFIX: &str = ".claim.missing";
+
+/// Returns the names that a topic's fallback topic has now or had by default.
+pub(crate) fn fallback_names(claim: &ClaimCheck, topic: &str) -> BTreeSet<String> {
+    [
+        claim.fallback_of(topic),
+        format!("{topic}{DEFAULT_FALLBACK_SUFFIX}"),
+    ]
+    .into()
+}
+
+/// Returns the settings of the rule that offloads a topic or, with `action: redeem`, only redeems it.
+pub(crate) fn redeem_settings<'a>(
+    comparison: &'a Comparison<'_>,
+    topic: &str,
+) -> Option<&'a Offload> {
+    let policy = &comparison.policy;
+    policy.may_offload(topic).or_else(|| {
+        let fallback = &comparison.config.claim_check.as_ref()?.fallback.topic;
+        let is_fallback = match fallback.split_once("{topic}") {
+            Some((before, after)) => topic.starts_with(before) && topic.ends_with(after),
+            None => topic == fallback,
+        };
+        if is_fallback || topic.starts_with("__") {
+            return None;
+        }
+        let mut rules = policy
+            .rules_for_some_clients(topic)
+            .chain(policy.rule_for(topic));
+        rules.find_map(|rule| rule.offload.as_ref())
+    })
+}
+
+/// Advises how to stop offloading a topic without stranding the tickets in it.
+fn stop_offloading(topic: &str) -> String {
+    format!(
+        "stop offloading {topic}: give it a rule with `action: redeem`, and produce its large values again before \
+         claim_check.retention ends if they must outlast it"
+    )
+}
+
 /// Every topic that may hold tickets, with a consumer that is `lag` late at most.
 pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<'a>> {
     let Some(claim) = &comparison.config.claim_check else {
@@ -63,7 +108,7 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<
     };
     let mut holders = Vec::new();
     for facts in &comparison.facts.topics {
-        let Some(offload) = comparison.policy.may_offload(&facts.name) else {
+        let Some(offload) = redeem_settings(comparison, &facts.name) else {
             continue;
         };
         let mut push = |name: &str, role: Role| {
@@ -109,11 +154,16 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     };
     let held = holders(comparison, Duration::ZERO);
     for holder in &held {
+        // No retention covers a topic that keeps records indefinitely. The fix for that is to stop offloading it.
+        let is_offloaded = comparison.policy.may_offload(holder.topic).is_some();
         if holder.is_compacted() {
-            found.push(compacted(comparison, holder));
-            found.extend(left_out(claim, holder));
+            if is_offloaded || holder.role == Role::Fallback {
+                found.push(compacted(comparison, holder));
+                found.extend(left_out(claim, holder));
+            }
         } else if let Some(need) = holder.need
             && need.cover() == Cover::Short
+            && (is_offloaded || need.needed.is_some())
         {
             found.push(short(claim, holder, &need));
         }
@@ -158,13 +208,13 @@ fn left_out(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
             holder.holder
         ),
         fix: format!(
-            "claim_check: {{fallback: {{{}}}}} (or pass), or take {} out of the rule that offloads it",
+            "claim_check: {{fallback: {{{}}}}} (or pass), or {}",
             falls
                 .iter()
                 .map(|key| format!("{key}: hold"))
                 .collect::<Vec<_>>()
                 .join(", "),
-            holder.topic
+            stop_offloading(holder.topic)
         ),
         also: None,
     })
@@ -176,7 +226,7 @@ fn fallbacks(comparison: &Comparison<'_>, claim: &ClaimCheck, held: &[Holder<'_>
     let own = held.iter().filter(|holder| holder.role == Role::Own);
     own.filter_map(|holder| {
         let topic = holder.topic;
-        let offload = comparison.policy.may_offload(topic)?;
+        let offload = redeem_settings(comparison, topic)?;
         let fallback = claim.fallback_of(topic);
         let is_needed = offload.redeem != Redeem::Nobody && !falls.is_empty();
         if !is_needed || comparison.topic(&fallback).is_some() {
@@ -230,7 +280,11 @@ fn compacted(comparison: &Comparison<'_>, holder: &Holder<'_>) -> Finding {
         )],
         why,
         fix: match holder.role {
-            Role::Own => format!("Take {} out of the rule that offloads it", holder.topic),
+            Role::Own => format!(
+                "Take `compact` out of the cleanup.policy of {}, or {}",
+                holder.topic,
+                stop_offloading(holder.topic)
+            ),
             _ => comparison.commands().set_cleanup(&holder.holder, "delete"),
         },
         also: None,
@@ -274,8 +328,9 @@ fn short(claim: &ClaimCheck, holder: &Holder<'_>, need: &Need) -> Finding {
                 holder.holder, holder.topic
             ),
             format!(
-                "Give {} a retention.ms, or take {} out of the rule that offloads it",
-                holder.holder, holder.topic
+                "Give {} a retention.ms, or {}",
+                holder.holder,
+                stop_offloading(holder.topic)
             ),
         ),
     };

@@ -372,7 +372,19 @@ fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
         assert_eq!(
             names,
             [
-                "topics", "keys", "write", "read", "again", "missing", "clock", "list", "delete"
+                "topics",
+                "keys",
+                "tickets",
+                "write",
+                "read",
+                "again",
+                "renew",
+                "missing",
+                "clock",
+                "list",
+                "copy",
+                "delete",
+                "versioning"
             ],
             "{server:?}"
         );

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::{FailOn, Format};
+use crate::cli::claim::audit;
 use crate::cli::{FAILED, FINDINGS, FINE, print, with_cluster};
 use crate::cluster::{Cluster, Wanted};
 use crate::config::{Config, Ignore, TopicPattern};
@@ -25,15 +26,17 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
     let found = with_cluster(config, async |cluster: &Cluster, commands: &Commands| {
         let survey = cluster.survey(Wanted::All(&names), commands).await;
         let facts = survey.map_err(|error| error.to_string())?;
-        Ok((facts, cluster.survey_access().await))
-    });
-    let found = found.and_then(|(facts, access)| {
         let comparison = Comparison::new(config, &facts)?;
-        let mut findings = find_with_access(&comparison, &access);
+        let mut findings = find_with_access(&comparison, &cluster.survey_access().await);
+        let tickets = audit(&comparison, cluster).await;
+        findings.extend(tickets.findings);
+        findings.sort_by_key(|finding| (finding.severity, finding.rule));
         let ignored = acknowledge(&mut findings, &config.ignore);
-        Ok((findings, ignored, facts))
+        let mut advice = advice(config, &ignored);
+        advice.extend(tickets.notes);
+        Ok((findings, ignored, advice, facts))
     });
-    let (findings, ignored, facts) = match found {
+    let (findings, ignored, advice, facts) = match found {
         Ok(found) => found,
         Err(error) => {
             let text = format!("the cluster could not be read: {error}");
@@ -57,9 +60,9 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         FINE
     };
     match output {
-        Format::Table => print(&text(config, &facts, &findings, &ignored)),
+        Format::Table => print(&text(&advice, &facts, &findings, &ignored)),
         Format::Json => {
-            let found = as_json(config, &facts, &findings, &ignored, exit);
+            let found = as_json(&advice, &facts, &findings, &ignored, exit);
             print(&format!("{found:#}\n"));
         }
     }
@@ -85,7 +88,7 @@ fn names(config: &Config) -> Vec<String> {
 }
 
 fn as_json(
-    config: &Config,
+    advice: &[String],
     facts: &ClusterFacts,
     findings: &[Finding],
     ignored: &[Acknowledged],
@@ -95,7 +98,7 @@ fn as_json(
     json!({
         "ok": exit == FINE,
         "mistakes": [],
-        "advice": advice(config, ignored),
+        "advice": advice,
         "cluster": {"brokers": brokers, "topics": facts.topics.len()},
         "findings": findings,
         "ignored": ignored,
@@ -131,7 +134,7 @@ fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
 }
 
 fn text(
-    config: &Config,
+    advice: &[String],
     facts: &ClusterFacts,
     findings: &[Finding],
     ignored: &[Acknowledged],
@@ -150,7 +153,7 @@ fn text(
             finding.rule
         );
     }
-    for advice in advice(config, ignored) {
+    for advice in advice {
         let _ = writeln!(text, "advice: {advice}\n");
     }
     for Unseen { what, grant } in &facts.unseen {

@@ -4,10 +4,10 @@
 //! ticket is given unless it is written again (`renew_after`), and `grace` more: whoever found it young enough had their
 //! ticket appended before the topics were read to their ends; whoever finds it now writes it again, and what was written
 //! again stays. Between the last look and the move lie moments: what is named after all is read from the trash, and comes
-//! back by the next run, which removes nothing from the trash that a ticket names. Where a batch cannot be read, or a
-//! topic was not, nothing goes.
+//! back by the next run, which removes nothing from the trash that a ticket names. If a batch cannot be read or there is
+//! any other doubt, nothing is trashed or removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -17,11 +17,13 @@ use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::doubt::{Doubt, describe};
 use super::progress::ProgressLine;
 use super::references::{Names, References};
+use super::sources::{Extent, Selection};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
-use crate::claim::{Failure, Listed, Moved, Namespace, ObjectKey};
+use crate::claim::{Failure, Listed, Moved, ObjectKey};
 use crate::config::duration;
 use crate::text::{counted, grouped, row, table};
 
@@ -48,8 +50,10 @@ that is less) and claim_check.grace. It is removed from the trash when it has la
 --trash-for. Until then it is still found by whoever has a ticket for it, and what a ticket names is
 put back by the next run. Producers and consumers may go on meanwhile.
 
-Tickets are looked for in every topic that is offloaded, its fallback topic, its retry and dead-letter
-topics, and those named by --also. Objects of topics that were not read are left alone.
+Tickets are read from every topic that is named or that a rule offloads or redeems, its fallback, retry
+and dead-letter topics, and those named by --also. Objects of other topics are left alone. Nothing is
+trashed or removed, and the exit code is 2, if one of these topics is hidden or unreadable, if tickets
+name another store, or if the store is empty.
 
 Exit codes: 0 nothing is left to do, 1 something would be done (without --apply), 2 could not do it
 (or not for all), 64 bad config or usage.")]
@@ -69,7 +73,7 @@ pub struct GcArgs {
     /// Put everything back that lies in the trash, and do nothing else
     #[arg(long, conflicts_with_all = ["trash_for", "gone_topics"])]
     pub restore: bool,
-    /// Also objects of topics that the cluster does not show: make sure that the credentials may see all of them
+    /// Also collect the objects of topics that the broker confirms no longer exist
     #[arg(long)]
     pub gone_topics: bool,
     /// What every command takes.
@@ -115,8 +119,16 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let began = SystemTime::now();
         let mut progress = ProgressLine::new();
-        let asked = (&*args.topics, &*args.also);
-        let read = References::read(asked, context, cluster, commands, &mut progress).await?;
+        let selection = Selection {
+            topics: &args.topics,
+            also: &args.also,
+            extent: if args.gone_topics {
+                Extent::Deleted
+            } else {
+                Extent::Named
+            },
+        };
+        let read = References::read(selection, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
         let mut plan = GcPlan {
             args,
@@ -134,7 +146,15 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             plan.note(object);
             progress.say(|| format!("{key}: {} to be moved", grouped(plan.steps.len() as u64)));
         };
-        read.list(&args.topics, context, note).await?;
+        let mut doubts = read.list(&args.topics, context, note).await?;
+        if args.restore {
+            // Restoring is safe whatever the tickets say.
+            doubts.retain(|doubt| matches!(doubt, Doubt::EmptyStore { .. }));
+        }
+        if !doubts.is_empty() {
+            plan.keep_everything();
+        }
+        plan.spare_replaced_copies();
         let GcPlan {
             mut of,
             steps,
@@ -151,7 +171,12 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             }
         };
         drop(progress);
+        let doubts = describe(&doubts);
+        for doubt in &doubts {
+            eprintln!("sizegate: {doubt}");
+        }
         let found = GcReport {
+            doubts,
             of,
             unreadable: read.tickets.unreadable_batches,
             read: read.topics,
@@ -177,18 +202,40 @@ struct GcPlan<'a> {
 }
 
 impl GcPlan<'_> {
+    /// Drops the removal of an old copy in the trash that this run replaces. Steps run concurrently, so the removal
+    /// could hit the new copy.
+    fn spare_replaced_copies(&mut self) {
+        let trashed = self
+            .steps
+            .iter()
+            .filter(|planned| planned.step == GcAction::IntoTrash);
+        let trashed: HashSet<ObjectKey> = trashed.map(|planned| planned.place.clone()).collect();
+        self.steps.retain(|planned| {
+            planned.step != GcAction::Remove || !trashed.contains(&planned.place)
+        });
+    }
+
+    /// Drops every step that would trash or remove an object.
+    fn keep_everything(&mut self) {
+        for planned in self
+            .steps
+            .extract_if(.., |planned| planned.step != GcAction::Restore)
+        {
+            if planned.step == GcAction::IntoTrash {
+                let of = self.of.entry(planned.topic).or_default();
+                of.left = of.left.saturating_add(1);
+            }
+        }
+        self.is_full = self.steps.len() >= MOST_STEPS;
+    }
+
     fn note(&mut self, object: Listed) {
         let Some(own) = self.read.namespace.own_key(&object.key) else {
-            if !Namespace::is_trial(&object.key) {
-                self.foreign = self.foreign.saturating_add(1);
-            }
+            self.foreign = self.foreign.saturating_add(1);
             return;
         };
         let topic = self.names.of(own.place.key());
-        let is_read = match self.names.known(own.place.key()) {
-            Some(topic) => self.read.topics.contains(topic),
-            None => self.args.gone_topics,
-        };
+        let is_read = self.read.covers(own.place.key());
         let is_named = self.read.tickets.name(own.place.key());
         let age = self
             .began
@@ -300,6 +347,8 @@ async fn one(context: &ClaimContext<'_>, planned: &Planned) -> Result<Moved, Fai
 }
 
 struct GcReport {
+    /// Why nothing was trashed or removed.
+    doubts: Vec<String>,
     of: BTreeMap<String, OfTopic>,
     read: BTreeSet<String>,
     unreadable: u64,
@@ -334,10 +383,14 @@ impl GcReport {
                 "tickets_read_from": self.read,
                 "unreadable_batches": self.unreadable,
                 "foreign_objects": self.foreign,
+                "doubts": self.doubts,
                 "more_is_left": self.is_full,
                 "failures": failures.collect::<Vec<Value>>(),
             }),
-            exit: worst(is_left, self.unreadable > 0 || !self.failures.is_empty()),
+            exit: worst(
+                is_left,
+                self.unreadable > 0 || !self.doubts.is_empty() || !self.failures.is_empty(),
+            ),
         }
     }
 
@@ -387,6 +440,8 @@ impl GcReport {
                 "{} could not be read: what is named there is not known, so nothing goes.",
                 counted(self.unreadable, "batch")
             ));
+        } else if !self.doubts.is_empty() {
+            say("Nothing is trashed or removed, because it is uncertain which objects are still needed.".to_owned());
         } else if left > 0 && !args.restore {
             say(format!(
                 "{} left alone, because the tickets of their topics were not read: name these topics, or --gone-topics.",

@@ -10,11 +10,13 @@ use std::time::SystemTime;
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::doubt::describe;
 use super::progress::ProgressLine;
 use super::references::{Names, References};
+use super::sources::{Extent, Selection};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
-use crate::claim::{Listed, Namespace};
+use crate::claim::Listed;
 use crate::text::{counted, grouped, rfc3339, row, table};
 
 /// Keys that are kept as examples, of each topic; and shown in a table.
@@ -30,9 +32,9 @@ Examples:
 
 An object without a ticket is left by a Produce that failed after its upload, or its ticket has gone
 with its record. Objects older than claim_check.retention are counted apart: they are the lifecycle's.
-Tickets are looked for in every topic that is offloaded, its fallback topic, its retry and dead-letter
-topics, and those named by --also. Objects younger than claim_check.grace are left out, and so is what
-lies in the trash. `claim gc` is rid of them.
+Tickets are read from every topic that has objects, its fallback, retry and dead-letter topics, and
+those named by --also. If one of them cannot be read, no orphans are reported. Objects younger than
+claim_check.grace and objects in the trash are left out. `claim gc` removes orphans.
 
 Exit codes: 0 none, 1 there are some, 2 could not do it (or not for all), 64 bad config or usage.")]
 pub struct OrphansArgs {
@@ -64,8 +66,12 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let began = SystemTime::now();
         let mut progress = ProgressLine::new();
-        let asked = (&*args.topics, &*args.also);
-        let read = References::read(asked, context, cluster, commands, &mut progress).await?;
+        let selection = Selection {
+            topics: &args.topics,
+            also: &args.also,
+            extent: Extent::Stored,
+        };
+        let read = References::read(selection, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
         let asked = args.topics.iter().map(String::as_str);
         let mut counted = Counted {
@@ -77,7 +83,13 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
             progress: &mut progress,
         };
         let count = |object| counted.count(&object);
-        read.list(&args.topics, context, count).await?;
+        let doubts = read.list(&args.topics, context, count).await?;
+        if !doubts.is_empty() {
+            return Err(format!(
+                "cannot tell which objects are orphans:\n  {}",
+                describe(&doubts).join("\n  ")
+            ));
+        }
         let of = counted.of;
         drop(progress);
         Ok(outcome(&of, &read))
@@ -96,7 +108,7 @@ struct Counted<'a> {
 impl Counted<'_> {
     fn count(&mut self, object: &Listed) {
         let own = self.read.namespace.own_key(&object.key);
-        if Namespace::is_trial(&object.key) || own.is_some_and(|own| own.is_trash) {
+        if own.is_some_and(|own| own.is_trash) {
             return;
         }
         let topic = self.names.of(&object.key);

@@ -1,44 +1,27 @@
 //! Collects which objects are named by tickets: what `orphans` and `gc` go by.
 //!
-//! Invariant: whatever looks like a ticket names its object, whoever signed it and whether or not its transaction was
-//! committed; only the digests of keys are held.
+//! Invariant: any value that contains an object's key protects that object, whatever store address precedes the key,
+//! whoever signed it and whether or not its transaction was committed. Only the digests of keys are held.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
+use memchr::memmem::Finder;
+
+use super::doubt::Doubt;
 use super::progress::ProgressLine;
-use super::tickets::MOST_BATCH_BYTES;
-use super::{ClaimContext, read_error};
+use super::sources::{Selection, Sources};
+use super::tickets::{MOST_BATCH_BYTES, mark_of};
+use super::{ClaimContext, cluster_namespace, read_error};
+use crate::batch::RecordParts;
 use crate::claim::{Digest, Listed, Namespace, OpenBatch, Ticket, Unopened, prefix_of};
 use crate::cluster::{Cluster, ReadError, Wanted};
 use crate::codec::Decoders;
-use crate::findings::claims::holders;
 use crate::findings::{Commands, Comparison};
 use crate::text::{counted, grouped};
 
-/// Every topic that may hold tickets: those that are offloaded and those asked for, their fallback topics, their retry and
-/// dead-letter topics, and what somebody says beside.
-fn topics(
-    comparison: &Comparison<'_>,
-    context: &ClaimContext<'_>,
-    asked: &[String],
-    also: &[String],
-) -> BTreeSet<String> {
-    let held = holders(comparison, Duration::ZERO);
-    let mut mains: BTreeSet<String> = asked.iter().cloned().collect();
-    mains.extend(held.iter().map(|holder| holder.topic.to_owned()));
-    let mut all: BTreeSet<String> = also.iter().cloned().collect();
-    all.extend(held.iter().map(|holder| holder.holder.to_string()));
-    for main in mains {
-        all.insert(context.claim.fallback_of(&main));
-        if let Some(family) = comparison.policy.families().of_main(&main) {
-            all.extend(family.members.iter().map(|member| member.topic.to_string()));
-        }
-        all.insert(main);
-    }
-    all
-}
+/// No object key is longer: a cluster id, a topic name, a date and a digest.
+const MAX_KEY_BYTES: usize = 1024;
 
 /// What was read of a cluster before its objects are looked at.
 pub(super) struct References {
@@ -50,12 +33,17 @@ pub(super) struct References {
     pub namespace: Namespace,
     /// What is named.
     pub tickets: Tickets,
+    /// The prefixes of the topics for whose objects every possible holder was read.
+    covered: BTreeSet<String>,
+    /// Offloaded topics that show large values and no ticket, by prefix.
+    without_tickets: BTreeMap<String, String>,
+    doubts: Vec<Doubt>,
 }
 
 impl References {
     /// Reads the tickets of every topic that may hold some.
     pub(super) async fn read(
-        (asked, also): (&[String], &[String]),
+        selection: Selection<'_>,
         context: &ClaimContext<'_>,
         cluster: &Cluster,
         commands: &Commands,
@@ -64,37 +52,100 @@ impl References {
         let facts = cluster.survey(Wanted::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
-        let topics = topics(&comparison, context, asked, also);
-        let (namespace, tickets) =
-            Tickets::read(&topics, context, cluster, commands, progress).await?;
-        let known = facts.topics.iter().map(|topic| Arc::clone(&topic.name));
-        Ok(Self {
-            topics,
-            known: known.collect(),
+        let namespace = cluster_namespace(&context.claim.store.to_string(), cluster).await?;
+        let sources = Sources::find(selection, &comparison, &namespace, context, cluster).await?;
+        let mut read = Self {
+            topics: BTreeSet::new(),
+            known: facts
+                .topics
+                .iter()
+                .map(|topic| Arc::clone(&topic.name))
+                .collect(),
+            covered: sources
+                .owners
+                .union(&sources.deleted)
+                .map(|topic| namespace.prefix(topic))
+                .collect(),
             namespace,
-            tickets,
-        })
+            tickets: Tickets::default(),
+            without_tickets: BTreeMap::new(),
+            doubts: sources.doubts,
+        };
+        if read.covered.is_empty() && read.doubts.is_empty() {
+            return Err(
+                "no topic is there to read tickets from: name one, or a rule that offloads"
+                    .to_owned(),
+            );
+        }
+        for topic in sources.read {
+            let mut scan = TopicScan::new(&topic, &read.namespace, context);
+            let scanned = scan.read(cluster, &mut read.tickets, progress).await;
+            scanned.map_err(|error| read_error(&error, commands))?;
+            let offload = comparison.policy.may_offload(&topic);
+            if !scan.has_references
+                && offload.is_some_and(|offload| scan.largest_value_bytes > offload.above_bytes)
+            {
+                read.without_tickets
+                    .insert(read.namespace.prefix(&topic), topic.clone());
+            }
+            read.doubts.extend(scan.foreign_store);
+            read.topics.insert(topic);
+        }
+        Ok(read)
     }
 
-    /// Lists the objects of these topics; of all, without any.
+    /// Returns whether every topic that may reference the object with this key was read.
+    pub(super) fn covers(&self, key: &str) -> bool {
+        self.covered.contains(prefix_of(key))
+    }
+
+    /// Lists the objects of these topics, or of all topics if none is given, leaving out markers and trial objects.
+    /// Returns every reason why an object without a known ticket may still be needed.
     pub(super) async fn list(
         &self,
         topics: &[String],
         context: &ClaimContext<'_>,
         mut note: impl FnMut(Listed),
-    ) -> Result<(), String> {
-        let prefixes = match topics {
-            [] => vec![self.namespace.root()],
+    ) -> Result<Vec<Doubt>, String> {
+        let store_error = |failure| format!("the store: {failure}");
+        let prefixes: BTreeSet<String> = match topics {
+            [] => BTreeSet::from([self.namespace.root()]),
             topics => topics
                 .iter()
                 .map(|topic| self.namespace.prefix(topic))
                 .collect(),
         };
+        let mut doubts = self.doubts.clone();
+        let mut without_tickets = self.without_tickets.clone();
+        let mut is_empty = true;
         for prefix in prefixes {
-            let listed = context.store.list(&prefix, &mut note).await;
-            listed.map_err(|failure| format!("the store: {failure}"))?;
+            let listed = context.store.list(&prefix, |object| {
+                if Namespace::is_trial(&object.key) {
+                    return;
+                }
+                is_empty = false;
+                if !Namespace::is_marker(&object.key) {
+                    doubts.extend(
+                        without_tickets
+                            .remove(prefix_of(&object.key))
+                            .map(Doubt::NoTickets),
+                    );
+                    note(object);
+                }
+            });
+            listed.await.map_err(store_error)?;
         }
-        Ok(())
+        if is_empty && !topics.is_empty() {
+            let others = context.store.ticket_topics(&self.namespace).await;
+            is_empty = others.map_err(store_error)?.is_empty();
+        }
+        if is_empty {
+            doubts.push(Doubt::EmptyStore {
+                store: context.claim.store.to_string(),
+                cluster: self.namespace.cluster().to_owned(),
+            });
+        }
+        Ok(doubts)
     }
 }
 
@@ -111,7 +162,7 @@ impl Names {
     }
 
     /// Its name, if there is such a topic.
-    pub(super) fn known(&self, key: &str) -> Option<&str> {
+    fn known(&self, key: &str) -> Option<&str> {
         self.0.get(prefix_of(key)).map(String::as_str)
     }
 
@@ -130,8 +181,8 @@ impl Names {
 /// The first half of a key's digest: enough to tell keys apart, and all that is held of a ticket.
 type KeyHash = [u8; 16];
 
-fn hash(key: &str) -> KeyHash {
-    let Digest(digest) = Digest::of(key.as_bytes());
+fn hash(key: &[u8]) -> KeyHash {
+    let Digest(digest) = Digest::of(key);
     let mut half = KeyHash::default();
     half.iter_mut()
         .zip(digest)
@@ -140,6 +191,7 @@ fn hash(key: &str) -> KeyHash {
 }
 
 /// What is named.
+#[derive(Default)]
 pub(super) struct Tickets {
     hashes: HashSet<KeyHash>,
     /// Batches that cannot be opened: what they name is not known.
@@ -147,75 +199,139 @@ pub(super) struct Tickets {
 }
 
 impl Tickets {
-    /// Reads these topics to where each ends when its turn comes. Also says where objects lie.
-    async fn read(
-        topics: &BTreeSet<String>,
-        context: &ClaimContext<'_>,
-        cluster: &Cluster,
-        commands: &Commands,
-        progress: &mut ProgressLine,
-    ) -> Result<(Namespace, Self), String> {
-        let told = |error: ReadError| read_error(&error, commands);
-        let mut tickets = Self {
-            hashes: HashSet::new(),
-            unreadable_batches: 0,
-        };
-        let mut namespace = None;
-        let mut decoders = Decoders::new();
-        for topic in topics {
-            let mut reader = match cluster.reader(topic).await {
-                Ok(reader) => reader,
-                // Nothing in it names an object.
-                Err(ReadError::NoTopic(_)) => continue,
-                Err(error) => return Err(told(error)),
-            };
-            let space = match namespace.take() {
-                Some(known) => known,
-                None => context.namespace(&reader)?,
-            };
-            for partition in reader.partitions() {
-                let (from, end) = reader.start_and_end(partition).await.map_err(told)?;
-                let mut batches = reader.batches(partition, from, end);
-                while let Some(batch) = batches.next().await.map_err(told)? {
-                    match OpenBatch::open(&batch.bytes, MOST_BATCH_BYTES, &mut decoders) {
-                        Ok(open) => tickets.note(&open, &space),
-                        Err(Unopened::Control | Unopened::NoRecords) => {}
-                        Err(_) => {
-                            let unreadable = tickets.unreadable_batches;
-                            tickets.unreadable_batches = unreadable.saturating_add(1);
-                        }
-                    }
-                    let (at, count) = (batch.last_offset, tickets.hashes.len());
-                    progress.say(|| {
-                        format!(
-                            "{topic}-{partition}: offset {} of {}, {}",
-                            grouped(at.unsigned_abs()),
-                            grouped(end.unsigned_abs()),
-                            counted(count as u64, "ticket")
-                        )
-                    });
-                }
-            }
-            namespace = Some(space);
-        }
-        let namespace = namespace
-            .ok_or("no topic is there to read tickets from: name one, or a rule that offloads")?;
-        Ok((namespace, tickets))
-    }
-
-    fn note(&mut self, batch: &OpenBatch, namespace: &Namespace) {
-        for (_, parts) in batch.parts() {
-            let value = parts.value.and_then(|range| batch.records().get(range));
-            let ticket = value.and_then(|value| Ticket::from_json(value).ok());
-            let key = ticket
-                .as_ref()
-                .and_then(|ticket| namespace.key_of(&ticket.uri));
-            self.hashes.extend(key.map(hash));
-        }
-    }
-
     /// Some ticket names the object with this key.
     pub(super) fn name(&self, key: &str) -> bool {
-        self.hashes.contains(&hash(key))
+        self.hashes.contains(&hash(key.as_bytes()))
     }
+}
+
+/// The search of one topic for object keys.
+struct TopicScan<'a> {
+    topic: &'a str,
+    namespace: &'a Namespace,
+    context: &'a ClaimContext<'a>,
+    /// Finds the start of every key of this cluster.
+    root: Finder<'static>,
+    has_references: bool,
+    largest_value_bytes: u64,
+    foreign_store: Option<Doubt>,
+}
+
+impl<'a> TopicScan<'a> {
+    fn new(topic: &'a str, namespace: &'a Namespace, context: &'a ClaimContext<'a>) -> Self {
+        Self {
+            topic,
+            namespace,
+            context,
+            root: Finder::new(&namespace.root()).into_owned(),
+            has_references: false,
+            largest_value_bytes: 0,
+            foreign_store: None,
+        }
+    }
+
+    /// Reads each partition to where it ends when its turn comes.
+    async fn read(
+        &mut self,
+        cluster: &Cluster,
+        tickets: &mut Tickets,
+        progress: &mut ProgressLine,
+    ) -> Result<(), ReadError> {
+        let topic = self.topic;
+        let mut reader = cluster.reader(topic).await?;
+        if reader.partitions().is_empty() {
+            return Err(ReadError::Stuck {
+                place: topic.to_owned(),
+                why: "the broker lists no partition of it".to_owned(),
+            });
+        }
+        let mut decoders = Decoders::new();
+        for partition in reader.partitions() {
+            let (from, end) = reader.start_and_end(partition).await?;
+            let mut batches = reader.batches(partition, from, end);
+            while let Some(batch) = batches.next().await? {
+                match OpenBatch::open(&batch.bytes, MOST_BATCH_BYTES, &mut decoders) {
+                    Ok(open) => open
+                        .parts()
+                        .for_each(|(_, parts)| self.note(&open, &parts, tickets)),
+                    Err(Unopened::Control | Unopened::NoRecords) => {}
+                    Err(_) => {
+                        tickets.unreadable_batches = tickets.unreadable_batches.saturating_add(1)
+                    }
+                }
+                let (at, count) = (batch.last_offset, tickets.hashes.len());
+                progress.say(|| {
+                    format!(
+                        "{topic}-{partition}: offset {} of {}, {}",
+                        grouped(at.unsigned_abs()),
+                        grouped(end.unsigned_abs()),
+                        counted(count as u64, "ticket")
+                    )
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, batch: &OpenBatch, parts: &RecordParts, tickets: &mut Tickets) {
+        let Some(value) = parts
+            .value
+            .clone()
+            .and_then(|range| batch.records().get(range))
+        else {
+            return;
+        };
+        self.largest_value_bytes = self.largest_value_bytes.max(value.len() as u64);
+        // Searching the bytes also finds tickets of later versions and tickets inside a dead letter's envelope.
+        // Parsing also finds those that were written again with escaped slashes.
+        let ticket = Ticket::from_json(value).ok();
+        let text = ticket
+            .as_ref()
+            .map_or(value, |ticket| ticket.uri.as_bytes());
+        for key in keys_in(text, &self.root) {
+            self.has_references = true;
+            tickets.hashes.insert(hash(key));
+        }
+        if let Some(ticket) = ticket.filter(|_| self.foreign_store.is_none()) {
+            self.foreign_store = self.foreign_store(&ticket, mark_of(batch, parts));
+        }
+    }
+
+    /// Reports a genuine ticket with another store's address. Unsigned ones do not count, or any producer could stop `gc`.
+    fn foreign_store(&self, ticket: &Ticket, mark: Option<&[u8]>) -> Option<Doubt> {
+        let root = self.namespace.root();
+        if self
+            .namespace
+            .key_of(&ticket.uri)
+            .is_some_and(|key| key.starts_with(&root))
+        {
+            return None;
+        }
+        let (theirs, _) = ticket
+            .uri
+            .rsplit_once(&format!("/{}", self.namespace.prefix(self.topic)))?;
+        let keys = &self.context.keys;
+        keys.verify(self.namespace.cluster(), self.topic, ticket, mark?)
+            .ok()?;
+        Some(Doubt::ForeignStore {
+            topic: self.topic.to_owned(),
+            theirs: theirs.to_owned(),
+            ours: self.context.claim.store.to_string(),
+        })
+    }
+}
+
+/// Returns every run of key characters that starts with the cluster's root.
+fn keys_in<'a>(text: &'a [u8], root: &'a Finder<'_>) -> impl Iterator<Item = &'a [u8]> {
+    let is_key_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-=/".contains(byte);
+    root.find_iter(text).filter_map(move |start| {
+        let rest = text.get(start..)?;
+        rest.get(
+            ..rest
+                .iter()
+                .take(MAX_KEY_BYTES)
+                .take_while(|byte| is_key_byte(byte))
+                .count(),
+        )
+    })
 }

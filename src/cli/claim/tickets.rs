@@ -217,13 +217,17 @@ fn ticket(
         .map(|found| found.ticket)
 }
 
-/// The id of the key that a record's mark names.
-fn signed_by(found: &StoredRecord) -> Option<String> {
-    let headers = Headers::of(&found.parts, found.batch.records());
+/// Returns the value of a record's `x-claim-check` header.
+pub(super) fn mark_of<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> Option<&'a [u8]> {
+    let headers = Headers::of(parts, batch.records());
     let bytes = headers.clone();
     let mut marks = headers.filter(|header| bytes.bytes(&header.name) == MARK_HEADER.as_bytes());
-    let mark = std::str::from_utf8(bytes.bytes(&marks.next()?.value?)).ok()?;
-    mark.split(';').nth(1).map(str::to_owned)
+    batch.records().get(marks.next()?.value?)
+}
+
+/// Returns the id of the key that a mark names.
+pub(super) fn key_id_of(mark: &[u8]) -> Option<&str> {
+    std::str::from_utf8(mark).ok()?.split(';').nth(1)
 }
 
 fn inspected(
@@ -237,7 +241,7 @@ fn inspected(
     let bytes =
         |length: Option<usize>| length.map_or_else(|| "null".to_owned(), |n| grouped(n as u64));
     let (key, value) = (length(&found.parts.key), length(&found.parts.value));
-    let key_id = signed_by(found);
+    let key_id = mark_of(&found.batch, &found.parts).and_then(key_id_of);
     let codec = found.batch.header().codec();
     let codec = codec.map_or_else(|| "unknown".to_owned(), |codec| codec.to_string());
     let mut rows = vec![
@@ -282,7 +286,7 @@ fn inspected(
             FINDINGS
         }
         (Some(Ok((ticket, _))), object) => {
-            rows.extend(ticket_rows(ticket, key_id.as_deref()));
+            rows.extend(ticket_rows(ticket, key_id));
             put(
                 "ticket",
                 serde_json::from_slice(&ticket.to_json()).unwrap_or_default(),

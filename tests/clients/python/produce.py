@@ -2,7 +2,7 @@
 
 client=confluent|kafka-python|aiokafka bootstrap= topic= values=100,1000,100 [partition=0] [codec=none]
 [acks=all] [idempotent=false] [together=true] [linger=300] [first=100] [then=100] [max=16777216]
-[c.NAME=VALUE] [hosts=NAME,NAME]
+[c.NAME=VALUE] [hosts=NAME,NAME] [keyed=false, confluent only]
 
 c.NAME is the client's own option NAME, such as c.security.protocol or c.security_protocol. hosts are names that
 mean 127.0.0.1 (kafka-python only: librdkafka asks the system itself).
@@ -77,7 +77,8 @@ def by_confluent():
             report(record, size, message.offset(), error and KafkaException(error))
 
         try:
-            producer.produce(TOPIC, value(size, record), partition=PARTITION, on_delivery=delivered)
+            key = f"key-{record}" if OPTIONS.get("keyed") == "true" else None
+            producer.produce(TOPIC, value(size, record), key, partition=PARTITION, on_delivery=delivered)
         except (KafkaException, BufferError) as error:
             report(record, size, error=error)
 

@@ -1,0 +1,99 @@
+//! Prints the keys' fingerprints, and verifies the keys against the tickets in the cluster.
+
+use std::collections::BTreeSet;
+
+use super::super::audit::Audit;
+use super::super::samples::Sample;
+use super::{Checks, ClaimContext, Diagnosis};
+use crate::claim::{Class, Namespace, SigningKey};
+
+/// Lists the keys with their fingerprints, so that two deployments can be compared without showing a secret.
+pub(super) fn list(context: &ClaimContext<'_>, checks: &mut Checks) {
+    let keys: Vec<&SigningKey> = context.keys.iter().collect();
+    let shown: Vec<String> = keys
+        .iter()
+        .map(|key| format!("{} (fingerprint {})", key.id(), key.fingerprint()))
+        .collect();
+    let first = keys.first().map_or("", |key| key.id());
+    let said = format!("`{first}` signs; accepted: {}", shown.join(", "));
+    let secrets: BTreeSet<String> = keys.iter().map(|key| key.fingerprint()).collect();
+    if secrets.len() < keys.len() {
+        checks.push(
+            "keys",
+            Diagnosis::Warning,
+            format!("two keys have the same secret; {said}"),
+            Some("A key is rotated by a new secret under a new id".to_owned()),
+        );
+    } else {
+        checks.add("keys", Diagnosis::Fine, said);
+    }
+}
+
+/// Reports keys that tickets need, and redeems the newest ticket.
+pub(super) async fn verify(
+    context: &ClaimContext<'_>,
+    namespace: &Namespace,
+    audit: Audit,
+    checks: &mut Checks,
+) {
+    let is_quiet = audit.findings.is_empty() && audit.unread.is_none();
+    for finding in audit.findings {
+        checks.push(
+            "tickets",
+            finding.severity.into(),
+            finding.why,
+            Some(finding.fix),
+        );
+    }
+    if let Some(unread) = audit.unread {
+        checks.add("tickets", Diagnosis::Skipped, unread);
+    }
+    let genuine = audit
+        .samples
+        .iter()
+        .filter(|sample| sample.seen.verified == Some(Ok(())));
+    match genuine.max_by_key(|sample| sample.ticket.at_ms) {
+        Some(newest) => redeem(context, namespace, newest, checks).await,
+        None if is_quiet => checks.add(
+            "tickets",
+            Diagnosis::Fine,
+            "no recent ticket was found to verify",
+        ),
+        None => {}
+    }
+}
+
+async fn redeem(
+    context: &ClaimContext<'_>,
+    namespace: &Namespace,
+    sample: &Sample,
+    checks: &mut Checks,
+) {
+    let Sample { seen, ticket } = sample;
+    let signed = format!(
+        "the ticket in {} is signed with key `{}`",
+        seen.position(),
+        seen.key_id
+    );
+    let Ok(place) = namespace.find(&seen.topic, &ticket.uri, ticket.form, &ticket.sha256) else {
+        let said = format!("{signed}, but names another store: {}", ticket.uri);
+        let remedy = "Set claim_check.store to the address that the tickets name";
+        return checks.push("tickets", Diagnosis::Error, said, Some(remedy.to_owned()));
+    };
+    match context.store.value(ticket, &place).await {
+        Ok(_) => checks.add(
+            "tickets",
+            Diagnosis::Fine,
+            format!("{signed}, and its value is intact"),
+        ),
+        Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
+            let said = format!("{signed}, but its object is lost: {failure}");
+            let remedy = format!(
+                "Run `sizegate claim verify {}`, and check the store's lifecycle rules",
+                seen.topic
+            );
+            checks.push("tickets", Diagnosis::Error, said, Some(remedy));
+        }
+        Err(failure) => checks.failed("tickets", Diagnosis::Error, &failure, "s3:GetObject"),
+    }
+}

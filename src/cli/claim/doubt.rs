@@ -1,0 +1,56 @@
+//! Names the reasons why the set of referenced objects may be incomplete. Any one of them stops `gc` and `orphans`.
+
+/// Doubts beyond this number are only counted.
+const MAX_SHOWN: usize = 10;
+
+/// A reason not to call any object unreferenced.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Doubt {
+    #[error(
+        "topic {topic} may hold tickets, but these credentials are not authorized to describe it, so it is unknown \
+         whether it exists. Grant: {grant}"
+    )]
+    HiddenTopic { topic: String, grant: String },
+    #[error(
+        "retry and dead-letter topics may hold tickets, but these credentials are not authorized to describe names \
+         such as {example}, so some may be hidden. List them by name in families.members and set families.detect to \
+         false, or grant: {grant}"
+    )]
+    HiddenMembers { example: String, grant: String },
+    #[error(
+        "topic {0} may hold tickets, and the cluster neither lists it nor confirms that it does not exist. Try again"
+    )]
+    UnconfirmedTopic(String),
+    #[error(
+        "tickets in topic {topic} name the store {theirs}, but claim_check.store is {ours}. Use the same address as the \
+         proxy"
+    )]
+    ForeignStore {
+        topic: String,
+        theirs: String,
+        ours: String,
+    },
+    #[error(
+        "the store {store} is empty: it has no object and no marker of cluster {cluster}. Either nothing has been \
+         offloaded yet, or claim_check.store is wrong, or its volume is not mounted"
+    )]
+    EmptyStore { store: String, cluster: String },
+    #[error(
+        "topic {0} has objects and values above its offload threshold, but no ticket. If cluster.bootstrap_servers \
+         names a sizegate proxy, which redeems tickets, name the brokers instead"
+    )]
+    NoTickets(String),
+}
+
+/// Returns one line for each doubt.
+pub(super) fn describe(doubts: &[Doubt]) -> Vec<String> {
+    let mut lines: Vec<String> = doubts
+        .iter()
+        .take(MAX_SHOWN)
+        .map(ToString::to_string)
+        .collect();
+    if let Some(more @ 1..) = doubts.len().checked_sub(MAX_SHOWN) {
+        lines.push(format!("and {more} more"));
+    }
+    lines
+}

@@ -1,0 +1,175 @@
+//! Samples the oldest and newest tickets of topics, within fixed limits of time and bytes.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+
+use super::tickets::{key_id_of, mark_of};
+use crate::batch::RecordParts;
+use crate::claim::{Keys, Namespace, OpenBatch, Ticket};
+use crate::cluster::{Cluster, ReadError, TopicReader};
+use crate::codec::Decoders;
+use crate::findings::claims::keys::SeenTicket;
+use crate::net::deadline_in;
+use crate::text::first_chars;
+
+/// The time for all topics together.
+const TIME_LIMIT: Duration = Duration::from_secs(20);
+/// The time that one partition may be without a leader.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
+const CONCURRENT_TOPICS: usize = 8;
+const MAX_PARTITIONS: usize = 8;
+/// The offsets at either end of a partition that are searched. The smaller window usually finds the newest ticket.
+const WINDOWS: [i64; 2] = [16, 1_000];
+/// The bytes after which the search of a window ends.
+const MAX_WINDOW_BYTES: usize = 4 << 20;
+const FETCH_BYTES: u32 = 256 << 10;
+const MAX_BATCH_BYTES: u32 = 16 << 20;
+/// No configured key has a longer id.
+const MAX_KEY_ID_CHARS: usize = 32;
+
+/// A sampled ticket.
+pub(super) struct Sample {
+    pub seen: SeenTicket,
+    pub ticket: Ticket,
+}
+
+/// The result of sampling.
+#[derive(Default)]
+pub(super) struct Samples {
+    pub found: Vec<Sample>,
+    /// The topics that could not be read, each with the reason.
+    pub unread: Vec<(String, String)>,
+}
+
+/// Samples these topics in order until the time limit is reached.
+pub(super) async fn sample(
+    cluster: &Cluster,
+    topics: &[String],
+    namespace: &Namespace,
+    keys: Option<&Keys>,
+) -> Samples {
+    let deadline = deadline_in(TIME_LIMIT);
+    let reads = stream::iter(topics).map(|topic| async move {
+        let sampler = Sampler {
+            topic,
+            namespace,
+            keys,
+        };
+        let read = match tokio::time::Instant::now() < deadline {
+            true => tokio::time::timeout_at(deadline, sampler.read(cluster))
+                .await
+                .ok(),
+            false => None,
+        };
+        (topic, read)
+    });
+    let mut reads = reads.buffered(CONCURRENT_TOPICS);
+    let mut samples = Samples::default();
+    while let Some((topic, read)) = reads.next().await {
+        match read {
+            Some(Ok(found)) => samples.found.extend(found),
+            Some(Err(ReadError::NoTopic(_))) => {}
+            Some(Err(error)) => samples.unread.push((topic.clone(), error.to_string())),
+            None => {
+                let why = format!("the time limit of {} s was reached", TIME_LIMIT.as_secs());
+                samples.unread.push((topic.clone(), why));
+            }
+        }
+    }
+    samples
+}
+
+struct Sampler<'a> {
+    topic: &'a str,
+    namespace: &'a Namespace,
+    keys: Option<&'a Keys>,
+}
+
+impl Sampler<'_> {
+    async fn read(&self, cluster: &Cluster) -> Result<Vec<Sample>, ReadError> {
+        let reader = cluster.reader(self.topic).await?;
+        let mut reader = reader
+            .fetch_bytes(FETCH_BYTES)
+            .largest_batch(MAX_BATCH_BYTES)
+            .patience(PARTITION_TIMEOUT);
+        let mut found = Vec::new();
+        let mut sampled = 0_usize;
+        for partition in reader.partitions() {
+            let (start, end) = reader.start_and_end(partition).await?;
+            if start >= end {
+                continue;
+            }
+            let [_, widest] = WINDOWS;
+            let head = (start, end.min(start.saturating_add(widest)));
+            found.extend(self.search(&mut reader, partition, head, true).await?);
+            for window in WINDOWS {
+                let tail = (start.max(end.saturating_sub(window)), end);
+                if let Some(newest) = self.search(&mut reader, partition, tail, false).await? {
+                    found.push(newest);
+                    break;
+                }
+            }
+            sampled = sampled.saturating_add(1);
+            if sampled >= MAX_PARTITIONS {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the first or the last ticket in a range of offsets.
+    async fn search(
+        &self,
+        reader: &mut TopicReader,
+        partition: i32,
+        (from, end): (i64, i64),
+        wants_first: bool,
+    ) -> Result<Option<Sample>, ReadError> {
+        let mut decoders = Decoders::new();
+        let mut batches = reader.batches(partition, from, end);
+        let (mut last, mut bytes) = (None, 0_usize);
+        while bytes < MAX_WINDOW_BYTES
+            && let Some(stored) = batches.next().await?
+        {
+            bytes = bytes.saturating_add(stored.bytes.len());
+            let Ok(batch) = OpenBatch::open(&stored.bytes, MAX_BATCH_BYTES.into(), &mut decoders)
+            else {
+                continue;
+            };
+            let samples = batch
+                .parts()
+                .filter_map(|(_, parts)| self.ticket(&batch, &parts, partition));
+            // A batch may start before the log does.
+            for sample in samples.filter(|sample| sample.seen.offset >= from) {
+                if wants_first {
+                    return Ok(Some(sample));
+                }
+                last = Some(sample);
+            }
+        }
+        Ok(last)
+    }
+
+    /// Returns a record's ticket, if it was issued for this topic. Copies from other topics are never redeemed.
+    fn ticket(&self, batch: &OpenBatch, parts: &RecordParts, partition: i32) -> Option<Sample> {
+        let mark = mark_of(batch, parts)?;
+        let ticket = Ticket::from_json(batch.records().get(parts.value.clone()?)?).ok()?;
+        if !ticket.uri.contains(&self.namespace.prefix(self.topic)) {
+            return None;
+        }
+        let cluster = self.namespace.cluster();
+        let seen = SeenTicket {
+            topic: self.topic.to_owned(),
+            partition,
+            offset: batch.offset(parts)?,
+            key_id: first_chars(key_id_of(mark)?, MAX_KEY_ID_CHARS)
+                .escape_default()
+                .to_string(),
+            verified: self
+                .keys
+                .map(|keys| keys.verify(cluster, self.topic, &ticket, mark)),
+        };
+        Some(Sample { seen, ticket })
+    }
+}

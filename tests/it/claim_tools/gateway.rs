@@ -1,0 +1,60 @@
+//! An HTTP gateway in front of a real S3 server, for faults that the server will not produce.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+
+use regex::Regex;
+
+/// Returns the status and error code with which to refuse a request, given its head in lower case.
+type Filter = dyn Fn(&str) -> Option<(u16, &'static str)> + Send + Sync;
+
+/// Starts a gateway and returns `store_yaml` with the gateway as its endpoint. Listings have two keys per page. The
+/// server must not check signatures.
+pub fn before(
+    store_yaml: &str,
+    filter: impl Fn(&str) -> Option<(u16, &'static str)> + Send + Sync + 'static,
+) -> String {
+    let address = Regex::new(r"127\.0\.0\.1:\d+").unwrap();
+    let server = address.find(store_yaml).unwrap().as_str().to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let yaml = store_yaml.replace(&server, &listener.local_addr().unwrap().to_string());
+    let filter: Arc<Filter> = Arc::new(filter);
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let (server, filter) = (server.clone(), Arc::clone(&filter));
+            std::thread::spawn(move || serve(client, &server, &*filter));
+        }
+    });
+    yaml
+}
+
+/// Serves one request and closes the connection.
+fn serve(mut client: TcpStream, server: &str, filter: &Filter) -> std::io::Result<()> {
+    let mut reader = BufReader::new(client.try_clone()?);
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if reader.read_line(&mut head)? == 0 {
+            return Ok(());
+        }
+    }
+    if let Some((status, code)) = filter(&head.to_ascii_lowercase()) {
+        let body = format!("<Error><Code>{code}</Code></Error>");
+        let length = body.len();
+        write!(
+            client,
+            "HTTP/1.1 {status} Error\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+        )?;
+        client.shutdown(Shutdown::Write)?;
+        return std::io::copy(&mut reader, &mut std::io::sink()).map(drop);
+    }
+    let head = head
+        .replacen("list-type=2", "list-type=2&max-keys=2", 1)
+        .replacen("\r\n", "\r\nConnection: close\r\n", 1);
+    let mut from_server = TcpStream::connect(server)?;
+    let mut to_server = from_server.try_clone()?;
+    to_server.write_all(head.as_bytes())?;
+    std::thread::spawn(move || std::io::copy(&mut reader, &mut to_server));
+    std::io::copy(&mut from_server, &mut client)?;
+    client.shutdown(Shutdown::Both)
+}
