@@ -123,5 +123,28 @@ fn rules(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, rules);
+/// Loads one and ten thousand families: the time per family should be the same.
+fn families(c: &mut Criterion) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sizegate.yaml");
+    let mut group = c.benchmark_group("families");
+    group.sample_size(10);
+    for families in [1_000, 10_000] {
+        let mut text =
+            String::from("cluster: {bootstrap_servers: [kafka:9092]}\nfamilies:\n  members:\n");
+        for n in 0..families {
+            let _ = writeln!(
+                text,
+                "  - {{main: t{n}, retry: ['{{main}}-retry-*'], dead_letter: ['{{main}}-dlt']}}"
+            );
+        }
+        std::fs::write(&file, text).unwrap();
+        group.bench_function(format!("loading {families} families"), |b| {
+            b.iter(|| load(&file))
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, rules, families);
 criterion_main!(benches);

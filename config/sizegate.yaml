@@ -13,11 +13,14 @@
 #   restart; the log says so by name.
 #
 # How to write values
-#   Sizes     65536, 64KiB, 1MiB, 1GiB (powers of 1,024), 1KB, 1MB, 1GB (powers of 1,000)
-#   Times     500ms, 30s, 10m, 1h, 1d
-#   Secrets   password: ${KAFKA_PASSWORD} takes an environment variable, here and in any other value
-#             ($${ is a plain ${). In brackets it is quoted: ["${HOST}:9092"]. password_file: FILE reads a file; its
-#             last line end is not part of it.
+#   Sizes     65536, 1_000_000, 64KiB, 1.5MiB, 1GiB or 1Gi (powers of 1,024), 1KB, 1MB, 1GB (powers of 1,000).
+#             A fraction of a byte is dropped.
+#   Times     500ms, 30s, 10m, 1h, 1d, 1h30m
+#   Variables ${NAME} takes an environment variable in any value, and ${NAME:-DEFAULT} a default if it is unset
+#             or empty ($${ is a plain ${). In brackets it is quoted: ["${HOST}:9092"].
+#   Secrets   password: ${KAFKA_PASSWORD} or password_file: FILE. A byte order mark and trailing line ends are
+#             not part of a secret. A changed password_file, token_file or store option file triggers a reload.
+#   Anchors   &name, *name and `<<: *name` share values. Together they may expand to 250,000 values.
 #   Files     are looked up from the working directory of the process, if they are not absolute.
 #   Overrides Every key can be set by the environment: SIZEGATE__ and its path, joined by two underscores;
 #             a key of a list's entry only if the file has that entry.
@@ -34,7 +37,8 @@
 # ---------------------------------------------------------------------------------------------------------
 cluster:
   # Brokers to begin with, tried in order; the others are learned from them. The only key without a default.
-  # `sizegate run --bootstrap-servers HOST:PORT,…` sets it too.
+  # `sizegate run --bootstrap-servers HOST:PORT,…` sets it too. A prefix such as PLAINTEXT:// or SASL_SSL://
+  # is accepted if it agrees with `tls`.
   bootstrap_servers: [localhost:9092]
 
   # TLS to the brokers. Present, even as `tls: {}`: TLS with the CAs of the system. Absent: plaintext.
@@ -58,7 +62,7 @@ cluster:
       # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
       #mechanism: SCRAM-SHA-512
       #username: sizegate
-      # One of the two: a file, or `password: ${KAFKA_PASSWORD}`.
+      # One of the two: a file, or `password: ${KAFKA_PASSWORD}`. The file is [live].
       #password_file: /run/secrets/sizegate-password
       #password: ${KAFKA_PASSWORD}
     # The control plane's own client certificate and key, PEM. The control plane and commands such as `check --cluster`
@@ -102,7 +106,7 @@ listener:
   # TLS to clients. Absent: plaintext.
   #tls:
     # Certificate chain and private key, PEM. Files that change are read again, for connections from then on;
-    # so are those of cluster.tls.
+    # so are those of cluster.tls and cluster.admin.tls.
     #cert_file: /etc/sizegate/tls.pem
     #key_file: /etc/sizegate/tls-key.pem
     # Present: clients must bring a certificate by one of these CAs (mTLS).

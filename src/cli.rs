@@ -22,9 +22,11 @@ pub mod check;
 pub mod claim;
 pub mod completions;
 pub mod explain;
+mod preflight;
 pub mod probe;
 pub mod run;
 pub mod scan;
+mod shared_certificate;
 pub mod suggest;
 
 /// Exit code: done, nothing to say.
@@ -238,5 +240,9 @@ pub(crate) fn fail_on_mistakes(is_json: bool, errors: &ConfigErrors) -> ExitCode
 /// Advice on a configuration, and on the environment that it was read in.
 pub(crate) fn advice(config: &Config) -> Vec<String> {
     let unknown = config::unknown_variables(&config::process_env());
-    config.advice().into_iter().chain(unknown).collect()
+    let advice = config.advice().into_iter();
+    advice
+        .chain(config.expired_certificates())
+        .chain(unknown)
+        .collect()
 }

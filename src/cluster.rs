@@ -10,6 +10,7 @@ mod access;
 mod alter;
 mod call_error;
 mod control_plane;
+mod credentials;
 mod describe;
 mod frame;
 mod health;

@@ -15,11 +15,14 @@ mod files;
 mod governed;
 mod ignore;
 mod interpolate;
+mod kafka_keys;
 mod layers;
 mod mistakes;
 mod own;
+mod pem;
 mod raw;
 mod read;
+mod redact;
 mod reload;
 mod render;
 mod scalars;
@@ -27,8 +30,10 @@ mod secret;
 mod topics;
 mod unknown_variables;
 mod valid;
+mod watched;
 mod yaml;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -47,13 +52,16 @@ pub(crate) use ignore::ignore;
 pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
 pub use mistakes::{ConfigErrors, Mistake};
 pub use own::OwnAddresses;
+pub(crate) use pem::{read_certificates, read_private_key, starts_with_byte_order_mark};
 pub use raw::{KnownKey, Takes, key_table, known_keys};
+pub(crate) use redact::shown_path;
 pub use reload::{Reload, reload};
 pub(crate) use render::ranges;
 pub(crate) use scalars::{any_size, duration, size, size_text, time_text};
 pub(crate) use secret::trim_secret;
 pub use secret::{AdminToken, Secret};
 pub use unknown_variables::unknown_variables;
+pub(crate) use watched::WatchedFile;
 
 use crate::families;
 use crate::vocabulary::{Action, ErrorCode, Gate, labelled};
@@ -77,6 +85,8 @@ pub fn load(path: Option<&Path>, overrides: &Overrides, env: &Env) -> Result<Con
     config.origin = ConfigOrigin {
         file: path.map(Path::to_path_buf),
         has_servers: overrides.bootstrap_servers.is_some(),
+        places: report.places_outside_lists(),
+        secret_files: report.take_watched(),
     };
     contradictions::find(&config, &mut report);
     if report.is_empty() {
@@ -147,6 +157,19 @@ pub struct ConfigOrigin {
     pub file: Option<PathBuf>,
     /// The command line named the brokers.
     pub has_servers: bool,
+    /// Where each key outside of lists was written.
+    places: BTreeMap<String, String>,
+    /// The secret files whose rotation triggers a reload, as they were just before they were loaded.
+    pub(crate) secret_files: Vec<WatchedFile>,
+}
+
+impl ConfigOrigin {
+    /// Makes the error for a mistake that was found after loading, at the place where `key` or its section was written.
+    pub(crate) fn mistake(&self, key: &str, text: String) -> ConfigErrors {
+        let mut report = mistakes::Report::with_places(self.places.clone());
+        report.note(key, text);
+        report.into_errors()
+    }
 }
 
 impl PartialEq for ConfigOrigin {
@@ -436,14 +459,17 @@ pub struct Families {
 impl Families {
     /// The families among the topics that exist. Give no internal topics: they would be proposed by their names.
     pub fn among<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) -> families::Families {
-        let declared = self.members.iter().map(|family| families::Declared {
+        families::Families::among(self.declared(), self.detect, self.headroom_bytes, topics)
+    }
+
+    fn declared(&self) -> impl Iterator<Item = families::Declared<'_>> + Clone {
+        self.members.iter().map(|family| families::Declared {
             main: &family.main,
             retry: &family.retry,
             dead_letter: &family.dead_letter,
             enforce: family.enforce,
             writer_max_bytes: family.writer_max_request_size.number(),
-        });
-        families::Families::among(declared, self.detect, self.headroom_bytes, topics)
+        })
     }
 }
 

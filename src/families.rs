@@ -5,6 +5,7 @@
 
 mod circles;
 mod names;
+mod sorted;
 #[cfg(test)]
 mod tests;
 
@@ -12,11 +13,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use regex::Regex;
-
 pub use names::{Relative, relative};
 
-use crate::patterns::{MAIN, TopicPattern, glob_matches};
+pub(crate) use self::sorted::Sorted;
+use crate::patterns::{MAIN, TopicPattern};
 use crate::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, labelled};
 
 labelled! {
@@ -174,53 +174,50 @@ impl Family {
     }
 }
 
-/// Topic names in ascending order, each once.
-struct Sorted<'a>(Vec<&'a Arc<str>>);
-
-impl<'a> Sorted<'a> {
-    fn new(topics: impl IntoIterator<Item = &'a Arc<str>>) -> Self {
-        let mut topics: Vec<_> = topics.into_iter().collect();
-        topics.sort_unstable();
-        topics.dedup();
-        Self(topics)
-    }
-
-    fn get(&self, name: &str) -> Option<&'a Arc<str>> {
-        let at = self.0.binary_search_by(|topic| (***topic).cmp(name)).ok()?;
-        self.0.get(at).copied()
-    }
-
-    /// Those that begin with `prefix`.
-    fn beginning_with(&self, prefix: &str) -> impl Iterator<Item = &'a Arc<str>> {
-        let from = self.0.partition_point(|topic| &***topic < prefix);
-        let rest = self.0.get(from..).unwrap_or_default();
-        rest.iter()
-            .take_while(move |topic| topic.starts_with(prefix))
-            .copied()
-    }
-
-    /// Those that a pattern matches, `{main}` in it being `main`.
-    fn matching(&self, pattern: &TopicPattern, main: &str) -> Vec<&'a Arc<str>> {
-        match pattern {
-            TopicPattern::Exact(name) => self.get(&name.replace(MAIN, main)).into_iter().collect(),
-            TopicPattern::Glob(glob) => {
-                let glob = glob.replace(MAIN, main);
-                let prefix = glob.split(['*', '?']).next().unwrap_or_default();
-                let candidates = self.beginning_with(prefix);
-                let matches = |topic: &&Arc<str>| glob_matches(glob.as_bytes(), topic.as_bytes());
-                candidates.filter(matches).collect()
-            }
-            TopicPattern::Regex(source) => {
-                let prefix = if source.starts_with(MAIN) { main } else { "" };
-                // The configuration compiled it, with a main topic's name in place of the capture.
-                let Ok(regex) = Regex::new(&pattern.to_regex(Some(main))) else {
-                    return Vec::new();
-                };
-                let candidates = self.beginning_with(prefix);
-                candidates.filter(|topic| regex.is_match(topic)).collect()
+/// Lists the topics that declarations name exactly, with `{main}` replaced by each named main topic of its own entry.
+pub(crate) fn named_topics<'c>(
+    declared: impl Iterator<Item = Declared<'c>> + Clone,
+) -> Vec<Arc<str>> {
+    let exact = |pattern: &'c TopicPattern| match pattern {
+        TopicPattern::Exact(name) => Some(name.as_str()),
+        TopicPattern::Glob(_) | TopicPattern::Regex(_) => None,
+    };
+    let mains: Vec<Arc<str>> = declared
+        .clone()
+        .filter_map(|entry| exact(entry.main))
+        .map(Arc::from)
+        .collect();
+    let sorted = Sorted::new(&mains);
+    let mut names = mains.clone();
+    for entry in declared {
+        let own_mains = sorted.matching(entry.main, MAIN);
+        for member in entry
+            .retry
+            .iter()
+            .chain(entry.dead_letter)
+            .filter_map(exact)
+        {
+            if member.contains(MAIN) {
+                names.extend(
+                    own_mains
+                        .iter()
+                        .map(|main| Arc::from(member.replace(MAIN, main))),
+                );
+            } else {
+                names.push(Arc::from(member));
             }
         }
     }
+    names
+}
+
+/// Returns the position of the first declaration whose main topic is one of `topics`.
+pub(crate) fn first_declaring<'c>(
+    mut declared: impl Iterator<Item = Declared<'c>>,
+    topics: &[Arc<str>],
+) -> Option<usize> {
+    let topics = Sorted::new(topics);
+    declared.position(|entry| !topics.matching(entry.main, MAIN).is_empty())
 }
 
 /// The members that one entry of the configuration gives each of its mains.
@@ -323,7 +320,7 @@ fn detect(topics: &Sorted<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
         }
     }
     let exists = |name: &str| topics.get(name).is_some();
-    for &topic in &topics.0 {
+    for topic in topics.iter() {
         if configured.contains_key(topic)
             || found.contains_key(topic) && is_configured(found, topic)
         {

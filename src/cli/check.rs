@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::{ConfigArgs, FINE, USAGE, print, print_mistakes};
+use super::{ConfigArgs, FINE, USAGE, preflight, print, print_mistakes, shared_certificate};
 use crate::config::{
     self, Advertise, Clients, Config, ConfigErrors, Family, Ignore, Limits, NamePattern, Rule,
     TopicPattern, size_text,
@@ -87,7 +87,9 @@ pub fn run(args: CheckArgs) -> ExitCode {
         || "the configuration".to_owned(),
         |path| path.display().to_string(),
     );
-    match (args.config.load(), args.output) {
+    let loaded = args.config.load();
+    let checked = loaded.and_then(|config| preflight::check(&config).map(|()| config));
+    match (checked, args.output) {
         (Ok(mut config), output) if args.cluster => {
             config.ignore.extend(args.ignore);
             cluster::run(&config, args.fail_on, output)
@@ -97,7 +99,7 @@ pub fn run(args: CheckArgs) -> ExitCode {
             ExitCode::from(FINE)
         }
         (Ok(config), Format::Json) => {
-            let found = json!({"ok": true, "mistakes": [], "advice": crate::cli::advice(&config), "config": config.to_json()});
+            let found = json!({"ok": true, "mistakes": [], "advice": advice(&config), "config": config.to_json()});
             print(&format!("{found:#}\n"));
             ExitCode::from(FINE)
         }
@@ -118,6 +120,12 @@ pub fn run(args: CheckArgs) -> ExitCode {
             ExitCode::from(USAGE)
         }
     }
+}
+
+/// Returns the advice that needs no cluster; `--cluster` reports the shared certificate as a finding instead.
+fn advice(config: &Config) -> Vec<String> {
+    let shared = shared_certificate::advice(config).into_iter();
+    shared.chain(super::advice(config)).collect()
 }
 
 fn mistakes(errors: &ConfigErrors) -> Vec<serde_json::Value> {
@@ -175,7 +183,7 @@ pub fn summary(config: &Config) -> String {
         text.push('\n');
         text.push_str(&table(&families));
     }
-    for advice in crate::cli::advice(config) {
+    for advice in advice(config) {
         let _ = write!(text, "\nadvice: {advice}\n");
     }
     text

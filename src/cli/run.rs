@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{ConfigArgs, FAILED, FINE, USAGE, allocator, print_mistakes};
+use super::{
+    ConfigArgs, FAILED, FINE, USAGE, allocator, preflight, print_mistakes, shared_certificate,
+};
 use crate::run::{RunOptions, StartError, content_of};
 use crate::telemetry::log;
 
@@ -50,7 +52,10 @@ pub fn run(args: RunArgs) -> ExitCode {
             return ExitCode::from(USAGE);
         }
     };
-    for advice in super::advice(&config) {
+    for advice in super::advice(&config)
+        .into_iter()
+        .chain(shared_certificate::warning(&config))
+    {
         tracing::warn!("{advice}");
     }
     let options = RunOptions {
@@ -61,14 +66,17 @@ pub fn run(args: RunArgs) -> ExitCode {
         config_content,
         log_level: Some(log_level),
     };
-    match crate::run::run(config, options) {
-        Ok(()) => ExitCode::from(FINE),
-        Err(error) => {
-            eprintln!("sizegate: {error}");
-            ExitCode::from(match error {
-                StartError::Config(_) => USAGE,
-                StartError::Io(_) => FAILED,
-            })
-        }
+    let Err(error) = crate::run::run(config.clone(), options) else {
+        return ExitCode::from(FINE);
+    };
+    let StartError::Config(_) = error else {
+        eprintln!("sizegate: {error}");
+        return ExitCode::from(FAILED);
+    };
+    // Report it as `check` does, with the file and line.
+    match preflight::check(&config) {
+        Err(errors) => print_mistakes(&errors),
+        Ok(()) => eprintln!("sizegate: {error}"),
     }
+    ExitCode::from(USAGE)
 }

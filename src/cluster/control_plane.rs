@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -28,7 +28,7 @@ pub(super) struct ControlPlane {
     pub(super) condition: Condition,
     pub(super) connector: Connector,
     pub(super) bootstrap_servers: Vec<HostPort>,
-    pub(super) sasl: ArcSwapOption<Sasl>,
+    pub(super) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(super) refresh_interval: Duration,
     /// Where the last connection to any broker succeeded.
     last_good: Mutex<Option<HostPort>>,
@@ -49,7 +49,9 @@ impl ControlPlane {
             condition: Condition::new(config),
             connector,
             bootstrap_servers: config.cluster.bootstrap_servers.clone(),
-            sasl: ArcSwapOption::from_pointee(config.cluster.admin_sasl.clone()),
+            sasl: Arc::new(ArcSwapOption::from_pointee(
+                config.cluster.admin_sasl.clone(),
+            )),
             refresh_interval: config.cluster.refresh_interval,
             last_good: Mutex::new(None),
             identity: ClusterIdentity::default(),
@@ -66,7 +68,8 @@ impl ControlPlane {
         deadline: tokio::time::Instant,
     ) -> Result<Link, CallError> {
         let sasl = self.sasl.load_full();
-        Link::open(&self.connector, to, sasl.as_deref(), deadline).await
+        let link = Link::open(&self.connector, to, sasl.as_deref(), deadline).await?;
+        Ok(link.following(&self.sasl))
     }
 
     /// Opens a link to whichever of [`ControlPlane::candidates`] answers first. The error lists why each one failed.

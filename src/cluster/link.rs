@@ -5,8 +5,10 @@
 //! response's shape is checked before it is decoded.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
@@ -18,7 +20,7 @@ use super::reader::{self, FETCH_VERSION, Fetched};
 use super::responses::{self, Metadata, Versions};
 use super::sasl;
 use super::shape;
-use crate::config::{HostPort, Sasl};
+use crate::config::{HostPort, Sasl, trim_secret};
 use crate::net::{self, Connector, Stream};
 use crate::version::VERSION;
 use crate::wire::{Malformed, Reader, Reason};
@@ -47,7 +49,10 @@ const API_VERSIONS_VERSION: i16 = 3;
 pub struct Link {
     stream: Stream,
     peer: HostPort,
-    sasl: Option<Sasl>,
+    /// The credentials for the next login.
+    sasl: Arc<ArcSwapOption<Sasl>>,
+    /// Whether the broker accepts the password without its byte order mark and line ends; see [`Link::open`].
+    trims_password: bool,
     /// What the broker speaks, by API key.
     versions: Versions,
     correlation_id: i32,
@@ -59,10 +64,37 @@ pub struct Link {
 
 impl Link {
     /// Connects, asks for versions, authenticates; all before `deadline`.
+    ///
+    /// A byte order mark or a trailing line end in the password is usually an accident, so the password is tried without
+    /// them first. It is tried as written next, because the account may have been created from the same file.
     pub async fn open(
         connector: &Connector,
         to: &HostPort,
         sasl: Option<&Sasl>,
+        deadline: Instant,
+    ) -> Result<Self, CallError> {
+        let is_padded = sasl.is_some_and(|sasl| trim_secret(&sasl.password) != sasl.password);
+        match Self::open_once(connector, to, sasl, true, deadline).await {
+            Err(CallError::Authentication { .. }) if is_padded => {
+                Self::open_once(connector, to, sasl, false, deadline).await
+            }
+            opened => opened,
+        }
+    }
+
+    /// Makes later logins on this connection use whatever `credentials` holds by then.
+    pub(super) fn following(self, credentials: &Arc<ArcSwapOption<Sasl>>) -> Self {
+        Self {
+            sasl: Arc::clone(credentials),
+            ..self
+        }
+    }
+
+    async fn open_once(
+        connector: &Connector,
+        to: &HostPort,
+        sasl: Option<&Sasl>,
+        trims_password: bool,
         deadline: Instant,
     ) -> Result<Self, CallError> {
         let own = connector.own();
@@ -74,7 +106,8 @@ impl Link {
         let mut link = Self {
             stream,
             peer: to.clone(),
-            sasl: sasl.cloned(),
+            sasl: Arc::new(ArcSwapOption::from_pointee(sasl.cloned())),
+            trims_password,
             versions: Versions::new(),
             correlation_id: 0,
             client_id: StrBytes::from_string(own.client_id(&call)),
@@ -208,9 +241,12 @@ impl Link {
 
     /// SASL, first or again (KIP-368): the same exchange on the same connection.
     async fn authenticate(&mut self, deadline: Instant) -> Result<(), CallError> {
-        let Some(credentials) = self.sasl.clone() else {
+        let Some(mut credentials) = self.sasl.load().as_deref().cloned() else {
             return Ok(());
         };
+        if self.trims_password {
+            credentials.password = trim_secret(&credentials.password).to_owned();
+        }
         let lifetime_ms = sasl::authenticate(self, &credentials, deadline).await?;
         self.reauthenticate_at = match u64::try_from(lifetime_ms) {
             Ok(lifetime_ms) if lifetime_ms > 0 => Instant::now()
@@ -337,7 +373,7 @@ impl Link {
     }
 
     fn hint_at_close(&self, api: ApiKey) -> &'static str {
-        match (api, &self.sasl) {
+        match (api, self.sasl.load().as_deref()) {
             (ApiKey::ApiVersions, _) => "; a TLS listener does that: is cluster.tls missing?",
             (ApiKey::SaslHandshake | ApiKey::SaslAuthenticate, _) => "",
             (_, None) => {

@@ -12,6 +12,17 @@ use super::scram::{ClientFirst, Hash};
 use crate::config::{Sasl, SaslMechanism};
 use crate::error_code::ILLEGAL_SASL_STATE;
 
+impl Link {
+    /// Tells whether the listener requires SASL: one that does not answers any handshake with `ILLEGAL_SASL_STATE`. The
+    /// link must not have logged in.
+    pub(crate) async fn requires_sasl(mut self, deadline: Instant) -> Result<bool, CallError> {
+        let mechanism = StrBytes::from_static_str(SaslMechanism::Plain.label());
+        let request = SaslHandshakeRequest::default().with_mechanism(mechanism);
+        let response = self.call_now(&request, deadline).await?;
+        Ok(response.error_code != ILLEGAL_SASL_STATE)
+    }
+}
+
 /// Authenticates the link. Returns the session's lifetime in ms, 0 for ever.
 pub(super) async fn authenticate(
     link: &mut Link,

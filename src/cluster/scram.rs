@@ -3,6 +3,7 @@
 //!
 //! Invariant: the server must prove that it knows the password too, before anything else is sent to it.
 
+use crate::config::Secret;
 use crate::text::first_chars;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -45,7 +46,7 @@ pub(super) enum ScramError {
 /// A client that has sent its first message.
 pub(super) struct ClientFirst {
     hash: Hash,
-    password: String,
+    password: Secret,
     nonce: String,
     /// The first message without its channel binding flag.
     bare: String,
@@ -72,7 +73,7 @@ impl ClientFirst {
         let username = username.replace('=', "=3D").replace(',', "=2C");
         Self {
             hash,
-            password: password.to_owned(),
+            password: Secret::new(password),
             bare: format!("n={username},r={nonce}"),
             nonce,
         }
@@ -100,7 +101,7 @@ impl ClientFirst {
         }
         let without_proof = format!("c=biws,r={nonce}");
         let signed = format!("{},{server_first},{without_proof}", self.bare);
-        let password = self.password.as_bytes();
+        let password = self.password.expose().as_bytes();
         let (proof, server_signature) = match self.hash {
             Hash::Sha256 => {
                 let mut salted = [0; 32];

@@ -1,6 +1,8 @@
 //! Advises on what is allowed and most likely not meant, or known to hurt. `check` prints it; `run` logs it.
 
-use super::{Advertise, BatchLimit, Config, Limits, SaslMechanism, size_text};
+use super::{
+    Advertise, BatchLimit, Config, Limits, NamePattern, SaslMechanism, TopicPattern, size_text,
+};
 use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, estimate};
 use crate::inspect::ratio_bytes;
 use crate::vocabulary::{BATCHING_BYTES, Gate};
@@ -14,6 +16,7 @@ impl Config {
         let mut advice = Vec::new();
         self.advise_on_address(&mut advice);
         self.advise_on_password(&mut advice);
+        self.advise_on_globs(&mut advice);
         self.advise_on_small_batches(&mut advice);
         self.advise_on_idle_limits(&mut advice);
         self.advise_on_small_values(&mut advice);
@@ -26,6 +29,15 @@ impl Config {
                 || host
                     .parse()
                     .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+            if host
+                .parse()
+                .is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified())
+            {
+                advice.push(format!(
+                    "listener.advertised_host is `{host}`, which is an address to listen on and not one that clients on \
+                     other machines can connect to: write this machine's name or address"
+                ));
+            }
             if local && !self.listener.bind.ip().is_loopback() {
                 advice.push(format!(
                     "listener.advertised_host is `{host}`, but listener.bind is `{}`: clients on other machines would \
@@ -33,6 +45,41 @@ impl Config {
                     self.listener.bind
                 ));
             }
+        }
+    }
+
+    /// Tells whether clients on other machines reach the brokers with the certificate of `cluster.tls` without showing
+    /// one themselves. They then have its permissions, unless the brokers' listener requires SASL.
+    pub(crate) fn shares_client_certificate(&self) -> bool {
+        let (cluster, listener) = (self.cluster.tls.as_ref(), self.listener.tls.as_ref());
+        cluster.is_some_and(|tls| tls.identity.is_some())
+            && listener.is_none_or(|tls| tls.client_ca_file.is_none())
+            && !self.listener.bind.ip().to_canonical().is_loopback()
+    }
+
+    /// Advises on globs that were probably meant as regular expressions.
+    fn advise_on_globs(&self, advice: &mut Vec<String>) {
+        for rule in &self.rules {
+            let clients = rule.clients.iter();
+            let names = clients
+                .flat_map(|it| [&it.client_ids, &it.principals, &it.software])
+                .flatten();
+            let names = names.filter_map(|name| match name {
+                NamePattern::Glob(glob) => Some(glob.as_str()),
+                _ => None,
+            });
+            let notes = topic_globs(&rule.topics)
+                .chain(names)
+                .filter_map(regex_as_glob);
+            advice.extend(notes.map(|note| format!("rule `{}` has {note}", rule.name)));
+        }
+        for family in &self.families.members {
+            let patterns = [&family.main]
+                .into_iter()
+                .chain(&family.retry)
+                .chain(&family.dead_letter);
+            let notes = topic_globs(patterns).filter_map(regex_as_glob);
+            advice.extend(notes.map(|note| format!("family `{}` has {note}", family.main.text())));
         }
     }
 
@@ -92,11 +139,35 @@ impl Config {
             };
             advice.push(format!(
                 "{of} has batch_bytes {}: librdkafka, franz-go, kafka-go and sarama gather up to about 1 MiB in a batch \
-                 and lose all of it when it is refused; record_bytes refuses large records without that",
+                 and lose all of it when it is refused; use record_bytes, and set the client's own size limit \
+                 (librdkafka: message.max.bytes) or action: offload so that a large record does not fail its batch",
                 size_text(small)
             ));
         }
     }
+}
+
+fn topic_globs<'a>(
+    patterns: impl IntoIterator<Item = &'a TopicPattern>,
+) -> impl Iterator<Item = &'a str> {
+    patterns.into_iter().filter_map(|pattern| match pattern {
+        TopicPattern::Glob(glob) => Some(glob.as_str()),
+        _ => None,
+    })
+}
+
+/// Describes a glob that has `.*` at its start or after a separator, where a literal dot is unlikely. `orders.*` is an
+/// ordinary glob.
+fn regex_as_glob(glob: &str) -> Option<String> {
+    let is_suspect =
+        glob.starts_with(".*") || ["-.*", "_.*", "..*"].iter().any(|part| glob.contains(part));
+    is_suspect.then(|| {
+        format!(
+            "`{glob}`, which looks like a regular expression but is a glob, so its `.` matches only a dot: write `{}` or \
+             `/{glob}/`",
+            glob.replace(".*", "*")
+        )
+    })
 }
 
 /// Bytes of a magic-2 record around key, value and headers, at least and at most: its length, attributes, timestamp

@@ -394,18 +394,14 @@ fn kind_and_text(pattern: &TopicPattern) -> (u8, &str) {
 fn families(config: &Config, report: &mut Report) {
     let index = RuleIndex::for_all_clients(&config.rules);
     families::circles(config, report);
+    let mut mains = HashMap::new();
     for (i, family) in config.families.members.iter().enumerate() {
         let path = format!("families.members[{i}]");
         if family.enforce {
             families::writer(config, family, &path, report);
         }
-        let earlier = config
-            .families
-            .members
-            .iter()
-            .take(i)
-            .position(|earlier| earlier.main == family.main);
-        if let Some(earlier) = earlier {
+        let earlier = *mains.entry(kind_and_text(&family.main)).or_insert(i);
+        if earlier != i {
             let place = report.place_of(&format!("families.members[{earlier}].main"));
             let text = format!("`{}` has a family already ({place})", family.main.text());
             report.contradiction(&[&below(&path, "main")], text);

@@ -2,14 +2,24 @@
 //!
 //! Invariant: what was put in is not looked at again, and no mistake shows it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::Secret;
 use super::layers::Env;
 use super::mistakes::{Report, shown};
+use super::redact::is_variable_name;
 
-/// Replaces every `${VAR}`; `$${` stands for `${`.
+/// Replaces every `${VAR}` and `${VAR:-DEFAULT}`; `$${` stands for `${`.
 pub(super) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {
+    replace(raw, env, false)
+}
+
+/// Replaces variables in a secret. A literal `${…}` may be part of the secret, so the error does not quote it.
+pub(super) fn interpolate_secret(raw: &str, env: &Env) -> Result<String, String> {
+    replace(raw, env, true)
+}
+
+fn replace(raw: &str, env: &Env, is_secret: bool) -> Result<String, String> {
     let mut text = String::new();
     let mut rest = raw;
     while let Some((before, after)) = rest.split_once("${") {
@@ -20,39 +30,54 @@ pub(super) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {
             continue;
         }
         text.push_str(before);
-        let Some((name, after)) = after.split_once('}') else {
+        let Some((reference, after)) = after.split_once('}') else {
             return Err(
                 "opens `${` without a `}`; write `$${` for the two characters themselves"
                     .to_owned(),
             );
         };
-        match env.get(name) {
-            Some(value) => text.push_str(value),
-            None => {
-                return Err(format!(
-                    "names the environment variable {}, which is not set",
-                    shown(name)
-                ));
-            }
-        }
+        let is_whole = raw.len() == reference.len().saturating_add("${}".len());
+        let may_quote = !is_secret || (is_whole && is_variable_name(reference));
+        text.push_str(resolve(reference, env, may_quote)?);
         rest = after;
     }
     text.push_str(rest);
     Ok(text)
 }
 
-/// Reads the secret in the file that `key` names, or notes why it cannot be used.
-pub(super) fn password_from(file: PathBuf, key: &str, report: &mut Report) -> Option<Secret> {
-    Secret::read_file(&file)
-        .map_err(|problem| report.note(key, problem))
-        .ok()
+/// Returns the value of what stands between `${` and `}`. As in a shell, a default also replaces an empty value.
+fn resolve<'a>(reference: &'a str, env: &'a Env, may_quote: bool) -> Result<&'a str, String> {
+    if let Some(value) = env.get(reference) {
+        return Ok(value);
+    }
+    match reference.split_once(":-") {
+        Some((_, default)) if default.contains("${") => {
+            Err("has a variable inside a default, which is not supported".to_owned())
+        }
+        Some((name, default)) => {
+            let value = env.get(name).filter(|value| !value.is_empty());
+            Ok(value.map_or(default, String::as_str))
+        }
+        None if !may_quote => Err(
+            "names an environment variable that is not set; write `$${` if the two characters are part of the value"
+                .to_owned(),
+        ),
+        None if reference.contains([':', '-', '=', '?']) => Err(format!(
+            "names the environment variable {}, which is not set; a default is written `${{NAME:-DEFAULT}}`",
+            shown(reference)
+        )),
+        None => Err(format!(
+            "names the environment variable {}, which is not set",
+            shown(reference)
+        )),
+    }
 }
 
-pub(super) fn cannot_read(path: &Path, error: &str) -> String {
-    format!(
-        "cannot read {}: {error}",
-        shown(&path.display().to_string())
-    )
+/// Reads the secret in the file that `key` names, or notes why it cannot be used.
+pub(super) fn password_from(file: &Path, key: &str, report: &mut Report) -> Option<Secret> {
+    Secret::read_file(file)
+        .map_err(|problem| report.note(key, problem))
+        .ok()
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
 use super::mistakes::{Report, below, unknown};
 use super::raw::known_keys;
-use super::yaml;
+use super::{files, yaml};
 
 /// Environment variables by name.
 pub type Env = BTreeMap<String, String>;
@@ -25,9 +25,6 @@ pub struct Overrides {
 /// Begins the name of every variable that sets a key. Two underscores: Kubernetes sets
 /// `SIZEGATE_PORT` and the like for a service of our name.
 pub const ENV_PREFIX: &str = "SIZEGATE__";
-
-/// Ten thousand rules take one to two MB; a bound before anything is parsed.
-const LONGEST_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// This process's environment. Bytes that are not UTF-8 become `U+FFFD`.
 pub fn process_env() -> Env {
@@ -77,17 +74,14 @@ pub(super) fn merge(
 
 fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
     let name = path.display().to_string();
-    let text = std::fs::metadata(path).and_then(|metadata| {
-        if metadata.len() > LONGEST_FILE_BYTES {
-            return Err(std::io::Error::other(format!(
-                "longer than {LONGEST_FILE_BYTES} bytes"
-            )));
-        }
-        std::fs::read_to_string(path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::InvalidData => std::io::Error::other(
-                "it is no text (UTF-8): is it another file, or saved in another encoding?",
-            ),
-            _ => error,
+    let text = files::read_bounded(path).and_then(|bytes| {
+        // UTF-16 without a byte order mark is valid UTF-8, with a zero in every other byte.
+        let text = files::decode_text(&bytes).filter(|text| !text.chars().take(2).any(|c| c == '\0'));
+        text.ok_or_else(|| {
+            std::io::Error::other(
+                "it is no text (UTF-8): is it another file, or saved in another encoding? Save it as UTF-8; UTF-16 is \
+                 read only with a byte order mark",
+            )
         })
     });
     match text {

@@ -9,6 +9,9 @@ use std::{fmt, iter, mem};
 
 use ::config::{Value, ValueKind};
 
+use super::WatchedFile;
+use super::kafka_keys::equivalent;
+
 /// More than this many mistakes are not listed; a file that bad is read again after the first repairs.
 const MOST: usize = 50;
 
@@ -73,9 +76,41 @@ pub(super) struct Report {
     /// Keys that someone meant to write, and misspelt.
     misspelt: Vec<String>,
     more: bool,
+    watched: Vec<WatchedFile>,
 }
 
 impl Report {
+    /// Creates an empty report that knows where keys were written.
+    pub(super) fn with_places(places: BTreeMap<String, String>) -> Self {
+        Self {
+            places,
+            ..Self::default()
+        }
+    }
+
+    /// Returns where the keys outside of lists were written: few, however large the configuration is.
+    pub(super) fn places_outside_lists(&self) -> BTreeMap<String, String> {
+        let outside = self.places.iter().filter(|(key, _)| !key.contains('['));
+        outside
+            .map(|(key, place)| (key.clone(), place.clone()))
+            .collect()
+    }
+
+    /// Records a secret file that is about to be loaded, so that its rotation can trigger a reload.
+    pub(super) fn watch(&mut self, key: &str, path: &Path) {
+        self.watched.push(WatchedFile::new(key, path));
+    }
+
+    /// Takes the files recorded by [`Report::watch`].
+    pub(super) fn take_watched(&mut self) -> Vec<WatchedFile> {
+        mem::take(&mut self.watched)
+    }
+
+    /// Tells whether further mistakes would be dropped.
+    pub(super) const fn is_full(&self) -> bool {
+        self.more
+    }
+
     /// Learns from a tree of values where each key was written; over what was learned before.
     pub(super) fn learn_places(&mut self, root: &Value) {
         learn(&mut self.places, String::new(), root);
@@ -131,7 +166,11 @@ impl Report {
         let mut key = key;
         // A section that only the environment names is written nowhere but in what is in it.
         if !self.places.contains_key(key)
-            && let Some((_, place)) = self.places.iter().find(|(at, _)| within(at, key))
+            && let Some((_, place)) = self
+                .places
+                .range(key.to_owned()..)
+                .take_while(|(at, _)| at.starts_with(key))
+                .find(|(at, _)| within(at, key))
             && !key.is_empty()
         {
             return place.clone();
@@ -188,7 +227,10 @@ fn within(key: &str, section: &str) -> bool {
 }
 
 fn learn(places: &mut BTreeMap<String, String>, path: String, value: &Value) {
+    // No known key is this long. Each value below would store a copy of the path.
+    const MAX_PATH_BYTES: usize = 256;
     match &value.kind {
+        _ if path.len() > MAX_PATH_BYTES => {}
         ValueKind::Table(table) => {
             for (key, value) in table {
                 learn(places, below(&path, key), value);
@@ -236,11 +278,6 @@ pub(super) fn shown(value: &str) -> String {
     )
 }
 
-/// Formats a path for a mistake.
-pub(super) fn shown_path(path: &Path) -> String {
-    shown(&path.display().to_string())
-}
-
 /// The one of `known` most like `word`, if any is like it: at most a third of its letters differ.
 pub(super) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     const LONGEST: usize = 64;
@@ -264,7 +301,7 @@ pub(super) fn unknown(key: &str, section: &str, fields: &[&str], known: &[String
     } else {
         format!("in it: {here}")
     };
-    if let Some(near) = nearest(key, fields.iter().copied()) {
+    if let Some(near) = equivalent(key, fields).or_else(|| nearest(key, fields.iter().copied())) {
         return format!("unknown key; did you mean `{near}`? Keys allowed {here}");
     }
     if let Some((section, key)) = key.rsplit_once('.')

@@ -16,8 +16,9 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use super::claim::{StoreFailure, Unredeemed};
 use super::mistakes::below;
 use super::scalars::{
-    Alignment, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio,
-    RefusalTopicName, RuleName, Scalar, Share, WrittenCount, WrittenSize,
+    Alignment, BootstrapServer, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName,
+    OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar, Several, Share, WrittenCount,
+    WrittenSize,
 };
 use super::topics::MemberPattern;
 use super::{
@@ -54,7 +55,7 @@ section! {
         telemetry: Field<RawTelemetry>,
     }
     RawCluster {
-        bootstrap_servers: List<Text<HostPort>>,
+        bootstrap_servers: List<Text<Several<BootstrapServer>>>,
         tls: Field<RawClientTls>,
         admin: Field<RawClusterAdmin>,
     }
@@ -202,7 +203,7 @@ section! {
     }
     RawAdmin {
         bind: Key<SocketAddr>,
-        peers: List<Text<HostPort>>,
+        peers: List<Text<Several<HostPort>>>,
         token_file: Key<PathBuf>,
         metrics_require_token: Key<bool>,
     }
@@ -286,6 +287,16 @@ impl<T> Field<Vec<Field<Text<T>>>> {
     }
 }
 
+impl<T> Field<Vec<Field<Text<Several<T>>>>> {
+    /// Returns the values of all valid entries, where each entry may hold several.
+    pub(super) fn flattened(self) -> Vec<T> {
+        self.texts()
+            .into_iter()
+            .flat_map(|several| several.0)
+            .collect()
+    }
+}
+
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(T::deserialize(deserializer).map_or(Self::Wrong, Self::Given))
@@ -307,7 +318,12 @@ impl<'de, T: Scalar> Deserialize<'de> for Text<T> {
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Text<T>, E> {
-                T::read(text).map(Text).map_err(|why| {
+                // YAML's `>` and `|`, and variables from Kubernetes Secrets, end in a line break.
+                let read = T::read(text).or_else(|why| match text.trim() {
+                    trimmed if trimmed == text => Err(why),
+                    trimmed => T::read(trimmed),
+                });
+                read.map(Text).map_err(|why| {
                     let allowed = T::allowed();
                     if why.is_empty() {
                         E::custom(format_args!("is not {allowed}"))

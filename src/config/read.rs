@@ -10,10 +10,12 @@ use std::fmt;
 use ::config::{Value, ValueKind};
 use serde::de::{DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Visitor};
 
-use super::interpolate::interpolate;
+use super::interpolate::{interpolate, interpolate_secret};
 use super::layers::Env;
 use super::mistakes::{Report, below, nearest, shown, unknown};
 use super::raw;
+use super::redact::{is_secret_key, may_be_part_of_secret, without_credentials};
+use super::scalars::split_list;
 
 /// What reading needs beside the values.
 pub(super) struct ReadContext<'a> {
@@ -66,12 +68,21 @@ impl ValueAt<'_> {
 
     /// Notes that the value is of another kind than the key takes.
     fn wrong_kind(&self, expected: &dyn Expected) -> Reported {
+        // People take this section for a switch.
+        let hint = match self.path.as_str() {
+            "cluster.tls" => {
+                "; for TLS with the system's CAs write `tls: {}`, for plaintext leave the key out"
+            }
+            _ => "",
+        };
         match &self.value.kind {
-            ValueKind::Nil => self.note(format!("is empty: write {expected}, or remove the key")),
+            ValueKind::Nil => self.note(format!(
+                "is empty: write {expected}, or remove the key{hint}"
+            )),
             ValueKind::Table(_) => self.note(format!("is a section, not {expected}")),
             ValueKind::Array(_) => self.note(format!("is a list, not {expected}")),
             // The value itself is not shown: it may be a secret in the wrong place.
-            _ => self.note(format!("is a single value, not {expected}")),
+            _ => self.note(format!("is a single value, not {expected}{hint}")),
         }
     }
 
@@ -84,14 +95,33 @@ impl ValueAt<'_> {
         if !in_file || self.piece_of.is_some() {
             return Ok(raw.clone());
         }
-        interpolate(raw, self.reading.env).map_err(|text| self.note(text))
+        let replaced = if is_secret_key(&self.path) {
+            interpolate_secret(raw, self.reading.env)
+        } else {
+            interpolate(raw, self.reading.env)
+        };
+        replaced.map_err(|text| self.note(text))
+    }
+
+    /// Notes an unknown key of this section without naming it, if it may be a piece of a secret.
+    fn hides_key(&self, key: &str, value: &Value) -> bool {
+        if !may_be_part_of_secret(key, !matches!(value.kind, ValueKind::Nil)) {
+            return false;
+        }
+        self.reading.report.borrow_mut().note_at(
+            value.origin().unwrap_or_default(),
+            &self.path,
+            "has a key that is unknown or has no value; it is not shown because it may be part of a secret. Put a space \
+             after each colon, and quote values that contain commas",
+        );
+        true
     }
 
     /// As written, never what `${VAR}` stood for.
     fn shown(&self) -> String {
         match (&self.value.kind, self.piece_of) {
             (_, Some(whole)) if whole.contains("${") => format!("an entry of {}", shown(whole)),
-            (ValueKind::String(raw), _) => shown(raw),
+            (ValueKind::String(raw), _) => shown(&without_credentials(raw)),
             _ => String::new(),
         }
     }
@@ -143,6 +173,7 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         };
         let mut keys: Vec<(&String, &Value)> = section.iter().collect();
         keys.sort_by_key(|(key, _)| *key);
+        let has_secret = fields.iter().any(|field| is_secret_key(field));
         let mut entries = Vec::new();
         for (key, value) in keys {
             let path = below(&self.path, key);
@@ -159,6 +190,7 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
                         },
                     ));
                 }
+                None if has_secret && self.hides_key(key, value) => {}
                 None => {
                     let text = unknown(key, &self.path, fields, &self.reading.known);
                     if let Some(near) = nearest(key, fields.iter().copied()) {
@@ -192,6 +224,9 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         keys.sort_by_key(|(key, _)| *key);
         let mut entries = Vec::new();
         for (key, value) in keys {
+            if self.hides_key(key, value) {
+                continue;
+            }
             let at = ValueAt {
                 value: Cow::Borrowed(value),
                 path: below(&self.path, key),
@@ -229,9 +264,8 @@ impl ValueAt<'_> {
     fn split(&self, expected: &dyn Expected) -> Result<Vec<Cow<'static, Value>>, Reported> {
         let origin = self.value.origin().map(str::to_owned);
         let text = self.text(expected)?;
-        Ok(text
-            .split(',')
-            .map(|part| Cow::Owned(Value::new(origin.as_ref(), part.trim())))
+        Ok(split_list(&text)
+            .map(|part| Cow::Owned(Value::new(origin.as_ref(), part)))
             .collect())
     }
 }

@@ -18,9 +18,12 @@ pub struct Reload {
     pub needs_restart: Vec<String>,
 }
 
+const PASSWORD_FILE: &str = "cluster.admin.sasl.password_file";
+
 /// Keys, with all below them, that a reload changes in a running process. `inspection` is among them because limits
 /// are: a new limit may need a decode that the old value forbids.
 const LIVE: &[&str] = &[
+    PASSWORD_FILE,
     "mode",
     "limits",
     "rules",
@@ -44,6 +47,11 @@ const LIVE: &[&str] = &[
 pub fn reload(old: &Config, new: &Config) -> Reload {
     let mut changed = Vec::new();
     compare(String::new(), &old.to_json(), &new.to_json(), &mut changed);
+    let password_key = if has_live_password(old, new) {
+        PASSWORD_FILE
+    } else {
+        "cluster.admin.sasl.password"
+    };
     let password = |config: &Config| {
         config
             .cluster
@@ -54,7 +62,7 @@ pub fn reload(old: &Config, new: &Config) -> Reload {
     if let (Some(old), Some(new)) = (password(old), password(new))
         && old != new
     {
-        changed.push("cluster.admin.sasl.password".to_owned());
+        changed.push(password_key.to_owned());
     }
     let token = (old.admin_token != new.admin_token).then(|| "admin.token_file".to_owned());
     for key in changed_secrets(old, new).into_iter().chain(token) {
@@ -100,9 +108,23 @@ fn merged_claim_check(old: &Config, new: &Config) -> Option<ClaimCheck> {
     })
 }
 
+/// Tells whether the new SASL password can be applied: it comes from a file, and belongs to the user in force.
+fn has_live_password(old: &Config, new: &Config) -> bool {
+    let (Some(before), Some(after)) = (&old.cluster.admin_sasl, &new.cluster.admin_sasl) else {
+        return false;
+    };
+    let mut files = new.origin.secret_files.iter();
+    (before.mechanism, &before.username) == (after.mechanism, &after.username)
+        && files.any(|file| file.key == PASSWORD_FILE)
+}
+
 fn merged(old: &Config, new: &Config) -> Config {
+    let mut cluster = old.cluster.clone();
+    if has_live_password(old, new) {
+        cluster.admin_sasl.clone_from(&new.cluster.admin_sasl);
+    }
     Config {
-        cluster: old.cluster.clone(),
+        cluster,
         control_plane_tls: old.control_plane_tls.clone(),
         listener: old.listener.clone(),
         mode: new.mode,
@@ -118,7 +140,7 @@ fn merged(old: &Config, new: &Config) -> Config {
         admin_peers: new.admin_peers.clone(),
         admin_token: new.admin_token.clone(),
         admin_metrics_require_token: new.admin_metrics_require_token,
-        origin: old.origin.clone(),
+        origin: new.origin.clone(),
         refusals: old.refusals.clone(),
         telemetry: Telemetry {
             histograms: new.telemetry.histograms,

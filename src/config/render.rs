@@ -5,15 +5,13 @@
 
 use serde_json::{Map, Value, json};
 
+use super::redact::{HIDDEN, without_credentials};
 use super::scalars::{size_text, time_text};
 use super::{
     Advertise, BatchLimit, ClaimCheck, ClaimKey, ClientTls, Clients, Cluster, Codecs, Config,
     ControlPlaneTls, Families, Family, Identity, Ignore, InsideLimit, Limits, Listener,
     NamePattern, Offload, Redeem, Rule, ServerTls, StoreOption, TopicConfig, TopicPattern,
 };
-
-/// Stands where a secret would.
-const HIDDEN: &str = "(hidden)";
 
 impl Config {
     /// The configuration in force, defaults included, in the keys and forms of the config file. Passwords are
@@ -296,7 +294,11 @@ const SHOWN_OPTIONS: [&str; 4] = [
 fn claim_check(claim: &ClaimCheck) -> Value {
     let option = |option: &StoreOption| {
         let is_shown = SHOWN_OPTIONS.contains(&option.key.as_str());
-        let value = if is_shown { &option.value } else { HIDDEN };
+        let value = if is_shown {
+            without_credentials(&option.value)
+        } else {
+            HIDDEN.to_owned()
+        };
         (option.key.clone(), json!(value))
     };
     let options: Map<_, _> = claim.store_options.iter().map(option).collect();

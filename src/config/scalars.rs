@@ -8,7 +8,7 @@ mod amounts;
 
 use std::path::PathBuf;
 
-pub(in crate::config) use addresses::{HostName, NodeIds, NodeName};
+pub(in crate::config) use addresses::{BootstrapServer, HostName, NodeIds, NodeName};
 pub(in crate::config) use amounts::{Interval, OrNone, Ratio, Share, WrittenCount, WrittenSize};
 pub(crate) use amounts::{any_size, duration, size, size_text, time_text};
 
@@ -34,8 +34,37 @@ impl Scalar for bool {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        text.parse().map_err(|_| String::new())
+        match text {
+            "true" | "True" | "TRUE" => Ok(true),
+            "false" | "False" | "FALSE" => Ok(false),
+            _ => Err(String::new()),
+        }
     }
+}
+
+/// Comma-separated values in one entry of a list.
+pub(super) struct Several<T>(pub(super) Vec<T>);
+
+impl<T: Scalar> Scalar for Several<T> {
+    fn allowed() -> String {
+        T::allowed()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        split_list(text)
+            .map(T::read)
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+}
+
+/// Splits a list that is written as one text. It may end in a comma.
+pub(super) fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    let text = text.trim();
+    text.strip_suffix(',')
+        .unwrap_or(text)
+        .split(',')
+        .map(str::trim)
 }
 
 /// One of a few words.
@@ -218,10 +247,9 @@ impl Scalar for PathBuf {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        if text.is_empty() {
-            Err(String::new())
-        } else {
-            Ok(Self::from(text))
+        match text.trim_end_matches(['\r', '\n']) {
+            "" => Err(String::new()),
+            path => Ok(Self::from(path)),
         }
     }
 }

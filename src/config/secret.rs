@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use super::files;
-use super::mistakes::shown_path;
+use super::redact::shown_path;
 
 /// A password or token. It implements neither `Display` nor `Serialize`, and its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
@@ -39,10 +39,10 @@ impl Secret {
                  `openssl rand -base64 32 > FILE`"
             ));
         };
-        match text.trim_end_matches(['\r', '\n']) {
-            "" => Err(format!("{name} is empty")),
-            secret => Ok(Self::new(secret)),
+        if trim_secret(&text).is_empty() {
+            return Err(format!("{name} is empty"));
         }
+        Ok(Self::new(text.trim_end_matches(['\r', '\n'])))
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod claim;
 mod credentials;
+mod servers;
 
 use std::net::SocketAddr;
 
@@ -67,7 +68,7 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
             .0,
         decode: raw.inspection.section().decode.or(defaults::DECODE),
         admin_bind: admin.bind.or(defaults::ADMIN_BIND),
-        admin_peers: admin.peers.texts(),
+        admin_peers: admin.peers.flattened(),
         admin_token: credentials::admin_token(
             admin.token_file,
             admin_metrics_require_token,
@@ -92,23 +93,15 @@ pub(super) fn config(raw: RawConfig, report: &mut Report) -> Config {
 }
 
 fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, Option<ControlPlaneTls>) {
-    const SERVERS: &str = "cluster.bootstrap_servers";
-    if raw.bootstrap_servers.is_absent() {
-        report.missing(
-            SERVERS,
-            "name the Kafka brokers, such as `bootstrap_servers: [kafka-1:9092]` (or --bootstrap-servers, or \
-             SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS)",
-        );
-    } else if matches!(&raw.bootstrap_servers, Field::Given(servers) if servers.is_empty()) {
-        report.note(SERVERS, "is an empty list: name at least one Kafka broker");
-    }
+    let has_tls = !raw.tls.is_absent();
+    let bootstrap_servers = servers::bootstrap_servers(raw.bootstrap_servers, has_tls, report);
     let admin = raw.admin.section();
     let control_plane_tls = admin
         .tls
         .given()
-        .and_then(|tls| credentials::control_plane_tls(tls, !raw.tls.is_absent(), report));
+        .and_then(|tls| credentials::control_plane_tls(tls, has_tls, report));
     let cluster = Cluster {
-        bootstrap_servers: raw.bootstrap_servers.texts(),
+        bootstrap_servers,
         tls: raw
             .tls
             .given()

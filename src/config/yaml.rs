@@ -1,15 +1,23 @@
 //! Reads YAML text into a tree of values that know their line.
 //!
 //! Invariant: every scalar stays the text that was written (`007`, `no`, `1.0`); the key it belongs to
-//! decides what it means, not YAML's guess. Keys written twice are mistakes. Depth is bounded.
+//! decides what it means, not YAML's guess. Keys written twice are mistakes. Depth and the expansion of aliases are
+//! bounded.
+
+mod anchors;
 
 use ::config::{Map, Value, ValueKind};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput};
 
-use super::mistakes::{Report, below, shown};
+use self::anchors::{AnchorError, Anchors, MAX_COPIED_VALUES};
+use super::mistakes::{Report, below};
+use super::redact::{is_secret_key, is_variable_name};
+use crate::text::grouped;
 
 /// Deeper than any key; a bound for the recursion below.
 const DEEPEST: usize = 32;
+
+const MERGE_KEY: &str = "<<";
 
 /// Reads one document. Syntax errors and doubled keys are noted in `report`; `None` when no tree came of it.
 pub(super) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value> {
@@ -17,6 +25,7 @@ pub(super) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value>
         parser: Parser::new_from_str(text),
         file,
         report,
+        anchors: Anchors::default(),
     };
     match reader.document() {
         Ok(root) => Some(root),
@@ -35,9 +44,13 @@ fn unquoted(text: &str, line: usize) -> Option<&str> {
     let line = text.lines().nth(line.checked_sub(1)?)?;
     let (_, variable) = line.split_once('[')?;
     let variable = variable.trim_start();
-    variable
-        .starts_with("${")
-        .then(|| variable.split_inclusive('}').next())?
+    let (name, _) = variable.strip_prefix("${")?.split_once('}')?;
+    // Anything else may be part of a secret.
+    if is_variable_name(name) {
+        variable.split_inclusive('}').next()
+    } else {
+        Some("${…}")
+    }
 }
 
 /// Why reading cannot go on.
@@ -55,10 +68,25 @@ impl From<ScanError> for YamlError {
     }
 }
 
+impl YamlError {
+    fn of_anchor(error: &AnchorError, line: usize) -> Self {
+        let text = match error {
+            AnchorError::TooLarge => format!(
+                "anchors and aliases expand to more than {} values: is an alias repeated inside other anchors?",
+                grouped(MAX_COPIED_VALUES as u64)
+            ),
+            AnchorError::TooDeep => format!("is nested deeper than {DEEPEST} levels"),
+            AnchorError::Recursive => "holds an alias inside its own anchor".to_owned(),
+        };
+        Self { line, text }
+    }
+}
+
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     file: &'a str,
     report: &'a mut Report,
+    anchors: Anchors,
 }
 
 impl<'a> YamlReader<'a> {
@@ -80,6 +108,9 @@ impl<'a> YamlReader<'a> {
                 | Event::StreamStart
                 | Event::DocumentStart(_)
                 | Event::DocumentEnd => {}
+                // An empty document, as a leading or trailing `---` makes.
+                Event::Scalar(text, style, ..)
+                    if matches!(scalar(&text, style), ValueKind::Nil) => {}
                 _ if root.is_some() => {
                     return Err(YamlError {
                         line,
@@ -113,14 +144,14 @@ impl<'a> YamlReader<'a> {
                 text: format!("is nested deeper than {DEEPEST} levels"),
             });
         }
-        let kind = match event {
-            Event::Alias(_) => return Err(shared(line)),
-            Event::Scalar(_, _, anchor, _)
-            | Event::SequenceStart(anchor, _)
-            | Event::MappingStart(anchor, _)
-                if anchor != 0 =>
-            {
-                return Err(shared(line));
+        let (kind, anchor) = match event {
+            Event::Alias(anchor) => {
+                let copy = self.anchors.expand(anchor, DEEPEST.saturating_sub(depth));
+                (
+                    copy.map_err(|error| YamlError::of_anchor(&error, line))?
+                        .kind,
+                    0,
+                )
             }
             Event::Scalar(_, _, _, Some(_))
             | Event::SequenceStart(_, Some(_))
@@ -130,12 +161,18 @@ impl<'a> YamlReader<'a> {
                     text: "holds a YAML tag (`!…`), which means nothing here".into(),
                 });
             }
-            Event::Scalar(text, style, ..) => scalar(&text, style),
-            Event::SequenceStart(..) => self.list(path, depth)?,
-            Event::MappingStart(..) => self.section(path, depth)?,
-            _ => ValueKind::Nil,
+            Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),
+            Event::SequenceStart(anchor, _) => (self.list(path, depth)?, anchor),
+            Event::MappingStart(anchor, _) => (self.section(path, depth)?, anchor),
+            _ => (ValueKind::Nil, 0),
         };
-        Ok(Value::new(Some(&format!("{}:{line}", self.file)), kind))
+        let value = Value::new(Some(&format!("{}:{line}", self.file)), kind);
+        // The parser numbers anchors from 1.
+        if anchor != 0 {
+            let defined = self.anchors.define(anchor, &value);
+            defined.map_err(|error| YamlError::of_anchor(&error, line))?;
+        }
+        Ok(value)
     }
 
     fn list(&mut self, path: &str, depth: usize) -> Result<ValueKind, YamlError> {
@@ -152,10 +189,13 @@ impl<'a> YamlReader<'a> {
 
     fn section(&mut self, path: &str, depth: usize) -> Result<ValueKind, YamlError> {
         let mut section = Map::<String, Value>::new();
+        let mut merge_line = 0;
         loop {
             let (event, line) = self.next()?;
             let key = match event {
-                Event::MappingEnd | Event::StreamEnd => return Ok(ValueKind::Table(section)),
+                Event::MappingEnd | Event::StreamEnd => {
+                    return merge(section, merge_line).map(ValueKind::Table);
+                }
                 Event::Scalar(key, _, 0, None) => key.into_owned(),
                 _ => {
                     return Err(YamlError {
@@ -164,7 +204,16 @@ impl<'a> YamlReader<'a> {
                     });
                 }
             };
-            let path = below(path, &key);
+            if key == MERGE_KEY {
+                merge_line = line;
+            }
+            // A secret in braces is read as a section, and its keys are pieces of the secret.
+            let is_inside_secret = is_secret_key(path) && !path.ends_with("store_options");
+            let path = if is_inside_secret {
+                path.to_owned()
+            } else {
+                below(path, &key)
+            };
             let (event, value_line) = self.next()?;
             let value = self.node(event, value_line, &path, depth.saturating_add(1))?;
             // A key's place is its own line, also where its value begins on the next.
@@ -193,13 +242,28 @@ fn scalar(text: &str, style: ScalarStyle) -> ValueKind {
     }
 }
 
-fn shared(line: usize) -> YamlError {
-    YamlError {
-        line,
-        text: format!(
-            "holds an anchor or alias ({} or {}): write the value out",
-            shown("&x"),
-            shown("*x")
-        ),
+/// Replaces a section's merge key, written on `line`, by the keys of the sections that it names. The section's own keys
+/// take precedence, then those of earlier sections (<https://yaml.org/type/merge.html>).
+fn merge(mut section: Map<String, Value>, line: usize) -> Result<Map<String, Value>, YamlError> {
+    let sources = match section.remove(MERGE_KEY) {
+        None => Vec::new(),
+        Some(Value {
+            kind: ValueKind::Array(sources),
+            ..
+        }) => sources,
+        Some(source) => vec![source],
+    };
+    for source in sources {
+        let ValueKind::Table(source) = source.kind else {
+            return Err(YamlError {
+                line,
+                text: "`<<` merges a section or a list of sections, such as `<<: *defaults`"
+                    .to_owned(),
+            });
+        };
+        for (key, value) in source {
+            section.entry(key).or_insert(value);
+        }
     }
+    Ok(section)
 }

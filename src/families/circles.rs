@@ -1,6 +1,6 @@
 //! Families that need each other.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::Families;
@@ -12,34 +12,46 @@ impl Families {
         let mut circles = Vec::new();
         let mut done: HashSet<usize> = HashSet::new();
         for at in 0..self.families.len() {
-            self.circle_from(at, &mut Vec::new(), &mut done, &mut circles);
+            if done.insert(at) {
+                self.circles_from(at, &mut done, &mut circles);
+            }
         }
         circles
     }
 
-    /// Goes along members that have families of their own; a family is entered once.
-    fn circle_from(
+    /// Searches depth first along members that have families of their own; a family is entered once. It does not
+    /// recurse, because a chain of families can be longer than the stack is deep.
+    fn circles_from(
         &self,
-        at: usize,
-        path: &mut Vec<usize>,
+        start: usize,
         done: &mut HashSet<usize>,
         circles: &mut Vec<Vec<Arc<str>>>,
     ) {
-        if let Some(start) = path.iter().position(|earlier| *earlier == at) {
-            let along = path.iter().skip(start);
-            let along = along.filter_map(|at| Some(Arc::clone(&self.families.get(*at)?.main)));
-            circles.push(along.collect());
-            return;
-        }
-        let Some(family) = self.families.get(at).filter(|_| done.insert(at)) else {
-            return;
+        let successors = |at: usize| {
+            let members = self
+                .families
+                .get(at)
+                .into_iter()
+                .flat_map(|family| &family.members);
+            members.filter_map(|member| self.by_main.get(&member.topic).copied())
         };
-        path.push(at);
-        for member in &family.members {
-            if let Some(next) = self.by_main.get(&member.topic) {
-                self.circle_from(*next, path, done, circles);
+        let mut path = vec![(start, successors(start))];
+        let mut depths = HashMap::from([(start, 0)]);
+        while let Some((at, rest)) = path.last_mut() {
+            let Some(next) = rest.next() else {
+                depths.remove(at);
+                path.pop();
+                continue;
+            };
+            if let Some(depth) = depths.get(&next) {
+                let along = path.iter().skip(*depth);
+                let along =
+                    along.filter_map(|(at, _)| Some(Arc::clone(&self.families.get(*at)?.main)));
+                circles.push(along.collect());
+            } else if done.insert(next) {
+                depths.insert(next, path.len());
+                path.push((next, successors(next)));
             }
         }
-        path.pop();
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::config::{self, Config, Overrides};
+use crate::patterns::glob_matches;
 use crate::policy::families::{Gap, Holder, MemberRecords, gaps};
 use crate::policy::{Learned, Limit, Policy, TopicPolicy};
 use crate::vocabulary::{Action, Gate, Source};

@@ -1,12 +1,14 @@
 //! Compares the configuration's rules with the topics that exist.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::topics::small_batches_hurt;
 use super::{Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, TopicFacts, Value};
-use crate::config::{BatchLimit, Config, Limits, Rule, TopicPattern};
+use crate::config::{BatchLimit, Config, Limits, MAIN, Rule, TopicPattern};
 use crate::count::Count as _;
-use crate::policy::{Limit, Policy, TopicPolicy};
+use crate::families::Sorted;
+use crate::policy::{Framework, Limit, Policy, TopicPolicy};
 use crate::vocabulary::{Action, BATCHING_BYTES, Gate, LIMITS};
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -15,8 +17,76 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for rule in &config.rules {
         small_limits(&format!("rule {}", rule.name), &rule.limits, found);
     }
+    shared_certificate(config, found);
     reached(comparison, found);
+    idle_patterns(comparison, found);
     internal(comparison, found);
+}
+
+/// Finds a client certificate that clients use without authenticating. The cluster was read through the listener that
+/// clients use, so that listener requires SASL if, and only if, `cluster.admin.sasl` is set.
+fn shared_certificate(config: &Config, found: &mut Vec<Finding>) {
+    if !config.shares_client_certificate() || config.cluster.admin_sasl.is_some() {
+        return;
+    }
+    found.push(Finding {
+        severity: Severity::Error,
+        rule: FindingRule::ClientCertificateShared,
+        topics: Vec::new(),
+        values: vec![Value::new("sizegate", "listener.bind", config.listener.bind.to_string(), "config")],
+        why: "sizegate presents cluster.tls.cert_file on every client's connection, and neither it nor the broker asks \
+              clients to authenticate: anyone who can connect has that certificate's permissions."
+            .to_owned(),
+        fix: "Require client certificates with listener.tls.client_ca_file, use a broker listener with SASL, or bind \
+              listener.bind to a loopback address"
+            .to_owned(),
+        also: Some("If only the control plane needs the certificate, move it to cluster.admin.tls".to_owned()),
+    });
+}
+
+/// Finds patterns that match no topic, in rules of which another pattern does. [`reached`] reports the other rules.
+fn idle_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+    let visible = comparison
+        .facts
+        .topics
+        .iter()
+        .map(|topic| Arc::clone(&topic.name));
+    // A topic that we may not see may be the one.
+    let hidden = comparison
+        .facts
+        .hidden
+        .iter()
+        .map(|topic| Arc::from(&**topic));
+    let names: Vec<Arc<str>> = visible.chain(hidden).collect();
+    let names = Sorted::new(&names);
+    for rule in comparison
+        .config
+        .rules
+        .iter()
+        .filter(|rule| rule.topics.len() > 1)
+    {
+        let is_idle = |pattern: &&TopicPattern| names.matching(pattern, MAIN).is_empty();
+        let idle: Vec<String> = rule
+            .topics
+            .iter()
+            .filter(is_idle)
+            .map(TopicPattern::text)
+            .collect();
+        if idle.len() == rule.topics.len() {
+            continue;
+        }
+        found.extend(idle.into_iter().map(|pattern| Finding {
+            severity: Severity::Warning,
+            rule: FindingRule::PatternMatchesNoTopic,
+            topics: Vec::new(),
+            why: "No topic matches this pattern, so topics that it was meant for do not have the rule's limits. A pattern \
+                  is a glob unless it is written between slashes."
+                .to_owned(),
+            fix: format!("Correct or remove `{pattern}` in rule \"{}\", or create the topic", rule.name),
+            values: vec![Value::new(format!("rule {}", rule.name), "topics", pattern, "config")],
+            also: None,
+        }));
+    }
 }
 
 fn small_limits(of: &str, limits: &Limits, found: &mut Vec<Finding>) {
@@ -248,6 +318,8 @@ pub enum Owner {
     MirrorMaker,
     /// A schema registry.
     Registry,
+    /// Debezium.
+    Debezium,
 }
 
 impl Owner {
@@ -259,6 +331,7 @@ impl Owner {
             Self::Connect => "Kafka Connect's",
             Self::MirrorMaker => "MirrorMaker's",
             Self::Registry => "a schema registry's",
+            Self::Debezium => "Debezium's",
         }
     }
 
@@ -278,6 +351,10 @@ impl Owner {
             }
             Self::MirrorMaker => "MirrorMaker keeps its place here: a refusal stops replication.",
             Self::Registry => "The registry keeps its schemas here: a refusal loses a schema.",
+            Self::Debezium => {
+                "Debezium records database schemas here: a refusal stops the connector, which cannot skip a schema \
+                 change."
+            }
         }
     }
 }
@@ -305,6 +382,9 @@ pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
         || name.starts_with("mm2-") && name.ends_with(".internal");
     if mirrors {
         return Some(Owner::MirrorMaker);
+    }
+    if Framework::is_schema_history(name) {
+        return Some(Owner::Debezium);
     }
     if name == "_schemas" || name.starts_with("_schemas_") || name.starts_with("_schemas-") {
         return Some(Owner::Registry);

@@ -4,9 +4,7 @@
 
 use std::path::Path;
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-
+use crate::config::read_certificates;
 use crate::wire::Reader;
 
 const SEQUENCE: u8 = 0x30;
@@ -17,9 +15,8 @@ const VERSION: u8 = 0xa0;
 
 /// When the first of a file's certificates (PEM) ends, in seconds since 1970: a chain is as good as that.
 pub(crate) fn expires_at(file: &Path) -> Option<u64> {
-    let certificates = CertificateDer::pem_file_iter(file).ok()?;
-    let ends = certificates.filter_map(Result::ok);
-    ends.filter_map(|der| not_after(&der)).min()
+    let certificates = read_certificates(file).ok()?;
+    certificates.iter().filter_map(|der| not_after(der)).min()
 }
 
 /// Seconds since 1970 of the moment after which this certificate (DER) is not valid.

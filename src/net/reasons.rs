@@ -4,6 +4,7 @@
 
 use std::io;
 
+use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, Error};
 
 /// Who is on the other end.
@@ -27,7 +28,9 @@ impl Side {
     const fn our_certificate(self) -> &'static str {
         match self {
             Self::Client => "listener.tls.cert_file",
-            Self::Broker => "cluster.tls.cert_file",
+            Self::Broker => {
+                "cluster.tls.cert_file, or cluster.admin.tls.cert_file for the control plane"
+            }
         }
     }
 
@@ -123,6 +126,25 @@ fn certificate_in_words(why: &CertificateError, peer: Side) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             format!("{whose} is by no authority in {}", peer.our_authorities())
         }
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } if presented.is_empty() => format!(
+            "{whose} has no subjectAltName, and a common name (CN) is not enough: {}",
+            reissue(&subject_alt_name(expected))
+        ),
+        CertificateError::Other(_) if has_cause(why, &webpki::Error::UnsupportedCertVersion) => {
+            format!(
+                "{whose} is X.509 version 1, and only version 3 is supported: {}",
+                reissue(ANY_NAME)
+            )
+        }
+        CertificateError::Other(_) if has_cause(why, &webpki::Error::CaUsedAsEndEntity) => format!(
+            "{whose} is marked as a CA (CA:TRUE), as `openssl req -x509` does by default: reissue it with `openssl req \
+             -x509 -key server.key -subj /CN=HOST -days 365 -addext basicConstraints=CA:FALSE -addext \
+             subjectAltName={ANY_NAME} -out server.pem`, and put the new certificate in {}",
+            peer.our_authorities()
+        ),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             format!("{whose} is for another name: see cluster.tls.server_name")
         }
@@ -131,6 +153,44 @@ fn certificate_in_words(why: &CertificateError, peer: Side) -> String {
         }
         _ => format!("{whose} is not acceptable"),
     }
+}
+
+/// Says why a certificate in one of our own files cannot be used; the text continues "the certificate".
+pub(super) fn unusable_certificate(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(why)
+            if has_cause(why, &webpki::Error::UnsupportedCertVersion) =>
+        {
+            format!(
+                "is X.509 version 1, and only version 3 is supported: {}",
+                reissue(ANY_NAME)
+            )
+        }
+        error => format!("cannot be used ({error})"),
+    }
+}
+
+/// Tells whether rustls passes on this error of its verifier, for which it has no variant of its own.
+fn has_cause(why: &CertificateError, cause: &webpki::Error) -> bool {
+    matches!(why, CertificateError::Other(other) if other.0.downcast_ref() == Some(cause))
+}
+
+/// Stands for the subjectAltName where the host is not known.
+const ANY_NAME: &str = "DNS:HOST";
+
+fn subject_alt_name(name: &ServerName<'_>) -> String {
+    match name {
+        ServerName::IpAddress(_) => format!("IP:{}", name.to_str()),
+        _ => format!("DNS:{}", name.to_str()),
+    }
+}
+
+/// Advises signing the request again with an extension, which also makes the certificate version 3.
+fn reissue(subject_alt_name: &str) -> String {
+    format!(
+        "reissue it with `openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -days 365 -extfile <(echo \
+         subjectAltName={subject_alt_name}) -out server.pem`"
+    )
 }
 
 /// A time span as people say it.
@@ -167,7 +227,8 @@ mod tests {
             (
                 Error::AlertReceived(AlertDescription::BadCertificate),
                 Side::Broker,
-                "the broker asks for a certificate that it trusts: cluster.tls.cert_file (",
+                "the broker asks for a certificate that it trusts: cluster.tls.cert_file, or \
+                 cluster.admin.tls.cert_file for the control plane (",
             ),
             (
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),

@@ -5,13 +5,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
 
 use super::Connector;
-use crate::config::{ClientTls, Config, Identity, ServerTls};
+use super::reasons::unusable_certificate;
+use crate::config::{
+    ClientTls, Config, Identity, ServerTls, read_certificates, read_private_key, shown_path,
+    starts_with_byte_order_mark,
+};
 
 /// Where systems keep the CAs they trust: Debian and Alpine, Fedora and RHEL, SUSE, macOS and the BSDs.
 const PLATFORM_CA_FILES: [&str; 4] = [
@@ -24,8 +28,16 @@ const PLATFORM_CA_FILES: [&str; 4] = [
 /// Why no TLS configuration can be made of what the config names.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsConfigError {
-    /// A file cannot be read, or is not PEM.
-    #[error("{key} {}: {source}", path.display())]
+    /// A file cannot be read, is not PEM, or holds a certificate or key that cannot be used.
+    #[error("{key}: {problem}")]
+    File {
+        /// The config key that names the file.
+        key: &'static str,
+        /// What is wrong, with the file's name and nothing of its content.
+        problem: String,
+    },
+    /// No longer returned, because the parser's error quotes the file: see [`TlsConfigError::File`].
+    #[error("{key} {}: is not PEM", path.display())]
     Pem {
         /// The config key that names the file.
         key: &'static str,
@@ -34,7 +46,7 @@ pub enum TlsConfigError {
         /// What is wrong.
         source: rustls::pki_types::pem::Error,
     },
-    /// A file that should hold certificates holds none.
+    /// No longer returned: see [`TlsConfigError::File`].
     #[error("{key} {}: holds no certificate", path.display())]
     NoCertificate {
         /// The config key that names the file.
@@ -70,12 +82,48 @@ pub enum TlsConfigError {
     },
 }
 
+impl TlsConfigError {
+    /// Splits the error into the config key at fault and the text of a mistake.
+    pub(crate) fn key_and_problem(&self) -> (&'static str, String) {
+        match self {
+            Self::File { key, problem } => (key, problem.clone()),
+            Self::Rustls { key, source } => (key, source.to_string()),
+            Self::ClientVerifier { source } => ("listener.tls.client_ca_file", source.to_string()),
+            Self::ServerName { name } => (
+                "cluster.tls.server_name",
+                format!("{name:?} is neither a DNS name nor an IP address"),
+            ),
+            Self::NoPlatformCas => ("cluster.tls", self.to_string()),
+            Self::Pem { key, .. } | Self::NoCertificate { key, .. } => (key, self.to_string()),
+        }
+    }
+}
+
 impl Connector {
     /// Creates the connector for sizegate's own connections: those of the control plane and of commands. It presents
     /// the certificate of `cluster.admin.tls` if there is one, so it must never carry a client's traffic.
     pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
+        check_control_plane_identity(config)?;
         Self::new(&config.control_plane())
     }
+
+    /// Reads the files of a connector made by [`Connector::for_control_plane`] again.
+    pub(crate) fn reload_control_plane(&self, config: &Config) -> Result<(), TlsConfigError> {
+        check_control_plane_identity(config)?;
+        self.reload(&config.control_plane())
+    }
+}
+
+/// Reports a mistake under the keys of `cluster.admin.tls`; [`client`] would blame `cluster.tls`.
+fn check_control_plane_identity(config: &Config) -> Result<(), TlsConfigError> {
+    if let Some(tls) = &config.control_plane_tls {
+        load(
+            &tls.identity,
+            "cluster.admin.tls.cert_file",
+            "cluster.admin.tls.key_file",
+        )?;
+    }
+    Ok(())
 }
 
 /// TLS towards brokers, and the name to verify if it is not the host's.
@@ -96,7 +144,7 @@ pub(super) fn client(
             let (chain, key) = load(identity, "cluster.tls.cert_file", "cluster.tls.key_file")?;
             builder
                 .with_client_auth_cert(chain, key)
-                .map_err(rustls_error("cluster.tls.cert_file and key_file"))?
+                .map_err(rustls_error("cluster.tls"))?
         }
     };
     let name = match &tls.server_name {
@@ -131,7 +179,7 @@ pub(super) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigErro
     )?;
     let config = builder
         .with_single_cert(chain, key)
-        .map_err(rustls_error("listener.tls.cert_file and key_file"))?;
+        .map_err(rustls_error("listener.tls"))?;
     Ok(Arc::new(config))
 }
 
@@ -168,41 +216,75 @@ fn roots(key: &'static str, path: &Path) -> Result<RootCertStore, TlsConfigError
     Ok(store)
 }
 
+/// Reads a certificate chain and its key, and checks that they belong together.
 fn load(
     identity: &Identity,
     cert_key: &'static str,
     key_key: &'static str,
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsConfigError> {
-    let chain = certificates(cert_key, &identity.cert_file)?;
-    let key = PrivateKeyDer::from_pem_file(&identity.key_file)
-        .map_err(|source| pem_error(key_key, &identity.key_file, source))?;
-    Ok((chain, key))
+    let mut chain = certificates(cert_key, &identity.cert_file)?;
+    let key = read_private_key(&identity.key_file).map_err(file_error(key_key))?;
+    let (cert_name, key_name) = (
+        shown_path(&identity.cert_file),
+        shown_path(&identity.key_file),
+    );
+    let Ok(signer) = provider().key_provider.load_private_key(key.clone_key()) else {
+        return Err(file_error(key_key)(format!(
+            "{key_name} holds a damaged key or one of an unsupported type: use RSA with 2,048 to 4,096 bits, ECDSA P-256 \
+             or P-384, or Ed25519"
+        )));
+    };
+    let fits = |certificate: &CertificateDer<'static>| match CertifiedKey::new(
+        vec![certificate.clone()],
+        Arc::clone(&signer),
+    )
+    .keys_match()
+    {
+        Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(()),
+        checked => checked,
+    };
+    let Some(Err(error)) = chain.first().map(fits) else {
+        return Ok((chain, key));
+    };
+    let (at, problem) = match chain
+        .iter()
+        .position(|certificate| fits(certificate).is_ok())
+    {
+        // Version 0.1 skipped a certificate behind a byte order mark, so such a file is in use and must keep loading.
+        Some(1) if starts_with_byte_order_mark(&identity.cert_file) => {
+            chain.remove(0);
+            return Ok((chain, key));
+        }
+        Some(position) => (
+            cert_key,
+            format!(
+                "the key belongs to certificate {} in {cert_name}, not to the first: the server's or client's own \
+                 certificate goes first, followed by its CAs",
+                position.saturating_add(1)
+            ),
+        ),
+        None if matches!(error, rustls::Error::InconsistentKeys(_)) => (
+            key_key,
+            format!("the key is not that of the first certificate in {cert_name}"),
+        ),
+        None => (
+            cert_key,
+            format!(
+                "the first certificate in {cert_name} {}",
+                unusable_certificate(&error)
+            ),
+        ),
+    };
+    Err(file_error(at)(problem))
 }
 
 fn certificates(
     key: &'static str,
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
-    let found = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|source| pem_error(key, path, source))?;
-    if found.is_empty() {
-        return Err(TlsConfigError::NoCertificate {
-            key,
-            path: path.to_owned(),
-        });
-    }
-    Ok(found)
+    read_certificates(path).map_err(file_error(key))
 }
 
-fn pem_error(
-    key: &'static str,
-    path: &Path,
-    source: rustls::pki_types::pem::Error,
-) -> TlsConfigError {
-    TlsConfigError::Pem {
-        key,
-        path: path.to_owned(),
-        source,
-    }
+fn file_error(key: &'static str) -> impl Fn(String) -> TlsConfigError {
+    move |problem| TlsConfigError::File { key, problem }
 }

@@ -5,10 +5,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 
-use crate::config::{ClientTls, Config, ServerTls};
+use crate::config::{ClientTls, Config, ServerTls, shown_path};
 use crate::net::expires_at;
 use crate::proxy::Shared;
 
@@ -57,12 +58,16 @@ impl Certificates {
         self.seen = now;
         self.changing = None;
         let listener = shared.acceptor.reload(config.listener.tls.as_ref());
-        let cluster = shared.connector.reload(&config.cluster);
+        let clients = shared.connector.reload(&config.cluster);
+        let cluster = clients.and(shared.cluster.reload_certificates(config));
         shared.metrics.reloaded(listener.is_ok() && cluster.is_ok());
         match listener.and(cluster) {
             Ok(()) => {
                 shared.certificates.store(Arc::new(expiries(config)));
                 tracing::info!("certificates reloaded, for connections from now on");
+                for warning in config.expired_certificates() {
+                    tracing::warn!("{warning}");
+                }
             }
             Err(error) => tracing::error!(
                 %error,
@@ -97,7 +102,34 @@ fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
         let own = tls.identity.as_ref();
         files.extend(own.map(|own| ("cluster.tls.cert_file", own.cert_file.as_path())));
     }
+    if let Some(tls) = &config.control_plane_tls {
+        files.push((
+            "cluster.admin.tls.cert_file",
+            tls.identity.cert_file.as_path(),
+        ));
+    }
     files
+}
+
+impl Config {
+    /// Returns a warning for each of sizegate's own certificate chains that holds an expired certificate. CA files are
+    /// left out: bundles often hold expired roots that nothing uses.
+    pub(crate) fn expired_certificates(&self) -> Vec<String> {
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs();
+        let files = certificate_files(self).into_iter();
+        files
+            .filter(|(key, file)| key.ends_with(".cert_file") && expires_at(file).is_some_and(|end| end < now))
+            .map(|(key, file)| {
+                format!(
+                    "{key}: a certificate in {} has expired, and peers that verify it refuse the connection: renew it",
+                    shown_path(file)
+                )
+            })
+            .collect()
+    }
 }
 
 async fn content(config: &Config) -> Content {
@@ -131,6 +163,12 @@ fn files(config: &Config) -> Vec<&Path> {
                 .iter()
                 .flat_map(|own| [own.cert_file.as_path(), own.key_file.as_path()]),
         );
+    }
+    if let Some(tls) = &config.control_plane_tls {
+        files.extend([
+            tls.identity.cert_file.as_path(),
+            tls.identity.key_file.as_path(),
+        ]);
     }
     files
 }

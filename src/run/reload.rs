@@ -1,7 +1,9 @@
-//! Reloads the configuration: on SIGHUP, or when the file's content changes (a ConfigMap swaps a symlink, so the
-//! content is compared, not the file's time).
+//! Reloads the configuration: on SIGHUP, or when the content of its file or of a secret file changes (a ConfigMap
+//! swaps a symlink, so the content is compared, not the file's time).
 //!
 //! Invariant: what is in force is always a valid configuration. One with a mistake changes nothing.
+
+mod secret_files;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::signal::unix::Signal;
 use tokio_util::sync::CancellationToken;
 
+use self::secret_files::SecretFiles;
 use super::certificates::Certificates;
 use super::notify::Notify;
 use super::off_thread;
@@ -55,24 +58,40 @@ impl Live {
         mut hangup: Signal,
         shutdown: CancellationToken,
     ) {
+        let mut secrets = self.secret_files();
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 _ = hangup.recv() => {
                     seen = self.content().await;
-                    off_thread(&self, Self::reload).await;
+                    self.reload_and_watch(&mut secrets).await;
                     certificates.reload(&self.config.load_full(), &self.shared).await;
                 }
                 () = tokio::time::sleep(LOOK_INTERVAL) => {
                     let content = self.content().await;
-                    if content.is_some() && content != seen {
+                    // A configuration that came through a pipe cannot be read again.
+                    let is_readable = content.is_some() || self.path.is_none();
+                    if is_readable && (content != seen || secrets.have_changed().await) {
                         seen = content;
-                        off_thread(&self, Self::reload).await;
+                        self.reload_and_watch(&mut secrets).await;
                     }
                     certificates.look(&self.config.load_full(), &self.shared).await;
                 }
             }
         }
+    }
+
+    /// Reloads, and watches the secret files of the new configuration if it was applied.
+    async fn reload_and_watch(self: &Arc<Self>, secrets: &mut SecretFiles) {
+        let before = self.config.load_full();
+        off_thread(self, Self::reload).await;
+        if !Arc::ptr_eq(&before, &self.config.load()) {
+            *secrets = self.secret_files();
+        }
+    }
+
+    fn secret_files(&self) -> SecretFiles {
+        SecretFiles::new(self.config.load().origin.secret_files.clone())
     }
 
     async fn content(&self) -> Option<Vec<u8>> {
@@ -122,6 +141,7 @@ impl Live {
         if let Some(level) = &self.level {
             level.set(reload.config.telemetry.log_level);
         }
+        self.shared.cluster.reload_sasl(&reload.config);
         self.shared.set_policy(policy);
         self.config.store(Arc::new(reload.config));
         tracing::info!(changed = reload.live.join(","), "configuration reloaded");

@@ -1,1 +1,426 @@
 //! No key, password or token appears in any output.
+//!
+//! Set `SECRETS_SEED` to try other secrets and other damage.
+
+mod search;
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
+use self::search::Pieces;
+use crate::cluster_security::guarded;
+use crate::inputs::{Folder, unused_address};
+use crate::support::certs::Certs;
+use crate::support::{Kafka, Random, Sizegate, eventually, number_from};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+const SERVERS: &str = "bootstrap_servers: ['127.0.0.1:1']";
+const KEYS: &str = "keys: [{id: k1, secret: ssssssssssssssssssssssssssssssss}]";
+
+/// A password, a private key with its certificate, and the pieces of both.
+struct Secrets {
+    random: Random,
+    folder: Folder,
+    password: String,
+    key: String,
+    pieces: Pieces,
+}
+
+impl Secrets {
+    fn new() -> Self {
+        let mut random = Random(number_from("SECRETS_SEED", 1));
+        let bytes: Vec<u8> = (0..36).map(|_| random.below(256) as u8).collect();
+        let password = STANDARD.encode(&bytes);
+        let folder = Folder::new();
+        let key = std::fs::read_to_string(Certs::make(&folder.0).key("server")).unwrap();
+        let body: String = key
+            .lines()
+            .filter(|line| !line.starts_with("-----"))
+            .collect();
+        let mut pieces = Pieces::default();
+        for secret in [
+            password.as_bytes(),
+            &bytes,
+            body.as_bytes(),
+            &STANDARD.decode(&body).unwrap(),
+        ] {
+            pieces.add(secret);
+        }
+        Self {
+            random,
+            folder,
+            password,
+            key,
+            pieces,
+        }
+    }
+
+    /// Returns `secret` as it is, and damaged in each of the ways that copying, quoting and re-encoding damage it.
+    fn damaged(&mut self, secret: &str) -> Vec<Vec<u8>> {
+        let mut all: Vec<Vec<u8>> = [
+            secret.to_owned(),
+            secret.replace('\n', " "),
+            secret.replace('\n', "\\n"),
+            secret.replace('\n', ""),
+            secret.replacen('\n', "", 1),
+            format!("\u{feff}{secret}\r\n"),
+            json!(secret).to_string(),
+            json!({"private_key": secret.replace('\n', " "), "private_key_id": "a", "client_email": "a"}).to_string(),
+            STANDARD.encode(secret),
+            secret[..self.random.between(20, secret.len() - 8)].to_owned(),
+        ]
+        .map(String::into_bytes)
+        .into();
+        all.push(
+            format!("\u{feff}{secret}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect(),
+        );
+        let mut insert = |stray: &[u8]| {
+            let (before, after) = secret
+                .as_bytes()
+                .split_at(self.random.between(8, secret.len() - 8));
+            [before, stray, after].concat()
+        };
+        all.extend([&b"\xff"[..], b"\n", b",", b"\"", b"-----"].map(&mut insert));
+        all.push([insert(b"${"), b"}".to_vec()].concat());
+        all.dedup();
+        all
+    }
+
+    /// Searches the output of `check`, and of `run` if the configuration is rejected. Returns whether it is.
+    fn check(&self, yaml: &[u8], env: &[(&str, &str)]) -> bool {
+        let case = format!("{} {env:?}", String::from_utf8_lossy(yaml));
+        let checked = self
+            .folder
+            .sizegate(&["check", "--output", "json"], yaml, env);
+        assert!([0, 64].contains(&checked.code), "{case}: {checked:?}");
+        self.pieces
+            .assert_absent(&(checked.out + &checked.err), &case);
+        let is_rejected = checked.code == 64;
+        let other = self
+            .folder
+            .sizegate(&[if is_rejected { "run" } else { "check" }], yaml, env);
+        self.pieces.assert_absent(&(other.out + &other.err), &case);
+        is_rejected
+    }
+}
+
+/// Configurations with `SLOT` where a secret or the path of its file goes, and the names of those two keys.
+fn secret_inputs() -> Vec<(String, &'static str, &'static str)> {
+    let sasl =
+        format!("cluster: {{{SERVERS}, admin: {{sasl: {{mechanism: PLAIN, username: u, SLOT}}}}}}");
+    let store = |uri: &str, options: &str| {
+        format!(
+            "cluster: {{{SERVERS}}}\nclaim_check: {{store: '{uri}', {KEYS}, store_options: {{{options}, SLOT}}}}"
+        )
+    };
+    let endpoint = "endpoint: 'http://127.0.0.1:1'";
+    let (s3, azure) = (
+        format!("{endpoint}, access_key_id: id"),
+        format!("{endpoint}, account_name: a"),
+    );
+    let signing = format!(
+        "cluster: {{{SERVERS}}}\nclaim_check:\n  store: s3://b\n  store_options: {{{s3}, secret_access_key: s}}\n  keys:\n  - id: k1\n    SLOT"
+    );
+    vec![
+        (sasl, "password", "password_file"),
+        (signing, "secret", "secret_file"),
+        (
+            format!("cluster: {{{SERVERS}}}\nadmin:\n  SLOT"),
+            "token",
+            "token_file",
+        ),
+        (
+            store("s3://b", &s3),
+            "secret_access_key",
+            "secret_access_key_file",
+        ),
+        (store("az://c", &azure), "access_key", "access_key_file"),
+        (store("az://c", &azure), "sas_key", "sas_key_file"),
+        (
+            store("gs://b", "base_url: 'http://127.0.0.1:1'"),
+            "service_account_key",
+            "service_account_key_file",
+        ),
+    ]
+}
+
+fn filled(template: &str, key: &str, value: &[u8]) -> Vec<u8> {
+    let (before, after) = template.split_once("SLOT").unwrap();
+    [
+        before.as_bytes(),
+        key.as_bytes(),
+        b": ",
+        value,
+        after.as_bytes(),
+    ]
+    .concat()
+}
+
+#[test]
+fn malformed_passwords_and_tokens_are_never_printed() {
+    let mut secrets = Secrets::new();
+    let (mut rejected, mut accepted) = (0, 0);
+    for (template, key, file_key) in secret_inputs() {
+        let secret = if key == "service_account_key" {
+            secrets.key.clone()
+        } else {
+            secrets.password.clone()
+        };
+        for damaged in secrets.damaged(&secret) {
+            secrets.folder.write("secret", &damaged);
+            let variable = String::from_utf8_lossy(&damaged).replace('\0', "");
+            for yaml in [
+                filled(&template, file_key, b"secret"),
+                filled(&template, key, &damaged),
+                // From a variable, and now and then by mistake in the key that takes a path.
+                filled(
+                    &template,
+                    secrets.random.of(&[key, file_key]),
+                    b"'${SECRET}'",
+                ),
+            ] {
+                let is_rejected = secrets.check(&yaml, &[("SECRET", &variable)]);
+                *if is_rejected {
+                    &mut rejected
+                } else {
+                    &mut accepted
+                } += 1;
+            }
+        }
+    }
+    assert!(
+        rejected > 50 && accepted > 50,
+        "{rejected} rejected, {accepted} accepted"
+    );
+}
+
+#[test]
+fn malformed_private_keys_are_never_printed() {
+    let mut secrets = Secrets::new();
+    let config = |[cert, key, ca]: [&str; 3]| {
+        let identity = format!("cert_file: {cert}, key_file: {key}");
+        format!(
+            "cluster: {{{SERVERS}, tls: {{ca_file: {ca}, {identity}}}, admin: {{tls: {{{identity}}}}}}}\n\
+             listener: {{tls: {{client_ca_file: {ca}, {identity}}}}}"
+        )
+    };
+    let mut rejected = 0;
+    for damaged in secrets.damaged(&secrets.key.clone()) {
+        secrets.folder.write("secret", &damaged);
+        let variable = String::from_utf8_lossy(&damaged).replace('\0', "");
+        for yaml in [
+            config(["server.crt", "secret", "ca.pem"]).into_bytes(),
+            // The key's file in the wrong key, its content in place of its path, and as the configuration itself.
+            config(["secret", "server.key", "secret"]).into_bytes(),
+            config(["server.crt", "'${SECRET}'", "ca.pem"]).into_bytes(),
+            damaged.clone(),
+        ] {
+            rejected += usize::from(secrets.check(&yaml, &[("SECRET", &variable)]));
+        }
+    }
+    assert!(rejected > 50, "{rejected}");
+}
+
+#[test]
+fn credentials_in_addresses_are_never_printed() {
+    let secrets = Secrets::new();
+    let password = &secrets.password;
+    let claim_check =
+        |store: String| format!("cluster: {{{SERVERS}}}\nclaim_check: {{{KEYS}, {store}}}");
+    let endpoint = |url: String| {
+        claim_check(format!(
+            "store: 's3://b', store_options: {{access_key_id: a, secret_access_key: s, endpoint: '{url}'}}"
+        ))
+    };
+    for (yaml, is_rejected) in [
+        (
+            format!("cluster: {{bootstrap_servers: ['user:{password}@127.0.0.1:1']}}"),
+            true,
+        ),
+        (
+            claim_check(format!("store: 's3://id:{password}@bucket'")),
+            true,
+        ),
+        (
+            claim_check(format!("store: 'az://container?sig={password}'")),
+            true,
+        ),
+        (endpoint(format!("http://id:{password}@127.0.0.1:1")), true),
+        (
+            endpoint(format!("http://127.0.0.1:1/?sig={password}")),
+            false,
+        ),
+    ] {
+        assert_eq!(secrets.check(yaml.as_bytes(), &[]), is_rejected, "{yaml}");
+    }
+}
+
+/// Returns the whole response to a GET with a bearer token.
+fn get(address: SocketAddr, path: &str, token: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let request =
+        format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn logs_and_admin_responses_show_no_secret_after_any_reload() {
+    let mut secrets = Secrets::new();
+    let (password, key) = (secrets.password.clone(), secrets.key.clone());
+    let (passwords, keys) = (secrets.damaged(&password), secrets.damaged(&key));
+    let Secrets { folder, pieces, .. } = &secrets;
+    let (password_file, token_file) = (
+        folder.write("password", &password),
+        folder.write("token", &password),
+    );
+    let (cert_file, key_file) = (folder.path("server.crt"), folder.path("server.key"));
+    let endpoint = unused_address();
+    // The broker refuses this password, so the control plane keeps reporting errors about it.
+    let mut proxy = Sizegate::before(&guarded().sasl_bootstrap())
+        .cluster(&format!("admin: {{sasl: {{mechanism: PLAIN, username: nobody, password_file: {password_file}}}}}"))
+        .listener(&format!("tls: {{cert_file: {cert_file}, key_file: {key_file}}}"))
+        .yaml(&format!(
+            "claim_check:\n  store: s3://b\n  keys: [{{id: k1, secret_file: {password_file}}}]\n  store_options: {{endpoint: \
+             'http://{endpoint}', allow_http: true, access_key_id: id, secret_access_key_file: {password_file}}}"
+        ))
+        .env("SIZEGATE__ADMIN__TOKEN_FILE", &token_file)
+        .env("SIZEGATE_LOG", "trace")
+        .start_unready();
+    proxy.log_line(&["authentication failed"]);
+
+    let mut token = password.clone();
+    let files = [
+        ("server.key", &key, &keys),
+        ("password", &password, &passwords),
+        ("token", &password, &passwords),
+    ];
+    for (name, intact, all_damaged) in files {
+        for damaged in all_damaged {
+            let case = format!("{name}: {}", String::from_utf8_lossy(damaged));
+            let last_reload = |proxy: &Sizegate| {
+                let log = proxy.log();
+                log.matches("configuration reloaded").count()
+                    + log.matches("the last good one stays").count()
+            };
+            let before = last_reload(&proxy);
+            folder.write(name, damaged);
+            proxy.process().signal("HUP");
+            eventually(PATIENCE, "a reload", || {
+                (last_reload(&proxy) > before).then_some(())
+            });
+            // A damaged token that is still a valid one is in force now.
+            let written = std::fs::read(&token_file).unwrap();
+            let written = String::from_utf8_lossy(&written)
+                .trim_start_matches('\u{feff}')
+                .trim()
+                .to_owned();
+            let status = |token: &str| get(proxy.admin(), "/api/v1/status", token);
+            let is_accepted = |token: &&String| {
+                !token.contains(char::is_control) && status(token).contains(" 200 OK")
+            };
+            token = eventually(PATIENCE, "a token", || {
+                [&written, &token].into_iter().find(is_accepted).cloned()
+            });
+            for path in [
+                "/",
+                "/readyz",
+                "/metrics",
+                "/api/v1/status",
+                "/api/v1/config",
+                "/api/v1/claims",
+            ] {
+                pieces.assert_absent(&get(proxy.admin(), path, &token), &case);
+            }
+            pieces.assert_absent(&status(&password[1..]), &case);
+        }
+        folder.write(name, intact);
+    }
+    let log = proxy.log();
+    assert!(
+        log.contains("is on one line") && log.contains("is not UTF-8 text"),
+        "{log}"
+    );
+    pieces.assert_absent(&log, "the log");
+}
+
+/// Starts a store that refuses every request and quotes its head, as S3 quotes an expired token.
+fn echoing_store() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let token = head
+                .iter()
+                .find(|line| line.contains("token") || line.contains("sig="));
+            let body = format!(
+                "<Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message><Token-0>{}</Token-0></Error>",
+                token.map_or("", String::as_str)
+            );
+            let _ = write!(
+                stream,
+                "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            // Closing with an unread body would reset the connection.
+            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        }
+    });
+    address
+}
+
+#[test]
+fn a_store_that_quotes_a_token_does_not_get_it_printed() {
+    let secrets = Secrets::new();
+    let token = secrets.password.replace(['+', '/'], "");
+    let (kafka, address) = (Kafka::shared("4.3.0"), echoing_store());
+    for (store, options) in [
+        (
+            "s3://b",
+            format!("access_key_id: a, secret_access_key: s, token: '{token}'"),
+        ),
+        ("az://c", format!("account_name: a, sas_key: 'sig={token}'")),
+    ] {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}']}}\nclaim_check: {{store: '{store}', {KEYS}, store_options: {{endpoint: \
+             'http://{address}', allow_http: true, {options}}}}}",
+            kafka.bootstrap()
+        );
+        let ran = secrets.folder.sizegate(&["claim", "doctor"], &yaml, &[]);
+        assert!(ran.out.contains("ExpiredToken"), "{ran:?}");
+        secrets.pieces.assert_absent(&(ran.out + &ran.err), store);
+    }
+}
+
+#[test]
+fn the_debug_output_of_a_configuration_shows_no_secret() {
+    let secrets = Secrets::new();
+    let secret = secrets.folder.write("secret", &secrets.password);
+    for (template, _, file_key) in secret_inputs() {
+        let file = secrets
+            .folder
+            .write("F", filled(&template, file_key, secret.as_bytes()));
+        let config = sizegate::config::load(
+            Some(file.as_ref()),
+            &Default::default(),
+            &Default::default(),
+        )
+        .unwrap();
+        secrets
+            .pieces
+            .assert_absent(&format!("{config:?}"), file_key);
+    }
+}

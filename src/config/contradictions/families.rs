@@ -1,41 +1,19 @@
 //! Finds families that cannot be: circles, and writers that leave nothing.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use crate::config::mistakes::{Report, below};
 use crate::config::scalars::size_text;
-use crate::config::{Config, Decode, Family, MAIN, TopicPattern};
+use crate::config::{Config, Decode, Family};
+use crate::families::{first_declaring, named_topics};
 
 /// Families of which each has the other as a member, as far as names that the configuration itself has tell: whatever
 /// topics there are beside them, these would be in a circle.
 pub(super) fn circles(config: &Config, report: &mut Report) {
-    let exact = |pattern: &TopicPattern| match pattern {
-        TopicPattern::Exact(name) => Some(name.clone()),
-        TopicPattern::Glob(_) | TopicPattern::Regex(_) => None,
-    };
-    let members = || config.families.members.iter();
-    let mut names: BTreeSet<Arc<str>> = members()
-        .filter_map(|family| exact(&family.main))
-        .map(Arc::from)
-        .collect();
-    let of_members = members().flat_map(|family| family.retry.iter().chain(&family.dead_letter));
-    let patterns: Vec<String> = of_members.filter_map(exact).collect();
-    // `{main}-dlt` may itself be somebody's main topic, once.
-    let mains: Vec<Arc<str>> = names.iter().cloned().collect();
-    for pattern in patterns {
-        if pattern.contains(MAIN) {
-            names.extend(
-                mains
-                    .iter()
-                    .map(|main| Arc::from(pattern.replace(MAIN, main))),
-            );
-        } else {
-            names.insert(Arc::from(pattern));
-        }
-    }
+    let names = named_topics(config.families.declared());
     for circle in config.families.among(&names).circles() {
-        let at = members().position(|family| circle.iter().any(|topic| family.main.matches(topic)));
+        if report.is_full() {
+            return;
+        }
+        let at = first_declaring(config.families.declared(), &circle);
         let path = format!("families.members[{}]", at.unwrap_or(0));
         let along: Vec<&str> = circle
             .iter()

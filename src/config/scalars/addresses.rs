@@ -43,6 +43,9 @@ impl FromStr for HostPort {
             .and_then(|host| host.strip_suffix(']'))
         {
             Some(address) => address,
+            None if host.contains(':') && host.contains([' ', '\n', ';']) => {
+                return Err("separate several addresses with commas".to_owned());
+            }
             None if host.contains("://") => return Err("leave out the scheme".to_owned()),
             None if host.contains(':') => {
                 return Err("an IPv6 address stands in brackets".to_owned());
@@ -68,6 +71,34 @@ impl fmt::Display for HostPort {
         } else {
             write!(f, "{}:{}", self.host, self.port)
         }
+    }
+}
+
+/// An entry of `bootstrap_servers`. Like Kafka's clients, it accepts a security protocol in front of the address.
+#[derive(Debug, Clone)]
+pub(in crate::config) struct BootstrapServer {
+    pub(in crate::config) protocol: Option<&'static str>,
+    pub(in crate::config) address: HostPort,
+}
+
+impl Scalar for BootstrapServer {
+    fn allowed() -> String {
+        HostPort::allowed()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+        let prefixed = text.split_once("://").and_then(|(scheme, address)| {
+            let mut known = PROTOCOLS.into_iter();
+            Some((
+                known.find(|name| name.eq_ignore_ascii_case(scheme))?,
+                address,
+            ))
+        });
+        Ok(Self {
+            protocol: prefixed.map(|(protocol, _)| protocol),
+            address: prefixed.map_or(text, |(_, address)| address).parse()?,
+        })
     }
 }
 

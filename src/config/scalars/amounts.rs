@@ -34,21 +34,38 @@ impl<const LEAST: u64, const MOST: u64> Scalar for WrittenSize<LEAST, MOST> {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let (number, unit) = number_and_unit(text)?;
-        let unit = match unit {
-            "" => 1,
-            unit => SIZE_UNITS
-                .iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-                .map(|(_, bytes)| *bytes)
-                .ok_or_else(String::new)?,
-        };
-        let bytes = number.checked_mul(unit).ok_or("too large")?;
+        let (number, unit) = Decimal::split(text)?;
+        let unit_bytes = size_unit(unit, text)?;
+        if unit_bytes == 1 && number.scale > 1 {
+            return Err("a number of bytes has no decimal point".to_owned());
+        }
+        let bytes = number.times(unit_bytes).ok_or("too large")?;
         if (LEAST..=MOST).contains(&bytes) {
             Ok(Self(bytes))
         } else {
             Err(String::new())
         }
+    }
+}
+
+/// Returns the bytes of `unit`, with which `text` ends. Kubernetes' `Ki`, `Mi` and `Gi` are accepted too.
+fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
+    let find = |unit: &str| {
+        let mut units = SIZE_UNITS.iter();
+        units
+            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
+            .map(|(_, bytes)| *bytes)
+    };
+    match unit.to_ascii_uppercase().as_str() {
+        "" => Ok(1),
+        letter @ ("K" | "M" | "G") => {
+            let number = text.strip_suffix(unit).unwrap_or(text).trim_end();
+            Err(format!(
+                "the unit is ambiguous; did you mean `{number}{letter}iB` or `{number}{letter}B`?"
+            ))
+        }
+        short @ ("KI" | "MI" | "GI") => find(&format!("{short}B")).ok_or_else(String::new),
+        _ => find(unit).ok_or_else(String::new),
     }
 }
 
@@ -82,13 +99,21 @@ impl<const LEAST_MS: u64> Scalar for Interval<LEAST_MS> {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let (number, unit) = number_and_unit(text)?;
-        let unit = TIME_UNITS
-            .iter()
-            .find(|(name, _)| *name == unit)
-            .ok_or_else(String::new)?
-            .1;
-        let ms = number.checked_mul(unit).ok_or_else(String::new)?;
+        // Terms such as `1h30m`, larger units first.
+        let (mut rest, mut units, mut ms) = (text, TIME_UNITS.iter(), 0_u64);
+        loop {
+            let (number, after) = Decimal::split(rest)?;
+            rest = after.trim_start_matches(char::is_alphabetic);
+            let unit = after.strip_suffix(rest).unwrap_or(after);
+            let (_, unit_ms) = units
+                .find(|(name, _)| *name == unit)
+                .ok_or_else(String::new)?;
+            ms = ms.saturating_add(number.times(*unit_ms).ok_or_else(String::new)?);
+            if rest.is_empty() {
+                break;
+            }
+            rest = rest.trim_start();
+        }
         if (LEAST_MS..=YEAR_MS).contains(&ms) {
             Ok(Self(Duration::from_millis(ms)))
         } else {
@@ -111,32 +136,60 @@ pub(crate) fn time_text(time: Duration) -> String {
 
 /// Reads a time for the command line, such as `--drain-timeout 25s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    Interval::<0>::read(text)
-        .map(|interval| interval.0)
-        .map_err(|_| format!("not {}", Interval::<0>::allowed()))
+    argument::<Interval<0>>(text).map(|interval| interval.0)
 }
 
 /// A size of the command line, as in the configuration, in bytes.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    WrittenSize::<1>::read(text)
-        .map(|size| size.0)
-        .map_err(|_| format!("not {}", WrittenSize::<1>::allowed()))
+    argument::<WrittenSize<1>>(text).map(|size| size.0)
 }
 
 /// As [`size`], and 0 is one.
 pub(crate) fn any_size(text: &str) -> Result<u64, String> {
-    WrittenSize::<0>::read(text)
-        .map(|size| size.0)
-        .map_err(|_| format!("not {}", WrittenSize::<0>::allowed()))
+    argument::<WrittenSize<0>>(text).map(|size| size.0)
 }
 
-fn number_and_unit(text: &str) -> Result<(u64, &str), String> {
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    let number = text.strip_suffix(unit).unwrap_or_default();
-    if number.is_empty() {
-        return Err(String::new());
+/// Reads the value of a command-line flag.
+fn argument<T: Scalar>(text: &str) -> Result<T, String> {
+    T::read(text).map_err(|why| match why.as_str() {
+        "" => format!("not {}", T::allowed()),
+        why => format!("not {}: {why}", T::allowed()),
+    })
+}
+
+/// A non-negative decimal number, held exactly as `digits / scale`.
+#[derive(Clone, Copy)]
+struct Decimal {
+    digits: u128,
+    scale: u128,
+}
+
+impl Decimal {
+    /// Splits `text` into its leading number (`64`, `1.5`, `1_000`) and the rest.
+    fn split(text: &str) -> Result<(Self, &str), String> {
+        let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || "._,".contains(c));
+        let number = text.strip_suffix(rest).unwrap_or_default();
+        if number.split(['.', '_', ',']).any(str::is_empty) {
+            return Err(String::new());
+        }
+        if number.contains(',') || number.matches('.').count() > 1 {
+            return Err("write decimals with a point (`1.5`) and group digits with underscores (`1_000_000`)".to_owned());
+        }
+        let number = number.replace('_', "");
+        let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+        let scale = u32::try_from(fraction.len())
+            .ok()
+            .and_then(|places| 10_u128.checked_pow(places));
+        let digits = format!("{whole}{fraction}").parse().ok();
+        let (digits, scale) = digits.zip(scale).ok_or("too large")?;
+        Ok((Self { digits, scale }, rest.trim_start()))
     }
-    Ok((number.parse().map_err(|_| "too large")?, unit.trim_start()))
+
+    /// Multiplies by a unit and rounds down.
+    fn times(self, unit: u64) -> Option<u64> {
+        let product = self.digits.checked_mul(u128::from(unit))?;
+        u64::try_from(product.checked_div(self.scale)?).ok()
+    }
 }
 
 /// The `batch_bytes` limit. A batch is a 61-byte header and at least one record of at least 7.
@@ -199,7 +252,7 @@ impl<const LEAST: u64, const MOST: u64> Scalar for WrittenCount<LEAST, MOST> {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let number = text.parse().map_err(|_| String::new())?;
+        let number = text.replace('_', "").parse().map_err(|_| String::new())?;
         if (LEAST..=MOST).contains(&number) {
             Ok(Self(number))
         } else {
@@ -263,7 +316,15 @@ mod tests {
             ("18446744073709551616", None),
             ("17179869184GiB", None),
             ("64K", None),
-            ("1.5MiB", None),
+            ("1.5MiB", Some(1_572_864)),
+            ("0.1KiB", Some(102)),
+            ("4Mi", Some(4_194_304)),
+            ("1_000_000", Some(1_000_000)),
+            ("1.000", None),
+            ("1,000", None),
+            ("1.000.000", None),
+            ("1.MiB", None),
+            ("_1", None),
             ("-1", None),
             ("", None),
             ("KiB", None),
@@ -309,7 +370,12 @@ mod tests {
             ("366d", None),
             ("30", None),
             ("30 seconds", None),
-            ("1.5s", None),
+            ("1.5s", Some(1_500)),
+            ("1h30m", Some(5_400_000)),
+            ("1d 1s500ms", Some(86_401_500)),
+            ("30m1h", None),
+            ("1h1h", None),
+            ("1h30", None),
             ("-1s", None),
             ("99", None),
             ("99ms", None),

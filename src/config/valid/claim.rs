@@ -1,6 +1,6 @@
 //! Validates the claim check's section and a rule's `offload`: defaults, secrets, and what each must hold by itself.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::entries;
 use crate::claim::{KeyError, Keys, SigningKey, StoreUri};
@@ -108,7 +108,7 @@ fn secret(
         }
         (Field::Absent, file) => file
             .value()
-            .and_then(|file| password_from(file, file_key, report)),
+            .and_then(|file| password_from(&file, file_key, report)),
         (secret, Field::Absent) => secret.value(),
         _ => {
             report.note(
@@ -137,7 +137,11 @@ fn store_options(raw: RawOptions, store: &StoreUri, report: &mut Report) -> Vec<
             continue;
         }
         let value = match from_file {
-            Some(_) => password_from(PathBuf::from(text.expose()), path, report),
+            Some(_) => {
+                let file = Path::new(trim_secret(text.expose()));
+                report.watch(path, file);
+                password_from(file, path, report)
+            }
             None => Some(text),
         };
         if options.iter().any(|option| option.key == key) {

@@ -2,13 +2,11 @@
 //!
 //! Invariant: a certificate never stands without its key, nor a user without a password.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-use crate::config::interpolate::{cannot_read, password_from};
-use crate::config::mistakes::{Report, below, shown};
+use crate::config::interpolate::password_from;
+use crate::config::mistakes::{Report, below};
+use crate::config::pem::{read_certificates, read_private_key};
 use crate::config::raw::{Field, Key, RawClientTls, RawControlPlaneTls, RawSasl, RawServerTls};
 use crate::config::{AdminToken, ClientTls, ControlPlaneTls, Identity, Sasl, ServerTls};
 
@@ -59,7 +57,9 @@ pub(super) fn admin_token(
             "needs `admin.token_file`: there is no token to require",
         );
     }
-    AdminToken::read(&file.value()?)
+    let file = file.value()?;
+    report.watch(KEY, &file);
+    AdminToken::read(&file)
         .map_err(|problem| report.note(KEY, problem))
         .ok()
 }
@@ -91,9 +91,10 @@ pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
             );
             None
         }
-        (Field::Absent, file) => file
-            .value()
-            .and_then(|file| password_from(file, password_file, report)),
+        (Field::Absent, file) => file.value().and_then(|file| {
+            report.watch(password_file, &file);
+            password_from(&file, password_file, report)
+        }),
         (password, Field::Absent) => password.value(),
         _ => {
             report.note(
@@ -147,12 +148,9 @@ fn identity(
         .map(|path| certificates(section, "cert_file", path, report));
     let key_file = key.value();
     if let Some(path) = &key_file
-        && let Err(error) = PrivateKeyDer::from_pem_file(path)
+        && let Err(problem) = read_private_key(path)
     {
-        report.note(
-            &below(section, "key_file"),
-            pem_problem(path, "private key", error),
-        );
+        report.note(&below(section, "key_file"), problem);
     }
     Some(Identity {
         cert_file: cert_file?,
@@ -162,28 +160,8 @@ fn identity(
 
 /// Notes if the file at `path` holds no certificate.
 fn certificates(section: &str, key: &str, path: PathBuf, report: &mut Report) -> PathBuf {
-    let first = CertificateDer::pem_file_iter(&path).and_then(|mut certificates| {
-        certificates
-            .next()
-            .unwrap_or(Err(rustls::pki_types::pem::Error::NoItemsFound))
-    });
-    if let Err(error) = first {
-        report.note(
-            &below(section, key),
-            pem_problem(&path, "certificate", error),
-        );
+    if let Err(problem) = read_certificates(&path) {
+        report.note(&below(section, key), problem);
     }
     path
-}
-
-fn pem_problem(path: &Path, what: &str, error: rustls::pki_types::pem::Error) -> String {
-    use rustls::pki_types::pem::Error;
-    match error {
-        Error::Io(error) => cannot_read(path, &error.to_string()),
-        Error::NoItemsFound => format!(
-            "{} holds no {what} in PEM form",
-            shown(&path.display().to_string())
-        ),
-        error => format!("{} is not PEM: {error}", shown(&path.display().to_string())),
-    }
 }

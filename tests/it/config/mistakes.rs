@@ -105,7 +105,7 @@ fn impossible_values_say_what_is_allowed() {
         ("limits: {batch_bytes: inherited}", "limits.batch_bytes", format!("`inherited` is not `inherit`, `none` or {}", at_least("68"))),
         ("limits: {record_bytes: 6}", "limits.record_bytes", format!("`6` is not `none` or {}", at_least("7"))),
         ("limits: {record_bytes: inherit}", "limits.record_bytes", format!("`inherit` is not `none` or {}", at_least("7"))),
-        ("limits: {record_bytes: 64K}", "limits.record_bytes", format!("`64K` is not `none` or {}", at_least("7"))),
+        ("limits: {record_bytes: 64K}", "limits.record_bytes", format!("`64K` is not `none` or {}: the unit is ambiguous; did you mean `64KiB` or `64KB`?", at_least("7"))),
         ("limits: {record_bytes: 99999999999999999999}", "limits.record_bytes", format!("`99999999999999999999` is not `none` or {}: too large", at_least("7"))),
         ("limits: {uncompressed_bytes: 0}", "limits.uncompressed_bytes", format!("`0` is not `none` or {}", at_least("68"))),
         ("limits: {estimate_bytes: -1}", "limits.estimate_bytes", format!("`-1` is not `none` or {}", at_least("68"))),
@@ -146,7 +146,7 @@ fn impossible_values_say_what_is_allowed() {
         ("rules: [{name: a, topics: []}]", "rules[0].topics", "is an empty list: the rule would be for no topic".into()),
         ("rules: [{name: a, topics: [/(/]}]", "rules[0].topics[0]", format!("`/(/` is not {topic}: unclosed group")),
         ("rules: [{name: a, topics: ['a[bc]*']}]", "rules[0].topics[0]", format!("`a[bc]*` is not {topic}: a topic's name has no `[`")),
-        ("rules: [{name: a, topics: [t], action: drop}]", "rules[0].action", "`drop` is not `reject`, `observe` or `offload`".into()),
+        ("rules: [{name: a, topics: [t], action: drop}]", "rules[0].action", "`drop` is not `reject`, `observe`, `offload` or `redeem`".into()),
         ("rules: [{name: a, topics: [t], error_code: 10}]", "rules[0].error_code", "`10` is not `auto`, `MESSAGE_TOO_LARGE`, `POLICY_VIOLATION` or `INVALID_RECORD`".into()),
         ("rules: [{name: a, topics: [t], remedy: \"two\\nlines\"}]", "rules[0].remedy", "`two\\nlines` is not one line of text of 1 to 512 bytes".into()),
     ];
@@ -166,10 +166,7 @@ fn what_is_not_yaml_as_we_take_it_is_refused_with_its_line() {
             "cluster: {bootstrap_servers: [${HOSTS}]}\n",
             "F:2: is not YAML: while parsing a flow sequence, expected ',' or ']'; quote it: [\"${HOSTS}\"]",
         ),
-        (
-            "a: &x 1\nb: *x\n",
-            "F:2: holds an anchor or alias (`&x` or `*x`): write the value out",
-        ),
+        ("a: &x [*x]\n", "F:2: holds an alias inside its own anchor"),
         (
             "a: !!str 1\n",
             "F:2: holds a YAML tag (`!…`), which means nothing here",

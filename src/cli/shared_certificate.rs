@@ -1,0 +1,65 @@
+//! Warns when clients that have not authenticated reach the brokers with sizegate's client certificate.
+
+use std::time::Duration;
+
+use crate::cluster::Link;
+use crate::config::{Config, HostPort};
+use crate::net::{Connector, deadline_in, race};
+use crate::vocabulary::FindingRule;
+
+/// The longest that the start is delayed by asking the brokers.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the warning as far as the configuration tells: `cluster.admin.sasl` implies a listener that requires SASL.
+pub(super) fn advice(config: &Config) -> Option<String> {
+    (is_in_question(config) && config.cluster.admin_sasl.is_none()).then(|| text(config))
+}
+
+/// Returns the warning after asking the brokers whether they require SASL, or [`advice`] if none answers.
+pub(super) fn warning(config: &Config) -> Option<String> {
+    if !is_in_question(config) {
+        return None;
+    }
+    match brokers_require_sasl(config) {
+        Some(true) => None,
+        Some(false) => Some(text(config)),
+        None => advice(config),
+    }
+}
+
+fn is_in_question(config: &Config) -> bool {
+    let mut entries = config.ignore.iter();
+    let is_acknowledged = entries.any(|entry| {
+        entry.finding == FindingRule::ClientCertificateShared && entry.topic.is_none()
+    });
+    config.shares_client_certificate() && !is_acknowledged
+}
+
+fn brokers_require_sasl(config: &Config) -> Option<bool> {
+    let connector = Connector::for_control_plane(config).ok()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .ok()?;
+    let answer = runtime.block_on(async {
+        let deadline = deadline_in(ASK_TIMEOUT);
+        let ask = async |to: HostPort| {
+            let link = Link::open(&connector, &to, None, deadline).await?;
+            link.requires_sasl(deadline).await
+        };
+        race(config.cluster.bootstrap_servers.clone(), ask).await
+    });
+    // Dropping it would wait for a name lookup that hangs.
+    runtime.shutdown_background();
+    answer.ok()
+}
+
+fn text(config: &Config) -> String {
+    format!(
+        "SECURITY: anyone who can connect to {} acts with the permissions of the certificate in cluster.tls.cert_file, \
+         without authenticating. Require client certificates (listener.tls.client_ca_file), use a broker listener with \
+         SASL, or move the certificate to cluster.admin.tls. If this is intended, add the finding `{}` to `ignore`",
+        config.listener.bind,
+        FindingRule::ClientCertificateShared
+    )
+}

@@ -1,0 +1,41 @@
+//! Notices rotated password, token and store option files. Their content is compared, because kubelet swaps symlinks.
+
+use crate::config::WatchedFile;
+
+/// The secret files of the configuration, as they were at the last attempt to load them.
+pub(super) struct SecretFiles {
+    loaded: Vec<WatchedFile>,
+    /// The changed content at the last look. A key id and its secret are two files, and a file may be half written, so
+    /// a change counts once it has stayed the same for one look.
+    changing: Option<Vec<WatchedFile>>,
+}
+
+impl SecretFiles {
+    pub(super) const fn new(loaded: Vec<WatchedFile>) -> Self {
+        Self {
+            loaded,
+            changing: None,
+        }
+    }
+
+    /// Tells whether the files have changed and are at rest. Each change is reported once, even if it cannot be loaded.
+    pub(super) async fn have_changed(&mut self) -> bool {
+        let files = self.loaded.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            files.iter().map(WatchedFile::read_again).collect()
+        });
+        let now: Vec<WatchedFile> = match read.await {
+            Ok(now) if now != self.loaded => now,
+            _ => {
+                self.changing = None;
+                return false;
+            }
+        };
+        if self.changing.take().is_some_and(|before| before == now) {
+            self.loaded = now;
+            return true;
+        }
+        self.changing = Some(now);
+        false
+    }
+}

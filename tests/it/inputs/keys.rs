@@ -1,0 +1,196 @@
+//! Keys, certificates and secrets in the forms that tools leave them in.
+
+use super::{Folder, MAKE_CERTIFICATES, MAKE_VERSION_1, MINIMAL, advised_commands, assert_has};
+use crate::support::Sizegate;
+use crate::support::certs::Certs;
+
+fn with_certificates() -> Folder {
+    let folder = Folder::new();
+    folder.shell(MAKE_CERTIFICATES);
+    folder
+}
+
+fn listener(cert: &str, key: &str) -> String {
+    format!("{MINIMAL}listener:\n  tls:\n    cert_file: {cert}\n    key_file: {key}\n")
+}
+
+#[test]
+fn a_damaged_key_file_is_described() {
+    let folder = with_certificates();
+    let one_line = "is on one line: PEM needs its line ends";
+    for (damage, expected) in [
+        ("tr '\\n' ' '", one_line),
+        ("awk '{printf \"%s\\\\n\", $0}'", one_line),
+        (
+            "sed 's/^/  /'",
+            "is not valid PEM: `-----BEGIN` must start its line",
+        ),
+        (
+            "head -n 2",
+            "is not valid PEM: a `-----BEGIN` line has no matching `-----END` line",
+        ),
+        (
+            "sed 2d",
+            "holds a damaged key or one of an unsupported type",
+        ),
+    ] {
+        folder.shell(&format!("{damage} < server.key > bad.key"));
+        assert_has(
+            &folder.rejected(listener("server.pem", "bad.key")),
+            &format!("F:5: listener.tls.key_file: `bad.key` {expected}"),
+        );
+    }
+}
+
+#[test]
+fn other_formats_are_named_and_the_advised_commands_convert_them() {
+    let folder = with_certificates();
+    let keystore = "openssl pkcs12 -export -in server.pem -inkey server.key -passout pass:secret";
+    let passwords = "-srcstorepass secret -deststorepass secret";
+    for (make, name, has_certificate) in [
+        (
+            "openssl pkcs8 -topk8 -in server.key -passout pass:secret -out FILE",
+            "an encrypted private key",
+            false,
+        ),
+        (
+            "openssl ec -aes128 -in server.key -passout pass:secret -out FILE",
+            "an encrypted private key",
+            false,
+        ),
+        (
+            "openssl pkey -in server.key -outform DER -out FILE",
+            "binary (DER)",
+            false,
+        ),
+        ("base64 < server.key > FILE", "PEM encoded in base64", false),
+        (&format!("{keystore} -out FILE"), "a PKCS#12 keystore", true),
+        (
+            &format!(
+                "{keystore} -out p12; keytool -importkeystore -srckeystore p12 -destkeystore FILE -deststoretype JKS {passwords}"
+            ),
+            "a Java keystore (JKS)",
+            true,
+        ),
+    ] {
+        folder.shell(&format!("rm -f FILE converted.pem; {make}"));
+        let cert = |file| if has_certificate { file } else { "server.pem" };
+        let error = folder.rejected(listener(cert("FILE"), "FILE"));
+        assert_has(&error, &format!("listener.tls.key_file: `FILE` is {name}"));
+        for command in advised_commands(error.lines().next().unwrap()) {
+            // A person types the password at the prompt.
+            folder.shell(&match command.split(' ').next() {
+                Some("openssl") => format!("{command} -passin pass:secret"),
+                Some("keytool") => format!("{command} {passwords}"),
+                _ => command.to_owned(),
+            });
+        }
+        folder.accepted(listener(cert("converted.pem"), "converted.pem"));
+    }
+}
+
+#[test]
+fn a_key_must_belong_to_the_first_certificate() {
+    let folder = with_certificates();
+    assert_has(
+        &folder.rejected(listener("server.pem", "ca.key")),
+        "F:5: listener.tls.key_file: the key is not that of the first certificate in `server.pem`",
+    );
+    folder.shell("cat ca.pem server.pem > reversed.pem; cat server.pem ca.pem > chain.pem");
+    let error = folder.rejected(listener("reversed.pem", "server.key"));
+    assert_has(
+        &error,
+        "F:4: listener.tls.cert_file: the key belongs to certificate 2 in `reversed.pem`",
+    );
+    assert_has(&error, "own certificate goes first");
+    folder.accepted(listener("chain.pem", "server.key"));
+}
+
+#[test]
+fn a_version_1_certificate_of_our_own_is_reissued_as_advised() {
+    let folder = with_certificates();
+    folder.shell(MAKE_VERSION_1);
+    let error = folder.rejected(listener("server.pem", "server.key"));
+    assert_has(&error, "is X.509 version 1");
+    folder.shell(advised_commands(&error)[0]);
+    folder.accepted(listener("server.pem", "server.key"));
+}
+
+#[test]
+fn byte_order_marks_in_pem_files_are_ignored() {
+    let folder = with_certificates();
+    folder.shell(
+        "for file in ca.pem server.pem server.key; do { printf '\\xef\\xbb\\xbf'; cat $file; } > bom-$file; done
+         cat bom-server.pem ca.pem > chain.pem
+         cat bom-ca.pem server.pem > reversed.pem",
+    );
+    for cert in ["bom-server.pem", "chain.pem", "reversed.pem"] {
+        folder.accepted(listener(cert, "bom-server.key") + "    client_ca_file: bom-ca.pem\n");
+    }
+}
+
+#[test]
+fn an_expired_certificate_is_reported_by_check_and_at_start() {
+    let folder = Folder::new();
+    let certs = Certs::make(&folder.0);
+    assert_eq!(
+        folder.accepted(listener("server.crt", "server.key"))["advice"],
+        serde_json::json!([])
+    );
+    let advice = &folder.accepted(listener("expired.crt", "expired.key"))["advice"][0];
+    assert_has(
+        &advice.to_string(),
+        "listener.tls.cert_file: a certificate in `expired.crt` has expired",
+    );
+    let (cert, key) = (certs.cert("expired"), certs.key("expired"));
+    let tls = format!(
+        "tls: {{cert_file: {}, key_file: {}}}",
+        cert.display(),
+        key.display()
+    );
+    let proxy = Sizegate::before(&super::unused_address())
+        .listener(&tls)
+        .start_unready();
+    proxy.log_line(&["sizegate is listening"]);
+    assert_has(&proxy.log(), "expired.crt` has expired");
+}
+
+#[test]
+fn a_binary_secret_is_rejected_with_a_command_that_makes_a_good_one() {
+    let folder = Folder::new();
+    folder.write("FILE", [0xff; 32]);
+    let store = folder.path("claims");
+    let yaml = format!(
+        "{MINIMAL}claim_check: {{store: 'file://{store}', keys: [{{id: k1, secret_file: FILE}}]}}"
+    );
+    folder.shell(advised_commands(&folder.rejected(&yaml))[0]);
+    folder.accepted(&yaml);
+}
+
+#[test]
+fn tokens_and_store_options_lose_byte_order_marks_and_line_ends() {
+    let folder = Folder::new();
+    let padded = folder.write("padded", "\u{feff}abc\r\n");
+    let yaml = format!(
+        "{MINIMAL}admin: {{token_file: {padded}}}\nclaim_check:\n  store: s3://bucket\n  keys: [{{id: k1, secret: {}}}]\n  \
+         store_options: {{access_key_id_file: {padded}, secret_access_key: \"abc\\n\"}}",
+        "s".repeat(32)
+    );
+    let file = folder.write("F", yaml);
+    let config = sizegate::config::load(
+        Some(file.as_ref()),
+        &Default::default(),
+        &Default::default(),
+    )
+    .unwrap();
+    let token = config.admin_token.unwrap().secret;
+    assert!(token.matches(b"abc") && !token.matches(b"ab"));
+    let options = config.claim_check.unwrap().store_options;
+    assert_eq!(
+        options
+            .iter()
+            .map(|option| &option.value)
+            .collect::<Vec<_>>(),
+        ["abc", "abc"]
+    );
+}
