@@ -75,6 +75,11 @@ check_memory() {
       { echo "budget $budget, limit ${limit:-none}: not ${wanted:-refused}, but $(memory "$budget" "$limit")" && exit 1; }
   done <<'CASES'
 512MiB - 768Mi
+256mib - 512Mi
+1.5GiB - 1792Mi
+${BUDGET} - 768Mi
+${BUDGET} 300Mi 300Mi
+lots -
 1GiB - 1280Mi
 1GB - 1210Mi
 1536 - 257Mi
@@ -84,6 +89,50 @@ check_memory() {
 4GiB 768Mi
 CASES
   echo "the pod's memory follows the budget"
+}
+
+# render TEMPLATE SETTING   one template of the chart as a line of JSON, or nothing where the chart refuses
+render() {
+  "$tools/helm" template case deploy/helm/sizegate --show-only "templates/$1.yaml" --kube-version "$kubernetes_version" \
+    --set 'bootstrapServers={kafka:9092},networkPolicy.enabled=true,serviceMonitor.enabled=true' --set "$2" 2>/dev/null |
+    python3 -c 'import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin), sort_keys=True, separators=(",", ":")))' || true
+}
+
+# Each case: a template, settings, and text that the result contains or, after a `!`, does not contain.
+check_values() {
+  local template setting wanted result
+  while read -r template setting wanted; do
+    result=$(render "$template" "$setting")
+    case $wanted in
+      !*) [ "$result" != null ] && [[ $result != *"${wanted:1}"* ]] ;;
+      *) [[ $result == *"$wanted"* ]] ;;
+    esac || { echo "$template with $setting: expected $wanted in $result" && exit 1; }
+  done <<'CASES'
+deployment config.claim_check.store=s3://b "resources":{"limits":{"memory":"1280Mi"},"requests":{"cpu":"250m","memory":"1280Mi"}}
+deployment config.claim_check.store=s3://b,config.memory.budget=1GiB "limits":{"memory":"2304Mi"}
+deployment config.claim_check.store=s3://b,resources.limits.memory=768Mi "limits":{"memory":"768Mi"}
+deployment resources.limits=null "resources":{"requests":{"cpu":"250m","memory":"768Mi"}}
+deployment resources.limits.cpu=2,resources.limits.memory=null "limits":{"cpu":2}
+deployment resources.requests=null "resources":{"limits":{"memory":"768Mi"}}
+deployment resources=null "resources":{}
+deployment resources.limits.memory=1Ti "limits":{"memory":"1Ti"}
+networkpolicy config.mode=enforce !"port":443
+networkpolicy config.claim_check.store=file:///claims !"port":443
+networkpolicy config.claim_check.store=gs://b "port":443
+networkpolicy config.claim_check.store=s3://b,config.claim_check.store_options.endpoint=http://minio:9000/ "port":9000
+networkpolicy config.claim_check.store=s3://b,config.claim_check.store_options.endpoint=http://minio "port":80,
+networkpolicy config.claim_check.store=s3://b,env[0].name=AWS_ENDPOINT_URL,env[0].value=https://ceph:7480 "port":7480
+networkpolicy config.claim_check.store=s3://b,networkPolicy.storePorts={8443} {"ports":[{"port":8443,"protocol":"TCP"}]}
+monitoring config.mode=enforce !authorization
+monitoring adminToken.secret=t "authorization":{"credentials":{"key":"token","name":"t"},"type":"Bearer"}
+monitoring config.admin.metrics_require_token=true null
+configmap adminToken.secret=t token_file: /etc/sizegate-admin-token/token
+deployment adminToken.secret=t {"mountPath":"/etc/sizegate-admin-token","name":"admin-token","readOnly":true}
+deployment adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288,"secretName":"t"}}
+tests/cluster adminToken.secret=t {"mountPath":"/etc/sizegate-admin-token","name":"admin-token","readOnly":true}
+tests/cluster adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288,"secretName":"t"}}
+CASES
+  echo "resources, the network policy and the admin token follow the values"
 }
 
 # What Helm takes as `config`, and what its schema refuses before anything is installed.
@@ -123,9 +172,10 @@ import pathlib, sys, yaml
 work = pathlib.Path(sys.argv[2])
 documents = yaml.safe_load_all(open(sys.argv[1]))
 config = next(d["data"]["sizegate.yaml"] for d in documents if d and d["kind"] == "ConfigMap")
-for folder in ("sizegate-tls", "sizegate-cluster-tls", "sizegate-sasl"):
+for folder in ("sizegate-tls", "sizegate-cluster-tls", "sizegate-sasl", "sizegate-admin-token", "sizegate-claim-keys"):
     (work / folder).mkdir(exist_ok=True)
-    (work / folder / "password").write_text("stands in\n")
+    for file in ("password", "token", "k1"):
+        (work / folder / file).write_text("a-stand-in-of-more-than-thirty-two-bytes\n")
     for file in ("tls.crt", "tls.key", "ca.crt"):
         (work / folder / file).write_bytes((work / file).read_bytes())
     config = config.replace(f"/etc/{folder}/", f"{work}/{folder}/")
@@ -148,6 +198,7 @@ check_unit() {
 install_tools
 check_chart
 check_memory
+check_values
 check_schema
 echo "sidecar:"
 # Strimzi's own kinds have no schema here.

@@ -3,6 +3,7 @@
 mod doctor;
 mod gateway;
 mod keys;
+mod memory;
 mod proof;
 mod redrive;
 mod retiring;

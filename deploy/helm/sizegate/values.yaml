@@ -48,6 +48,12 @@ adminSasl:
   # A secret with the key `password`.
   secret: ""
 
+# A bearer token for the page and /api/v1. Set config.admin.metrics_require_token to protect /metrics too; the
+# ServiceMonitor presents the token. Health checks need none.
+adminToken:
+  # A secret with the key `token`.
+  secret: ""
+
 # Everything else of the config file (config/sizegate.yaml in the repository), as it is: mode, limits, rules,
 # families, memory, … It goes over what the chart makes of the values above.
 config:
@@ -58,9 +64,10 @@ env: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# A container without a CPU limit is not throttled. Memory that is left out, as a request or as a limit, is
-# config.memory.budget (512MiB) and 256 MiB beside it; a limit with less than 128 MiB beside the budget is refused,
-# because the kernel would end the process before the budget does anything.
+# A container without a CPU limit is not throttled. A memory request or limit that is left out follows
+# config.memory.budget by the formula in docs/sizing.md: 768Mi by default, and 1280Mi with config.claim_check.
+# `limits: null` sets no limit. A limit of less than the budget plus 128 MiB is refused, because the kernel would
+# kill the process before the budget takes effect.
 resources:
   requests: {cpu: 250m}
   limits: {}
@@ -100,6 +107,9 @@ networkPolicy:
   monitoring: []
   # The ports brokers listen at; [] leaves all egress open.
   brokerPorts: [9092]
+  # The ports of the claim check's object store. If empty: 443 and the port of the store's endpoint, unless the store
+  # is a folder. If credentials come from the node's metadata service, list its port too: [443, 80].
+  storePorts: []
 
 # Seconds before SIGTERM in which the Service stops sending clients here, and for what is in flight after it.
 preStopSeconds: 5

@@ -8,8 +8,10 @@ listener:
   tls: {secret: sizegate-tls, clientCertificates: true}
 clusterTls: {enabled: true, secret: kafka-client, clientCertificate: true}
 adminSasl: {mechanism: SCRAM-SHA-512, username: sizegate, secret: sizegate-kafka}
+adminToken: {secret: sizegate-admin}
 config:
   mode: enforce
+  admin: {metrics_require_token: true}
   memory: {budget: 1GiB}
   rules:
     - name: orders

@@ -94,40 +94,79 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 {{- $made := dict "cluster" $cluster "listener" $listener "admin" (dict "bind" "0.0.0.0:9644" "peers" (list (printf "%s-metrics.%s.svc:9644" (include "sizegate.fullname" . | trunc 55) .Release.Namespace))) -}}
+{{- if (default dict .Values.adminToken).secret -}}
+{{- $_ := set $made.admin "token_file" "/etc/sizegate-admin-token/token" -}}
+{{- end -}}
 {{- toYaml (mustMergeOverwrite $made (deepCopy .Values.config)) -}}
 {{- end -}}
 
-{{/* Bytes of a size as sizegate (512MiB, 1GB) or Kubernetes (768Mi, 1G) writes it, or of a plain number. */}}
+{{/* Bytes of a size as sizegate (512MiB, 1gb) or Kubernetes (768Mi, 1G) writes it, or of a plain number. Empty if it is neither. */}}
 {{- define "sizegate.bytes" -}}
 {{- if kindIs "string" . -}}
-{{- $units := dict "" 1 "K" 1000 "k" 1000 "M" 1000000 "G" 1000000000 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 -}}
+{{- $units := dict "" 1 "k" 1000 "m" 1000000 "g" 1000000000 "ki" 1024 "mi" 1048576 "gi" 1073741824 -}}
 {{- $number := regexFind "^[0-9]+([.][0-9]+)?" . -}}
-{{- $unit := trimPrefix $number . | trim | trimSuffix "B" -}}
-{{- if not (and $number (hasKey $units $unit)) -}}
-{{- fail (printf "%q is not a size that the chart can read: write it as 512MiB" .) -}}
-{{- end -}}
+{{- $unit := trimPrefix $number . | trim | lower | trimSuffix "b" -}}
+{{- if and $number (hasKey $units $unit) -}}
 {{- mulf (float64 $number) (float64 (get $units $unit)) | int64 -}}
+{{- end -}}
 {{- else -}}
 {{- int64 . -}}
 {{- end -}}
 {{- end -}}
 
-{{/* .Values.resources, with memory for the budget of requests and for what the process needs beside it. */}}
+{{/* Bytes of config.memory.budget. Empty if it is a ${VARIABLE}, which only the pod can resolve. */}}
+{{- define "sizegate.budget" -}}
+{{- $budget := default "512MiB" (default dict .Values.config.memory).budget -}}
+{{- if not (contains "${" (toString $budget)) -}}
+{{- include "sizegate.bytes" $budget | required (printf "config.memory.budget: %q is not a size: write it as 512MiB" (toString $budget)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The memory that the pod needs, by the formula in docs/sizing.md. An unknown budget counts as the default. */}}
+{{- define "sizegate.memory" -}}
+{{- $budget := include "sizegate.budget" . | default 536870912 | int64 -}}
+{{- $held := mul $budget (ternary 1 2 (empty .Values.config.claim_check)) -}}
+{{- printf "%dMi" (add (div (add $held 1048575) 1048576) 256) -}}
+{{- end -}}
+
+{{/* .Values.resources, with the memory filled in wherever it is neither given nor removed with null. */}}
 {{- define "sizegate.resources" -}}
-{{- $memory := default dict .Values.config.memory -}}
-{{- $budget := include "sizegate.bytes" (default "512MiB" $memory.budget) | int64 -}}
-{{- $resources := deepCopy .Values.resources -}}
-{{- $wanted := printf "%dMi" (add (div (add $budget 1048575) 1048576) 256) -}}
-{{- $limits := default dict $resources.limits -}}
-{{- if $limits.memory -}}
-{{- $least := add $budget 134217728 -}}
-{{- if lt (include "sizegate.bytes" $limits.memory | int64) $least -}}
-{{- fail (printf "resources.limits.memory %v is too little for config.memory.budget, which needs 128 MiB beside it: leave it out, which is %s here, or lower the budget" $limits.memory $wanted) -}}
+{{- $resources := deepCopy (default dict .Values.resources) -}}
+{{- $needed := include "sizegate.memory" . -}}
+{{- $limit := (default dict $resources.limits).memory -}}
+{{- $budget := include "sizegate.budget" . -}}
+{{- $limitBytes := include "sizegate.bytes" (default "" $limit) -}}
+{{- if and $budget $limitBytes (lt (int64 $limitBytes) (add $budget 134217728)) -}}
+{{- fail (printf "resources.limits.memory %v is too little for config.memory.budget, which needs 128 MiB in addition: leave it out, which gives %s here, or lower the budget" $limit $needed) -}}
+{{- end -}}
+{{- range $kind := list "limits" "requests" -}}
+{{- $of := get $resources $kind -}}
+{{- if not (kindIs "map" $of) -}}
+{{- $_ := unset $resources $kind -}}
+{{- else if and (hasKey $of "memory") (kindIs "invalid" $of.memory) -}}
+{{- $_ := unset $of "memory" -}}
+{{- else if not $of.memory -}}
+{{- $_ := set $of "memory" (default $needed $limit) -}}
 {{- end -}}
 {{- end -}}
-{{- $limit := default $wanted $limits.memory -}}
-{{- $requests := merge (deepCopy (default dict $resources.requests)) (dict "memory" $limit) -}}
-{{- $_ := set $resources "limits" (merge (deepCopy $limits) (dict "memory" $limit)) -}}
-{{- $_ := set $resources "requests" $requests -}}
 {{- toYaml $resources -}}
+{{- end -}}
+
+{{/* The ports of the claim check's object store, as a JSON list: networkPolicy.storePorts, or else 443 and its endpoint's port. */}}
+{{- define "sizegate.storePorts" -}}
+{{- $ports := default list .Values.networkPolicy.storePorts -}}
+{{- $claim := default dict .Values.config.claim_check -}}
+{{- if and (not $ports) $claim (not (hasPrefix "file://" (toString $claim.store))) -}}
+{{- $ports = list 443 -}}
+{{- $urls := values (default dict $claim.store_options) -}}
+{{- range .Values.env -}}
+{{- if regexMatch "^(AWS|AZURE|GOOGLE)_.*(ENDPOINT|URL)" .name -}}{{- $urls = append $urls .value -}}{{- end -}}
+{{- end -}}
+{{- range $urls | toStrings | sortAlpha -}}
+{{- $origin := regexFind "^https?://[^/]+" . -}}
+{{- $port := regexFind ":[0-9]+$" $origin | trimPrefix ":" -}}
+{{- if or $port (hasPrefix "http://" $origin) -}}{{- $ports = append $ports (default 80 $port | int) -}}{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- uniq $ports | toJson -}}
 {{- end -}}

@@ -90,6 +90,9 @@ spec:
             {{- if .Values.adminSasl.mechanism }}
             - {name: sasl, mountPath: /etc/sizegate-sasl, readOnly: true}
             {{- end }}
+            {{- if (default dict .Values.adminToken).secret }}
+            - {name: admin-token, mountPath: /etc/sizegate-admin-token, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{- end }}
       volumes:
         - name: config
@@ -105,6 +108,10 @@ spec:
         {{- if .Values.adminSasl.mechanism }}
         - name: sasl
           secret: {secretName: {{ required "adminSasl.secret" .Values.adminSasl.secret }}, defaultMode: 288}
+        {{- end }}
+        {{- with (default dict .Values.adminToken).secret }}
+        - name: admin-token
+          secret: {secretName: {{ . }}, defaultMode: 288}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{- end }}
       {{- if .Values.topologySpread }}

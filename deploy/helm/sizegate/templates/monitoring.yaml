@@ -14,7 +14,16 @@ spec:
       {{- include "sizegate.selector" . | nindent 6 }}
       app.kubernetes.io/component: metrics
   endpoints:
-    - {port: admin, path: /metrics, interval: {{ .Values.serviceMonitor.interval }}}
+    - port: admin
+      path: /metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+      {{- if (default dict .Values.adminToken).secret }}
+      authorization:
+        type: Bearer
+        credentials: {name: {{ .Values.adminToken.secret }}, key: token}
+      {{- else if eq (toString (default dict .Values.config.admin).metrics_require_token) "true" }}
+      {{- fail "config.admin.metrics_require_token needs adminToken.secret, so that the ServiceMonitor can present the token" }}
+      {{- end }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}
 ---

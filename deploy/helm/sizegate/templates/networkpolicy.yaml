@@ -16,7 +16,7 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-    # The admin server asks for no password: who may look must be said here.
+    # Without adminToken.secret, only this rule restricts who can read the admin server.
     - ports:
         - {port: admin, protocol: TCP}
       {{- with .Values.networkPolicy.monitoring }}
@@ -32,6 +32,13 @@ spec:
         {{- range . }}
         - {port: {{ . }}, protocol: TCP}
         {{- end }}
+    {{- with include "sizegate.storePorts" $ | fromJsonArray }}
+    # The claim check's object store.
+    - ports:
+        {{- range . }}
+        - {port: {{ . }}, protocol: TCP}
+        {{- end }}
+    {{- end }}
     - ports:
         - {port: admin, protocol: TCP}
       to:

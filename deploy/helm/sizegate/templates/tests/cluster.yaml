@@ -51,6 +51,9 @@ spec:
         {{- if .Values.adminSasl.mechanism }}
         - {name: sasl, mountPath: /etc/sizegate-sasl, readOnly: true}
         {{- end }}
+        {{- if (default dict .Values.adminToken).secret }}
+        - {name: admin-token, mountPath: /etc/sizegate-admin-token, readOnly: true}
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{- end }}
   volumes:
     - name: config
@@ -66,5 +69,9 @@ spec:
     {{- if .Values.adminSasl.mechanism }}
     - name: sasl
       secret: {secretName: {{ required "adminSasl.secret" .Values.adminSasl.secret }}, defaultMode: 288}
+    {{- end }}
+    {{- with (default dict .Values.adminToken).secret }}
+    - name: admin-token
+      secret: {secretName: {{ . }}, defaultMode: 288}
     {{- end }}
     {{- with .Values.extraVolumes }}{{ toYaml . | nindent 4 }}{{- end }}
