@@ -133,6 +133,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn nothing_more_is_built_while_unread_bodies_fill_the_budget() {
+        let renderer = Renderer::new();
+        let unread = Arc::clone(&renderer.budget).acquire_many_owned(BUDGET_BYTES - 10);
+        let unread = unread.await.unwrap();
+        let waiting = tokio::spawn({
+            let renderer = renderer.clone();
+            async move { renderer.body(|| Ok(vec![0; 11])).await.is_ok() }
+        });
+        // A waiting body takes what is left of the budget.
+        while renderer.budget.available_permits() > 0 {
+            tokio::task::yield_now().await;
+        }
+        assert!(!waiting.is_finished());
+        assert_eq!(renderer.turn.available_permits(), 0);
+        drop(unread);
+        assert!(waiting.await.unwrap());
+    }
+
+    #[tokio::test]
     async fn a_cancelled_request_keeps_the_turn_until_its_work_ends() {
         let renderer = Renderer::new();
         let (started, has_started) = tokio::sync::oneshot::channel();

@@ -89,8 +89,8 @@ fn topics_clients_and_invented_names_stay_within_their_bounds_and_deleted_topics
         }
         all.len()
     };
-    let few = most_of_one("/metrics", 45);
-    assert!(few < (LABELS + 1) * 45 + 400, "{few} series");
+    let few = most_of_one("/metrics", 75);
+    assert!(few < (LABELS + 1) * 75 + 400, "{few} series");
     assert!(most_of_one("/metrics?histograms=none", 15) < few);
     assert!(most_of_one("/metrics?histograms=all", 150) > few);
 
