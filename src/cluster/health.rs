@@ -176,7 +176,9 @@ impl ControlPlane {
         let before = self.health.lock().replace(result.clone());
         match (before, result) {
             (Some(Err(_)), Ok(())) => tracing::info!("a broker is usable again"),
-            (Some(Ok(())), Err(why)) => tracing::error!("not ready: {why}"),
+            (Some(Ok(())), Err(why)) | (None, Err(why @ Unusable::NotAsAdvertised(_))) => {
+                tracing::error!("not ready: {why}")
+            }
             // With credentials only a refresh can tell that the brokers have changed.
             (_, Err(Unusable::OutsideNodeIds(_) | Unusable::NotAsAdvertised(_)))
                 if self.condition.is_older_than(INTERVAL) => {}

@@ -597,7 +597,8 @@ mod tests {
             ("gzip", false),
             ("uncompressed", false),
             ("ZSTD", false),
-            (" zstd", false),
+            (" zstd", true),
+            ("z std", false),
             ("brotli", false),
         ] {
             let change = change(Manner::Change, &[(CompressionType, Some(word))]);

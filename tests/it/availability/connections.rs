@@ -14,8 +14,8 @@ use crate::support::process::{Supervised, new_dir};
 use crate::support::scripted::{Broker, Step};
 use crate::support::sizegate::Metrics;
 use crate::support::{
-    Connection, Inside, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, at_last, batch,
-    batch_of_bytes, eventually, http, ports,
+    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, at_last, batch, batch_of_bytes,
+    eventually, http, ports,
 };
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
@@ -140,30 +140,36 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
         })
     });
     let yaml = "memory: {budget: 8MiB}\nlimits: {record_bytes: 1000000}";
-    let proxy = Inside::start(&broker, &["frame_bytes: 2MiB"], yaml);
+    let sizegate = Sizegate::before(&broker.bootstrap())
+        .listener("frame_bytes: 2MiB")
+        .yaml(yaml)
+        .start();
+    let connect = || Connection::open(sizegate.node(1));
+    let metric = |name| sizegate.metrics().sum(name, &[]) as usize;
     let deaf: Vec<Connection> = (0..DEAF_CLIENTS)
         .map(|_| {
-            let mut connection = proxy.connect();
+            let mut connection = connect();
             connection.send(&ListGroupsRequest::default(), 0);
             connection
         })
         .collect();
-    let budget = &proxy.shared.budget;
     eventually(PATIENCE, "responses pile up", || {
-        (budget.held_bytes() >= BUDGET / 2).then_some(())
+        (metric("held_bytes") >= BUDGET / 2).then_some(())
     });
 
     // The first frame of a size is always admitted, so one that never completes takes that place.
     let records = batch([Record::of_a(600_000), Record::of_a(600_000)]).build();
     let part = [Part::new(&broker.topic("orders"), records)];
-    let mut slow = proxy.connect();
+    let mut slow = connect();
     slow.send_bytes(&frame(&produce_request(None, 1, &part), 9, 1, None)[..100_000]);
     for _ in 0..10 {
-        assert_eq!(proxy.connect().produce(9, 1, &part)[0].code, 0);
+        assert_eq!(connect().produce(9, 1, &part)[0].code, 0);
     }
-    assert_eq!(proxy.metric("memory_waits_total", &[]), 0.0);
+    assert_eq!(metric("memory_waits_total"), 0);
     drop((deaf, slow));
-    proxy.wait_until_nothing_is_held();
+    eventually(PATIENCE, "nothing is held", || {
+        (metric("held_bytes") == 0).then_some(())
+    });
 }
 
 /// Returns the seconds until the kernel's next keepalive probe on the socket with these ports, if it has that timer.
