@@ -43,6 +43,19 @@ await run(phase === "token" ? withToken : phase === "together" ? {
     assert.match(await text(page.locator("#summary")), /2 of 2 replicas/);
   },
 
+  "warnings of this replica and of the other need attention": async (open) => {
+    const page = await open();
+    await page.route("**/api/v1/status?peers=1", async (route) => {
+      const json = await (await route.fetch()).json();
+      json.warnings.push("the cluster id changed");
+      json.replicas[1].warnings.push("it changed there too");
+      await route.fulfill({ json });
+    });
+    await page.reload();
+    await attention(page).getByText("Warning: the cluster id changed").waitFor();
+    await attention(page).getByText("warns: it changed there too").waitFor();
+  },
+
   "the replicas are listed, on a phone too": async (open) => {
     const page = await open({ hash: "#/replicas", width: 360 });
     const table = page.getByRole("table", { name: "Replicas" });
