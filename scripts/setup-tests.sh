@@ -38,6 +38,7 @@ step ./go-clients.sh
 step ./kcat.sh
 step ./rsyslog.sh
 # Tests run the openssl commands that error messages advise.
+# shellcheck source=scripts/lib.sh
 (. ./lib.sh && need openssl openssl)
 step ./browser-env.sh
 step ./prometheus.sh
