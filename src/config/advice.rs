@@ -25,7 +25,7 @@ impl Config {
 
     fn advise_on_address(&self, advice: &mut Vec<String>) {
         if let Advertise::NodePorts { host, .. } = &self.listener.advertise {
-            let local = host == "localhost"
+            let local = host.trim_end_matches('.').eq_ignore_ascii_case("localhost")
                 || host
                     .parse()
                     .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());

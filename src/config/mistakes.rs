@@ -77,6 +77,8 @@ pub(super) struct Report {
     misspelt: Vec<String>,
     more: bool,
     watched: Vec<WatchedFile>,
+    /// The place and text of a probable cause, which is listed only if there are mistakes.
+    suspect: Option<(String, &'static str)>,
 }
 
 impl Report {
@@ -104,6 +106,11 @@ impl Report {
     /// Takes the files recorded by [`Report::watch`].
     pub(super) fn take_watched(&mut self) -> Vec<WatchedFile> {
         mem::take(&mut self.watched)
+    }
+
+    /// Records something that is valid by itself but probably the cause of any mistake that is found.
+    pub(super) fn suspect(&mut self, place: String, text: &'static str) {
+        self.suspect = Some((place, text));
     }
 
     /// Tells whether further mistakes would be dropped.
@@ -196,6 +203,9 @@ impl Report {
 
     /// Everything noted, in the order of the file.
     pub(super) fn into_errors(mut self) -> ConfigErrors {
+        if let Some((place, text)) = self.suspect.take() {
+            self.note_at(place, "", text);
+        }
         // Stable: what one line holds stays in the order it was found.
         self.mistakes
             .sort_by_key(|mistake| match mistake.place.rsplit_once(':') {

@@ -21,6 +21,12 @@ const MERGE_KEY: &str = "<<";
 
 /// Reads one document. Syntax errors and doubled keys are noted in `report`; `None` when no tree came of it.
 pub(super) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value> {
+    let mut lines = text.lines().zip(1_usize..);
+    if let Some((problem, line)) =
+        lines.find_map(|(text, line)| Some((pasting_remnant(text)?, line)))
+    {
+        report.suspect(format!("{file}:{line}"), problem);
+    }
     let mut reader = YamlReader {
         parser: Parser::new_from_str(text),
         file,
@@ -37,6 +43,18 @@ pub(super) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value>
             None
         }
     }
+}
+
+/// Describes what copying from a web page or a chat has left on a line, if anything.
+fn pasting_remnant(line: &str) -> Option<&'static str> {
+    if line.starts_with("```") {
+        return Some("is a Markdown code fence: remove the lines with ```");
+    }
+    let is_key_or_indent = |c: char| c.is_ascii_alphanumeric() || " -_:".contains(c);
+    let (before, _) = line.split_once('\u{a0}')?;
+    let is_syntax = before.ends_with(':') || before.trim_matches([' ', '-']).is_empty();
+    (is_syntax && before.chars().all(is_key_or_indent))
+        .then_some("has a no-break space (U+00A0), which YAML does not treat as a space: replace it with a plain space")
 }
 
 /// `${NAME}` as the first entry of a list in brackets: to YAML its `{` begins a section.

@@ -178,6 +178,26 @@ fn empty_documents_byte_order_marks_and_utf_16_change_nothing() {
 }
 
 #[test]
+fn remnants_of_pasting_are_named_only_in_a_file_with_mistakes() {
+    assert_has(
+        &mistakes(format!("```yaml\n{MINIMAL}```\n")),
+        "F:1: is a Markdown code fence",
+    );
+    for pasted in [
+        "limits:\n  key_bytes:\u{a0}1KiB",
+        "limits:\n\u{a0}\u{a0}key_bytes: 1KiB",
+    ] {
+        assert_has(
+            &mistakes(format!("{MINIMAL}{pasted}")),
+            "F:3: has a no-break space",
+        );
+    }
+    let remedy =
+        format!("{MINIMAL}rules:\n- name: a\n  topics: [a]\n  remedy: >\n    See:\u{a0}wiki\n");
+    assert_eq!(config(remedy)["rules"][0]["remedy"], "See:\u{a0}wiki");
+}
+
+#[test]
 fn kafka_settings_lead_to_the_keys_that_mean_the_same() {
     assert_has(
         &mistakes(sample("kafka-key.yaml")),
@@ -241,6 +261,10 @@ fn an_unspecified_advertised_host_gets_a_warning() {
             &format!("advertised_host is `{host}`, which is an address to listen on"),
         );
     }
+    assert_has(
+        &with_host("LOCALHOST.").concat(),
+        "would be sent to themselves",
+    );
     assert_eq!(with_host("proxy.test"), [""; 0]);
 }
 
