@@ -21,9 +21,11 @@ down: ## ends what `make up` left running
 test: ## all set-up and all tests, against real brokers with real clients
 	@scripts/test.sh
 
-stress: ## two minutes of topics, partitions, ACLs and brokers that come and go: no rule is evaded
+stress: ## long randomised runs: rules hold while the cluster changes, and the claim check loses nothing
 	@scripts/setup-tests.sh
 	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --test it -- --nocapture rules_hold::stress::
+	SIZEGATE_MODEL_SEED=$${SIZEGATE_MODEL_SEED:-$$(date +%s)} SIZEGATE_MODEL_ROUNDS=$${SIZEGATE_MODEL_ROUNDS:-12} \
+	  cargo test --locked --test it -- --nocapture claim_safety::lifecycle::
 
 soak: ## an hour of clients, while brokers and proxies are killed and stopped, limits change, topics come and go
 	@scripts/soak.sh

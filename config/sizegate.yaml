@@ -197,10 +197,11 @@ limits:
       #above: 64KiB
       # A batch that the fastest of these codecs would not make smaller may come as it likes (the default).
       #unless_incompressible: true
-    # reject (the default); observe: count and log what would be refused, and forward it; or offload: values go to
-    # the object store of `claim_check`, and a ticket travels.
+    # reject (the default); observe: count and log what would be refused, and forward it; offload: move large values
+    # to the object store of `claim_check` and forward tickets; or redeem: like reject, for a topic that still holds
+    # tickets.
     #action: offload
-    # With `action: offload` only.
+    # With `action: offload` or `redeem` only.
     #offload:
       # Values larger than this go to the store; then the largest of those left, until the batch fits.
       #above: 64KiB
@@ -266,7 +267,7 @@ families:
   # A folder (file:///FOLDER), or s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER.
   #store: file:///var/lib/sizegate/claims
   # The store's own keys, such as {region: eu-west-1, endpoint: https://…}; a secret as KEY_file: FILE. What is left
-  # out comes from the store's usual environment.
+  # out comes from the store's usual environment. [live]
   #store_options: {}
   # What signs tickets, 32 bytes at least: the first signs, all are accepted. A new one goes in front, the old one
   # leaves when the last ticket that it signed has. [live]

@@ -50,6 +50,8 @@ pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
 pub const INVALID_RECORD: i16 = 87;
 /// The broker does not know the topic's id: retriable.
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
+/// The share session does not exist: the client opens a new one.
+pub(crate) const SHARE_SESSION_NOT_FOUND: i16 = 122;
 
 /// Index = error code.
 const ERROR_NAMES: [&str; 137] = [

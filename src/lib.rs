@@ -22,7 +22,6 @@
 
 pub mod admin;
 pub mod batch;
-#[allow(dead_code, reason = "markers are not used yet")]
 pub mod claim;
 pub mod cli;
 pub mod cluster;

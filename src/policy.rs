@@ -28,6 +28,7 @@ pub use linger::{Arrival, LingerWatch, SentBatch, Suspect};
 pub use loops::{LoopDetector, ResendKey};
 pub(crate) use refusal::batch_of;
 pub use refusal::{Enforcement, Refusal, TopicPartition};
+pub(crate) use rules::TicketRule;
 pub use rules::{ClaimRules, Learned, MemberBound, Offloading, Policy, TopicPolicy};
 pub(crate) use scratch::scratch_topic;
 pub use stuck::{ConsumerId, LARGE_BYTES, LargeServed, Pass, StuckWatch, Visits};

@@ -18,6 +18,7 @@ mod redeem;
 mod refusal_topic;
 mod report;
 mod session;
+mod share_session;
 mod topics;
 mod verdict;
 mod write_queue;

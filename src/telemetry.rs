@@ -19,7 +19,9 @@ mod refusals;
 mod topic;
 mod unmeasured;
 
-pub use claims::{ClaimCounts, ClaimMetrics, ClaimTopicView, ClaimsView, HeldView, StoreView};
+pub use claims::{
+    ClaimCounts, ClaimMetrics, ClaimTopicView, ClaimsView, HeldView, MissingFallbackView, StoreView,
+};
 pub use clients::{ClientConnection, ClientView, ConnectedClients};
 pub use counters::{Counter, SizeBucket, SizeDistribution, SizeHistogram, TimeHistogram};
 pub use kafka_names::api_name;

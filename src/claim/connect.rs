@@ -3,6 +3,7 @@
 //! `file:///FOLDER` is the embedded one: written beside, synced, renamed. `s3://`, `gs://` and `az://` are reached with
 //! their usual environment, which the options override.
 
+use std::error::Error;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -296,10 +297,15 @@ fn open_folder(uri: &StoreUri, options: &[(String, String)]) -> Result<Store, St
 }
 
 /// Describes why a store cannot be built. An error that wraps a parser's error is cut before it, because parsers quote
-/// their input, which may be a credential.
+/// their input, which may be a credential. An I/O error is kept if it is about something that looks like a path.
 fn as_store_error(error: object_store::Error) -> StoreError {
+    let mut causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+    let is_about_path = causes.any(<dyn Error>::is::<std::io::Error>)
+        && !error.to_string().contains(['{', '"', '\n']);
     match &error {
-        object_store::Error::Generic { store, source } if source.source().is_some() => {
+        object_store::Error::Generic { store, source }
+            if source.source().is_some() && !is_about_path =>
+        {
             let text = source.to_string();
             let summary = text.split(':').next().unwrap_or_default();
             StoreError(format!(

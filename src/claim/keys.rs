@@ -37,6 +37,7 @@ pub struct SigningKey {
     mac: Hmac<Sha256>,
     /// Other spellings of the secret, which verify tickets but never sign them.
     variants: Vec<Hmac<Sha256>>,
+    fingerprint: String,
 }
 
 impl fmt::Debug for SigningKey {
@@ -89,6 +90,7 @@ impl SigningKey {
         let mac = Hmac::new_from_slice(secret).map_err(|_| KeyError::ShortSecret)?;
         Ok(Self {
             id: id.to_owned(),
+            fingerprint: fingerprint_of(&mac),
             mac,
             variants: Vec::new(),
         })
@@ -114,6 +116,7 @@ impl SigningKey {
         spellings.remove(trimmed);
         let variants = spellings.iter().map(|spelling| mac(spelling));
         Ok(Self {
+            fingerprint: fingerprint_of(&mac(trimmed)?),
             mac: mac(trimmed)?,
             variants: variants.collect::<Result<_, _>>()?,
             // The minimum length applies to the secret as configured.
@@ -123,11 +126,11 @@ impl SigningKey {
 
     /// Returns 16 hexadecimal digits that identify the secret without revealing it.
     pub fn fingerprint(&self) -> String {
-        // Every signed message starts with a zero byte, so this is never the signature of a ticket.
-        let mac = self.mac.clone().chain_update(b"sizegate key fingerprint");
-        let bytes = mac.finalize().into_bytes();
-        let shown = bytes.iter().take(FINGERPRINT_BYTES);
-        shown.map(|byte| format!("{byte:02x}")).collect()
+        self.fingerprint.clone()
+    }
+
+    pub(super) fn fingerprint_text(&self) -> &str {
+        &self.fingerprint
     }
 
     /// Its id.
@@ -154,6 +157,14 @@ impl SigningKey {
         }
         mac
     }
+}
+
+fn fingerprint_of(key: &Hmac<Sha256>) -> String {
+    // Every signed message starts with a zero byte, so this is never the signature of a ticket.
+    let mac = key.clone().chain_update(b"sizegate key fingerprint");
+    let bytes = mac.finalize().into_bytes();
+    let shown = bytes.iter().take(FINGERPRINT_BYTES);
+    shown.map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Why a record that bears the mark is not one of ours.

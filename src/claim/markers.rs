@@ -14,12 +14,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::failure::{Class, Failure};
-use super::keys::SigningKey;
 use super::object_key::{Namespace, ObjectKey};
 use super::store::{Put, Store};
 
-/// Markers older than this are written again, so that a lifecycle rule does not expire them.
-pub(super) const RENEW_AFTER: Duration = Duration::from_secs(3_600);
+/// Topic markers are written again at this age, well before the shortest lifecycle rule (one day) expires them.
+pub(super) const TOPIC_RENEWAL: Duration = Duration::from_secs(6 * 3_600);
+/// The marker of a key that is still signing is written again at this age.
+pub(super) const KEY_RENEWAL: Duration = Duration::from_secs(3_600);
 /// A larger object is not a marker.
 const MAX_MARKER_BYTES: u64 = 1024;
 
@@ -35,7 +36,7 @@ pub(super) struct TopicMarker {
 pub struct UsedKey {
     /// The key's id.
     pub id: String,
-    /// The key's [fingerprint](SigningKey::fingerprint).
+    /// The key's [fingerprint](super::SigningKey::fingerprint).
     pub fingerprint: String,
     /// When the key last signed a ticket, up to two hours too early.
     pub signed_at: SystemTime,
@@ -74,13 +75,8 @@ impl Store {
     }
 
     /// Records that a key signs tickets.
-    pub(super) async fn mark_key(
-        &self,
-        namespace: &Namespace,
-        key: &SigningKey,
-    ) -> Result<Put, Failure> {
-        let marker = namespace.key_marker(key.id(), &key.fingerprint());
-        self.put(&marker, &Bytes::new(), RENEW_AFTER).await
+    pub(super) async fn write_key_marker(&self, marker: &ObjectKey) -> Result<Put, Failure> {
+        self.put(marker, &Bytes::new(), KEY_RENEWAL).await
     }
 
     /// Reads a topic's marker.
@@ -110,6 +106,6 @@ impl Store {
             0 => Vec::new(),
             _ => serde_json::to_vec(&content).unwrap_or_default(),
         };
-        self.put(marker, &content.into(), RENEW_AFTER).await
+        self.put(marker, &content.into(), TOPIC_RENEWAL).await
     }
 }

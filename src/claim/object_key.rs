@@ -158,6 +158,11 @@ impl Namespace {
             || key.strip_prefix(prefix_of(key)) == Some(TOPIC_MARKER)
     }
 
+    /// Returns whether a folder below the [root](Namespace::root) belongs to no topic.
+    pub(super) fn is_reserved(folder: &str) -> bool {
+        [TRIAL, KEY_MARKERS].contains(&folder)
+    }
+
     /// Returns the prefix of the key markers, ending with a slash.
     pub(super) fn key_markers(&self) -> String {
         format!("{}{KEY_MARKERS}/", self.root())

@@ -78,10 +78,40 @@ pub fn tickets_from<'a>(
     namespace: &'a Namespace,
     keys: &'a Keys,
 ) -> impl Iterator<Item = MarkedRecord> + 'a {
+    checked_tickets(first, batch, topic, namespace, keys).map(|(record, checked)| MarkedRecord {
+        record,
+        ticket: checked.map_err(|invalid| invalid.why),
+    })
+}
+
+/// A record that has the ticket header and fails verification.
+pub(crate) struct InvalidTicket {
+    /// The check that failed.
+    pub why: Refuted,
+    /// The record's value, if it has the form of a ticket. Nothing in it can be trusted.
+    pub ticket: Option<Box<Ticket>>,
+}
+
+/// Verifies each record that has the ticket header, starting at record `first`.
+pub(crate) fn checked_tickets<'a>(
+    first: u32,
+    batch: &'a OpenBatch,
+    topic: &'a str,
+    namespace: &'a Namespace,
+    keys: &'a Keys,
+) -> impl Iterator<Item = (u32, Result<(Ticket, ObjectKey), InvalidTicket>)> + 'a {
     let parts = batch.parts().filter(move |(record, _)| *record >= first);
     parts.filter_map(move |(record, parts)| {
-        let ticket = judge(batch.records(), &parts, topic, namespace, keys).transpose()?;
-        Some(MarkedRecord { record, ticket })
+        let checked = judge(batch.records(), &parts, topic, namespace, keys).transpose()?;
+        let invalid = |why| {
+            let value = parts.value.and_then(|value| batch.records().get(value));
+            let ticket = value.and_then(|value| Ticket::from_json(value).ok());
+            InvalidTicket {
+                why,
+                ticket: ticket.map(Box::new),
+            }
+        };
+        Some((record, checked.map_err(invalid)))
     })
 }
 

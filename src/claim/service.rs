@@ -2,11 +2,13 @@
 //! listen.
 //!
 //! Sessions hold a [`Handle`] and get a response by a channel of one message. Whoever computes owns its bytes: an upload
-//! keeps the value and the lease on its memory until it is over. Uploads of one object at a time are one upload.
+//! keeps the value and the lease on its memory until it is over. Concurrent uploads of one object share one transfer,
+//! so a retried Produce request joins the upload that its first attempt started.
 
 use std::any::Any;
 use std::collections::HashMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
@@ -16,6 +18,7 @@ use tokio::runtime;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
 use super::digests::Digested;
 use super::failure::Failure;
@@ -23,15 +26,22 @@ use super::issue::{Issuer, SignedTicket};
 use super::object_key::ObjectKey;
 use super::store::{Put, Store};
 use super::ticket::{ContentType, Digest, ObjectForm};
+use super::ticket_topics::TicketTopics;
 use super::values::Values;
 use crate::codec::{Encoder, Encoding};
-use crate::telemetry::ClaimMetrics;
+use crate::telemetry::{ClaimCounts, ClaimMetrics};
 
 /// Requests to the store at once: more would only queue there.
 const MOST_REQUESTS: usize = 128;
 
 /// Values hashed and compressed at once.
 const MOST_PREPARED: usize = 4;
+
+/// The maximum bytes of large objects being uploaded at once. On a slow link, uploads then finish one after another
+/// instead of all running late. A single larger object is uploaded alone.
+const MAX_UPLOADING_BYTES: u32 = 32 * 1024 * 1024;
+/// Smaller objects do not count towards [`MAX_UPLOADING_BYTES`], so they never queue behind large ones.
+const LARGE_OBJECT_BYTES: u32 = 1024 * 1024;
 
 /// A value that goes to the store.
 pub struct Upload {
@@ -60,6 +70,36 @@ pub struct Uploaded {
     pub put: Put,
 }
 
+/// The result of [`Handle::offload`].
+pub(crate) struct Offloaded {
+    /// The ticket and its object.
+    pub uploaded: Uploaded,
+    /// Present if the object did not exist before.
+    pub new_object: Option<Arc<NewObject>>,
+}
+
+/// An object that was just created. It is counted as an orphan when dropped, unless a ticket for it was put into a
+/// request.
+pub(crate) struct NewObject {
+    counts: Arc<ClaimCounts>,
+    has_ticket: AtomicBool,
+}
+
+impl NewObject {
+    /// Records that a request now carries a ticket for this object.
+    pub(crate) fn keep(&self) {
+        self.has_ticket.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for NewObject {
+    fn drop(&mut self) {
+        if !*self.has_ticket.get_mut() {
+            self.counts.orphans.inc();
+        }
+    }
+}
+
 type Response<T> = oneshot::Receiver<Result<T, Failure>>;
 
 /// Asks the service. Cheap to clone.
@@ -71,13 +111,17 @@ pub struct Handle {
     values: Arc<Values>,
 }
 
-/// Those who wait for what another writes.
-type Waiting = Vec<oneshot::Sender<Result<Put, Failure>>>;
+/// The result of writing one object.
+type Written = Result<(Put, Option<Arc<NewObject>>), Failure>;
+/// The uploads that have joined another upload of the same object.
+type Waiting = Vec<oneshot::Sender<Written>>;
 
 struct Inner {
     store: Store,
+    topics: Arc<TicketTopics>,
     metrics: Arc<ClaimMetrics>,
     requests: Semaphore,
+    uploading_bytes: Semaphore,
     preparing: Arc<Semaphore>,
     /// Who waits for an object that somebody writes.
     writing: Mutex<HashMap<ObjectKey, Waiting>>,
@@ -87,21 +131,61 @@ impl Handle {
     /// Begins an upload; it goes on when nobody waits for its response any more. After [`Service::finish`] it is
     /// refused.
     pub fn upload(&self, upload: Upload) -> Response<Uploaded> {
+        let inner = Arc::clone(&self.inner);
+        self.start(async move {
+            let Offloaded {
+                uploaded,
+                new_object,
+            } = inner.upload(upload, Uuid::new_v4().as_bytes()).await?;
+            new_object.inspect(|object| object.keep());
+            Ok(uploaded)
+        })
+    }
+
+    /// Like [`Handle::upload`], and responds only once every replica will redeem the ticket.
+    ///
+    /// `record` identifies the record across retries of its batch, so that each retry names the same object.
+    pub(crate) fn offload(&self, upload: Upload, record: Vec<u8>) -> Response<Offloaded> {
+        let inner = Arc::clone(&self.inner);
+        self.start(async move {
+            let issuer = Arc::clone(&upload.issuer);
+            let (topics, namespace) = (&inner.topics, &issuer.namespace);
+            let prefix = namespace.prefix(&issuer.topic);
+            let began = Instant::now();
+            if let Err(failure) = topics.mark_for_upload(&prefix).await {
+                let outcome = failure.class.label();
+                inner.metrics.store_request("put", outcome, began.elapsed());
+                return Err(failure);
+            }
+            let offloaded = inner.upload(upload, &record).await?;
+            tokio::join!(
+                topics.wait_until_known(&prefix),
+                topics.mark_key(namespace, issuer.keys.signer())
+            );
+            Ok(offloaded)
+        })
+    }
+
+    fn start<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Response<T> {
         let (response, asker) = oneshot::channel();
         if self.tasks.is_closed() {
             let _ = response.send(Err(Failure::stopped("the process ends")));
             return asker;
         }
-        let inner = Arc::clone(&self.inner);
-        self.tasks.spawn_on(
-            async move {
-                let done = inner.upload(upload).await;
-                // Nobody may be there any more.
-                let _ = response.send(done);
-            },
-            &self.runtime,
-        );
+        let respond = async move {
+            // The session may be gone by now.
+            let _ = response.send(work.await);
+        };
+        self.tasks.spawn_on(respond, &self.runtime);
         asker
+    }
+
+    /// Returns the topics that hold tickets.
+    pub(crate) fn ticket_topics(&self) -> &TicketTopics {
+        &self.inner.topics
     }
 
     /// The originals of tickets.
@@ -121,7 +205,7 @@ impl Handle {
 }
 
 impl Inner {
-    async fn upload(&self, upload: Upload) -> Result<Uploaded, Failure> {
+    async fn upload(&self, upload: Upload, record: &[u8]) -> Result<Offloaded, Failure> {
         let Upload {
             issuer,
             value,
@@ -148,18 +232,25 @@ impl Inner {
             form,
         } = prepared;
         let now = SystemTime::now();
-        let place = issuer.place(&digest, form, now);
-        let putting = self.put(&place, &object, renew_after);
-        let put = match form {
-            ObjectForm::Plain => {
-                Digested::new(object.clone(), digest)
-                    .during(putting)
-                    .await?
-            }
-            ObjectForm::Zstd => putting.await?,
-        };
+        let name = (&digest, event_id(record, &digest));
+        let place = issuer
+            .namespace
+            .place_of_event(&issuer.topic, issuer.layout, form, name, now);
         let object_bytes = object.len() as u64;
-        drop((object, lease));
+        let (put, new_object) = if let Some(writer) = self.join(&place) {
+            // Retries of a slow upload must not add up in memory.
+            drop((object, lease));
+            let written = writer.await;
+            written.unwrap_or_else(|_| Err(Failure::stopped("its writer stopped")))?
+        } else {
+            let putting = self.put(&place, &object, renew_after, &issuer.topic);
+            let written = match form {
+                ObjectForm::Plain => Digested::new(object.clone(), digest).during(putting).await,
+                ObjectForm::Zstd => putting.await,
+            };
+            drop((object, lease));
+            written?
+        };
         let ticket = issuer.ticket(
             &place,
             digest,
@@ -168,43 +259,57 @@ impl Inner {
             (form, object_bytes),
             now,
         );
-        Ok(Uploaded {
+        let uploaded = Uploaded {
             ticket: issuer.sign(&ticket),
             place,
             put,
+        };
+        Ok(Offloaded {
+            uploaded,
+            new_object,
         })
     }
 
-    /// Writes an object, or waits for who writes it already.
+    /// Writes an object and passes the result to the uploads that have joined.
     async fn put(
         &self,
         place: &ObjectKey,
         object: &Bytes,
         renew_after: Duration,
-    ) -> Result<Put, Failure> {
-        if let Some(writer) = self.join(place) {
-            return writer
-                .await
-                .unwrap_or_else(|_| Err(Failure::stopped("its writer stopped")));
-        }
+        topic: &str,
+    ) -> Written {
         let leaving = Leaving { inner: self, place };
-        let permit = self.requests.acquire().await;
+        let counted_bytes = match u32::try_from(object.len()).unwrap_or(u32::MAX) {
+            ..LARGE_OBJECT_BYTES => 0,
+            bytes => bytes.min(MAX_UPLOADING_BYTES),
+        };
+        let permits = (
+            self.uploading_bytes.acquire_many(counted_bytes).await,
+            self.requests.acquire().await,
+        );
         let began = Instant::now();
         let put = self.store.put(place, object, renew_after).await;
-        drop(permit);
+        drop(permits);
         let outcome = match &put {
             Ok(put) => put.label(),
             Err(failure) => failure.class.label(),
         };
         self.metrics.store_request("put", outcome, began.elapsed());
+        let written = put.map(|put| {
+            let new_object = (put == Put::Created).then(|| NewObject {
+                counts: self.metrics.topic(topic),
+                has_ticket: AtomicBool::new(false),
+            });
+            (put, new_object.map(Arc::new))
+        });
         for waiting in leaving.leave() {
-            let _ = waiting.send(put.clone());
+            let _ = waiting.send(written.clone());
         }
-        put
+        written
     }
 
     /// `None`: nobody writes it, and now the caller does.
-    fn join(&self, place: &ObjectKey) -> Option<oneshot::Receiver<Result<Put, Failure>>> {
+    fn join(&self, place: &ObjectKey) -> Option<oneshot::Receiver<Written>> {
         let mut writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(waiting) = writing.get_mut(place) else {
             writing.insert(place.clone(), Vec::new());
@@ -214,6 +319,12 @@ impl Inner {
         waiting.push(sender);
         Some(receiver)
     }
+}
+
+/// Returns the name of a record's object in the layout `event`.
+fn event_id(record: &[u8], value: &Digest) -> Uuid {
+    let Digest(hash) = Digest::of(&[record, &value.0].concat());
+    uuid::Builder::from_random_bytes(hash.first_chunk().copied().unwrap_or_default()).into_uuid()
 }
 
 /// Who writes an object leaves its entry behind in no case: those who wait for it would wait for ever.
@@ -297,8 +408,10 @@ impl Service {
             .build()?;
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
+        let topics = Arc::new(TicketTopics::new(store.clone()));
         let values = Values::new(
             store.clone(),
+            Arc::clone(&topics),
             Arc::clone(&metrics),
             runtime.handle().clone(),
             values_bytes,
@@ -309,8 +422,10 @@ impl Service {
             tasks: tasks.clone(),
             inner: Arc::new(Inner {
                 store,
+                topics,
                 metrics,
                 requests: Semaphore::new(MOST_REQUESTS),
+                uploading_bytes: Semaphore::new(MAX_UPLOADING_BYTES as usize),
                 preparing: Arc::new(Semaphore::new(MOST_PREPARED)),
                 writing: Mutex::default(),
             }),
@@ -337,7 +452,7 @@ impl Service {
         self.handle.clone()
     }
 
-    /// Takes nothing new and waits until all that was begun is over. Every request's time is bounded.
+    /// Takes nothing new and waits until all that was begun is over. A request that stalls times out.
     pub fn finish(mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {

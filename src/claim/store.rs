@@ -100,7 +100,7 @@ impl Store {
     }
 
     /// Returns whether the store is a directory of the file system.
-    pub(super) const fn is_local(&self) -> bool {
+    pub(crate) const fn is_local(&self) -> bool {
         self.is_local
     }
 

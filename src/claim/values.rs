@@ -4,11 +4,14 @@
 //! Invariants: a value's bytes are taken from a bounded room before it is asked for, and given back when the last of
 //! them is gone; what is corrupt is fetched once; what is missing is called lost only past its grace and after two looks
 //! at least; a fetch goes on when a response does without it, and serves the next; where the store itself is wrong, one
-//! fetch at a time tries it (`hold_off`).
+//! fetch at a time tries it (`hold_off`). A value counts as lost only if the store shows that it held the topic's objects
+//! when the ticket was written.
 
 mod hold_off;
 mod kept;
 
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -19,11 +22,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use self::hold_off::HoldOff;
 use self::kept::Entries;
 use super::failure::{Class, Failure};
+use super::keys::Refuted;
 use super::object_key::ObjectKey;
 use super::open::held;
 use super::patience::random_share;
 use super::store::Store;
 use super::ticket::{Digest, Ticket};
+use super::ticket_topics::TicketTopics;
 use crate::telemetry::{ClaimCounts, ClaimMetrics};
 
 /// Requests to the store at once: more would only queue there.
@@ -39,10 +44,13 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 /// A value that nobody has asked for this long is no longer asked for.
 const FORGOTTEN: Duration = Duration::from_secs(60);
 
+/// How often the cache is emptied while a reader waits for memory.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
+
 /// A value that a consumer waits for.
 #[derive(Debug, Clone)]
 pub struct WantedValue {
-    /// Its ticket, found sound.
+    /// Its ticket.
     pub ticket: Arc<Ticket>,
     /// Where it is.
     pub place: ObjectKey,
@@ -52,6 +60,9 @@ pub struct WantedValue {
     pub lost_for: Duration,
     /// Its topic's counters.
     pub counts: Arc<ClaimCounts>,
+    /// Set if the ticket's signature could not be verified. The value is then never read. If the object exists, the
+    /// ticket is taken for a real one whose key is missing and stays pending; otherwise it is reported as lost.
+    pub(crate) unverified: Option<Refuted>,
 }
 
 /// Two tickets with the same key have the same value.
@@ -61,6 +72,7 @@ struct ValueKey {
     sha256: Digest,
     size: u64,
     object_bytes: Option<u64>,
+    is_verified: bool,
 }
 
 /// How far a value has come.
@@ -80,6 +92,7 @@ pub enum Progress {
 #[derive(Debug, Clone)]
 pub struct Waiting {
     progress: watch::Receiver<Progress>,
+    is_collected: Arc<AtomicBool>,
 }
 
 impl Waiting {
@@ -104,7 +117,10 @@ impl Waiting {
         let is_over =
             |progress: &Progress| matches!(progress, Progress::Here(_) | Progress::Lost(_));
         match self.progress.wait_for(is_over).await.as_deref() {
-            Ok(Progress::Here(value)) => Ok(value.clone()),
+            Ok(Progress::Here(value)) => {
+                self.is_collected.store(true, Ordering::Relaxed);
+                Ok(value.clone())
+            }
             Ok(Progress::Lost(failure)) => Err(failure.clone()),
             _ => Err(Failure::stopped("nobody asks any more")),
         }
@@ -116,9 +132,30 @@ impl Waiting {
 struct Work {
     progress: watch::Sender<Progress>,
     asked_at: Mutex<Instant>,
+    /// A response has taken the value.
+    is_collected: Arc<AtomicBool>,
+    /// The timestamp of the newest ticket that waits for the value. A value can be uploaded again after it was lost, so
+    /// only this ticket's grace period counts.
+    newest_ticket_ms: AtomicU64,
 }
 
 impl Work {
+    /// Adds a ticket to those that wait. Returns `false` if the value was declared lost for older tickets only.
+    fn admits(&self, ticket: &Ticket) -> bool {
+        let at_ms = ticket.at_ms.unwrap_or(0);
+        let is_newer = at_ms > self.newest_ticket_ms.fetch_max(at_ms, Ordering::Relaxed);
+        !(is_newer && matches!(&*self.progress.borrow(), Progress::Lost(_)))
+    }
+
+    /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if that is absent or in
+    /// the future, from `missed_at`.
+    fn is_past(&self, grace: Duration, missed_at: Instant) -> bool {
+        let age = NonZeroU64::new(self.newest_ticket_ms.load(Ordering::Relaxed))
+            .and_then(|at_ms| UNIX_EPOCH.checked_add(Duration::from_millis(at_ms.get())))
+            .and_then(|at| SystemTime::now().duration_since(at).ok());
+        age.unwrap_or_default().max(missed_at.elapsed()) >= grace
+    }
+
     fn touch(&self) {
         *self.asked_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
@@ -132,6 +169,7 @@ impl Work {
         self.touch();
         Waiting {
             progress: self.progress.subscribe(),
+            is_collected: Arc::clone(&self.is_collected),
         }
     }
 }
@@ -144,6 +182,7 @@ pub struct Values {
 
 struct Inner {
     store: Store,
+    topics: Arc<TicketTopics>,
     metrics: Arc<ClaimMetrics>,
     requests: Semaphore,
     room: Arc<Semaphore>,
@@ -156,6 +195,7 @@ impl Values {
     /// Values that take at most `bytes` together, but for a single one that is larger.
     pub(super) fn new(
         store: Store,
+        topics: Arc<TicketTopics>,
         metrics: Arc<ClaimMetrics>,
         runtime: runtime::Handle,
         bytes: usize,
@@ -166,6 +206,7 @@ impl Values {
         Self {
             inner: Arc::new(Inner {
                 store,
+                topics,
                 metrics,
                 requests: Semaphore::new(MOST_REQUESTS),
                 room: Arc::new(Semaphore::new(room_units as usize)),
@@ -192,6 +233,11 @@ impl Values {
         self.inner.room(bytes).await
     }
 
+    /// Evicts cached values above the cache's share, now that a response has collected its values.
+    pub(crate) fn trim(&self) {
+        self.inner.update_cache(Entries::trim);
+    }
+
     /// What was found out about a lost value has had its consequence: whoever asks next has it looked for again, as its
     /// object may be put back.
     pub fn forget_lost(&self, wanted: &WantedValue) {
@@ -203,11 +249,15 @@ impl Values {
     pub fn begin(&self, wanted: &WantedValue, must: bool) -> Option<Waiting> {
         let key = wanted.key();
         let mut kept = self.inner.lock();
-        if let Some(work) = kept.find(&key) {
-            if matches!(&*work.progress.borrow(), Progress::Here(_)) {
-                self.inner.metrics.cache_hits.inc();
+        match kept.find(&key) {
+            Some(work) if work.admits(&wanted.ticket) => {
+                if matches!(&*work.progress.borrow(), Progress::Here(_)) {
+                    self.inner.metrics.cache_hits.inc();
+                }
+                return Some(work.waiting());
             }
-            return Some(work.waiting());
+            Some(_) => kept.forget_lost(&key),
+            None => {}
         }
         drop(kept);
         let room = self.inner.try_room(wanted.room_bytes());
@@ -216,12 +266,14 @@ impl Values {
         }
         let mut kept = self.inner.lock();
         // Somebody may have been as quick.
-        if let Some(work) = kept.find(&key) {
+        if let Some(work) = kept.find(&key).filter(|work| work.admits(&wanted.ticket)) {
             return Some(work.waiting());
         }
         let work = Arc::new(Work {
             progress: watch::Sender::new(Progress::Begun),
             asked_at: Mutex::new(Instant::now()),
+            is_collected: Arc::default(),
+            newest_ticket_ms: AtomicU64::new(wanted.ticket.at_ms.unwrap_or(0)),
         });
         kept.begin(key.clone(), Arc::clone(&work));
         drop(kept);
@@ -242,26 +294,20 @@ impl WantedValue {
             sha256: self.ticket.sha256,
             size: self.ticket.size,
             object_bytes: self.ticket.object_bytes,
+            is_verified: self.unverified.is_none(),
         }
     }
 
-    /// The value, and the object beside it where that is another.
-    fn room_bytes(&self) -> u64 {
-        let object_bytes = self.ticket.object_bytes.unwrap_or(0);
-        self.ticket
-            .size
-            .saturating_add(object_bytes.min(self.ticket.size))
+    /// Returns the size of the value that will be read; nothing is read for an unverified ticket.
+    pub(crate) fn value_bytes(&self) -> u64 {
+        self.unverified.map_or(self.ticket.size, |_| 0)
     }
 
-    /// For how long it may still turn up, if it was first found missing at `since`.
-    fn grace_left(&self, since: Instant) -> Duration {
-        let written = self.ticket.at_ms.map(Duration::from_millis);
-        let age = written
-            .and_then(|at| UNIX_EPOCH.checked_add(at))
-            .and_then(|at| SystemTime::now().duration_since(at).ok());
-        let since_written = age.map_or(Duration::ZERO, |age| self.grace.saturating_sub(age));
-        let since_missed = self.grace.saturating_sub(since.elapsed());
-        since_written.max(since_missed)
+    /// Returns the memory for the value and, if that is stored compressed, for its object.
+    fn room_bytes(&self) -> u64 {
+        let object_bytes = self.ticket.object_bytes.unwrap_or(0);
+        let value_bytes = self.value_bytes();
+        value_bytes.saturating_add(object_bytes.min(value_bytes))
     }
 }
 
@@ -282,10 +328,16 @@ impl Inner {
             if let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(units) {
                 return Some(room);
             }
-            // Dropped outside of the lock: the last of its bytes gives its room back.
-            let oldest = self.lock().give_up_oldest();
-            oldest?;
+            self.update_cache(Entries::give_up_oldest)?;
         }
+    }
+
+    /// Changes the cache and returns what was evicted, so that the caller drops it outside the lock.
+    fn update_cache<T>(&self, change: impl FnOnce(&mut Entries) -> T) -> T {
+        let mut kept = self.lock();
+        let evicted = change(&mut kept);
+        self.metrics.cache_bytes.set(kept.bytes());
+        evicted
     }
 
     async fn room(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
@@ -293,7 +345,14 @@ impl Inner {
             return Some(room);
         }
         let waiting = Arc::clone(&self.room).acquire_many_owned(self.units(bytes));
-        waiting.await.ok()
+        let mut waiting = std::pin::pin!(waiting);
+        loop {
+            if let Ok(room) = tokio::time::timeout(EVICTION_INTERVAL, &mut waiting).await {
+                return room.ok();
+            }
+            // Reads that were running have finished, and their values must not stay cached.
+            while self.update_cache(Entries::give_up_oldest).is_some() {}
+        }
     }
 
     /// Asks until it is here, lost, or wanted by nobody.
@@ -338,10 +397,11 @@ impl Inner {
             wanted.counts.redeem_failed(failure.class.label());
             let is_lost = match failure.class {
                 Class::Corrupt => true,
+                Class::Missing if wanted.unverified.is_some() => true,
                 Class::Missing => {
                     let (since, looks) = missed.get_or_insert((Instant::now(), 0u32));
                     *looks = looks.saturating_add(1);
-                    *looks >= 2 && wanted.grace_left(*since).is_zero()
+                    *looks >= 2 && work.is_past(wanted.grace, *since)
                 }
                 Class::Transient | Class::Config => false,
             };
@@ -368,13 +428,46 @@ impl Inner {
     async fn fetch(&self, wanted: &WantedValue) -> Result<Bytes, Failure> {
         let _turn = self.requests.acquire().await;
         let began = Instant::now();
-        let value = self.store.value(&wanted.ticket, &wanted.place).await;
+        if let Some(why) = wanted.unverified {
+            return Err(self.look_for_unverified(&wanted.place, why).await);
+        }
+        let mut value = self.store.value(&wanted.ticket, &wanted.place).await;
+        if let Err(Failure {
+            class: Class::Missing | Class::Corrupt,
+            ..
+        }) = value
+        {
+            let confirmed = self
+                .topics
+                .confirm_store(&wanted.place, wanted.ticket.at_ms);
+            value = confirmed.await.and(value);
+        }
         let outcome = match &value {
             Ok(_) => "ok",
             Err(failure) => failure.class.label(),
         };
         self.metrics.store_request("get", outcome, began.elapsed());
         value
+    }
+
+    async fn look_for_unverified(&self, place: &ObjectKey, why: Refuted) -> Failure {
+        let (class, text) = match (self.store.look(place).await, why) {
+            (Err(failure), _) => return failure,
+            (Ok(None), _) => (
+                Class::Missing,
+                "the ticket's signature is not valid, and its object does not exist",
+            ),
+            (Ok(Some(_)), Refuted::UnknownKey) => (
+                Class::Config,
+                "the ticket was signed with a key that is not in claim_check.keys: add that key again",
+            ),
+            (Ok(Some(_)), _) => (
+                Class::Config,
+                "the ticket's signature does not match the key of that id: if the key's secret was changed, restore \
+                 it and add the new secret under a new id",
+            ),
+        };
+        Failure::new(class, why.label(), text)
     }
 
     fn here(
@@ -393,18 +486,120 @@ impl Inner {
         let value = held(value, room);
         let bytes = value.len() as u64;
         work.progress.send_replace(Progress::Here(value));
-        let gone = {
-            let mut kept = self.lock();
-            let gone = kept.keep(key, work, bytes);
-            self.metrics.cache_bytes.set(kept.bytes());
-            gone
-        };
-        drop(gone);
+        self.update_cache(|kept| kept.keep(key, work, bytes));
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.room.close();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::object_key::{Layout, Namespace};
+    use super::super::ticket::ObjectForm;
+    use super::*;
+
+    const MIB: usize = 1024 * 1024;
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    struct Fixture {
+        store: Store,
+        values: Values,
+        folder: tempfile::TempDir,
+    }
+
+    impl Fixture {
+        fn with_room(bytes: usize) -> Self {
+            let folder = tempfile::tempdir().unwrap();
+            let uri = format!("file://{}", folder.path().display());
+            let store = Store::open(&uri.parse().unwrap(), &[]).unwrap();
+            let topics = Arc::new(TicketTopics::new(store.clone()));
+            let metrics = Arc::new(ClaimMetrics::new(1));
+            let runtime = runtime::Handle::current();
+            Self {
+                values: Values::new(store.clone(), topics, metrics, runtime, bytes),
+                store,
+                folder,
+            }
+        }
+
+        async fn stored(&self, bytes: usize) -> WantedValue {
+            let value = Bytes::from(vec![7; bytes]);
+            let (sha256, form) = (Digest::of(&value), ObjectForm::Plain);
+            let namespace = Namespace::new("file:///claims", "c");
+            let place = namespace.place("t", Layout::Content, form, &sha256, SystemTime::now());
+            self.store.put(&place, &value, LIMIT).await.unwrap();
+            let ticket = Ticket {
+                uri: namespace.uri(&place),
+                sha256,
+                size: bytes as u64,
+                content_type: String::new(),
+                at_ms: None,
+                form,
+                object_bytes: None,
+            };
+            WantedValue {
+                ticket: Arc::new(ticket),
+                place,
+                grace: LIMIT,
+                lost_for: LIMIT,
+                counts: Arc::default(),
+                unverified: None,
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_value_does_not_wait_behind_values_that_were_cached_after_it() {
+        let fixture = Fixture::with_room(4 * MIB);
+        let (small, large) = (fixture.stored(2 * MIB).await, fixture.stored(3 * MIB).await);
+        let mut small = fixture.values.begin(&small, false).unwrap();
+        let mut large = fixture.values.begin(&large, true).unwrap();
+        assert_eq!(small.outcome().await.unwrap().len(), 2 * MIB);
+        drop(small);
+        let large = tokio::time::timeout(LIMIT, large.outcome()).await;
+        assert_eq!(large.unwrap().unwrap().len(), 3 * MIB);
+    }
+
+    #[tokio::test]
+    async fn a_value_that_is_uploaded_again_is_not_lost_for_its_new_ticket() {
+        let fixture = Fixture::with_room(4 * MIB);
+        let written_at = |wanted: WantedValue, at_ms| WantedValue {
+            ticket: Arc::new(Ticket {
+                at_ms: Some(at_ms),
+                ..Ticket::clone(&wanted.ticket)
+            }),
+            ..wanted
+        };
+        let old = written_at(fixture.stored(1024).await, 1);
+        let object = fixture.folder.path().join(old.place.key());
+        std::fs::write(&object, "damaged").unwrap();
+        let lost = fixture.values.begin(&old, true).unwrap().outcome().await;
+        assert_eq!(lost.unwrap_err().class, Class::Corrupt);
+
+        std::fs::remove_file(object).unwrap();
+        let new = written_at(fixture.stored(1024).await, 2);
+        let value = fixture.values.begin(&new, true).unwrap().outcome().await;
+        assert_eq!(value.unwrap().len(), 1024);
+    }
+
+    #[tokio::test]
+    async fn a_value_too_large_for_the_cache_is_kept_until_a_response_collects_it() {
+        let fixture = Fixture::with_room(4 * MIB);
+        let wanted = fixture.stored(3 * MIB).await;
+        let mut first = fixture.values.begin(&wanted, true).unwrap();
+        let arrived = first
+            .progress
+            .wait_for(|now| matches!(now, Progress::Here(_)));
+        drop(arrived.await.unwrap());
+        drop(first);
+        let mut second = fixture.values.begin(&wanted, true).unwrap();
+        assert!(matches!(second.progress(), Progress::Here(_)));
+        second.outcome().await.unwrap();
+        fixture.values.trim();
+        assert_eq!(fixture.values.inner.lock().bytes(), 0);
     }
 }

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::mistakes::below;
 use super::{ClaimCheck, Config, Telemetry};
+use crate::claim::StoreUri;
 
 /// What to do with a changed configuration.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,6 +31,7 @@ const LIVE: &[&str] = &[
     "families",
     "ignore",
     "claim_check.keys",
+    "claim_check.store_options",
     "claim_check.layout",
     "claim_check.retention",
     "claim_check.grace",
@@ -70,7 +72,10 @@ pub fn reload(old: &Config, new: &Config) -> Reload {
             changed.push(key);
         }
     }
-    let (live, needs_restart) = changed.into_iter().partition(|key| is_live(key));
+    let is_same_store = store_of(old).is_some() && store_of(old) == store_of(new);
+    let (live, needs_restart) = changed.into_iter().partition(|key| {
+        is_live(key) && (is_same_store || !key.starts_with("claim_check.store_options"))
+    });
     Reload {
         config: merged(old, new),
         live,
@@ -96,14 +101,19 @@ fn changed_secrets(old: &Config, new: &Config) -> Vec<String> {
     changed
 }
 
-/// Keys are rotated and records' fates changed while it runs; the store stays the one that was opened.
+fn store_of(config: &Config) -> Option<&StoreUri> {
+    config.claim_check.as_ref().map(|claim| &claim.store)
+}
+
+/// Keeps the store that was opened at start. The options of another store do not apply to it.
 fn merged_claim_check(old: &Config, new: &Config) -> Option<ClaimCheck> {
     let (Some(old), Some(new)) = (&old.claim_check, &new.claim_check) else {
         return old.claim_check.clone();
     };
+    let of_store = if old.store == new.store { new } else { old };
     Some(ClaimCheck {
-        store: old.store.clone(),
-        store_options: old.store_options.clone(),
+        store: of_store.store.clone(),
+        store_options: of_store.store_options.clone(),
         ..new.clone()
     })
 }

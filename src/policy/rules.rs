@@ -11,7 +11,7 @@ use super::clients::{Client, ClientMatchers, ClientRules};
 use super::codecs::CodecRule;
 use super::scratch::policy_name;
 use super::{BatchFacts, Limit, Size, Violation};
-use crate::claim::{Keys, Layout};
+use crate::claim::{Class, Keys, Layout};
 use crate::config::{
     self, BatchLimit, ClaimCheck, Config, Decode, InsideLimit, Limits, Mode, Redeem, Rule,
     StoreFailure, TopicPattern, Unredeemed,
@@ -80,6 +80,20 @@ impl ClaimRules {
         })
     }
 
+    /// Returns what becomes of a ticket whose value could not be read.
+    pub(crate) const fn on_loss(&self, class: Class) -> Unredeemed {
+        match class {
+            Class::Missing => self.on_missing,
+            Class::Corrupt => self.on_corrupt,
+            Class::Transient | Class::Config => Unredeemed::Hold,
+        }
+    }
+
+    /// Returns how long objects are kept at least.
+    pub(crate) const fn retention(&self) -> Duration {
+        self.retention
+    }
+
     /// Where a topic's record goes whose ticket cannot be redeemed.
     pub fn fallback_topic(&self, topic: &str) -> String {
         self.fallback_topic.replace("{topic}", topic)
@@ -96,6 +110,28 @@ impl ClaimRules {
             None => topic == self.fallback_topic,
         }
     }
+}
+
+/// How a topic's tickets are treated, whether or not a rule still offloads it.
+#[derive(Debug, Clone)]
+pub(crate) struct TicketPolicy {
+    /// The claim check's settings.
+    pub claims: Arc<ClaimRules>,
+    /// What the first rule with `action: offload` or `action: redeem` says.
+    pub rule: TicketRule,
+    /// The configuration has `mode: observe`.
+    pub is_observe_mode: bool,
+}
+
+/// What the rules say about redeeming a topic's tickets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TicketRule {
+    /// No rule applies, so any tickets are redeemed for every client.
+    Absent,
+    /// A rule redeems them for all or some clients.
+    Redeems,
+    /// A rule has `redeem: false`.
+    RedeemsForNobody,
 }
 
 /// How a topic's values are offloaded.
@@ -119,8 +155,10 @@ pub struct TopicPolicy {
     /// There if, and only if, values are offloaded, or would be: the rule's action is [`Action::Offload`], and the topic is
     /// none that is left alone. Where [`TopicPolicy::action`] is to observe, nothing is offloaded.
     pub offload: Option<Offloading>,
-    /// There if its tickets are redeemed for the client. Not a matter of the mode: tickets that are there stay.
+    /// Present if a rule redeems its tickets for the client, in any mode.
     pub redeem: Option<Arc<ClaimRules>>,
+    /// Present if a claim check is configured and the topic is not internal to Kafka.
+    pub(crate) tickets: Option<TicketPolicy>,
     /// The Kafka error code of refusals.
     pub error_code: ErrorCode,
     /// The rule's remedy.
@@ -407,6 +445,7 @@ impl Policy {
             action,
             offload: self.offloading(topic, rule),
             redeem: self.redeeming(topic, client),
+            tickets: self.ticket_policy(topic),
             error_code: rule.map_or(ErrorCode::Auto, |rule| rule.error_code),
             remedy: rule.and_then(|rule| rule.remedy.as_deref()).map(Arc::from),
             inherits: !matches!(in_force.batch_bytes, Some(BatchLimit::None)),
@@ -474,7 +513,7 @@ impl Policy {
         })
     }
 
-    /// Tickets of some topics are redeemed for somebody: what is fetched must be looked at.
+    /// Returns whether a rule redeems tickets for some client.
     pub fn redeems(&self) -> bool {
         let is_redeemed = |rule: &Rule| {
             let offload = rule.offload.as_ref();
@@ -483,18 +522,43 @@ impl Policy {
         self.claims.is_some() && self.rules.iter().any(is_redeemed)
     }
 
-    /// The first rule that offloads this topic's values says who gets originals, whichever producers it is for.
-    fn redeeming(&self, topic: &str, client: &ClientRules) -> Option<Arc<ClaimRules>> {
-        let claims = self
-            .claims
+    /// Returns the claim check's settings, if one is configured.
+    pub(crate) const fn claim_rules(&self) -> Option<&Arc<ClaimRules>> {
+        self.claims.as_ref()
+    }
+
+    /// Returns how a topic's tickets are treated.
+    pub(crate) fn ticket_policy(&self, topic: &str) -> Option<TicketPolicy> {
+        let claims = self.claims.as_ref().filter(|_| !topic.starts_with("__"))?;
+        let rule = match self.redeeming_rule(topic) {
+            None => TicketRule::Absent,
+            Some((_, Redeem::Nobody)) => TicketRule::RedeemsForNobody,
+            Some((_, Redeem::All | Redeem::Clients(_))) => TicketRule::Redeems,
+        };
+        Some(TicketPolicy {
+            claims: Arc::clone(claims),
+            rule,
+            is_observe_mode: self.observes(),
+        })
+    }
+
+    /// Returns the index and the `redeem` setting of the first rule that offloads or redeems a topic, whichever producers
+    /// that rule is for.
+    fn redeeming_rule(&self, topic: &str) -> Option<(usize, &Redeem)> {
+        self.claims
             .as_ref()
             .filter(|claims| !claims.leaves(topic))?;
-        let offloads = |index: &usize| {
-            let rule = self.rules.get(*index);
-            rule.is_some_and(|rule| rule.offload.is_some())
-        };
-        let index = self.matching(topic).into_iter().filter(offloads).min()?;
-        let is_for_client = match self.rules.get(index)?.offload.as_ref()?.redeem {
+        let rules = self.matching(topic).into_iter().filter_map(|index| {
+            let offload = self.rules.get(index)?.offload.as_ref()?;
+            Some((index, &offload.redeem))
+        });
+        rules.min_by_key(|(index, _)| *index)
+    }
+
+    fn redeeming(&self, topic: &str, client: &ClientRules) -> Option<Arc<ClaimRules>> {
+        let claims = self.claims.as_ref()?;
+        let (index, redeem) = self.redeeming_rule(topic)?;
+        let is_for_client = match redeem {
             Redeem::All => true,
             Redeem::Nobody => false,
             Redeem::Clients(_) => self.clients.redeems(index, client),

@@ -1,74 +1,33 @@
-//! Remembers what a session's consumer asks of topics whose tickets are redeemed: all of it, fetch sessions (KIP-227)
-//! included.
+//! Tracks what a consumer is fetching, including incremental fetch sessions (KIP-227), and decides whether a response
+//! must be inspected for tickets.
 //!
-//! Invariant: what is asked of such a topic is known for every request that is forwarded. A request that goes on with
-//! what this session has not heard is answered with the broker's own error for a forgotten fetch session, and the
-//! consumer names everything again.
+//! Every topic is tracked, because a topic can receive its first ticket while a Fetch is waiting at the broker. The
+//! decision is therefore made when the response arrives. A request that continues a fetch session unknown to this
+//! connection gets `FETCH_SESSION_ID_NOT_FOUND (70)`, and the consumer starts a new session.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
-
-use uuid::Uuid;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use super::Shared;
-use super::topics::{Resolved, TopicCache};
-use crate::cluster;
+use super::claims::Redemption;
+use super::topics::{OwnedKey, Resolved, TopicCache};
 use crate::count::{Count as _, total};
-use crate::policy::ClaimRules;
-use crate::telemetry::ClaimCounts;
 use crate::wire::fetch_request::{INITIAL_EPOCH, Layout};
-use crate::wire::produce::{MOST_ENTRIES, TopicKey};
+use crate::wire::produce::MOST_ENTRIES;
 use crate::wire::{Malformed, Reason};
 
-/// Asked of the broker for one partition at most: a kilobyte of tickets is a megabyte of content. A batch that is larger
-/// comes nevertheless, alone (KIP-74).
+/// The maximum requested of a partition that is returning tickets, since a kilobyte of tickets can stand for megabytes.
+/// The broker still returns a larger batch if it is the first in the response (KIP-74).
 const PARTITION_BYTES: i32 = 64 * 1024;
-/// Asked of the broker for all partitions together: the response is held.
-const RESPONSE_BYTES: i32 = 32 * 1024 * 1024;
+/// The maximum requested for a response that is held in memory to be inspected.
+const RESPONSE_BYTES: i32 = 8 * 1024 * 1024;
+/// The same while the memory budget is short.
+const SHORT_RESPONSE_BYTES: i32 = 1024 * 1024;
 
 /// About the memory for a partition and for a topic.
 const PARTITION_ENTRY_BYTES: usize = 64;
 const TOPIC_ENTRY_BYTES: usize = 256;
-
-/// A topic whose tickets are redeemed.
-#[derive(Debug)]
-pub(super) struct ClaimTopic {
-    /// Its name.
-    pub name: Arc<str>,
-    /// Its rules.
-    pub rules: Arc<ClaimRules>,
-    /// Its counters.
-    pub counts: Arc<ClaimCounts>,
-    /// What the control plane knows of it; `None` while it knows no such topic.
-    known: Option<Arc<cluster::Topic>>,
-}
-
-impl ClaimTopic {
-    /// A topic with these rules.
-    pub(super) fn new(
-        name: &str,
-        known: Option<Arc<cluster::Topic>>,
-        rules: Arc<ClaimRules>,
-        shared: &Shared,
-    ) -> Self {
-        Self {
-            name: name.into(),
-            rules,
-            counts: shared.metrics.claims().topic(name),
-            known,
-        }
-    }
-
-    /// Its id; nil: not known.
-    pub(super) fn id(&self) -> Uuid {
-        self.known.as_ref().map_or_else(Uuid::nil, |known| known.id)
-    }
-
-    /// It is the topic that has its name now, as far as is known.
-    fn is_current(&self) -> bool {
-        self.known.as_ref().is_some_and(|known| !known.is_retired())
-    }
-}
 
 /// What is asked of one partition.
 #[derive(Debug, Clone, Copy)]
@@ -79,61 +38,61 @@ pub(super) struct AskedOfPartition {
     pub max_bytes: i32,
 }
 
-/// What is asked of one topic.
-#[derive(Debug, Clone)]
-pub(super) struct AskedOfTopic {
-    /// `None`: nobody has told yet which topic has this id.
-    pub topic: Option<Arc<ClaimTopic>>,
-    /// By number.
-    pub partitions: BTreeMap<i32, AskedOfPartition>,
-}
+/// The partitions that are asked of one topic, by number.
+pub(super) type AskedOfTopic = BTreeMap<i32, AskedOfPartition>;
 
-/// How a request names a topic, to be kept.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum OwnedKey {
-    Name(Box<[u8]>),
-    Id([u8; 16]),
-}
-
-impl From<TopicKey<'_>> for OwnedKey {
-    fn from(key: TopicKey<'_>) -> Self {
-        match key {
-            TopicKey::Name(name) => Self::Name(name.into()),
-            TopicKey::Id(id) => Self::Id(id),
-        }
-    }
-}
-
-/// Everything that is asked of such topics.
+/// All partitions of a fetch session, or of one request without a session.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Asked {
-    topics: HashMap<OwnedKey, AskedOfTopic>,
+    topics: BTreeMap<OwnedKey, AskedOfTopic>,
     partitions: usize,
 }
 
 impl Asked {
-    /// What is asked of a topic, if its tickets are redeemed, or that is not known yet.
-    pub(super) fn topic(&self, key: TopicKey<'_>) -> Option<&AskedOfTopic> {
-        self.topics.get(&key.into())
+    /// Returns what is asked of a topic.
+    pub(super) fn topic(&self, key: &OwnedKey) -> Option<&AskedOfTopic> {
+        self.topics.get(key)
     }
 
-    fn is_empty(&self) -> bool {
-        self.topics.is_empty()
+    /// Applies a request's changes, and returns whether it added or removed a topic.
+    fn update(&mut self, layout: &Layout, frame: &[u8]) -> Result<bool, Malformed> {
+        let mut is_changed = false;
+        for entry in &layout.forgotten {
+            let key = layout.topic_key(frame, entry)?.into();
+            let partitions = layout.forgotten_partitions.get(entry.partitions.clone());
+            is_changed |= self.forget(&key, partitions.unwrap_or_default());
+        }
+        for entry in &layout.topics {
+            let key = layout.topic_key(frame, entry)?.into();
+            let topic = self.topics.entry(key).or_default();
+            is_changed |= topic.is_empty();
+            for partition in layout.partitions_of(entry) {
+                let asked = AskedOfPartition {
+                    offset: partition.fetch_offset,
+                    max_bytes: partition.max_bytes,
+                };
+                if topic.insert(partition.index, asked).is_none() {
+                    self.partitions.increment();
+                }
+            }
+        }
+        if self.partitions.max(self.topics.len()) > MOST_ENTRIES {
+            return Err(Malformed::new("partitions", Reason::TooLong));
+        }
+        Ok(is_changed)
     }
 
-    fn forget(&mut self, key: TopicKey<'_>, partitions: &[i32]) {
-        let key = key.into();
-        let Some(topic) = self.topics.get_mut(&key) else {
-            return;
+    /// Returns whether the topic's last partition was removed.
+    fn forget(&mut self, key: &OwnedKey, partitions: &[i32]) -> bool {
+        let Some(topic) = self.topics.get_mut(key) else {
+            return false;
         };
         for partition in partitions {
-            if topic.partitions.remove(partition).is_some() {
+            if topic.remove(partition).is_some() {
                 self.partitions.decrement();
             }
         }
-        if topic.partitions.is_empty() {
-            self.topics.remove(&key);
-        }
+        topic.is_empty() && self.topics.remove(key).is_some()
     }
 
     fn remembered_bytes(&self) -> usize {
@@ -143,7 +102,72 @@ impl Asked {
     }
 }
 
-/// A Fetch on its way: what its response is held against.
+/// The strictest [`Redemption`] among some topics, and the state that it was computed from.
+#[derive(Debug, Clone, Copy, Default)]
+struct Classification {
+    redemption: Redemption,
+    /// The generations of the topic cache and of the ticket topics; `None` if it must be computed again.
+    valid_for: Option<(u64, u64)>,
+}
+
+impl Classification {
+    fn update(&mut self, asked: &Asked, shared: &Shared, topics: &mut TopicCache) -> Redemption {
+        let generations = Some((topics.generation(), shared.ticket_generation()));
+        if self.valid_for == generations {
+            return self.redemption;
+        }
+        *self = Self {
+            redemption: Redemption::Never,
+            valid_for: generations,
+        };
+        for key in asked.topics.keys() {
+            let redemption = match topics.resolve(shared, key.borrowed()) {
+                Resolved::Topic(handle) => handle.redemption(),
+                Resolved::Impossible => Redemption::Never,
+                Resolved::UnknownId(_) => {
+                    self.valid_for = None;
+                    Redemption::Always
+                }
+            };
+            self.redemption = self.redemption.max(redemption);
+        }
+        self.redemption
+    }
+}
+
+/// The partitions that returned tickets in the latest response, and the order in which they are served.
+///
+/// Only the first record of a response may exceed the client's limits. The broker cannot rotate that position, because
+/// it sees only small tickets, so the partition that has waited longest gets it.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    turn: u64,
+    waiting_since: HashMap<(OwnedKey, i32), u64>,
+}
+
+impl Turns {
+    /// Returns a partition's position in the queue; lower numbers are served first.
+    pub(super) fn rank(&self, partition: &(OwnedKey, i32)) -> u64 {
+        *self.waiting_since.get(partition).unwrap_or(&self.turn)
+    }
+
+    /// Records the partitions that had tickets in a response, each with whether it delivered any record.
+    pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), bool)>) {
+        // A partition that is new in the next response goes before those that were just served.
+        let behind_all = self.turn.saturating_add(2);
+        let ranked = partitions.map(|(partition, is_served)| {
+            let rank = match is_served {
+                true => behind_all,
+                false => self.rank(&partition),
+            };
+            (partition, rank)
+        });
+        self.waiting_since = ranked.collect();
+        self.turn.increment();
+    }
+}
+
+/// A forwarded Fetch request, as needed to handle its response.
 #[derive(Debug)]
 pub(super) struct FetchAsked {
     /// The client's own `max_bytes`.
@@ -152,16 +176,59 @@ pub(super) struct FetchAsked {
     pub is_committed: bool,
     /// What is asked of which topic.
     pub asked: Arc<Asked>,
+    version: i16,
+    classification: Classification,
+    turns: Arc<Mutex<Turns>>,
 }
 
 impl FetchAsked {
-    /// Lowers in `frame`, the request that it is, what the broker is asked for of such topics.
-    pub(super) fn lower(&self, layout: &Layout, frame: &mut [u8]) {
-        layout.lower_max_bytes(frame, RESPONSE_BYTES);
+    /// Returns whether a response that arrives at `now` must be inspected for tickets.
+    ///
+    /// # Errors
+    /// It must, and its version is too old to be parsed.
+    pub(super) fn is_inspected(
+        &mut self,
+        shared: &Shared,
+        topics: &mut TopicCache,
+        now: Instant,
+    ) -> Result<bool, Malformed> {
+        let is_in_doubt = shared.are_ticket_topics_in_doubt(now);
+        let is_readable = crate::wire::fetch::VERSIONS.contains(&self.version);
+        match self.classification.update(&self.asked, shared, topics) {
+            Redemption::Never => Ok(false),
+            Redemption::WhenInDoubt => Ok(is_in_doubt && is_readable),
+            Redemption::Always if is_readable => Ok(true),
+            Redemption::Always => Err(Malformed::new("api_version", Reason::UnsupportedVersion)),
+        }
+    }
+
+    /// Returns the connection's queue of partitions with tickets.
+    pub(super) fn turns(&self) -> MutexGuard<'_, Turns> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
+    pub(super) fn lower(&self, layout: &Layout, frame: &mut [u8], is_memory_short: bool) {
+        let response_bytes = match is_memory_short {
+            true => SHORT_RESPONSE_BYTES,
+            false => RESPONSE_BYTES,
+        };
+        layout.lower_max_bytes(frame, response_bytes);
+        let turns = self.turns();
+        if turns.waiting_since.is_empty() {
+            return layout.lower_min_bytes(frame, response_bytes);
+        }
+        // The broker counts the bytes of tickets, whereas the client's minimum refers to the values.
+        layout.lower_min_bytes(frame, 1);
         for entry in &layout.topics {
-            let key = layout.topic_key(frame, entry);
-            if key.is_ok_and(|key| self.asked.topic(key).is_some()) {
-                for partition in layout.partitions_of(entry) {
+            let Ok(key) = layout.topic_key(frame, entry).map(OwnedKey::from) else {
+                continue;
+            };
+            for partition in layout.partitions_of(entry) {
+                if turns
+                    .waiting_since
+                    .contains_key(&(key.clone(), partition.index))
+                {
                     partition.lower_max_bytes(frame, PARTITION_BYTES);
                 }
             }
@@ -174,27 +241,16 @@ impl FetchAsked {
     }
 }
 
-/// What becomes of a Fetch request.
-#[derive(Debug)]
-pub(super) enum Heard {
-    /// It asks nothing of such topics: it goes as it came.
-    Forwarded,
-    /// It asks something of them.
-    Asks(Box<FetchAsked>),
-    /// It goes on with what this session has not heard.
-    Unheard,
-}
-
-/// The memory of one session.
+/// The fetch state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct ClaimFetches {
     asked: Arc<Asked>,
-    /// A request that named everything was heard, and a fetch session may go on from it.
+    /// A full request has opened a fetch session on this connection.
     was_begun: bool,
     /// The fetch session, once a request has named it.
     session_id: Option<i32>,
-    /// [`TopicCache::generation`] at which topics were told apart.
-    generation: u64,
+    classification: Classification,
+    turns: Arc<Mutex<Turns>>,
 }
 
 impl ClaimFetches {
@@ -203,126 +259,42 @@ impl ClaimFetches {
         self.asked.remembered_bytes()
     }
 
-    /// Hears a request of a consumer. What it asks of such topics has yet to be lowered ([`FetchAsked::lower`]).
+    /// Records a consumer's request. Returns `None` if it continues a fetch session that this connection has not seen.
     ///
     /// # Errors
-    /// It asks for more partitions than are remembered, or for tickets in a version whose responses are not read.
-    pub(super) fn hear(
+    /// The request names more partitions than are tracked.
+    pub(super) fn track(
         &mut self,
         layout: &Layout,
         frame: &[u8],
         version: i16,
         shared: &Shared,
         topics: &mut TopicCache,
-    ) -> Result<Heard, Malformed> {
+    ) -> Result<Option<Box<FetchAsked>>, Malformed> {
         if layout.session_epoch > INITIAL_EPOCH {
-            let is_heard = self.was_begun
-                && self.generation == topics.generation()
-                && self
-                    .session_id
-                    .is_none_or(|known| known == layout.session_id);
-            if !is_heard {
-                return Ok(Heard::Unheard);
+            let is_same = self.session_id.is_none_or(|id| id == layout.session_id);
+            if !self.was_begun || !is_same {
+                return Ok(None);
             }
             self.session_id = Some(layout.session_id);
-            self.forget(layout, frame)?;
         } else {
             self.was_begun = layout.session_epoch == INITIAL_EPOCH;
             self.session_id = None;
-            self.generation = topics.generation();
-            if !self.asked.is_empty() {
-                self.asked = Arc::default();
-            }
+            self.asked = Arc::default();
+            self.classification = Classification::default();
         }
-        self.remember(layout, frame, shared, topics)?;
-        if self.asked.is_empty() {
-            return Ok(Heard::Forwarded);
+        // This copies only while the response to an earlier request is outstanding.
+        if Arc::make_mut(&mut self.asked).update(layout, frame)? {
+            self.classification = Classification::default();
         }
-        if !crate::wire::fetch::VERSIONS.contains(&version) {
-            return Err(Malformed::new("api_version", Reason::UnsupportedVersion));
-        }
-        Ok(Heard::Asks(Box::new(FetchAsked {
+        self.classification.update(&self.asked, shared, topics);
+        Ok(Some(Box::new(FetchAsked {
             max_bytes: layout.max_bytes,
             is_committed: layout.isolation_level == 1,
             asked: Arc::clone(&self.asked),
+            version,
+            classification: self.classification,
+            turns: Arc::clone(&self.turns),
         })))
-    }
-
-    fn forget(&mut self, layout: &Layout, frame: &[u8]) -> Result<(), Malformed> {
-        if self.asked.is_empty() {
-            return Ok(());
-        }
-        for entry in &layout.forgotten {
-            let key = layout.topic_key(frame, entry)?;
-            let partitions = layout.forgotten_partitions.get(entry.partitions.clone());
-            // Copied only while the response to an earlier request is to come.
-            Arc::make_mut(&mut self.asked).forget(key, partitions.unwrap_or_default());
-        }
-        Ok(())
-    }
-
-    fn remember(
-        &mut self,
-        layout: &Layout,
-        frame: &[u8],
-        shared: &Shared,
-        topics: &mut TopicCache,
-    ) -> Result<(), Malformed> {
-        for entry in &layout.topics {
-            let key = layout.topic_key(frame, entry)?;
-            let Some(found) = find(key, &self.asked, shared, topics) else {
-                continue;
-            };
-            // Copied only while the response to an earlier request is to come.
-            let asked = Arc::make_mut(&mut self.asked);
-            let topic = asked
-                .topics
-                .entry(key.into())
-                .or_insert_with(|| AskedOfTopic {
-                    topic: None,
-                    partitions: BTreeMap::new(),
-                });
-            topic.topic = found;
-            for partition in layout.partitions_of(entry) {
-                let of = AskedOfPartition {
-                    offset: partition.fetch_offset,
-                    max_bytes: partition.max_bytes,
-                };
-                if topic.partitions.insert(partition.index, of).is_none() {
-                    asked.partitions.increment();
-                }
-            }
-        }
-        if self.asked.partitions > MOST_ENTRIES {
-            return Err(Malformed::new("partitions", Reason::TooLong));
-        }
-        Ok(())
-    }
-}
-
-/// `None`: its tickets, if it has any, are not redeemed. `Some(None)`: nobody knows the id.
-fn find(
-    key: TopicKey<'_>,
-    asked: &Asked,
-    shared: &Shared,
-    topics: &mut TopicCache,
-) -> Option<Option<Arc<ClaimTopic>>> {
-    if !asked.is_empty()
-        && let Some(AskedOfTopic {
-            topic: Some(known), ..
-        }) = asked.topic(key)
-        && known.is_current()
-    {
-        return Some(Some(Arc::clone(known)));
-    }
-    match topics.resolve(shared, key) {
-        Resolved::Impossible => None,
-        Resolved::UnknownId(_) => Some(None),
-        Resolved::Topic(handle) => {
-            let rules = Arc::clone(handle.policy.redeem.as_ref()?);
-            let known = handle.known.clone();
-            let topic = ClaimTopic::new(&handle.name, known, rules, shared);
-            Some(Some(Arc::new(topic)))
-        }
     }
 }

@@ -3,11 +3,20 @@
 //! Memory that is made for offloading has a lane of its own beside the budget of frames, taken whole and before any of
 //! it is made. Who holds some of the lane waits for the store alone, never for the budget: there is no circle.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+mod ticket_free;
+mod topic;
+pub(super) mod upkeep;
+mod verify;
+
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub(super) use self::ticket_free::{BatchId, TicketFreeBatches};
+pub(super) use self::topic::{ClaimTopic, Redemption, verifies_produced};
+pub(super) use self::verify::{Verified, VerifyError, whole_batches};
+use super::Shared;
 use super::fallback::Fallbacks;
 use crate::claim::{Handle, Namespace, Service};
 use crate::cluster::Cluster;
@@ -28,10 +37,13 @@ pub struct Claims {
     /// Taken when the process ends.
     service: Mutex<Option<Service>>,
     store: String,
-    namespace: OnceLock<Arc<Namespace>>,
+    namespace: Mutex<Option<Arc<Namespace>>>,
     lane: Arc<Semaphore>,
     lane_units: u32,
     fallbacks: Arc<Fallbacks>,
+    /// Limits concurrent decodes for consumers. Producers have their own limit, so they cannot delay consumers.
+    decoding: Arc<Semaphore>,
+    ticket_free: TicketFreeBatches,
 }
 
 /// Why there is no store.
@@ -58,14 +70,18 @@ impl Claims {
         let lane_units = u32::try_from(budget_bytes / LANE / UNIT_BYTES).unwrap_or(u32::MAX / 8);
         let lane_units = lane_units.clamp(1, u32::MAX / 8);
         let fallbacks = Fallbacks::new(service.handle(), cluster, Arc::clone(log));
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let decoders = cores.div_ceil(2).max(2);
         Ok(Self {
             handle: service.handle(),
             service: Mutex::new(Some(service)),
             store: config.store.to_string(),
-            namespace: OnceLock::new(),
+            namespace: Mutex::default(),
             lane: Arc::new(Semaphore::new(lane_units as usize)),
             lane_units,
             fallbacks: Arc::new(fallbacks),
+            decoding: Arc::new(Semaphore::new(decoders)),
+            ticket_free: TicketFreeBatches::default(),
         })
     }
 
@@ -79,14 +95,57 @@ impl Claims {
         &self.handle
     }
 
-    /// Where objects lie; `None` until a broker has told the cluster's id.
+    /// Returns where the current cluster's objects are stored, or `None` until a broker has reported the cluster id.
     pub fn namespace(&self, cluster: &Cluster) -> Option<Arc<Namespace>> {
-        if let Some(known) = self.namespace.get() {
-            return Some(Arc::clone(known));
-        }
+        let mut known = self
+            .namespace
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let id = cluster.cluster_id()?;
-        let made = || Arc::new(Namespace::new(&self.store, &id));
-        Some(Arc::clone(self.namespace.get_or_init(made)))
+        if known.as_ref().is_none_or(|known| known.cluster() != &*id) {
+            let namespace = Namespace::new(&self.store, &id);
+            self.handle.ticket_topics().follow(&namespace);
+            *known = Some(Arc::new(namespace));
+        }
+        known.clone()
+    }
+
+    /// Sends new requests with the reloaded `store_options`. Running transfers continue with the previous ones.
+    ///
+    /// # Errors
+    /// The store cannot be opened with these options.
+    pub(crate) fn reconnect(&self, config: &ClaimCheck) -> Result<(), NoStore> {
+        // A directory has no options, and opening it would create it again if its volume is missing.
+        if !self.handle.store().is_local() {
+            let store = config.open_store().map_err(|error| NoStore(error.0))?;
+            self.handle.store().reconnect_as(&store);
+        }
+        Ok(())
+    }
+
+    /// Returns the compressed batches that are known to contain no ticket.
+    pub(super) const fn ticket_free(&self) -> &TicketFreeBatches {
+        &self.ticket_free
+    }
+
+    /// Returns the maximum decompressed size of a batch that is opened to read its tickets.
+    pub(super) fn max_opened_bytes(&self) -> u64 {
+        self.handle.values().room_bytes() / 2
+    }
+
+    /// Runs a consumer's decode on a blocking thread. Returns `None` if it has not finished by the deadline; a decode
+    /// that has started keeps its permit until it ends.
+    pub(super) async fn decode<T: Send + 'static>(
+        &self,
+        deadline: tokio::time::Instant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let decoding = async {
+            let permit = Arc::clone(&self.decoding).acquire_owned().await.ok()?;
+            let running = tokio::task::spawn_blocking(move || (work(), permit).0);
+            running.await.ok()
+        };
+        tokio::time::timeout_at(deadline, decoding).await.ok()?
     }
 
     /// Bytes of the whole lane.
@@ -117,5 +176,37 @@ impl Claims {
         if let Some(service) = service {
             service.finish();
         }
+    }
+}
+
+impl Shared {
+    /// Returns whether the store shows, or has shown, that a topic holds tickets.
+    pub(crate) fn holds_tickets(&self, topic: &str) -> bool {
+        self.claims.as_ref().is_some_and(|claims| {
+            let namespace = claims.namespace(&self.cluster);
+            namespace.is_some_and(|of| claims.handle.ticket_topics().contains(&of, topic))
+        })
+    }
+
+    /// Records a topic in which a valid ticket was found.
+    pub(super) fn learn_ticket_topic(&self, topic: &str) {
+        if let Some(claims) = &self.claims
+            && let Some(namespace) = claims.namespace(&self.cluster)
+        {
+            claims.handle.ticket_topics().learn(&namespace, topic);
+        }
+    }
+
+    /// Returns a number that changes whenever [`Shared::holds_tickets`] may give another answer.
+    pub(super) fn ticket_generation(&self) -> u64 {
+        let claims = self.claims.as_ref();
+        claims.map_or(0, |claims| claims.handle.ticket_topics().generation())
+    }
+
+    /// Returns whether a topic could hold tickets at `now` without this process knowing. Call it before
+    /// [`Shared::holds_tickets`].
+    pub(super) fn are_ticket_topics_in_doubt(&self, now: Instant) -> bool {
+        let claims = self.claims.as_ref();
+        claims.is_some_and(|claims| !claims.handle.ticket_topics().is_complete(now))
     }
 }

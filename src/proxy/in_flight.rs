@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::claim_fetches::FetchAsked;
 use super::governed::ForwardedTurn;
+use super::share_session::ShareAsked;
 use super::verdict::{RefusedPartition, Sent, SentBatches, Stored};
 use crate::count::{Count as _, total};
 use crate::wire::api::FrameHead;
@@ -66,8 +67,10 @@ pub(super) enum Response {
     Token,
     /// By the broker; refusals are merged into its response.
     Produce(Produced),
-    /// By the broker; tickets in its response are redeemed.
+    /// By the broker; any tickets in its response are redeemed.
     Fetch(Box<FetchAsked>),
+    /// By the broker; errors are added for topics that hold tickets.
+    ShareFetch(Box<ShareAsked>),
     /// By the broker; refusals are put into its response.
     Configs {
         refused: Vec<RefusedResource>,
@@ -234,6 +237,9 @@ impl InFlight {
             Response::Configs { refused, .. } => {
                 self.remembered_bytes.increase_by(remembered_bytes(refused));
             }
+            Response::ShareFetch(asked) => {
+                self.remembered_bytes.increase_by(asked.remembered_bytes());
+            }
             Response::Fetch(asked) => {
                 self.remembered_bytes.increase_by(asked.remembered_bytes());
             }
@@ -310,6 +316,9 @@ impl InFlight {
             }
             Some(Response::Configs { refused, .. }) => {
                 self.remembered_bytes.decrease_by(remembered_bytes(refused))
+            }
+            Some(Response::ShareFetch(asked)) => {
+                self.remembered_bytes.decrease_by(asked.remembered_bytes());
             }
             Some(Response::Fetch(asked)) => {
                 self.remembered_bytes.decrease_by(asked.remembered_bytes());

@@ -52,6 +52,7 @@ impl Listeners {
 
     /// Accepts until shutdown. Each socket has a task of its own on the current runtime.
     pub fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
+        super::claims::upkeep::start(shared);
         let bound = Arc::new(bound);
         let next = Arc::new(AtomicUsize::new(0));
         for (socket, route) in self.sockets {

@@ -1,15 +1,17 @@
 //! Redeems a Fetch response: the originals in the place of tickets, as much as fits and has come in time.
 //!
-//! What a response bears is found (`scan`), chosen within the client's limits and ours (`choose`), waited for
+//! The tickets of a response are found (`candidates`), verified (`scan`), chosen within the client's limits and ours (`choose`), waited for
 //! (`resolve`), and put together (`build`). Invariants: memory for an original is taken before it is asked for, and is
 //! not waited for but for the first record of a response; no response goes past a record that is neither delivered nor
 //! acknowledged in the fallback topic; a response is late by [`LONGEST`] at most, and what did not come in time serves
 //! the next.
 
 mod build;
+mod candidates;
 mod choose;
 mod resolve;
 mod scan;
+mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +21,11 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub(super) use self::scan::{CandidatePartition, candidates};
+pub(super) use self::candidates::{CandidatePartition, candidates};
 use super::Shared;
-use super::claim_fetches::{ClaimTopic, FetchAsked};
+use super::claim_fetches::FetchAsked;
+use super::claims::{ClaimTopic, Redemption};
+use super::topics::OwnedKey;
 use crate::cluster::{Lookup, TopicName};
 use crate::policy::{ClientRules, Policy};
 use crate::wire::fetch_response::Layout;
@@ -35,6 +39,9 @@ const USUAL: Duration = Duration::from_millis(500);
 const HELD: Duration = Duration::from_secs(1);
 /// How long the control plane is waited for to tell which topic has an id.
 const ASK: Duration = Duration::from_secs(3);
+
+/// The largest response, whatever a client says it can take: most take 100 MB. The first record may exceed it.
+const RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
 
 /// Something of ours failed: nothing of the response may go out.
 const FAILED: Malformed = Malformed::new("records", Reason::InvalidValue);
@@ -51,6 +58,8 @@ pub(super) struct Job {
     pub asked: Box<FetchAsked>,
     /// Partitions that may bear tickets.
     pub candidates: Vec<CandidatePartition>,
+    /// The entries with records of topics that are not known to hold tickets.
+    pub ordinary: Vec<usize>,
     /// The rules in force, and those for the client.
     pub rules: Option<(Arc<Policy>, ClientRules)>,
 }
@@ -77,10 +86,18 @@ pub(super) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
         held: after(HELD),
         longest: after(LONGEST),
     };
+    candidates::search_compressed(&mut job, &times).await;
     name_topics(&mut job).await;
-    let opened = scan::open(&mut job, times.longest).await.ok_or(FAILED)?;
+    let opened = scan::open(&mut job, times.longest).await;
     let mut chosen = choose::choose(&job, opened);
     resolve::resolve(&job, &mut chosen, &times).await;
+    let with_tickets = chosen
+        .iter()
+        .map(|of| (of.of.key.clone(), build::goes_out(of)));
+    job.asked.turns().record(with_tickets);
+    if let Some(claims) = job.shared.claims.as_ref().filter(|_| !chosen.is_empty()) {
+        claims.handle().values().trim();
+    }
     build::build(job, chosen).await
 }
 
@@ -88,7 +105,12 @@ pub(super) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
 /// ticket on it is held back.
 async fn name_topics(job: &mut Job) {
     let unknown = job.candidates.iter().filter(|of| of.topic.is_none());
-    let mut ids: Vec<[u8; 16]> = unknown.filter_map(|of| of.id).collect();
+    let mut ids: Vec<[u8; 16]> = unknown
+        .filter_map(|of| match of.key.0 {
+            OwnedKey::Id(id) => Some(id),
+            OwnedKey::Name(_) => None,
+        })
+        .collect();
     ids.sort_unstable();
     ids.dedup();
     if ids.is_empty() {
@@ -105,14 +127,17 @@ async fn name_topics(job: &mut Job) {
         let Lookup::Found(topic) = found else {
             continue;
         };
-        let rules = job
-            .rules
-            .as_ref()
-            .and_then(|(policy, client)| policy.for_client(&topic.name, client).redeem);
-        let known = Some(Arc::clone(&topic));
-        let named =
-            rules.map(|rules| Arc::new(ClaimTopic::new(&topic.name, known, rules, &job.shared)));
-        let is_other = |of: &CandidatePartition| of.topic.is_some() || of.id != Some(id);
+        let named = job.rules.as_ref().and_then(|(policy, client)| {
+            let policy = policy.for_client(&topic.name, client);
+            let redemption = Redemption::of(&policy, job.shared.holds_tickets(&topic.name));
+            ClaimTopic::new(
+                (&topic.name, Some(&topic)),
+                &policy,
+                redemption,
+                &job.shared,
+            )
+        });
+        let is_other = |of: &CandidatePartition| of.topic.is_some() || of.key.0 != OwnedKey::Id(id);
         match named {
             // Its tickets are not redeemed for this client.
             None => job.candidates.retain(is_other),

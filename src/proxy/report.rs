@@ -7,6 +7,8 @@ use std::time::SystemTime;
 use super::topics::TopicHandle;
 use super::verdict::Sent;
 use super::{ClientInfo, Shared};
+use crate::batch::BatchHeader;
+use crate::claim::MARK_HEADER;
 use crate::count::Count as _;
 use crate::error_code::INVALID_RECORD;
 use crate::policy::{
@@ -109,6 +111,46 @@ impl Shared {
         };
         self.refusal_log.log_beside(&record);
         self.keep(record);
+    }
+
+    /// Lists a batch that was refused because one of its records has the ticket header and is not a valid ticket. It is
+    /// reported at the gate `headers`, as a header of which no byte is allowed.
+    pub(super) fn report_invalid_ticket(
+        &self,
+        topic: &TopicHandle,
+        (partition, index): (i32, u32),
+        batch: &[u8],
+        text: &str,
+        client: &ClientInfo,
+    ) {
+        let header = BatchHeader::read(batch).ok();
+        self.keep(RefusalRecord {
+            id: self.next_refusal_id(),
+            at: SystemTime::now(),
+            text: text.to_owned(),
+            topic: topic.name.to_string(),
+            partition,
+            gate: Gate::Headers,
+            size_bytes: MARK_HEADER.len() as u64,
+            at_least: true,
+            limit_bytes: 0,
+            source: Source::Rule,
+            rule: Some("claim_check".to_owned()),
+            member: None,
+            action: Action::Reject,
+            error_code: INVALID_RECORD,
+            is_loop: false,
+            client_id: client.client_id.clone().unwrap_or_default(),
+            software: client.software_text(),
+            address: client.address.to_string(),
+            principal: client.principal.as_deref().map(str::to_owned),
+            batch_bytes: header.map(|header| header.wire_bytes()),
+            uncompressed_bytes: None,
+            codec: header.and_then(|header| header.codec()),
+            records: header.map(|header| header.records_count.max(0).unsigned_abs()),
+            record: Some(index.saturating_add(1)),
+            record_key: None,
+        });
     }
 
     fn keep(&self, record: RefusalRecord) {

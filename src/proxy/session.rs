@@ -183,6 +183,7 @@ impl Session {
             self.in_flight.remembered_bytes(),
             self.requests.remembered_bytes(),
             self.consumer.remembered_bytes(),
+            self.judge.failed.remembered_bytes(),
         ]);
         self.remembered.cover(budget, bytes);
         let unread = total([

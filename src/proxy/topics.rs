@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use uuid::Uuid;
 
+use super::claims::{ClaimTopic, Redemption, verifies_produced};
 use super::{ClientInfo, Shared};
 use crate::cluster;
 use crate::config::Decode;
@@ -49,6 +50,11 @@ pub(super) struct TopicHandle {
     node_id: Option<i32>,
     /// The topic's own limit at this broker was asked for, or is known.
     was_asked: AtomicBool,
+    /// Produced records with the ticket header must be verified.
+    pub verifies_tickets: bool,
+    redemption: Redemption,
+    /// Set if the two fields above would change once the topic holds tickets: the generation at which it held none.
+    without_tickets_at: Option<u64>,
 }
 
 impl TopicHandle {
@@ -101,6 +107,17 @@ impl TopicHandle {
         }
     }
 
+    /// Returns when this client's Fetch responses for the topic are inspected for tickets.
+    pub(super) const fn redemption(&self) -> Redemption {
+        self.redemption
+    }
+
+    /// Returns what is needed to redeem the topic's tickets, unless they are never redeemed for this client.
+    pub(super) fn claim_topic(&self, shared: &Shared) -> Option<Arc<ClaimTopic>> {
+        let topic = (&self.name, self.known.as_deref());
+        ClaimTopic::new(topic, &self.policy, self.redemption, shared)
+    }
+
     /// The family member with this name, if its limits count here.
     pub(super) fn member(&self, name: &str) -> Option<&Arc<cluster::Topic>> {
         let mut members = self.members.iter().flatten();
@@ -124,6 +141,7 @@ impl TopicHandle {
             && !self.may_want_looking_up()
             && self.policy.codecs.is_none()
             && self.policy.offload.is_none()
+            && !self.verifies_tickets
     }
 
     /// What is resolved lives as long as what it was resolved from: the topic (deleted, created again under its name,
@@ -141,6 +159,7 @@ impl TopicHandle {
         is_known
             && is_there
             && self.metrics.epoch() == self.metrics_epoch
+            && (self.without_tickets_at).is_none_or(|at| at == shared.ticket_generation())
             && (self.members.is_empty() || self.holds_members(shared))
     }
 
@@ -161,6 +180,36 @@ impl TopicHandle {
                 .known
                 .as_ref()
                 .is_some_and(|known| known.id == Uuid::from_bytes(id)),
+        }
+    }
+}
+
+/// An owned [`TopicKey`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum OwnedKey {
+    /// The topic's id.
+    Id([u8; 16]),
+    /// The topic's name.
+    Name(Arc<[u8]>),
+}
+
+impl OwnedKey {
+    /// The key that sorts before all others.
+    pub(super) const FIRST: Self = Self::Id([0; 16]);
+
+    pub(super) fn borrowed(&self) -> TopicKey<'_> {
+        match self {
+            Self::Id(id) => TopicKey::Id(*id),
+            Self::Name(name) => TopicKey::Name(name),
+        }
+    }
+}
+
+impl From<TopicKey<'_>> for OwnedKey {
+    fn from(key: TopicKey<'_>) -> Self {
+        match key {
+            TopicKey::Name(name) => Self::Name(name.into()),
+            TopicKey::Id(id) => Self::Id(id),
         }
     }
 }
@@ -370,7 +419,12 @@ impl TopicCache {
             .as_ref()
             .is_some_and(|known| known.limits_age().is_some())
             && node.as_ref().is_none_or(|node| node.is_read());
+        let generation = shared.ticket_generation();
+        let holds_tickets = shared.holds_tickets(name);
         Arc::new(TopicHandle {
+            verifies_tickets: verifies_produced(&policy, holds_tickets),
+            redemption: Redemption::of(&policy, holds_tickets),
+            without_tickets_at: (policy.tickets.is_some() && !holds_tickets).then_some(generation),
             name: name.into(),
             members: members.collect(),
             policy,

@@ -14,11 +14,13 @@ mod frame;
 mod gathered;
 mod measure;
 mod offload;
+mod ordering;
 mod outcome;
 mod repeated;
 mod same_shape;
 mod sampling;
 mod sent;
+mod ticket_header;
 mod trial;
 
 use std::collections::{BTreeSet, HashMap};
@@ -34,9 +36,11 @@ pub(super) use self::evaluate::{Inspected, LongDecode, inspect_long};
 pub(super) use self::foresee::{Foresight, Passing};
 pub(super) use self::gathered::{ClusterQuestion, Confirmed, Gathered, Step, Work};
 pub(super) use self::offload::{OffloadedParts, Ready, Stage, ToOffload};
+use self::ordering::FailedBatches;
 use self::outcome::{Evaluated, Measured, Outcome};
 use self::repeated::Repeated;
 pub(super) use self::sent::{Sent, SentBatches, Stored};
+pub(super) use self::ticket_header::{ToVerify, Verifications};
 pub use self::trial::{Fate, SharedConfirmed, Trial, Tried};
 use super::topics::{Resolved, TopicCache, TopicHandle};
 use super::{ClientInfo, Shared};
@@ -122,6 +126,10 @@ pub(super) struct Judge {
     layout: Layout,
     evaluated: Vec<Evaluated>,
     repeated: Repeated,
+    /// The topics of the request in hand whose tickets are verified, each with its partition entries.
+    ticket_topics: Vec<(Arc<TopicHandle>, Range<usize>)>,
+    /// The batches that got a retriable error from sizegate and have not been sent again.
+    pub failed: FailedBatches,
     /// Sizes of the one batch that is judged, where somebody measured it before; of a client's request nobody did.
     measures: Option<Measures>,
 }
@@ -138,6 +146,8 @@ impl Judge {
             layout: Layout::default(),
             evaluated: Vec::new(),
             repeated: Repeated::default(),
+            ticket_topics: Vec::new(),
+            failed: FailedBatches::default(),
             measures: None,
         }
     }
@@ -163,6 +173,7 @@ impl Judge {
             self.layout = Layout::default();
             self.evaluated = Vec::new();
             self.repeated = Repeated::default();
+            self.ticket_topics = Vec::new();
         }
         self.topics.release();
     }
@@ -181,6 +192,7 @@ impl Judge {
         self.topics.follow(policy, client);
         let mut evaluated = std::mem::take(&mut self.evaluated);
         evaluated.clear();
+        self.ticket_topics.clear();
         // Nothing to drop where every topic is known.
         let mut unknown_ids: Option<BTreeSet<Uuid>> = None;
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
@@ -206,6 +218,12 @@ impl Judge {
                 }
                 Resolved::Topic(_) | Resolved::UnknownId(_) | Resolved::Impossible => {}
             }
+            if let Resolved::Topic(handle) = &resolved
+                && handle.verifies_tickets
+            {
+                let entries = topic.partitions.clone();
+                self.ticket_topics.push((Arc::clone(handle), entries));
+            }
             for partition_entry in topic.partitions.clone() {
                 evaluated.push(Evaluated {
                     topic_entry,
@@ -228,6 +246,9 @@ impl Judge {
         }
         let long = evaluation.into_long();
         self.evaluated = evaluated;
+        if let Some(verifications) = &asked.verified {
+            self.apply_verifications(verifications);
+        }
         self.leave_to_broker()?;
         if let Some(ids) = unknown_ids.filter(|_| !asked.ids) {
             let ids = ids.into_iter().collect();
@@ -259,9 +280,15 @@ impl Judge {
         })
     }
 
-    /// With everything confirmed: what is offloaded is first planned, then uploaded; and what is left has to fit into the
-    /// broker's socket.
+    /// Returns the next step once everything is confirmed: verifying tickets, planning the offload, uploading, and
+    /// checking that the request fits into the broker's socket limit.
     fn last_step(&self, frame: &[u8], asked: &Gathered) -> Step {
+        if !self.ticket_topics.is_empty() {
+            let to_verify = self.to_verify(frame, asked);
+            if !to_verify.is_empty() {
+                return Step::Do(Work::Verify(to_verify));
+            }
+        }
         let to_offload = self.to_offload(asked);
         if !to_offload.is_empty() {
             return Step::Do(Work::Plan(to_offload));

@@ -129,15 +129,37 @@ impl Live {
         }
     }
 
+    /// Warns that removing `claim_check` will leave tickets unredeemed after the next restart.
+    fn warn_of_remaining_tickets(&self) {
+        let mut topics = self.shared.cluster.topics();
+        topics.retain(|topic| self.shared.holds_tickets(&topic.name));
+        if let Some(first) = topics.first() {
+            tracing::error!(
+                count = topics.len(),
+                topic = &*first.name,
+                "claim_check was removed, but topics still hold tickets. After a restart, consumers will receive tickets \
+                 instead of values: keep claim_check until these records have expired"
+            );
+        }
+    }
+
     /// The keys that changed and need a restart.
     fn apply(&self, new: &Config) -> Result<Vec<String>, String> {
         let reload = config::reload(&self.config.load(), new);
         if let Some(rule) = unserved(&reload.config) {
             return Err(format!(
-                "rules[{rule}].action: `offload` needs `claim_check`, which was not there when the process started: restart it"
+                "rules[{rule}].action: `offload` and `redeem` need `claim_check`, which was not there when the process started: restart it"
             ));
         }
         let policy = Policy::compile(&reload.config)?;
+        if let (Some(claims), Some(config)) = (&self.shared.claims, &reload.config.claim_check) {
+            claims
+                .reconnect(config)
+                .map_err(|error| error.to_string())?;
+        }
+        if new.claim_check.is_none() {
+            self.warn_of_remaining_tickets();
+        }
         if let Some(level) = &self.level {
             level.set(reload.config.telemetry.log_level);
         }

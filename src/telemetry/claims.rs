@@ -14,7 +14,7 @@ use super::prometheus_text::{MetricFamily, MetricSpec};
 use super::topic::OTHER;
 use crate::count::Count;
 
-pub use view::{ClaimTopicView, ClaimsView, HeldView, StoreView};
+pub use view::{ClaimTopicView, ClaimsView, HeldView, MissingFallbackView, StoreView};
 
 const OFFLOADED_RECORDS: MetricSpec = (
     "claim_offloaded_records_total",
@@ -152,6 +152,7 @@ pub struct ClaimMetrics {
     topics: Mutex<HashMap<Arc<str>, Arc<ClaimCounts>>>,
     /// Seconds by topic.
     margins: Mutex<BTreeMap<String, f64>>,
+    missing_fallback_topics: Mutex<Vec<MissingFallbackView>>,
     requests: [[Counter; OUTCOMES.len()]; OPERATIONS.len()],
     seconds: [TimeHistogram; OPERATIONS.len()],
     /// By operation; `None` while the store does as it is asked.
@@ -217,6 +218,7 @@ impl ClaimMetrics {
             most_topics,
             topics: Mutex::default(),
             margins: Mutex::default(),
+            missing_fallback_topics: Mutex::default(),
             requests: Default::default(),
             seconds: Default::default(),
             failing: Default::default(),

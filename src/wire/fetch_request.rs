@@ -65,6 +65,8 @@ pub struct Layout {
     pub replica_id: i32,
     /// `max_wait_ms`
     pub max_wait_ms: i32,
+    min_bytes: i32,
+    min_bytes_at: usize,
     /// `max_bytes`; before version 3 there is no such limit.
     pub max_bytes: i32,
     max_bytes_at: Option<usize>,
@@ -108,7 +110,8 @@ impl Layout {
             layout.replica_id = r.int32("replica_id")?;
         }
         layout.max_wait_ms = r.int32("max_wait_ms")?;
-        r.int32("min_bytes")?;
+        layout.min_bytes_at = r.position();
+        layout.min_bytes = r.int32("min_bytes")?;
         if version >= 3 {
             layout.max_bytes_at = Some(r.position());
             layout.max_bytes = r.int32("max_bytes")?;
@@ -244,6 +247,13 @@ impl Layout {
     pub fn partitions_of(&self, topic: &FetchTopicEntry) -> &[PartitionEntry] {
         let partitions = self.partitions.get(topic.partitions.clone());
         partitions.unwrap_or_default()
+    }
+
+    /// Lowers `min_bytes` in `frame`.
+    pub(crate) fn lower_min_bytes(&self, frame: &mut [u8], max: i32) {
+        if self.min_bytes > max {
+            put_int32(frame, self.min_bytes_at, max);
+        }
     }
 
     /// Lowers in `frame` what all partitions together may have.

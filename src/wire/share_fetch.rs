@@ -1,7 +1,12 @@
-//! Reads and refuses ShareFetch (KIP-932): which topics it asks for, and a response that says no.
+//! Reads ShareFetch requests (KIP-932), removes topics from them, and writes errors for these topics.
 //!
 //! Versions 1 and 2.
 
+mod response;
+
+use std::ops::Range;
+
+pub(crate) use self::response::ShareResponse;
 use super::produce::MOST_ENTRIES;
 use super::{Malformed, Reader, Reason, Writer, api};
 
@@ -28,36 +33,99 @@ pub struct ShareRefusal<'a> {
 /// # Errors
 /// [`Malformed`] where Kafka itself would close the connection.
 pub fn topics(frame: &[u8], version: i16) -> Result<Vec<ShareTopic>, Malformed> {
-    let r = &mut Reader::new(frame);
-    r.take(api::HEAD_BYTES, "request_header")?;
-    api::client_id(r)?;
-    r.skip_tags("request_header_tags")?;
-    r.string(true, "group_id")?;
-    r.string(true, "member_id")?;
-    // Epoch, longest wait, least and most bytes, records, and the size of a batch.
-    for _ in 0..6 {
-        r.int32("share_fetch")?;
+    ShareRequest::read(frame, version).map(|request| request.topics)
+}
+
+/// The topics of a request and their positions in its frame.
+#[derive(Debug)]
+pub(crate) struct ShareRequest {
+    /// `share_session_epoch`
+    pub epoch: i32,
+    /// The partitions that are added to the session or acknowledged.
+    pub topics: Vec<ShareTopic>,
+    /// The partitions that are removed from the session.
+    pub forgotten: Vec<ShareTopic>,
+    /// The position of each of `topics`.
+    entries: Vec<Range<usize>>,
+    /// The array of topics, including its count.
+    array: Range<usize>,
+}
+
+impl ShareRequest {
+    /// Reads a whole frame, including its length prefix.
+    pub(crate) fn read(frame: &[u8], version: i16) -> Result<Self, Malformed> {
+        let r = &mut Reader::new(frame);
+        r.take(api::HEAD_BYTES, "request_header")?;
+        api::client_id(r)?;
+        r.skip_tags("request_header_tags")?;
+        r.string(true, "group_id")?;
+        r.string(true, "member_id")?;
+        let epoch = r.int32("share_session_epoch")?;
+        // The maximum wait, the minimum and maximum bytes, the maximum records, and the batch size.
+        for _ in 0..5 {
+            r.int32("share_fetch")?;
+        }
+        if version >= 2 {
+            r.int8("share_acquire_mode")?;
+            r.int8("is_renew_ack")?;
+        }
+        let array_at = r.position();
+        let (topics, entries) = read_topics(r, partition)?;
+        let array = array_at..r.position();
+        let (forgotten, _) = read_topics(r, |r| r.int32("partition_index"))?;
+        Ok(Self {
+            epoch,
+            topics,
+            forgotten,
+            entries,
+            array,
+        })
     }
-    if version >= 2 {
-        r.int8("share_acquire_mode")?;
-        r.int8("is_renew_ack")?;
+
+    /// Returns the frame without some topics, or `None` if it names none of them.
+    pub(crate) fn without(
+        &self,
+        frame: &[u8],
+        is_removed: impl Fn(&[u8; 16]) -> bool,
+    ) -> Option<Vec<u8>> {
+        let all = self.topics.iter().zip(&self.entries);
+        let kept: Vec<_> = all.filter(|(topic, _)| !is_removed(&topic.id)).collect();
+        if kept.len() == self.topics.len() {
+            return None;
+        }
+        let part = |range: Range<usize>| frame.get(range).unwrap_or_default();
+        let mut w = Writer::frame(frame.len());
+        w.raw(part(api::PREFIX_BYTES..self.array.start));
+        w.count(true, kept.len());
+        for (_, entry) in kept {
+            w.raw(part(entry.clone()));
+        }
+        w.raw(part(self.array.end..frame.len()));
+        Some(w.into_frame())
     }
-    let mut topics = Vec::new();
+}
+
+fn read_topics(
+    r: &mut Reader<'_>,
+    read_partition: fn(&mut Reader<'_>) -> Result<i32, Malformed>,
+) -> Result<(Vec<ShareTopic>, Vec<Range<usize>>), Malformed> {
+    let (mut topics, mut positions) = (Vec::new(), Vec::new());
     let mut entries = 0usize;
     for _ in 0..r.count(true, "topics")?.unwrap_or(0) {
+        let entry_at = r.position();
         let id = r.array("topic_id")?;
-        let mut partitions = Vec::new();
-        for _ in 0..r.count(true, "partitions")?.unwrap_or(0) {
-            partitions.push(partition(r)?);
-        }
-        r.skip_tags("topic_tags")?;
-        entries = entries.saturating_add(partitions.len()).saturating_add(1);
+        let count = r.count(true, "partitions")?.unwrap_or(0);
+        entries = entries.saturating_add(count).saturating_add(1);
         if entries > MOST_ENTRIES {
             return Err(Malformed::new("topics", Reason::TooLong));
         }
+        let partitions = (0..count).map(|_| read_partition(r));
+        let partitions = partitions.collect::<Result<_, _>>()?;
+        r.skip_tags("topic_tags")?;
         topics.push(ShareTopic { id, partitions });
+        positions.push(entry_at..r.position());
     }
-    Ok(topics)
+    Ok((topics, positions))
 }
 
 fn partition(r: &mut Reader<'_>) -> Result<i32, Malformed> {
@@ -77,37 +145,56 @@ pub fn refusing<'a>(
     correlation_id: i32,
     topics: impl ExactSizeIterator<Item = (&'a ShareTopic, ShareRefusal<'a>)>,
 ) -> Vec<u8> {
+    response_frame(correlation_id, 0, topics)
+}
+
+/// Returns a response that consists of an error for the whole request.
+pub(crate) fn error_response(correlation_id: i32, error_code: i16) -> Vec<u8> {
+    response_frame(correlation_id, error_code, std::iter::empty())
+}
+
+fn response_frame<'a>(
+    correlation_id: i32,
+    error_code: i16,
+    refused: impl ExactSizeIterator<Item = (&'a ShareTopic, ShareRefusal<'a>)>,
+) -> Vec<u8> {
     let mut w = Writer::frame(256);
     w.int32(correlation_id);
     w.unsigned_varint(0);
-    // Not throttled, no error of the whole, no lock.
+    // The throttle time, the error and its message, and the lock timeout.
     w.int32(0);
-    w.int16(0);
+    w.int16(error_code);
     w.string(true, None);
     w.int32(0);
-    w.count(true, topics.len());
-    for (topic, refusal) in topics {
-        w.raw(&topic.id);
-        w.count(true, topic.partitions.len());
-        for index in &topic.partitions {
-            w.int32(*index);
-            w.int16(refusal.error_code);
-            w.string(true, Some(refusal.text.as_bytes()));
-            w.int16(0);
-            w.string(true, None);
-            // No other leader, no records, none acquired.
-            w.int32(-1);
-            w.int32(-1);
-            w.unsigned_varint(0);
-            w.unsigned_varint(0);
-            w.count(true, 0);
-            w.unsigned_varint(0);
-        }
-        w.unsigned_varint(0);
+    w.count(true, refused.len());
+    for (topic, refusal) in refused {
+        write_refusal(&mut w, topic, refusal);
     }
     w.count(true, 0);
     w.unsigned_varint(0);
     w.into_frame()
+}
+
+fn write_refusal(w: &mut Writer, topic: &ShareTopic, refusal: ShareRefusal<'_>) {
+    w.raw(&topic.id);
+    w.count(true, topic.partitions.len());
+    for index in &topic.partitions {
+        w.int32(*index);
+        w.int16(refusal.error_code);
+        w.string(true, Some(refusal.text.as_bytes()));
+        // Acknowledgements for this partition did not reach the broker either.
+        w.int16(refusal.error_code);
+        w.string(true, None);
+        // No leader hint.
+        w.int32(-1);
+        w.int32(-1);
+        w.unsigned_varint(0);
+        // The records must be empty, not null: the Java client cannot parse a response with null records.
+        w.count(true, 0);
+        w.count(true, 0);
+        w.unsigned_varint(0);
+    }
+    w.unsigned_varint(0);
 }
 
 #[cfg(test)]

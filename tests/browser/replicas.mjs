@@ -1,5 +1,5 @@
 // The page of one of two sizegates that are shown together, and after the other one was killed. Phase `token`: both
-// require the admin token.
+// require the admin token. Phase `fallback`: one sizegate, whose fallback topic `topic` is missing.
 //
 // url= topic= phase= gone= token=
 
@@ -34,7 +34,15 @@ const withToken = {
   },
 };
 
-await run(phase === "token" ? withToken : phase === "together" ? {
+const withoutFallback = {
+  "a missing fallback topic needs attention": async (open) => {
+    const page = await open();
+    await attention(page).getByText("A fallback topic is missing:").waitFor();
+    assert.ok((await text(attention(page))).includes(topic));
+  },
+};
+
+await run(phase === "fallback" ? withoutFallback : phase === "token" ? withToken : phase === "together" ? {
   "refusals of both are one group that says where, and what only one had says so": async (open) => {
     const page = await open();
     assert.match(await text(group(page, ", app")), /^5 refused in the last ten minutes: .*gate record, app.* at .*:\d+, .*:\d+$/);

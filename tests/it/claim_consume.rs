@@ -69,7 +69,7 @@ impl Folder {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
                     folders.push(path);
-                } else {
+                } else if !crate::support::stores::is_marker(&path) {
                     let object = fs::read(&path).unwrap().into();
                     objects.insert(path, object);
                 }

@@ -30,7 +30,7 @@ const OTHER_BYTES: usize = 400_000;
 /// What is asked for, of a partition and in all.
 const MAX_BYTES: i32 = 50 << 20;
 /// As `proxy::claim_fetches` lowers them.
-const LOWERED: (i32, i32) = (64 << 10, 32 << 20);
+const LOWERED: (i32, i32) = (64 << 10, 8 << 20);
 
 /// A claim check, and nothing for it to do.
 fn store(issued: &Issued) -> String {
@@ -98,8 +98,11 @@ impl Halves {
         self.broker.topic(name)
     }
 
-    /// Sends it, and takes its response. If it `streams`, its first half comes before the broker has sent the second; else
-    /// nothing does.
+    /// Sends a request and returns its response. If the response `streams`, the request reaches the broker unchanged and
+    /// the first half arrives before the broker has sent the second; otherwise nothing arrives early.
+    ///
+    /// The proxy inspects every topic while its listing of the store is out of date, as it is at start and on a busy
+    /// machine. A request that should stream is therefore repeated until it does.
     fn ask(
         &self,
         connection: &mut Connection,
@@ -107,28 +110,34 @@ impl Halves {
         version: i16,
         streams: bool,
     ) -> FetchResponse {
-        let go_on = CancellationToken::new();
-        *self.go_on.lock().unwrap() = go_on.clone();
-        let before = self.broker.received_of(ApiKey::Fetch).len();
-        connection.send(request, version);
-        eventually(PATIENCE, "the broker has it", || {
-            (self.broker.received_of(ApiKey::Fetch).len() > before).then_some(())
-        });
-        let stream = connection.stream();
-        stream.set_read_timeout(Some(A_WHILE)).unwrap();
-        if streams {
-            eventually(PATIENCE, "the first half is here", || {
-                let mut here = vec![0; self.first.load(SeqCst).min(20_000)];
-                let bytes = stream.peek(&mut here).ok()?;
-                (bytes > 0 && bytes == here.len()).then_some(())
+        eventually(PATIENCE, "the response streams", || {
+            let go_on = CancellationToken::new();
+            *self.go_on.lock().unwrap() = go_on.clone();
+            let before = self.broker.received_of(ApiKey::Fetch).len();
+            connection.send(request, version);
+            eventually(PATIENCE, "the broker has it", || {
+                (self.broker.received_of(ApiKey::Fetch).len() > before).then_some(())
             });
-        } else {
+            let stream = connection.stream();
+            stream.set_read_timeout(Some(A_WHILE)).unwrap();
             let began = stream.peek(&mut [0; 1]).is_ok();
-            assert!(!began, "{version}: {request:?}");
-        }
-        stream.set_read_timeout(None).unwrap();
-        go_on.cancel();
-        connection.receive(version).1
+            assert!(streams || !began, "{version}: {request:?}");
+            if began {
+                eventually(PATIENCE, "the first half is here", || {
+                    let mut here = vec![0; self.first.load(SeqCst).min(20_000)];
+                    let bytes = stream.peek(&mut here).ok()?;
+                    (bytes > 0 && bytes == here.len()).then_some(())
+                });
+            }
+            stream.set_read_timeout(None).unwrap();
+            go_on.cancel();
+            let (_, response) = connection.receive(version);
+            (!streams || (began && self.is_last_unchanged())).then_some(response)
+        })
+    }
+
+    fn is_last_unchanged(&self) -> bool {
+        self.last().decode::<FetchRequest>().max_bytes == MAX_BYTES
     }
 
     /// The request as the broker got it.
@@ -211,6 +220,7 @@ fn other_topics_stream_past_and_tickets_are_redeemed_in_one_connection() {
     for version in [12, 13, 15, 16, 18] {
         let mut connection = proxy.connect();
         let client_id = connection.client_id.clone();
+        let mut had_tickets = false;
         let mut ask = |request: &FetchRequest, streams: bool| {
             let response = halves.ask(&mut connection, request, version, streams);
             let sent = frame(request, version, 0, client_id.as_deref());
@@ -225,14 +235,21 @@ fn other_topics_stream_past_and_tickets_are_redeemed_in_one_connection() {
             for topic in &got.topics {
                 let is_lowered = topic.partitions[0].partition_max_bytes == LOWERED.0;
                 let is_claims = topic.topic_id == claims.id || topic.topic.as_str() == TOPIC;
-                assert_eq!(is_lowered, is_claims, "{version}: {request:?}");
+                assert!(is_claims || !is_lowered, "{version}: {request:?}");
+                assert!(
+                    is_lowered || !(is_claims && had_tickets),
+                    "{version}: {request:?}"
+                );
             }
             assert_eq!(got.max_bytes == LOWERED.1, !streams);
+            had_tickets = !streams;
             (redeemed.len(), others)
         };
         // Without a session.
         assert_eq!(ask(&request(&[&other], -1), true), (0, 1), "{version}");
-        assert_eq!(ask(&request(&[&claims], -1), false), (1, 0), "{version}");
+        for _ in 0..2 {
+            assert_eq!(ask(&request(&[&claims], -1), false), (1, 0), "{version}");
+        }
         assert_eq!(ask(&request(&[&other], -1), true), (0, 1), "{version}");
         // In one: begun, gone on with, with another topic, gone on with, and without it.
         assert_eq!(ask(&request(&[&other], 0), true), (0, 1), "{version}");
@@ -267,12 +284,15 @@ fn a_request_that_comes_in_pieces_is_heard_like_any_other() {
             for (topic, is_claims) in [(&claims, true), (&other, false)] {
                 let sent = frame(&request(&[topic], -1), version, nth as i32, Some("pieces"));
                 let (first, second) = sent.split_at(at);
-                connection.send_bytes(first);
-                // Most likely it is read by itself; nothing depends on it.
-                std::thread::sleep(Duration::from_millis(20));
-                connection.send_bytes(second);
-                let (correlation, response): (_, FetchResponse) = connection.receive(version);
-                assert_eq!(correlation, nth as i32);
+                let response = eventually(PATIENCE, "the store has been listed", || {
+                    connection.send_bytes(first);
+                    // Most likely it is read by itself; nothing depends on it.
+                    std::thread::sleep(Duration::from_millis(20));
+                    connection.send_bytes(second);
+                    let (correlation, response): (_, FetchResponse) = connection.receive(version);
+                    assert_eq!(correlation, nth as i32);
+                    (is_claims || halves.is_last_unchanged()).then_some(response)
+                });
                 assert_eq!(halves.last().body[..] == sent[4..], !is_claims, "{at}");
                 let served = served(&response, topic);
                 assert_eq!(served.len(), 1, "{version} {at}");
@@ -284,39 +304,31 @@ fn a_request_that_comes_in_pieces_is_heard_like_any_other() {
 }
 
 #[test]
-fn a_fetch_session_is_begun_again_once_a_reload_redeems_its_topic() {
+fn a_fetch_session_continues_across_reloads_and_follows_the_redeem_setting() {
     let issued = Issued::new();
     let record = issued.record(&issued.ticket());
     let stored = record.value.clone().unwrap();
     let halves = Halves::start(batch([record]).build());
-    let (store, redeems) = (store(&issued), redeems(&issued, "claims*"));
-    let proxy = Inside::start(&halves.broker, &[], &store);
+    let by_rule = redeems(&issued, "claims*");
+    let excluded = by_rule.replace(
+        "action: offload",
+        "action: offload, offload: {redeem: false}",
+    );
+    let proxy = Inside::start(&halves.broker, &[], &excluded);
     let claims = halves.topic(TOPIC);
-    // Where nothing is redeemed, and where another topic is.
-    for before in [store.clone(), self::redeems(&issued, "nothing")] {
+    // By a rule, without any rule, and with a rule for another topic.
+    for redeeming in [by_rule, store(&issued), redeems(&issued, "nothing")] {
         for version in [12, 16] {
-            proxy.reload(&before);
             let connection = &mut proxy.connect();
-            for request in [request(&[&claims], 0), request(&[], 1)] {
-                let response = halves.ask(connection, &request, version, true);
-                assert_eq!(served(&response, &claims), [&stored[..]]);
+            let mut requests = vec![request(&[], 3), request(&[], 2), request(&[], 1)];
+            requests.push(request(&[&claims], 0));
+            for is_redeemed in [false, true, false, true] {
+                proxy.reload(if is_redeemed { &redeeming } else { &excluded });
+                let request = requests.pop().unwrap();
+                let response = halves.ask(connection, &request, version, !is_redeemed);
+                let expected = if is_redeemed { &issued.value } else { &stored };
+                assert!(served(&response, &claims) == [&expected[..]]);
             }
-            proxy.reload(&redeems);
-            let refused = connection.ask(&request(&[], 2), version);
-            assert_eq!((refused.error_code, refused.session_id), (70, 0));
-            for request in [request(&[&claims], 0), request(&[], 1)] {
-                let response = halves.ask(connection, &request, version, false);
-                assert!(served(&response, &claims) == [&issued.value[..]]);
-            }
-            // Where nothing is redeemed any more it goes on; else each reload begins it again.
-            proxy.reload(&before);
-            if before == store {
-                let response = halves.ask(connection, &request(&[], 2), version, true);
-                assert_eq!(served(&response, &claims), [&stored[..]]);
-            }
-            proxy.reload(&redeems);
-            let refused = connection.ask(&request(&[], 3), version);
-            assert_eq!((refused.error_code, refused.session_id), (70, 0));
         }
     }
 }

@@ -204,11 +204,35 @@ fn a_ticket_that_lies_is_never_taken_for_an_original_and_costs_no_memory() {
     let records = batch([issued.record(&sound)]).build();
     assert!(values(&ask(records)) == [&issued.value[..]]);
 
-    // None of ours: it goes out as it is.
-    let mut forged = issued.record(&sound);
-    forged.headers[0].1 = Some(b"1;k1;AAAAAAAAAAAAAAAAAAAAAA".to_vec());
-    let sent = batch([forged]).build();
-    assert_eq!(values(&ask(sent)), [sound.to_json()]);
+    // Unsigned tickets for another topic's object or for none are delivered with an error header.
+    let unsigned = |ticket: &Ticket, key_id: &str| {
+        let mut record = issued.record(ticket);
+        record.headers[0].1 = Some(format!("1;{key_id};AAAAAAAAAAAAAAAAAAAAAA").into());
+        record
+    };
+    let elsewhere = Ticket {
+        uri: sound.uri.replace(TOPIC, "another"),
+        ..sound.clone()
+    };
+    let sha256 = Digest::of(b"never stored");
+    let absent = Ticket {
+        uri: sound.uri.replace(&sound.sha256.hex(), &sha256.hex()),
+        sha256,
+        ..sound.clone()
+    };
+    for ticket in [&elsewhere, &absent] {
+        for key_id in ["k1", "k9"] {
+            let sent = batch([unsigned(ticket, key_id)]).build();
+            let passed = eventually(PATIENCE, "the ticket is passed", || {
+                Some(ask(sent.clone())).filter(|passed| !passed.is_empty())
+            });
+            assert_eq!(values(&passed), [ticket.to_json()]);
+            assert!(passed.ends_with(b"x-claim-error\x14unverified"));
+        }
+    }
+    // A record that is no ticket at all is delivered unchanged.
+    let sent = batch([Record::value("text").header("x-claim-check", "1")]).build();
+    assert_eq!(ask(sent.clone()), sent);
 
     // Signed, and not what is there. The fallback topic does not exist: the partition waits, with nothing in it.
     let huge = |size, object_bytes: Option<u64>| Ticket {
@@ -229,14 +253,8 @@ fn a_ticket_that_lies_is_never_taken_for_an_original_and_costs_no_memory() {
     .iter()
     .map(|ticket| issued.record(ticket))
     .collect();
-    // Nobody's key, and a place of another topic.
-    let mut unknown = issued.record(&sound);
-    unknown.headers[0].1 = Some(b"1;k9;AAAAAAAAAAAAAAAAAAAAAA".to_vec());
-    lies.push(unknown);
-    let elsewhere = Ticket {
-        uri: sound.uri.replace(TOPIC, "another"),
-        ..sound.clone()
-    };
+    // An existing object with a missing key or a changed secret, and a signed place of another topic.
+    lies.extend([unsigned(&sound, "k9"), unsigned(&sound, "k1")]);
     lies.push(issued.record(&elsewhere));
     for (at, lie) in lies.into_iter().enumerate() {
         let sent = batch([lie]).build();

@@ -68,7 +68,9 @@ impl Folder {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
                     folders.push(path);
-                } else if !path.to_string_lossy().contains('#') {
+                } else if !path.to_string_lossy().contains('#')
+                    && !crate::support::stores::is_marker(&path)
+                {
                     // What has a `#` is being written.
                     objects.insert(self.key_of(&path), fs::read(&path).unwrap().into());
                 }

@@ -50,8 +50,10 @@ impl HeldStore {
         (store, port)
     }
 
-    fn serve(&self, mut stream: TcpStream) {
+    fn serve(&self, stream: TcpStream) {
         let mut reader = BufReader::new(stream.try_clone().unwrap());
+        let mut request = String::new();
+        let _ = reader.read_line(&mut request);
         let mut length = 0;
         loop {
             let mut line = String::new();
@@ -70,6 +72,18 @@ impl HeldStore {
         if reader.read_exact(&mut body).is_err() {
             return;
         }
+        // Markers are accepted at once, and the store lists nothing.
+        if request.starts_with("GET /bucket?") {
+            return respond(stream, "200 OK", "<ListBucketResult></ListBucketResult>");
+        } else if !request.starts_with("PUT") {
+            return respond(
+                stream,
+                "404 Not Found",
+                "<Error><Code>NoSuchKey</Code></Error>",
+            );
+        } else if request.contains("/%3D") {
+            return respond(stream, "200 OK", "");
+        }
         let object = body[0];
         let (state, changed) = &*self.state;
         let mut state = state.lock().unwrap();
@@ -80,9 +94,7 @@ impl HeldStore {
         state.held.remove(&object);
         state.answered.insert(object);
         drop(state);
-        let _ = stream.write_all(
-            b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\netag: \"e\"\r\nconnection: close\r\n\r\n",
-        );
+        respond(stream, "200 OK", "");
     }
 
     fn held(&self) -> Vec<u8> {
@@ -109,6 +121,14 @@ impl HeldStore {
                 .then_some(())
         });
     }
+}
+
+fn respond(mut stream: TcpStream, status: &str, body: &str) {
+    let length = body.len();
+    let response = format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {length}\r\netag: \"e\"\r\nconnection: close\r\n\r\n{body}"
+    );
+    let _ = stream.write_all(response.as_bytes());
 }
 
 const RULE: &str = "limits: {record_bytes: 64KiB, batch_bytes: 1MiB, key_bytes: 1KiB}";

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::support::stores::files_below;
+use crate::support::stores::{files_below, is_marker};
 use bytes::Bytes;
 use sizegate::claim::{
     Class, ContentType, Digest, Issuer, Keys, Layout, Namespace, ObjectForm, ObjectKey, Patience,
@@ -190,6 +190,8 @@ struct Bucket {
     always: Option<(String, Fault)>,
     /// Nobody may list: what is missing is denied.
     denies_missing: bool,
+    /// A write with `If-None-Match` gets 501.
+    lacks_conditional_writes: bool,
     objects: HashMap<String, (Vec<u8>, SystemTime)>,
     faults: VecDeque<(String, Fault)>,
     /// Method and path of each request, and when it came.
@@ -273,9 +275,15 @@ impl S3 {
         self.bucket.lock().unwrap().denies_missing = true;
     }
 
-    /// All objects are gone.
+    /// Answers every conditional write with 501 from now on.
+    pub fn reject_conditional_writes(&self) {
+        self.bucket.lock().unwrap().lacks_conditional_writes = true;
+    }
+
+    /// Deletes the objects of all values.
     pub fn forget(&self) {
-        self.bucket.lock().unwrap().objects.clear();
+        let objects = &mut self.bucket.lock().unwrap().objects;
+        objects.retain(|key, _| is_marker(key));
     }
 
     /// `store:` and `store_options:` of a `claim_check`, two spaces in.
@@ -302,9 +310,10 @@ impl S3 {
         self.bucket.lock().unwrap().checksums.clone()
     }
 
-    /// Every object that is there.
+    /// Counts the objects of values.
     pub fn objects(&self) -> usize {
-        self.bucket.lock().unwrap().objects.len()
+        let objects = &self.bucket.lock().unwrap().objects;
+        objects.keys().filter(|key| !is_marker(key)).count()
     }
 
     fn put(&self, place: &ObjectKey, object: &[u8], written: SystemTime) {
@@ -342,7 +351,7 @@ impl S3 {
                 key.eq_ignore_ascii_case(name).then(|| value.to_owned())
             })
         };
-        if let Some(checksum) = header("x-amz-checksum-sha256") {
+        if let Some(checksum) = header("x-amz-checksum-sha256").filter(|_| is_scripted(&path)) {
             self.bucket.lock().unwrap().checksums.push(checksum);
         }
         match self.before_the_body(&method, &path) {
@@ -372,7 +381,7 @@ impl S3 {
     /// The next fault, if it comes before the request's body is read.
     fn before_the_body(&self, method: &str, path: &str) -> Option<Fault> {
         let mut bucket = self.bucket.lock().unwrap();
-        let seen = match bucket.faults.front() {
+        let seen = match bucket.faults.front().filter(|_| is_scripted(path)) {
             Some((on, Fault::ResetInTheMiddle)) if *on == method => format!("{method} {path}"),
             Some((on, Fault::Held(_))) if *on == method => "HELD".to_owned(),
             _ => return None,
@@ -383,11 +392,13 @@ impl S3 {
 
     fn response(&self, method: &str, path: &str, body: Vec<u8>, is_create: bool) -> Response {
         let mut bucket = self.bucket.lock().unwrap();
-        bucket
-            .seen
-            .push((Instant::now(), format!("{method} {path}")));
+        if is_scripted(path) {
+            let seen = format!("{method} {path}");
+            bucket.seen.push((Instant::now(), seen));
+        }
         let always = bucket.always.clone();
         let fault = match bucket.faults.front() {
+            _ if !is_scripted(path) => None,
             Some((on, _)) if on == method => bucket.faults.pop_front().map(|(_, fault)| fault),
             _ => always
                 .filter(|(on, _)| on == method)
@@ -402,6 +413,7 @@ impl S3 {
         if let Some(prefix) = path.strip_prefix("/bucket?").and_then(listed_prefix) {
             return match bucket.denies_missing {
                 true => Response::error(403, "AccessDenied"),
+                false if path.contains("delimiter=") => bucket.list_folders(&prefix),
                 false => bucket.list(&prefix),
             };
         }
@@ -420,6 +432,9 @@ impl S3 {
             ("DELETE", _) => {
                 bucket.objects.remove(path);
                 Response::Object(Vec::new(), SystemTime::now())
+            }
+            ("PUT", _) if is_create && bucket.lacks_conditional_writes => {
+                Response::error(501, "NotImplemented")
             }
             ("PUT", Some(_)) if is_create => Response::error(412, "PreconditionFailed"),
             ("PUT", _) => {
@@ -445,6 +460,14 @@ impl S3 {
     }
 }
 
+/// Returns whether a request is counted and subject to faults. Requests for markers, the periodic listing of topics and
+/// the listing that confirms one object's size are always served.
+fn is_scripted(path: &str) -> bool {
+    !["/=topic", "/=keys/", "delimiter=", "start-after="]
+        .iter()
+        .any(|part| path.contains(part))
+}
+
 /// What a request lists, if it does.
 fn listed_prefix(query: &str) -> Option<String> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
@@ -465,6 +488,21 @@ fn percent_decoded(path: &str) -> String {
 }
 
 impl Bucket {
+    fn list_folders(&self, prefix: &str) -> Response {
+        let folders: std::collections::BTreeSet<&str> = (self.objects.keys())
+            .filter_map(|key| key.strip_prefix("/bucket/")?.strip_prefix(prefix))
+            .filter_map(|below| Some(below.split_once('/')?.0))
+            .collect();
+        let entries: String = folders
+            .iter()
+            .map(|name| {
+                format!("<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>")
+            })
+            .collect();
+        let body = format!("<ListBucketResult>{entries}</ListBucketResult>");
+        Response::Object(body.into_bytes(), SystemTime::now())
+    }
+
     fn list(&self, prefix: &str) -> Response {
         let prefix = format!("/bucket/{prefix}");
         let below = self
@@ -573,7 +611,9 @@ fn what_passes_is_tried_again_and_the_object_is_there() {
         assert_eq!(put, Ok(Put::Created), "{fault:?}");
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
         assert_eq!(s3.seen("PUT"), 3, "{fault:?}");
-        assert_eq!(s3.seen("HEAD"), 0, "{fault:?}");
+        // After a lost connection the object may exist, so each retry looks for it first.
+        let looks = if matches!(fault, Fault::Reset) { 2 } else { 0 };
+        assert_eq!(s3.seen("HEAD"), looks, "{fault:?}");
 
         s3.script("GET", [fault.clone(), fault.clone()]);
         let got = runtime().block_on(s3.store(quick()).get(&at, VALUE.len() as u64));
@@ -644,7 +684,7 @@ fn a_put_that_was_done_and_not_answered_is_found_to_be_there() {
     s3.script("PUT", [Fault::DoneAndReset]);
     let put = runtime().block_on(s3.store(quick()).put(&at, &Bytes::from_static(VALUE), DAY));
     assert_eq!(put, Ok(Put::There));
-    assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (2, 1));
+    assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (1, 1));
 }
 
 #[test]
@@ -663,7 +703,7 @@ fn what_is_there_is_looked_at_before_it_counts() {
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
         assert_eq!(s3.seen("HEAD"), 1);
     }
-    // It goes between the two questions: once more from the start.
+    // The object is deleted between the two requests, so it is written again.
     let s3 = S3::start();
     let at = place("orders", VALUE);
     s3.script("PUT", [Fault::Error(412, "PreconditionFailed")]);

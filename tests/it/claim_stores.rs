@@ -92,8 +92,8 @@ fn in_a_real_s3_lies_what_was_sent_and_the_ticket_names_it() {
             let sizegate = Sizegate::start(kafka, &config);
             let topic = kafka.topic("s3", 1, &[]);
             let mut connection = Connection::open(sizegate.bootstrap());
-            for _ in 0..2 {
-                let record = Record::value(value.clone()).key("key").header("h", "v");
+            for key in ["first", "second"] {
+                let record = Record::value(value.clone()).key(key).header("h", "v");
                 let sent = [Part::new(&topic, batch([record]).build())];
                 let response = connection.produce(9, -1, &sent);
                 assert_eq!(response[0].code, 0, "{server:?}: {:?}", response[0].text);
@@ -245,19 +245,19 @@ fn rows() -> Vec<Row> {
             "created",
         ),
         row(
-            "stored, and its response lost",
+            "stored, but the response is lost",
             vec![Fault::DoneAndReset],
             0,
             "there",
         ),
         row(
-            "503 SlowDown without end",
+            "503 SlowDown, every time",
             error(503, "SlowDown", 1_000),
             19,
             "transient",
         ),
         row(
-            "expired token without end",
+            "expired token, every time",
             error(400, "ExpiredToken", 1_000),
             19,
             "transient",
@@ -275,10 +275,10 @@ fn rows() -> Vec<Row> {
             "config",
         ),
         row(
-            "301 PermanentRedirect without end",
-            error(301, "PermanentRedirect", 1_000),
+            "301 PermanentRedirect",
+            error(301, "PermanentRedirect", 1),
             19,
-            "transient",
+            "config",
         ),
     ]
 }
@@ -298,7 +298,11 @@ fn what_a_producer_sees_of_a_store_that_fails_is_what_the_docs_say() {
     } in rows()
     {
         // In the docs with the code that is asserted here.
-        let seen = if code == 0 { "stored" } else { "code 19" };
+        let seen = if code == 0 {
+            "stored"
+        } else {
+            "NOT_ENOUGH_REPLICAS"
+        };
         let line = docs
             .lines()
             .find(|line| line.starts_with(&format!("| {name} |")));

@@ -40,6 +40,7 @@ mod claim_producers;
 mod claim_queue;
 mod claim_readers;
 mod claim_redrive;
+mod claim_safety;
 mod claim_store;
 mod claim_stores;
 mod claim_tools;

@@ -1,7 +1,7 @@
 """An S3 client that is not sizegate's: boto3. It stays, because to load it takes most of a second.
 
-A request is one JSON line: {"endpoint", "key", "secret", "bucket", "do": create|list|delete|put|rename|versioning,
-"object", "text", "to"}. What it did is one JSON line each, and then an empty one.
+A request is one JSON line: {"endpoint", "key", "secret", "bucket", "do": create|list|delete|put|upload|rename|versioning,
+"object", "text", "file", "to"}. What it did is one JSON line each, and then an empty one.
 
 list reads every object and says its key, size, sha256 and the checksum that the store keeps.
 """
@@ -51,6 +51,9 @@ def act(asked):
         s3.delete_object(Bucket=bucket, Key=key)
     elif action == "put":
         s3.put_object(Bucket=bucket, Key=key, Body=asked["text"].encode())
+    elif action == "upload":
+        with open(asked["file"], "rb") as file:
+            s3.put_object(Bucket=bucket, Key=key, Body=file.read())
     elif action == "rename":
         s3.copy_object(Bucket=bucket, Key=asked["to"], CopySource={"Bucket": bucket, "Key": key})
         s3.delete_object(Bucket=bucket, Key=key)

@@ -98,7 +98,7 @@ fn forget(folder: &Path, topic: &str) {
         let path = entry.unwrap().path();
         if path.is_dir() {
             forget(&path, topic);
-        } else if path.components().any(|part| part.as_os_str() == topic) {
+        } else if path.iter().any(|part| part == topic) && !super::stores::is_marker(&path) {
             fs::remove_file(path).unwrap();
         }
     }

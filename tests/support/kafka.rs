@@ -45,6 +45,8 @@ pub struct KafkaOptions {
     /// The nodes with a process of their own: only they can be killed or paused, and have a log. Others share a JVM with
     /// the nodes of other tests.
     pub apart: Vec<i32>,
+    /// The cluster's id; a random one by default.
+    pub cluster_id: Option<String>,
 }
 
 impl Default for KafkaOptions {
@@ -55,11 +57,25 @@ impl Default for KafkaOptions {
             tls: false,
             properties: Vec::new(),
             apart: Vec::new(),
+            cluster_id: None,
         }
     }
 }
 
+fn random_cluster_id() -> String {
+    // The format tool takes an id that begins with '-' for an option.
+    let mut id = *uuid::Uuid::new_v4().as_bytes();
+    id[0] &= 0x7f;
+    base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(id)
+}
+
 impl KafkaOptions {
+    /// Sets the cluster's id.
+    pub fn cluster_id(mut self, id: &str) -> Self {
+        self.cluster_id = Some(id.to_owned());
+        self
+    }
+
     /// So many nodes.
     pub fn nodes(nodes: i32) -> Self {
         Self {
@@ -170,12 +186,9 @@ impl Kafka {
         let certs = options
             .tls
             .then(|| Certs::make(&nodes[0].dir.join("certs")));
-        // The format tool takes an id that begins with '-' for an option.
-        let mut cluster_id = *uuid::Uuid::new_v4().as_bytes();
-        cluster_id[0] &= 0x7f;
         let kafka = Self {
             version: version.to_string(),
-            cluster_id: base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(cluster_id),
+            cluster_id: options.cluster_id.clone().unwrap_or_else(random_cluster_id),
             voters: voters.join(","),
             nodes,
             certs,
@@ -295,6 +308,14 @@ impl Kafka {
             panic!("node {id}: {NOT_APART}");
         };
         process.signal(name);
+    }
+
+    /// Replaces a single node that runs apart with an empty cluster that has a new id and the same address.
+    pub fn rebuild(&mut self) {
+        self.kill(1);
+        fs::remove_dir_all(self.find(1).dir.join("data")).unwrap();
+        self.cluster_id = random_cluster_id();
+        self.restart(1);
     }
 
     /// Starts a killed node again, on its old ports and data, and waits until it serves.

@@ -26,6 +26,7 @@ pub mod random;
 pub mod relay;
 pub mod scripted;
 pub mod sizegate;
+pub mod store_link;
 pub mod stores;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

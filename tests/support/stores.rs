@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 
 use super::process::{Supervised, new_dir};
 use super::programs::{self, Program};
+use super::store_link::StoreLink;
 use super::{eventually, http, ports, unique};
 
 /// A guard against hanging: Python starts slowly on a machine that has much to do.
 const PATIENCE: Duration = Duration::from_secs(180);
 const KEY: &str = "access-key";
-const SECRET: &str = "secret-key-of-the-tests";
+pub const SECRET: &str = "secret-key-of-the-tests";
 
 /// Which S3 server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +92,7 @@ impl Azurite {
 
     /// All objects, by key.
     pub fn objects(&self) -> Vec<Object> {
-        self.ask("list").iter().map(Object::read).collect()
+        Object::values(&self.ask("list"))
     }
 
     fn ask(&self, action: &str) -> Vec<Value> {
@@ -117,6 +118,12 @@ pub struct Object {
 }
 
 impl Object {
+    /// Reads a listing, leaving out the markers.
+    fn values(lines: &[Value]) -> Vec<Self> {
+        let objects = lines.iter().map(Self::read);
+        objects.filter(|object| !is_marker(&object.key)).collect()
+    }
+
     fn read(line: &Value) -> Self {
         let text = |field: &str| line[field].as_str().map(str::to_owned);
         Self {
@@ -174,9 +181,14 @@ fn port_of(server: Server) -> u16 {
 impl Bucket {
     /// An empty one.
     pub fn new(server: Server) -> Self {
+        Self::named(server, &unique("claims"))
+    }
+
+    /// Creates an empty bucket with a name that no other test uses.
+    pub fn named(server: Server, name: &str) -> Self {
         let bucket = Self {
             port: port_of(server),
-            name: unique("claims"),
+            name: name.to_owned(),
         };
         bucket.ask("create", &[]);
         bucket
@@ -196,9 +208,19 @@ impl Bucket {
         )
     }
 
+    /// Starts a link to the server, and returns it with the configuration that reaches the bucket through it.
+    pub fn behind_link(&self) -> (StoreLink, String) {
+        let link = StoreLink::to(self.port);
+        let address = |port: u16| format!("127.0.0.1:{port}");
+        let yaml = self
+            .yaml()
+            .replace(&address(self.port), &address(link.port));
+        (link, yaml)
+    }
+
     /// All objects, by key.
     pub fn objects(&self) -> Vec<Object> {
-        let mut objects: Vec<Object> = self.ask("list", &[]).iter().map(Object::read).collect();
+        let mut objects: Vec<Object> = Object::values(&self.ask("list", &[]));
         objects.sort_by(|a, b| a.key.cmp(&b.key));
         objects
     }
@@ -214,6 +236,14 @@ impl Bucket {
 
     pub fn put(&self, key: &str, text: &str) {
         self.ask("put", &[("object", key), ("text", text)]);
+    }
+
+    /// Stores the content of a file.
+    pub fn upload(&self, key: &str, file: &std::path::Path) {
+        self.ask(
+            "upload",
+            &[("object", key), ("file", file.to_str().unwrap())],
+        );
     }
 
     fn ask(&self, action: &str, more: &[(&str, &str)]) -> Vec<Value> {
@@ -353,8 +383,22 @@ impl Store {
     }
 }
 
-/// All files below a folder, relative to it, in order.
+/// Returns whether a key or path is that of a marker, which sizegate keeps in addition to the values' objects.
+pub fn is_marker(key: impl AsRef<std::path::Path>) -> bool {
+    let mut parts = key.as_ref().iter().filter_map(|part| part.to_str());
+    // A file that is being written has a suffix.
+    parts.any(|part| part.starts_with("=topic") || part == "=keys")
+}
+
+/// Returns the files below a folder except for markers, relative to it and in order.
 pub fn files_below(folder: &std::path::Path) -> Vec<String> {
+    let mut files = all_files_below(folder);
+    files.retain(|file| !is_marker(file));
+    files
+}
+
+/// Returns the files below a folder, relative to it and in order.
+pub fn all_files_below(folder: &std::path::Path) -> Vec<String> {
     let mut files = Vec::new();
     let mut folders = vec![folder.to_path_buf()];
     while let Some(next) = folders.pop() {

@@ -44,6 +44,13 @@ export function troubles({ claims }) {
   for (const topic of claims.topics.filter((topic) => topic.fallback_failures > 0 && claims.held.some((held) => held.topic === topic.topic))) {
     found.push(["over", el("strong", {}, `The fallback topic of ${topic.topic} does not take records: `), `${count(topic.fallback_failures, "attempt")} failed, and consumers wait meanwhile.`, more()]);
   }
+  const missing = claims.missing_fallback_topics ?? [];
+  if (missing.length) {
+    const names = [...new Set(missing.map((entry) => entry.fallback_topic))];
+    const named = names.slice(0, 3).join(", ") + (names.length > 3 ? ` and ${number(names.length - 3)} more` : "");
+    found.push(["near", el("strong", {}, `${names.length === 1 ? "A fallback topic is" : "Fallback topics are"} missing: `),
+      `${named}. A lost object blocks its partition until the fallback topic is created.`]);
+  }
   return found;
 }
 

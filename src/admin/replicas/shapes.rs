@@ -53,6 +53,7 @@ const PATHS: [(&str, Together); 9] = [
             ("store", List(&STORE)),
             ("cache_bytes", Sum),
             ("cache_hits", Sum),
+            ("missing_fallback_topics", MergeRule::Own),
         ]),
     ),
 ];

@@ -84,14 +84,18 @@ impl HoldOff {
     /// Why a request must wait; `None`: it may be made `now`, and what came of it is then [told](HoldOff::tell).
     pub(super) fn waits(&self, place: &ObjectKey, now: Instant) -> Option<Failure> {
         let mut gates = self.lock();
-        for scope in [STORE, prefix(place)] {
-            let Some(closed) = gates.get_mut(scope).and_then(|gate| gate.closed.as_mut()) else {
-                continue;
-            };
-            if closed.is_tried || closed.until > now {
-                return Some(closed.failure.clone());
+        let scopes = [STORE, prefix(place)];
+        // Check both scopes before taking either probe slot: a slot is released only by a request that is made.
+        let mut closed = scopes
+            .iter()
+            .filter_map(|scope| gates.get(*scope)?.closed.as_ref());
+        if let Some(closed) = closed.find(|closed| closed.is_tried || closed.until > now) {
+            return Some(closed.failure.clone());
+        }
+        for scope in scopes {
+            if let Some(closed) = gates.get_mut(scope).and_then(|gate| gate.closed.as_mut()) {
+                closed.is_tried = true;
             }
-            closed.is_tried = true;
         }
         None
     }
@@ -269,6 +273,18 @@ mod tests {
             assert_eq!(hold_off.waits(&place(topic, 3), now), None);
             assert_eq!(hold_off.waits(&place(topic, 3), now), None);
         }
+    }
+
+    #[test]
+    fn a_paused_prefix_does_not_keep_the_probe_slot_of_the_store() {
+        let (hold_off, now) = (HoldOff::default(), Instant::now());
+        for n in 0..20 {
+            hold_off.tell(&place("a", n), Some(&failure("AccessDenied")), now);
+        }
+        hold_off.tell(&place("b", 1), Some(&failure("InvalidAccessKeyId")), now);
+        let later = now + 2 * FIRST_PAUSE;
+        assert!(hold_off.waits(&place("a", 30), later).is_some());
+        assert_eq!(hold_off.waits(&place("b", 2), later), None);
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Holds what is known of values: those under way, those that are here and lately used, those that are lost.
 //!
-//! Invariant: values that are here take at most so many bytes, unless somebody still sends one; of lost ones at most
-//! [`MOST_LOST`] are remembered.
+//! Invariant: cached values take at most the configured bytes, except for those that no response has collected yet. At
+//! most [`MOST_LOST`] lost values are remembered.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::{ValueKey, Work};
@@ -12,11 +13,15 @@ use super::{ValueKey, Work};
 /// Lost values that are remembered.
 const MOST_LOST: usize = 10_000;
 
+/// A value that arrives between two Fetch requests is not evicted for this long. Otherwise a value that takes longer to
+/// read than a response waits could be read again and again without ever being delivered.
+const COLLECTION_TIME: Duration = Duration::from_secs(10);
+
 /// What an entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     UnderWay,
-    Here { bytes: u64 },
+    Here { bytes: u64, arrived: Instant },
     Lost { until: Instant },
 }
 
@@ -26,6 +31,13 @@ struct Entry {
     state: State,
     /// When it was last used, in the order of all uses.
     used: u64,
+}
+
+impl Entry {
+    fn awaits_collection(&self) -> bool {
+        matches!(self.state, State::Here { arrived, .. } if arrived.elapsed() < COLLECTION_TIME)
+            && !self.work.is_collected.load(Ordering::Relaxed)
+    }
 }
 
 /// All entries.
@@ -98,10 +110,19 @@ impl Entries {
         let Some(entry) = self.own(key, work) else {
             return Vec::new();
         };
-        entry.state = State::Here { bytes };
+        entry.state = State::Here {
+            bytes,
+            arrived: Instant::now(),
+        };
         entry.used = used;
         self.here.insert(used, key.clone());
         self.bytes = self.bytes.saturating_add(bytes);
+        self.trim()
+    }
+
+    /// Evicts values until the cache is within its size. The caller drops the result outside the lock.
+    #[must_use]
+    pub(super) fn trim(&mut self) -> Vec<Arc<Work>> {
         let mut gone = Vec::new();
         while self.bytes > self.most_bytes {
             match self.give_up_oldest() {
@@ -149,9 +170,14 @@ impl Entries {
     /// Gives up the value that was used longest ago, to be dropped when nothing is locked.
     #[must_use]
     pub(super) fn give_up_oldest(&mut self) -> Option<Arc<Work>> {
-        let (_, key) = self.here.pop_first()?;
+        let mut oldest_first = self.here.iter();
+        let (&used, _) = oldest_first.find(|(_, key)| {
+            let entry = self.entries.get(*key);
+            entry.is_none_or(|entry| !entry.awaits_collection())
+        })?;
+        let key = self.here.remove(&used)?;
         let entry = self.entries.remove(&key)?;
-        if let State::Here { bytes } = entry.state {
+        if let State::Here { bytes, .. } = entry.state {
             self.bytes = self.bytes.saturating_sub(bytes);
         }
         Some(entry.work)

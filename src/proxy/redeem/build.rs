@@ -10,16 +10,22 @@ use bytes::Bytes;
 
 use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
 use super::scan::Batch;
-use super::{FAILED, Job};
+use super::{FAILED, Job, RESPONSE_BYTES};
 use crate::claim::fallen::ERROR;
-use crate::claim::{Delivery, deliver, encoded_header};
+use crate::claim::{Class, Delivery, Failure, deliver, encoded_header};
 use crate::error_code::UNKNOWN_TOPIC_ID;
 use crate::proxy::Shared;
+use crate::proxy::claims::ClaimTopic;
+use crate::proxy::fallback::LostAt;
 use crate::wire::Malformed;
 use crate::wire::fetch_response::Replacement;
+use crate::wire::splice::chain_bytes;
 
 /// The checksum of so many bytes takes some fifty microseconds: about what it takes to have another thread do it.
 const MOST_AT_ONCE: usize = 512 * 1024;
+
+/// The value of `x-claim-error` on a ticket whose signature is not valid.
+const UNVERIFIED: &str = "unverified";
 
 /// How far a partition goes: whole batches, and records of the one behind them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +44,10 @@ fn cut(of: &Chosen) -> Cut {
         !matches!(
             ticket.state,
             TicketState::Resolved(
-                Resolution::Original(_) | Resolution::Fallen | Resolution::Explained(_)
+                Resolution::Original(_)
+                    | Resolution::Fallen
+                    | Resolution::Explained(_)
+                    | Resolution::Unverified(_)
             )
         )
     });
@@ -80,9 +89,9 @@ pub(super) async fn build(job: Job, chosen: Vec<Chosen>) -> Result<Vec<Bytes>, M
     if summed_bytes(&chosen) <= MOST_AT_ONCE {
         return splice(&job, &chosen);
     }
-    let shared = Arc::clone(&job.shared);
-    let built = shared.off_turn(move || splice(&job, &chosen));
-    built.await.ok_or(FAILED)?
+    // The size of a response bounds this work, so it does not queue behind decodes.
+    let built = tokio::task::spawn_blocking(move || splice(&job, &chosen));
+    built.await.map_err(|_| FAILED)?
 }
 
 /// About the bytes that go into checksums: originals, and the records that these stand between.
@@ -114,7 +123,16 @@ fn splice(job: &Job, chosen: &[Chosen]) -> Result<Vec<Bytes>, Malformed> {
         frame,
         ..
     } = job;
-    layout.splice(frame, |entry| replaced.remove(&entry), &shared.advertised)
+    // A value near the client's maximum response size must not be pushed over it by other partitions.
+    let is_alone = replaced
+        .values()
+        .any(|of| chain_bytes(&of.records) as u64 > RESPONSE_BYTES);
+    let replace = |entry| {
+        replaced
+            .remove(&entry)
+            .or_else(|| is_alone.then(Replacement::default))
+    };
+    layout.splice(frame, replace, &shared.advertised)
 }
 
 fn replacement(job: &Job, of: &Chosen) -> Replacement {
@@ -174,6 +192,7 @@ fn fate(ticket: &ChosenTicket) -> Option<Delivery> {
             ERROR,
             failure.class.label(),
         ))),
+        Resolution::Unverified(_) => Some(Delivery::Explained(encoded_header(ERROR, UNVERIFIED))),
         Resolution::Held(_) => None,
     }
 }
@@ -186,6 +205,15 @@ fn tell(shared: &Shared, of: &Chosen) {
     let metrics = shared.metrics.claims();
     let is_any_held = metrics.is_any_held();
     let went = useful(of);
+    if let Some(offset) = of.of.too_large_at
+        && metrics.hold((Arc::clone(&topic.name), of.of.key.1, offset))
+    {
+        let text = "the batch may contain tickets and decompresses to more than a quarter of memory.budget: raise it";
+        let failure = Failure::new(Class::Config, "BatchTooLarge", text);
+        shared
+            .redeem_log
+            .log_held((&topic.name, of.of.key.1, offset), failure.told());
+    }
     for ticket in &of.tickets {
         let at = (
             Arc::clone(&ticket.at.topic),
@@ -203,11 +231,7 @@ fn tell(shared: &Shared, of: &Chosen) {
             TicketState::Waits(waiting) => waiting.failing().or_else(|| {
                 let fallbacks = shared.claims.as_ref()?.fallbacks();
                 let why = fallbacks.failing(&ticket.at)?;
-                Some(crate::claim::Failure::new(
-                    crate::claim::Class::Config,
-                    "FallbackNotWritten",
-                    why,
-                ))
+                Some(Failure::new(Class::Config, "FallbackNotWritten", why))
             }),
             TicketState::Resolved(_) | TicketState::Falls => None,
         };
@@ -221,11 +245,26 @@ fn tell(shared: &Shared, of: &Chosen) {
         } else if is_any_held && is_before && metrics.let_go(&at) {
             shared.redeem_log.log_let_go((&at.0, at.1, at.2));
         }
-        if let (TicketState::Resolved(Resolution::Original(value)), true) =
-            (&ticket.state, is_before)
-        {
-            topic.counts.redeemed_records.inc();
-            topic.counts.redeemed_bytes.inc_by(value.len() as u64);
+        if let (TicketState::Resolved(resolution), true) = (&ticket.state, is_before) {
+            count_delivered(shared, topic, &ticket.at, resolution);
         }
+    }
+}
+
+fn count_delivered(shared: &Shared, topic: &ClaimTopic, at: &LostAt, resolution: &Resolution) {
+    match resolution {
+        Resolution::Original(value) => {
+            topic.counts().redeemed_records.inc();
+            topic.counts().redeemed_bytes.inc_by(value.len() as u64);
+        }
+        Resolution::Explained(failure) | Resolution::Unverified(failure) => {
+            // A lost value was counted when its read failed.
+            if matches!(resolution, Resolution::Unverified(_)) {
+                topic.counts().forged.inc();
+            }
+            let at = (&*at.topic, at.partition, at.offset);
+            shared.redeem_log.log_passed(at, failure.told());
+        }
+        Resolution::Fallen | Resolution::Held(_) => {}
     }
 }

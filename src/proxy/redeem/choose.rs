@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::Job;
 use super::scan::{Batch, Judged, Opened, WithTickets};
+use super::{Job, RESPONSE_BYTES};
 use crate::batch::RecordParts;
-use crate::claim::{Failure, Values, Waiting, WantedValue, offset_delta};
+use crate::claim::{Failure, Progress, Values, Waiting, WantedValue, offset_delta};
+use crate::config::Unredeemed;
 use crate::proxy::fallback::{Fallbacks, LostAt};
 
-/// The largest response, whatever a client says it can take: most take 100 MB, the first record apart.
-const RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
 /// The share of all room that one response takes.
 const SHARE: u64 = 4;
 
@@ -57,6 +56,8 @@ pub(super) enum Resolution {
     Fallen,
     /// It goes out as a ticket.
     Explained(Failure),
+    /// It is delivered as a ticket, because its signature is not valid.
+    Unverified(Failure),
     /// It keeps its consumers waiting.
     Held(Failure),
 }
@@ -92,7 +93,7 @@ impl Room<'_> {
     }
 }
 
-/// Chooses in the order of the response, and begins to ask for the values.
+/// Chooses in the order of `opened`, and begins to ask for the values.
 pub(super) fn choose(job: &Job, opened: Vec<Opened>) -> Vec<Chosen> {
     let Some(claims) = &job.shared.claims else {
         return Vec::new();
@@ -164,10 +165,18 @@ fn choose_records(
         let ticket = tickets.next_if(|(of, _)| *of == record);
         let bytes = parts.sizes.record_bytes;
         match ticket {
-            None | Some((_, Judged::Forged)) => {
+            None | Some((_, Judged::NotATicket | Judged::Invalid(_))) => {
                 let is_asked = record >= batch.first;
                 if is_asked && !room.has(bytes) {
                     return (false, record);
+                }
+                if let Some((_, Judged::Invalid(failure))) = ticket {
+                    chosen.push(ChosenTicket {
+                        batch: at,
+                        record,
+                        at: place(of, batch, &parts, None),
+                        state: TicketState::Resolved(Resolution::Unverified(failure.clone())),
+                    });
                 }
                 room.spend(bytes);
                 room.is_any |= is_asked;
@@ -192,7 +201,7 @@ fn choose_records(
                     });
                     continue;
                 }
-                let bytes = bytes.saturating_add(wanted.ticket.size);
+                let bytes = bytes.saturating_add(wanted.value_bytes());
                 if !room.has(bytes) {
                     return (false, record);
                 }
@@ -200,24 +209,36 @@ fn choose_records(
                 let Some(waiting) = room.values.begin(wanted, must) else {
                     return (false, record);
                 };
-                room.was_must |= must;
-                room.spend(bytes);
-                let is_failing = waiting.failing().is_some();
+                let is_blocked = may_block(of, wanted, &waiting);
                 chosen.push(ChosenTicket {
                     batch: at,
                     record,
                     at: lost,
                     state: TicketState::Waits(waiting),
                 });
-                if is_failing {
-                    // What stands behind it would wait with it, and take room for that.
+                if is_blocked {
+                    // Later records would wait with it. Other partitions keep the response's memory and first position.
                     return (false, record.saturating_add(1));
                 }
+                room.was_must |= must;
+                room.spend(bytes);
                 room.is_any = true;
             }
         }
     }
     (true, 0)
+}
+
+/// Returns whether a ticket may keep its partition waiting indefinitely.
+fn may_block(of: &Opened, wanted: &WantedValue, waiting: &Waiting) -> bool {
+    match (waiting.progress(), &of.topic) {
+        (Progress::Begun | Progress::Here(_), _) => false,
+        (Progress::Lost(_), _) if wanted.unverified.is_some() => false,
+        (Progress::Lost(failure), Some(topic)) => {
+            topic.rules.on_loss(failure.class) != Unredeemed::Pass
+        }
+        (Progress::Lost(_) | Progress::Again(_), _) => true,
+    }
 }
 
 fn place(
@@ -233,8 +254,8 @@ fn place(
             .topic
             .as_ref()
             .map_or_else(|| "".into(), |topic| Arc::clone(&topic.name)),
-        topic_id: of.topic.as_ref().map_or_else(Uuid::nil, |topic| topic.id()),
-        partition: of.partition,
+        topic_id: of.topic.as_ref().map_or_else(Uuid::nil, |topic| topic.id),
+        partition: of.key.1,
         offset: base.saturating_add(i64::from(delta)),
         sha256: wanted.map_or(crate::claim::Digest([0; 32]), |wanted| wanted.ticket.sha256),
     }

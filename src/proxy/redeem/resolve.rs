@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 
 use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
 use super::scan::{Batch, Judged};
@@ -15,7 +15,7 @@ use crate::claim::{Class, Failure, OpenBatch, Waiting, WantedValue, fallen};
 use crate::cluster::NewRecord;
 use crate::config::Unredeemed;
 use crate::proxy::Shared;
-use crate::proxy::claim_fetches::ClaimTopic;
+use crate::proxy::claims::ClaimTopic;
 use crate::proxy::fallback::{Falling, LostAt};
 
 /// Which ticket of which partition.
@@ -31,9 +31,19 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [Chosen], times: &Times) {
             tickets.filter_map(move |(at, ticket)| one(job, of, ticket, (part, at)))
         })
         .collect();
-    let others = others(job, chosen);
+    let redeemed: HashSet<usize> = chosen.iter().map(|of| of.of.entry).collect();
+    let others = others(job, &redeemed);
+    // Records of topics without tickets never wait for the store. The values are ready for the next request.
+    let may_wait = job.ordinary.iter().all(|entry| redeemed.contains(entry));
     let mut until = times.usual;
     while !waiting.is_empty() {
+        if !may_wait || (chosen.iter().all(is_failing) && (others || goes_out(chosen))) {
+            match waiting.next().now_or_never().flatten() {
+                Some((which, outcome)) => put(chosen, which, outcome),
+                None => break,
+            }
+            continue;
+        }
         match tokio::time::timeout_at(until, waiting.next()).await {
             Ok(Some((which, outcome))) => put(chosen, which, outcome),
             Ok(None) => break,
@@ -53,8 +63,7 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [Chosen], times: &Times) {
 }
 
 /// Partitions go out that have nothing to do with tickets.
-fn others(job: &Job, chosen: &[Chosen]) -> bool {
-    let redeemed: HashSet<usize> = chosen.iter().map(|of| of.of.entry).collect();
+fn others(job: &Job, redeemed: &HashSet<usize>) -> bool {
     let mut partitions = job.layout.partitions.iter().enumerate();
     partitions.any(|(entry, partition)| {
         let has_records = partition
@@ -156,13 +165,10 @@ impl Lost {
             Ok(value) => return Resolution::Original(value),
             Err(failure) => failure,
         };
-        let rules = &self.topic.rules;
-        let then = match failure.class {
-            Class::Missing => rules.on_missing,
-            Class::Corrupt => rules.on_corrupt,
-            Class::Transient | Class::Config => Unredeemed::Hold,
-        };
-        match then {
+        if self.wanted.unverified.is_some() && failure.class == Class::Missing {
+            return Resolution::Unverified(failure);
+        }
+        match self.topic.rules.on_loss(failure.class) {
             Unredeemed::Hold => Resolution::Held(failure),
             Unredeemed::Pass => Resolution::Explained(failure),
             Unredeemed::Fallback => self.fall_back(failure).await,

@@ -10,6 +10,7 @@ use super::responses::HEAD_BYTES;
 use crate::count::{Count as _, total};
 use crate::proxy::claim_fetches::ClaimFetches;
 use crate::proxy::fetches::{Fetches, Next};
+use crate::proxy::share_session::ShareSession;
 use crate::proxy::topics::TopicCache;
 use crate::proxy::{ClientInfo, Shared};
 use crate::wire::addresses::TailKind;
@@ -24,8 +25,10 @@ use crate::wire::{Malformed, fetch};
 pub(super) struct Consumer {
     /// `None` while it consumes nothing.
     fetches: Option<Box<Fetches>>,
-    /// `None` while no tickets are redeemed.
+    /// `None` without a claim check.
     claims: Option<Box<ClaimFetches>>,
+    /// `None` without a claim check or a share session.
+    share: Option<Box<ShareSession>>,
 }
 
 impl Consumer {
@@ -70,7 +73,12 @@ impl Consumer {
         self.fetches.get_or_insert_default().hear(frame, layout);
     }
 
-    /// What it asks of topics whose tickets are redeemed: from now on it is remembered.
+    /// Returns the tracker of its share session.
+    pub(super) fn share(&mut self) -> &mut ShareSession {
+        self.share.get_or_insert_default()
+    }
+
+    /// Returns the tracker of its Fetch requests for the claim check.
     pub(super) fn claims(&mut self) -> &mut ClaimFetches {
         self.claims.get_or_insert_default()
     }
@@ -160,6 +168,7 @@ impl Consumer {
         total([
             fetches.map_or(0, |fetches| fetches.remembered_bytes()),
             claims.map_or(0, |claims| claims.remembered_bytes()),
+            (self.share.as_ref()).map_or(0, |share| share.remembered_bytes()),
         ])
     }
 }

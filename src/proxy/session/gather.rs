@@ -95,6 +95,7 @@ async fn work_on(shared: &Shared, work: Work, pending: &mut Pending) {
             pending.asked.inspect(inspected);
             pending.lease = lease;
         }
+        Work::Verify(to_verify) => offload::verify(shared, pending, to_verify).await,
         Work::Plan(to_offload) => offload::plan(shared, pending, to_offload).await,
         Work::Upload(entries) => offload::upload(shared, pending, entries).await,
     }

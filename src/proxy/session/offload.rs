@@ -15,14 +15,13 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::requests::Pending;
 use crate::batch::BatchHeader;
 use crate::claim::{
-    Class, Failure, Issuer, Namespace, OpenBatch, Planned, Put, SignedTicket, Upload, Uploaded,
-    offload, plan_offload,
+    Class, Failure, Issuer, MAX_SEARCHED_BYTES, Namespace, NewObject, Offloaded, OpenBatch,
+    Planned, SignedTicket, Upload, offload, plan_offload,
 };
 use crate::codec::Decoders;
 use crate::config::StoreFailure;
-use crate::count::Count as _;
 use crate::proxy::budget::Lease;
-use crate::proxy::verdict::{OffloadedParts, Ready, Stage, ToOffload};
+use crate::proxy::verdict::{OffloadedParts, Ready, Stage, ToOffload, ToVerify, Verifications};
 use crate::proxy::{Claims, Shared};
 use crate::vocabulary::Codec;
 use crate::wire::api::PREFIX_BYTES;
@@ -31,6 +30,9 @@ use crate::wire::splice::Piece;
 
 /// The longest that a client is kept waiting, whatever it would wait: below the 30 s that most give a request.
 const LONGEST: Duration = Duration::from_secs(24);
+
+/// Tickets are signed for the cluster id only if a broker has confirmed it this recently.
+const MAX_CLUSTER_ID_AGE: Duration = Duration::from_secs(1);
 
 /// A request as it came.
 pub(super) struct Original {
@@ -46,6 +48,23 @@ struct FrameMemory {
     _room: OwnedSemaphorePermit,
 }
 
+/// Verifies the records with the ticket header in these batches.
+pub(super) async fn verify(shared: &Shared, pending: &mut Pending, batches: Vec<ToVerify>) {
+    let deadline = deadline(pending.arrival.ended, 0);
+    let mut budget_bytes = MAX_SEARCHED_BYTES;
+    let mut verifications = Verifications::new();
+    for batch in batches {
+        let (Some(claims), Some(tickets)) = (&shared.claims, &batch.topic.policy.tickets) else {
+            continue;
+        };
+        let records = pending.frame.slice(batch.records);
+        let whose = (&batch.topic.name, &tickets.claims.keys);
+        let verifying = claims.verify(shared, records, whose, &mut budget_bytes, deadline);
+        verifications.insert(batch.partition_entry, verifying.await);
+    }
+    pending.asked.verified = Some(Box::new(verifications));
+}
+
 /// Plans what is offloaded, and puts a frame with stand-ins in the place of the one that came.
 pub(super) async fn plan(shared: &Shared, pending: &mut Pending, wanted: Vec<ToOffload>) {
     let mut layout = Layout::default();
@@ -57,6 +76,9 @@ pub(super) async fn plan(shared: &Shared, pending: &mut Pending, wanted: Vec<ToO
         .iter()
         .map(|wanted| (wanted.partition_entry, on_failure(wanted)));
     let topics: Vec<(usize, StoreFailure)> = topics.collect();
+    // After the cluster has been replaced, a producer can reconnect and send without asking for metadata.
+    let confirming = shared.cluster.confirm_cluster_id(None, MAX_CLUSTER_ID_AGE);
+    let _ = tokio::time::timeout_at(deadline.into(), confirming).await;
     let planned = match place(shared) {
         Some((claims, namespace)) => {
             planned(shared, claims, namespace, pending, wanted, deadline).await
@@ -113,6 +135,13 @@ pub(super) async fn upload(shared: &Shared, pending: &mut Pending, entries: Vec<
     });
     let uploads: Vec<_> = uploads.collect();
     let uploaded = join_all(uploads).await;
+    for (_, ready, _) in uploaded.iter().filter(|(.., tickets)| tickets.is_ok()) {
+        let sizes = ready.plan.claims.iter().map(|claim| claim.value.len());
+        let largest_bytes = sizes.max().unwrap_or(0) as u64;
+        shared
+            .offload_log
+            .log_if_too_large_for_consumers(&ready.topic.name, largest_bytes);
+    }
     let refused = progress
         .stages
         .iter()
@@ -289,11 +318,11 @@ pub(in crate::proxy) fn plan_one(
 
 type Tickets = Result<Issued, Failure>;
 
-/// The tickets of a batch, and how many of their objects were not there before.
+/// The tickets of a batch, and those of their objects that did not exist before.
 #[derive(Default)]
 struct Issued {
     tickets: Vec<SignedTicket>,
-    created: u64,
+    new_objects: Vec<Arc<NewObject>>,
 }
 
 /// Begins all uploads of a batch at once, when it is called, and waits for them until the deadline.
@@ -309,19 +338,23 @@ fn upload_one(
         .offload
         .as_ref()
         .map_or(Duration::ZERO, |offload| offload.claims.renew_after);
+    let header = ready.batch.header().write();
     let begun: Vec<_> = ready
         .plan
         .claims
         .iter()
         .map(|claim| {
-            claims.handle().upload(Upload {
+            // A client resends a batch with the same header, which includes its timestamps, sequence and CRC.
+            let record = [&header[..], &claim.record.to_be_bytes()].concat();
+            let upload = Upload {
                 issuer: Arc::clone(&ready.issuer),
                 value: ready.batch.records().slice(claim.value.clone()),
                 content_type: claim.content_type.clone(),
                 form: ready.plan.form,
                 renew_after,
                 lease: Box::new(Arc::clone(&original.held)),
-            })
+            };
+            claims.handle().offload(upload, record)
         })
         .collect();
     let deadline = original.deadline;
@@ -336,9 +369,12 @@ fn upload_one(
             Ok(all) => all
                 .into_iter()
                 .try_fold(Issued::default(), |mut issued, uploaded| {
-                    let Uploaded { ticket, put, .. } = uploaded.map_err(|_| stopped())??;
-                    issued.tickets.push(ticket);
-                    issued.created.increase_by(u64::from(put == Put::Created));
+                    let Offloaded {
+                        uploaded,
+                        new_object,
+                    } = uploaded.map_err(|_| stopped())??;
+                    issued.tickets.push(uploaded.ticket);
+                    issued.new_objects.extend(new_object);
                     Ok(issued)
                 }),
         };
@@ -363,17 +399,18 @@ fn finished(
     } = ready;
     let rewritten = tickets.and_then(|issued| {
         offload(&batch, &plan, &issued.tickets)
-            .map(|chain| (chain, issued.created))
+            .map(|chain| (chain, issued.new_objects))
             .map_err(|error| Failure::new(Class::Config, "Rewrite", error))
     });
     match rewritten {
-        Ok((chain, created)) => {
+        Ok((chain, new_objects)) => {
             chains.insert(entry, chain);
+            new_objects.iter().for_each(|object| object.keep());
             Stage::Done {
                 topic: Arc::clone(&topic.name),
                 records: plan.claims.len() as u64,
                 bytes: plan.value_bytes(),
-                created,
+                created: new_objects.len() as u64,
             }
         }
         Err(failure) => {

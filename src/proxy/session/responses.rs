@@ -212,7 +212,8 @@ fn plan(expected: &Expected) -> Treatment {
             | Response::Configs { .. }
             | Response::Authenticate(_)
             | Response::Probe(_)
-            | Response::Fetch(_),
+            | Response::Fetch(_)
+            | Response::ShareFetch(_),
             _,
         ) => Treatment::Whole,
         (Response::Token | Response::Made(_), _) => Treatment::Pass,
@@ -387,7 +388,18 @@ impl Session {
         self.place_made();
     }
 
-    fn start_response(&mut self, frame_bytes: usize, expected: Expected) -> Result<(), Malformed> {
+    fn start_response(
+        &mut self,
+        frame_bytes: usize,
+        mut expected: Expected,
+    ) -> Result<(), Malformed> {
+        if matches!(
+            expected.response,
+            Response::Fetch(_) | Response::ShareFetch(_)
+        ) && !self.is_inspected(&mut expected.response)?
+        {
+            expected.response = Response::Forwarded;
+        }
         let plan = plan(&expected);
         let is_whole = self.responses.rest.len() >= frame_bytes;
         match plan {
@@ -430,7 +442,13 @@ impl Session {
                 self.place_made();
             }
             Treatment::Whole | Treatment::MetadataHead => {
-                if matches!(plan, Treatment::Whole) && frame_bytes > LONGEST_HELD {
+                // A Fetch response exceeds its limits by at most one batch.
+                let batch_bytes = match expected.api_key {
+                    api::FETCH | api::SHARE_FETCH => self.shared.frame_bytes as usize,
+                    _ => 0,
+                };
+                let max_bytes = LONGEST_HELD.saturating_add(batch_bytes);
+                if matches!(plan, Treatment::Whole) && frame_bytes > max_bytes {
                     return Err(Malformed::new("response_length", Reason::TooLong));
                 }
                 // Grows as bytes come: the declared length is the broker's word.
@@ -515,6 +533,9 @@ impl Session {
         ) {
             (Response::Produce(produced), _) => self.produce_response(frame, version, produced)?,
             (Response::Fetch(asked), _) => return self.begin_redeeming(frame, expected, asked),
+            (Response::ShareFetch(asked), _) => {
+                return self.begin_refusing(frame, expected, *asked);
+            }
             (Response::Configs { refused, .. }, key) => {
                 configs::merged(frame, key, version, &refused)?
             }

@@ -37,6 +37,9 @@ impl Judge {
         if let Some(limit_bytes) = asked.frame_limit {
             self.over_frame(request_bytes(frame), limit_bytes);
         }
+        if self.has_failed_batches() {
+            self.hold_back_later_batches(frame);
+        }
         self.keep_shape(frame);
         let now = arrival.ended;
         let mut verdict = Verdict {
@@ -107,7 +110,8 @@ impl Judge {
                     }
                 },
                 Outcome::Undone(topic, undone) => {
-                    let Some(result) = self.undone(&topic, undone, partition) else {
+                    let Some(result) = self.undone(&topic, undone, (partition, batch), client)
+                    else {
                         continue;
                     };
                     Some(result)
@@ -128,6 +132,7 @@ impl Judge {
             match result {
                 Some(mut result) => {
                     self.count_orphans(asked, partition_entry);
+                    self.note_refusal(frame, (topic_entry, partition_entry), result.error_code);
                     client.fit(&mut result);
                     verdict.refused.push(RefusedPartition {
                         topic_key: self.encoded_key(frame, topic_entry),
@@ -203,25 +208,23 @@ impl Judge {
         &self,
         topic: &TopicHandle,
         undone: Undone,
-        partition: i32,
+        (partition, batch): (i32, &[u8]),
+        client: &ClientInfo,
     ) -> Option<PartitionResult> {
         topic.refusal_metrics(&self.shared).refused.inc();
         let log = &self.shared.offload_log;
         match undone {
             Undone::Forged(record, why) => {
                 self.shared.metrics.claims().topic(&topic.name).forged.inc();
-                let failure = Failure::new(
-                    Class::Config,
-                    why.label(),
-                    format_args!(
-                        "record {record} bears the header {MARK_HEADER} and is no ticket of this topic"
-                    ),
+                let problem = format!(
+                    "record {record} has the header {MARK_HEADER} but is not a valid ticket of this topic"
                 );
+                let failure = Failure::new(Class::Config, why.label(), &problem);
                 log.log_failure(&topic.name, "refused", failure.told());
-                let text = format!(
-                    "sizegate: record {record} bears the header {MARK_HEADER} and is no ticket of this topic ({why}): \
-                     remove the header (source=claim)"
-                );
+                let text = format!("sizegate: {problem} ({why}): remove the header (source=claim)");
+                let at = (partition, record);
+                self.shared
+                    .report_invalid_ticket(topic, at, batch, &text, client);
                 let flagged = vec![i32::try_from(record).unwrap_or(0)];
                 Some(PartitionResult::refused(
                     partition,

@@ -140,7 +140,9 @@ impl Judge {
         let header = BatchHeader::read(here.first_chunk::<BATCH_HEADER_BYTES>()?).ok()?;
         let policy = &topic.policy;
         let codec = header.codec()?;
-        if header.wire_bytes() != records_bytes as u64 || !is_judged_by_size(&self.layout, &header)
+        if header.wire_bytes() != records_bytes as u64
+            || !is_judged_by_size(&self.layout, &header)
+            || self.failed.has_producer(header.producer_id)
         {
             return None;
         }

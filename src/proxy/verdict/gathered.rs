@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::evaluate::{Inspected, LongDecode};
 use super::offload::{OffloadedParts, ToOffload};
-use super::{ToConfirm, TopicHandle};
+use super::{ToConfirm, ToVerify, TopicHandle, Verifications};
 use crate::policy::Learned;
 
 /// What has been asked for this request already: nothing is asked twice. (One is made and dropped for every request: so
@@ -28,6 +28,8 @@ pub(crate) struct Gathered {
     /// How often long decodes were done, and what they found.
     pub(super) decodes: u8,
     pub(super) inspected: Inspected,
+    /// The result of verifying the records with the ticket header, once that is done.
+    pub verified: Option<Box<Verifications>>,
     /// What is offloaded, once that is decided.
     pub offload: Option<Box<OffloadedParts>>,
 }
@@ -146,6 +148,8 @@ pub(crate) enum ClusterQuestion {
 pub(crate) enum Work {
     /// These batches are decoded.
     Decode(Vec<LongDecode>),
+    /// The records with the ticket header in these batches are verified.
+    Verify(Vec<ToVerify>),
     /// It is found out what tickets would make of these batches.
     Plan(Vec<ToOffload>),
     /// The values of these partition entries are put into the store.

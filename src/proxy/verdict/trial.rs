@@ -151,6 +151,8 @@ impl Trial {
                     }
                     asked.limits = true;
                 }
+                // Stored records were verified when they were produced.
+                Ok(Step::Do(Work::Verify(_))) => asked.verified = Some(Box::default()),
                 Ok(Step::Do(Work::Plan(to_offload))) => {
                     frame = self.plan(&frame, to_offload, &mut asked);
                 }

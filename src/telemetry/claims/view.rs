@@ -25,6 +25,17 @@ pub struct ClaimsView {
     pub cache_bytes: u64,
     /// Tickets whose original was here already.
     pub cache_hits: u64,
+    /// Redeemed topics whose fallback topic does not exist; at most 100.
+    pub missing_fallback_topics: Vec<MissingFallbackView>,
+}
+
+/// A redeemed topic whose fallback topic does not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct MissingFallbackView {
+    /// The redeemed topic.
+    pub topic: String,
+    /// The topic to create.
+    pub fallback_topic: String,
 }
 
 /// One topic.
@@ -123,7 +134,19 @@ impl ClaimMetrics {
             store: self.store_views(),
             cache_bytes: self.cache_bytes.get(),
             cache_hits: self.cache_hits.get(),
+            missing_fallback_topics: locked(&self.missing_fallback_topics).clone(),
         }
+    }
+
+    /// Sets the missing fallback topic of each redeemed topic.
+    pub(crate) fn set_missing_fallback_topics(&self, by_topic: &BTreeMap<String, String>) {
+        let views = by_topic
+            .iter()
+            .map(|(topic, fallback)| MissingFallbackView {
+                topic: topic.clone(),
+                fallback_topic: fallback.clone(),
+            });
+        *locked(&self.missing_fallback_topics) = views.take(MOST_TOLD).collect();
     }
 
     fn held_views(&self) -> Vec<HeldView> {

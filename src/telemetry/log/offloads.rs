@@ -7,11 +7,17 @@ use tracing::{info, warn};
 use super::repeats::{Repeats, Summary, WORD};
 use crate::text::first_chars;
 
+/// The default of librdkafka's `receive.message.max.bytes`, the lowest such limit among common clients.
+const DEFAULT_RECEIVE_BYTES: u64 = 100_000_000;
+/// An allowance for the key, the headers and the rest of the response.
+const RESPONSE_OVERHEAD_BYTES: u64 = 64 * 1024;
+
 /// Logs offloads: the first of a topic and client at once, its repetitions as counts per minute.
 #[derive(Debug, Default)]
 pub struct OffloadLog {
     done: Repeats<Key, Amount>,
     failed: Repeats<FailureKey, ()>,
+    too_large: Repeats<String, ()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -49,6 +55,17 @@ impl OffloadLog {
         }
     }
 
+    /// Warns about an offloaded value that consumers with default settings cannot receive.
+    pub(crate) fn log_if_too_large_for_consumers(&self, topic: &str, value_bytes: u64) {
+        if value_bytes > DEFAULT_RECEIVE_BYTES.saturating_sub(RESPONSE_OVERHEAD_BYTES)
+            && self
+                .too_large
+                .is_first(first_chars(topic, WORD).into(), |()| ())
+        {
+            warn!(target: "sizegate::offload", topic, bytes = value_bytes, "an offloaded value may be too large for consumers with default settings, which then stop at it: raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size");
+        }
+    }
+
     /// A batch could not be offloaded; `what` became of it. Class, code and text of the failure say why.
     pub fn log_failure(
         &self,
@@ -79,6 +96,9 @@ impl OffloadLog {
                 bytes = amount.bytes,
                 "more batches of the same topic and client offloaded"
             );
+        }
+        for (topic, count, ()) in self.too_large.summary().repeats {
+            warn!(target: "sizegate::offload", count, topic, "more offloaded values exceed the default of receive.message.max.bytes");
         }
         let failed = self.failed.summary();
         for (key, count, ()) in failed.repeats {

@@ -12,6 +12,7 @@ use crate::text::first_chars;
 pub struct RedeemLog {
     lost: Repeats<Key, ()>,
     held: Repeats<Key, ()>,
+    passed: Repeats<Key, ()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -53,6 +54,17 @@ impl RedeemLog {
         }
     }
 
+    /// Logs a ticket that a consumer received in place of the value.
+    pub(crate) fn log_passed(
+        &self,
+        (topic, partition, offset): At<'_>,
+        (class, code, text): (&str, &str, &str),
+    ) {
+        if self.passed.is_first(key(topic, code), |()| ()) {
+            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "a consumer received a ticket with the header x-claim-error instead of a value: {text}");
+        }
+    }
+
     /// They wait no more.
     pub fn log_let_go(&self, (topic, partition, offset): At<'_>) {
         info!(target: "sizegate::redeem", topic, partition, offset, "consumers of the partition go on");
@@ -68,7 +80,11 @@ impl RedeemLog {
         for (key, count, ()) in repeats {
             warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records that consumers wait for");
         }
-        let more = more.saturating_add(lost.more);
+        let passed = self.passed.summary();
+        for (key, count, ()) in passed.repeats {
+            warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more tickets were passed with the header x-claim-error");
+        }
+        let more = more.saturating_add(lost.more).saturating_add(passed.more);
         if more > 0 {
             warn!(target: "sizegate::redeem", count = more, "more tickets that cannot be redeemed, of too many topics to be told apart");
         }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::support::admin::delete_records;
 use crate::support::command::sizegate;
-use crate::support::stores::{Server, Store, files_below};
+use crate::support::stores::{Server, Store, all_files_below};
 use crate::support::{Record, Sizegate, eventually};
 
 const NEW_KEY: &str = "{id: k2, secret: 'the next secret of thirty-two bytes'}";
@@ -87,7 +87,7 @@ fn a_keys_marker_warns_until_its_tickets_must_have_expired() {
     let (settings, topic) = (&deployment.settings, &deployment.topic);
     deployment.produce(1);
     let marker = eventually(PATIENCE, "the key has a marker", || {
-        files_below(deployment.folder())
+        all_files_below(deployment.folder())
             .into_iter()
             .find(|file| file.contains("/=keys/k1."))
     });

@@ -11,10 +11,10 @@ use crate::policy::Arrival;
 use crate::proxy::in_flight::{Expected, Produced, Response};
 use crate::proxy::session::Close;
 use crate::proxy::verdict::{Forward, Step, Verdict, by_topic};
-use crate::wire::Malformed;
 use crate::wire::api::{self, FrameHead};
 use crate::wire::produce_response::ProduceResponse;
 use crate::wire::splice::Piece;
+use crate::wire::{Malformed, Reason};
 
 /// Partitions of topics that the control plane does not know, remembered of one request to explain what the broker says
 /// of them: who invents thousands of names gets the broker's response as it is.
@@ -90,6 +90,10 @@ impl Session {
         let verdict = self.judge.commit(&frame, &asked, &self.who, &arrival);
         self.carry_out(head, frame, &arrival, verdict);
         self.to_upstream.hold(lease);
+        if self.judge.failed.has_overflowed() {
+            let too_many = Malformed::new("partitions", Reason::TooLong);
+            self.end_after(0, Close::MalformedRequest(too_many));
+        }
         self.judge.release();
         if policy.is_none() {
             self.requests.judged.increment();

@@ -1,4 +1,4 @@
-//! Responses to Fetch in which tickets are redeemed: held, and sent when that is done.
+//! Holds the Fetch and ShareFetch responses that may contain tickets, and sends them once they have been rewritten.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,16 +9,48 @@ use bytes::Bytes;
 
 use super::{Intake, Session};
 use crate::proxy::claim_fetches::FetchAsked;
-use crate::proxy::in_flight::Expected;
+use crate::proxy::in_flight::{Expected, Response};
 use crate::proxy::redeem::{self, Job};
-use crate::wire::Malformed;
+use crate::proxy::share_session::ShareAsked;
+use crate::wire::addresses::TailKind;
 use crate::wire::fetch_response::Layout;
+use crate::wire::{Malformed, api};
 
 /// A response that is being redeemed.
 pub(super) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malformed>> + Send>>;
 
 impl Session {
-    /// A whole response that may bear tickets.
+    /// Returns whether the response that is starting must be held. The rules and the topics that hold tickets may have
+    /// changed while the request was waiting at the broker.
+    pub(super) fn is_inspected(&mut self, response: &mut Response) -> Result<bool, Malformed> {
+        let (shared, topics, now) = (&self.shared, &mut self.judge.topics, self.clock.read_at);
+        topics.follow(&shared.policy.load(), &self.who);
+        match response {
+            Response::Fetch(asked) => asked.is_inspected(shared, topics, now),
+            Response::ShareFetch(asked) => Ok(asked.is_rewritten(shared, topics, now)),
+            _ => Ok(false),
+        }
+    }
+
+    /// Starts rewriting a whole ShareFetch response.
+    pub(super) fn begin_refusing(
+        &mut self,
+        frame: Bytes,
+        expected: Expected,
+        asked: ShareAsked,
+    ) -> Result<(), Malformed> {
+        let frame_bytes = frame.len();
+        let (topics, now) = (&mut self.judge.topics, self.clock.read_at);
+        let rewriting = asked.rewrite(frame, &self.shared, topics, now)?;
+        self.responses.intake = Intake::Redeem {
+            redeeming: Box::pin(async { Ok(vec![rewriting.await]) }),
+            frame_bytes,
+            expected,
+        };
+        Ok(())
+    }
+
+    /// Starts redeeming a whole Fetch response.
     pub(super) fn begin_redeeming(
         &mut self,
         frame: Bytes,
@@ -26,8 +58,11 @@ impl Session {
         asked: Box<FetchAsked>,
     ) -> Result<(), Malformed> {
         let layout = Layout::read(&frame, expected.api_version)?;
-        let candidates = redeem::candidates(&frame, &layout, &asked);
+        let (topics, now) = (&mut self.judge.topics, self.clock.read_at);
+        let (candidates, ordinary) =
+            redeem::candidates(&frame, &layout, &asked, (&self.shared, topics, now));
         if candidates.is_empty() {
+            asked.turns().record(std::iter::empty());
             let pieces = layout.splice(&frame, |_| None, &self.shared.advertised)?;
             self.pass_redeemed(pieces, expected);
             return Ok(());
@@ -39,6 +74,7 @@ impl Session {
             layout,
             asked,
             candidates,
+            ordinary,
             rules: self.judge.topics.rules(),
         };
         self.responses.intake = Intake::Redeem {
@@ -57,7 +93,14 @@ impl Session {
         let pieces = std::task::ready!(redeeming.as_mut().poll(cx))?;
         self.clock.on_act();
         if let Intake::Redeem { expected, .. } = std::mem::take(&mut self.responses.intake) {
-            self.pass_redeemed(pieces, expected);
+            if expected.api_key == api::SHARE_FETCH {
+                for frame in pieces {
+                    self.rewrite_whole_tail(frame, TailKind::ShareFetch, &expected)?;
+                }
+                self.answered(&expected);
+            } else {
+                self.pass_redeemed(pieces, expected);
+            }
         }
         self.place_made();
         Poll::Ready(Ok(()))
