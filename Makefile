@@ -1,7 +1,7 @@
 # Everything a person or CI does with this repository. The work is in scripts/; each says what it needs.
 # Downloads and what is made of them are in .cache/, fetched once.
 
-.PHONY: help demo up ladder down test stress soak compatibility lint lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test update-surface stress soak compatibility lint lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
@@ -20,6 +20,9 @@ down: ## ends what `make up` left running
 
 test: ## all set-up and all tests, against real brokers with real clients
 	@scripts/test.sh
+
+update-surface: ## records new flags, keys, fields and metrics in tests/data/surface; fails on a removal
+	@SIZEGATE_UPDATE_SURFACE=1 scripts/test.sh --test it surface::
 
 stress: ## long randomised runs: rules hold while the cluster changes, and the claim check loses nothing
 	@scripts/setup-tests.sh

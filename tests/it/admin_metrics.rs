@@ -15,7 +15,7 @@ use sizegate::vocabulary::{Action, Codec, Gate, Histograms, Source};
 
 /// A cluster that has the topics beginning with `orders`, all with the same limits.
 #[derive(Default)]
-struct Cluster {
+pub struct Cluster {
     is_empty: AtomicBool,
     is_down: AtomicBool,
 }
@@ -136,7 +136,7 @@ fn use_all_of_claims(metrics: &Metrics) {
 }
 
 /// A registry in which every family has samples.
-fn everything() -> (Arc<Metrics>, Arc<Cluster>) {
+pub fn everything() -> (Arc<Metrics>, Arc<Cluster>) {
     let metrics = Metrics::new(100);
     let cluster = asking(&metrics);
     use_everything(&metrics.topic("orders"));

@@ -338,7 +338,7 @@ async fn a_thousand_topics_stay_usable_and_hostile_names_stay_words() {
 }
 
 /// 1,000 topics, 100 refusals; whatever can bear a name of someone else's bears [`HOSTILE`].
-fn crowd() -> AdminState {
+pub fn crowd() -> AdminState {
     let metrics = Metrics::new(1_000);
     let client = metrics.client_software(HOSTILE, HOSTILE, HOSTILE);
     // It stays connected for as long as the process runs.

@@ -1,1 +1,8 @@
-//! The public surface of the last release is still present.
+//! Guards the public surface with the snapshots in `tests/data/surface`: nothing in them may disappear.
+//!
+//! `make update-surface` adds new entries. It never accepts a removal.
+
+mod declared;
+mod logs;
+mod observed;
+mod snapshot;
