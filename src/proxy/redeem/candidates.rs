@@ -35,12 +35,12 @@ pub(crate) struct CandidatePartition {
     pub(super) offset: i64,
     /// The client's limit for the partition.
     pub(super) max_bytes: i32,
-    pub(super) batches: Vec<Stored>,
+    pub(super) batches: Vec<CandidateBatch>,
 }
 
 /// A batch in the response.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct CandidateBatch {
     pub range: Range<usize>,
     pub header: Option<BatchHeader>,
     pub kind: TicketSign,
@@ -136,7 +136,7 @@ fn batches(
     records: Range<usize>,
     aborted: &[Aborted],
     (partition, ticket_free): (&(OwnedKey, i32), &TicketFreeBatches),
-) -> Vec<Stored> {
+) -> Vec<CandidateBatch> {
     let mut open = Transactions::new(aborted);
     let mut decoders = Decoders::new();
     let mut batches = Vec::new();
@@ -164,7 +164,7 @@ fn batches(
             }
         };
         at = range.end;
-        batches.push(Stored {
+        batches.push(CandidateBatch {
             range,
             header,
             kind,
@@ -186,7 +186,7 @@ fn batch_bytes(rest: &[u8]) -> Option<usize> {
 /// reached in time stay [`TicketSign::Unsearched`] and are left for the next request.
 pub(super) async fn search_compressed(job: &mut Job, times: &Times) {
     let batches = job.candidates.iter_mut().flat_map(|of| &mut of.batches);
-    let unsearched: Vec<(&mut Stored, BatchId)> = batches
+    let unsearched: Vec<(&mut CandidateBatch, BatchId)> = batches
         .filter_map(|batch| match batch.kind {
             TicketSign::Unsearched(id) => Some((batch, id)),
             TicketSign::Opaque | TicketSign::Marked { .. } => None,

@@ -11,7 +11,7 @@ use memchr::memmem;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::candidates::{CandidatePartition, Stored, TicketSign};
+use super::candidates::{CandidateBatch, CandidatePartition, TicketSign};
 use super::{Job, RESPONSE_BYTES};
 use crate::batch::RecordParts;
 use crate::claim::{
@@ -362,7 +362,7 @@ fn unclear(batch: &OpenBatch, first: u32) -> Vec<(u32, Judged)> {
         .collect()
 }
 
-fn last_offset(stored: &Stored) -> i64 {
+fn last_offset(stored: &CandidateBatch) -> i64 {
     // An old message stands for what was compressed into it.
     stored.header.map_or(i64::MAX, |header| {
         let delta = i64::from(header.last_offset_delta);
