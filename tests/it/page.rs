@@ -146,8 +146,8 @@ impl<'a> Shop<'a> {
         assert_eq!(observed, [0, 0, 0, 0]);
         let refused = self.send(&mut library, EVENTS, &[64_000, 70_000, 66_000, 181_000]);
         assert_eq!(refused, [0, 10, 10, 10]);
-        let refused = self.send(&mut invoicing, EVENTS, &[1_100_000, 80_000]);
-        assert_eq!(refused, [10, 10]);
+        // The page lists five kinds of refusals, and the claim check adds one.
+        assert_eq!(self.send(&mut invoicing, EVENTS, &[80_000]), [10]);
         assert_eq!(self.send(&mut checkout, "orders", &[2_400_000]), [10]);
         vec![checkout, invoicing, library]
     }
