@@ -9,6 +9,7 @@
 mod access;
 mod alter;
 mod call_error;
+mod candidates;
 mod control_plane;
 mod credentials;
 mod describe;

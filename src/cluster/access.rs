@@ -1,7 +1,7 @@
 //! Reads what decides whether clients reach the right brokers with the right permissions, for `check --cluster`.
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::{DescribeAclsRequest, MetadataRequest};
+use kafka_protocol::messages::DescribeAclsRequest;
 
 use super::Cluster;
 use super::call_error::CallError;
@@ -33,10 +33,7 @@ impl Cluster {
     async fn id_at(&self, server: &HostPort) -> Option<String> {
         let deadline = deadline_in(OPEN_DEADLINE);
         let mut link = self.0.shared.open(server, deadline).await.ok()?;
-        let request = MetadataRequest::default()
-            .with_topics(Some(Vec::new()))
-            .with_allow_auto_topic_creation(false);
-        let metadata = link.metadata(&request, deadline).await.ok()?;
+        let metadata = link.brokers(deadline).await.ok()?;
         metadata.cluster_id().map(str::to_owned)
     }
 

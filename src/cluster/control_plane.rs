@@ -1,14 +1,14 @@
 //! Holds the state that the tasks of the control plane share: what is known, how it fares, and how to reach a broker.
 
-use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
 
 use super::call_error::CallError;
+use super::candidates::Ranking;
 use super::health::Health;
 use super::identity::ClusterIdentity;
 use super::link::Link;
@@ -16,8 +16,7 @@ use super::registry::{LookupKey, Registry, Word};
 use super::responses::Metadata;
 use super::status::{Condition, OwnNode};
 use crate::config::{Config, HostPort, Sasl};
-use crate::net::Connector;
-use crate::net::{deadline_in, race};
+use crate::net::{Connector, deadline_in};
 
 /// For a name's look-up, and for a look at one broker beside the work.
 const LOOKUP: Duration = Duration::from_secs(5);
@@ -30,8 +29,7 @@ pub(super) struct ControlPlane {
     pub(super) bootstrap_servers: Vec<HostPort>,
     pub(super) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(super) refresh_interval: Duration,
-    /// Where the last connection to any broker succeeded.
-    last_good: Mutex<Option<HostPort>>,
+    pub(super) ranking: Mutex<Ranking>,
     pub(super) identity: ClusterIdentity,
     /// Starts the next refresh early, on a new connection.
     pub(super) refresh_now: Notify,
@@ -53,7 +51,7 @@ impl ControlPlane {
                 config.cluster.admin_sasl.clone(),
             )),
             refresh_interval: config.cluster.refresh_interval,
-            last_good: Mutex::new(None),
+            ranking: Mutex::default(),
             identity: ClusterIdentity::default(),
             refresh_now: Notify::new(),
             health: Health::default(),
@@ -72,27 +70,20 @@ impl ControlPlane {
         Ok(link.following(&self.sasl))
     }
 
-    /// Opens a link to whichever of [`ControlPlane::candidates`] answers first. The error lists why each one failed.
+    /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata first. The error lists why each one
+    /// failed.
     pub(super) async fn open_any(&self, deadline: tokio::time::Instant) -> Result<Link, CallError> {
-        let open = async |to: HostPort| self.open(&to, deadline).await;
-        let link = race(self.candidates(), open)
-            .await
-            .map_err(CallError::of_all)?;
+        let link = if let [only] = self.candidates().as_slice() {
+            self.open(only, deadline).await?
+        } else {
+            let open = async |to: HostPort| {
+                let mut link = self.open(&to, deadline).await?;
+                link.brokers(deadline).await.map(|_| link)
+            };
+            self.find_serving(open).await.map_err(CallError::of_all)?
+        };
         self.condition.reached();
-        self.set_last_good(link.peer().clone());
         Ok(link)
-    }
-
-    /// Lists where a broker may be found: the last good address, the bootstrap servers in order, then every known broker.
-    pub(super) fn candidates(&self) -> Vec<HostPort> {
-        let mut seen = HashSet::new();
-        let last_good = self.lock_last_good().clone();
-        last_good
-            .into_iter()
-            .chain(self.bootstrap_servers.iter().cloned())
-            .chain(self.registry.addresses())
-            .filter(|to| seen.insert(to.clone()))
-            .collect()
     }
 
     /// Learns the cluster's id and its live brokers, which every Metadata response names.
@@ -125,10 +116,6 @@ impl ControlPlane {
         if self.shares_certificate && self.sasl.load().is_none() {
             self.set_serves_anonymous(true);
         }
-    }
-
-    pub(super) fn set_last_good(&self, address: HostPort) {
-        *self.lock_last_good() = Some(address);
     }
 
     /// The brokers whose advertised addresses lead to ourselves.
@@ -182,11 +169,5 @@ impl ControlPlane {
             None if self.registry.is_known(key) => Some(Word::Here),
             None => self.registry.absence(node_id, key),
         }
-    }
-
-    fn lock_last_good(&self) -> MutexGuard<'_, Option<HostPort>> {
-        self.last_good
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

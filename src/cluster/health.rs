@@ -1,12 +1,11 @@
 //! Checks that some broker can serve clients, by connecting the way a client's session does.
 //!
-//! A broker is usable if it answers ApiVersions and, once its id is known, clients have an address for it here. No login
-//! is needed.
+//! A broker is usable if it answers ApiVersions, offers Metadata and, once its id is known, clients have an address for it
+//! here. No login is needed.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::MetadataRequest;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -96,9 +95,11 @@ impl Cluster {
         self.0.shared.candidates()
     }
 
-    /// Records that this address answered a session, so that the next one tries it first.
-    pub(crate) fn note_good_address(&self, address: HostPort) {
-        self.0.shared.set_last_good(address);
+    /// Records that this address answered a session's ApiVersions, so that the next session tries it first. An early
+    /// health check tests whether it also serves Metadata.
+    pub(crate) fn note_good_address(&self, address: &HostPort) {
+        self.0.shared.prefer(address);
+        self.0.shared.health.check_now.notify_one();
     }
 
     /// Requests an early health check, because a session could not connect.
@@ -107,21 +108,29 @@ impl Cluster {
     }
 }
 
+/// Connects without a login, and checks that the server answers ApiVersions as a broker does.
+pub(super) async fn greet(connector: &Connector, to: HostPort) -> Result<Link, CallError> {
+    let link = Link::open(connector, &to, None, deadline_in(DEADLINE)).await?;
+    link.require_metadata()
+}
+
 impl ControlPlane {
     async fn check_health(&self, connector: &Connector) -> Result<(), Unusable> {
-        let greet =
-            async |to: HostPort| Link::open(connector, &to, None, deadline_in(DEADLINE)).await;
         let text = |errors| CallError::of_all(errors).to_string();
-        let mut link = race(self.candidates(), greet).await.map_err(|errors| {
+        // If the control plane has credentials, the listener is assumed to require them.
+        let found = if self.sasl.load().is_some() {
+            self.find_before_login(connector).await
+        } else {
+            self.find_anonymously(connector).await
+        };
+        let found = found.map_err(|errors| {
             // The brokers may come back with other listener settings.
             self.set_serves_anonymous(false);
             Unusable::Unreachable(text(errors))
         })?;
-        self.set_last_good(link.peer().clone());
-        self.check_anonymous_access(&mut link).await;
         match self.addressable_brokers()? {
-            Some(addresses) if !addresses.contains(link.peer()) => {
-                let answered = race(addresses, greet).await;
+            Some(addresses) if !addresses.contains(&found) => {
+                let answered = race(addresses, |to| greet(connector, to)).await;
                 answered
                     .map(drop)
                     .map_err(|errors| Unusable::NotAsAdvertised(text(errors)))
@@ -130,26 +139,45 @@ impl ControlPlane {
         }
     }
 
-    /// Learns whether the listener serves a connection that has not logged in. If the control plane has credentials,
-    /// the listener is assumed to require them.
-    async fn check_anonymous_access(&self, link: &mut Link) {
-        if self.sasl.load().is_some() {
-            return;
+    /// Finds a broker that answers ApiVersions. If it is not known to serve Metadata, the control plane logs in to rank
+    /// the candidates.
+    async fn find_before_login(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
+        let link = race(self.candidates(), |to| greet(connector, to)).await?;
+        let found = link.peer().clone();
+        self.prefer(&found);
+        if self.condition.is_up() && !self.is_confirmed(&found) {
+            // The next refresh reports a failure.
+            let _ = self.open_any(deadline_in(DEADLINE)).await;
         }
-        let request = MetadataRequest::default()
-            .with_topics(Some(Vec::new()))
-            .with_allow_auto_topic_creation(false);
-        match link.metadata(&request, deadline_in(RETRY_INTERVAL)).await {
-            Ok(metadata) => {
+        Ok(found)
+    }
+
+    /// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions.
+    async fn find_anonymously(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
+        let ask = async |to: HostPort| {
+            let deadline = deadline_in(DEADLINE);
+            let mut link = Link::open(connector, &to, None, deadline).await?;
+            link.brokers(deadline).await.map(|metadata| (to, metadata))
+        };
+        let errors = match self.find_serving(ask).await {
+            Ok((found, metadata)) => {
                 self.set_serves_anonymous(true);
                 self.learn_nodes(&metadata);
+                return Ok(found);
             }
-            Err(CallError::Closed { .. } | CallError::Io { .. }) => {
-                self.set_serves_anonymous(false)
-            }
-            // A slow or unusual answer says nothing about logins.
-            Err(_) => {}
+            Err(errors) => errors,
+        };
+        // A server that closes the connection may serve clients that log in. One that hangs serves nobody.
+        let closed = errors.iter().find_map(CallError::closed_at_metadata);
+        let mut failed = errors.iter().filter_map(CallError::failed_at_metadata);
+        let Some(found) = closed.or_else(|| failed.next()).cloned() else {
+            return Err(errors);
+        };
+        if closed.is_some() {
+            self.set_serves_anonymous(false);
         }
+        self.fall_back_to(&found);
+        Ok(found)
     }
 
     /// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list is known.

@@ -171,6 +171,20 @@ impl Link {
         }
     }
 
+    /// Sends a Metadata request without topics, which lists the brokers.
+    pub(super) async fn brokers(&mut self, deadline: Instant) -> Result<Metadata, CallError> {
+        let request = kafka_protocol::messages::MetadataRequest::default()
+            .with_topics(Some(Vec::new()))
+            .with_allow_auto_topic_creation(false);
+        self.metadata(&request, deadline).await
+    }
+
+    /// Fails if the server does not offer Metadata, as a KRaft controller does not.
+    pub(super) fn require_metadata(self) -> Result<Self, CallError> {
+        self.version(ApiKey::Metadata, responses::METADATA_VERSIONS)?;
+        Ok(self)
+    }
+
     /// Fetch of one partition, read in place: at most `most_bytes`. `deadline` as in [`Link::call`].
     pub(super) async fn fetch(
         &mut self,

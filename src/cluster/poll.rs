@@ -45,8 +45,10 @@ pub(super) async fn run(shared: Arc<ControlPlane>) {
             }
             Err(error) => {
                 shared.condition.failed(&error);
+                if let Some(failed) = link.take() {
+                    shared.demote(failed.peer());
+                }
                 shared.health.check_now.notify_one();
-                link = None;
                 let doubled = BACKOFF.0.saturating_mul(1 << failures.min(10));
                 failures = failures.saturating_add(1);
                 jittered(doubled.min(BACKOFF.1).min(shared.refresh_interval))
@@ -76,17 +78,23 @@ async fn refresh_even_by_a_new_link(
     pace: Pace,
 ) -> Result<(), CallError> {
     if let Some(kept) = link {
-        match refresh(shared, kept, pace).await {
+        match refresh(shared, kept, pace, false).await {
             Err(error) if error.may_be_stale() => {}
             result => return result,
         }
     }
     let deadline = deadline_in(CALL_DEADLINE);
     let link = link.insert(shared.open_any(deadline).await?);
-    refresh(shared, link, pace).await
+    refresh(shared, link, pace, true).await
 }
 
-async fn refresh(shared: &ControlPlane, link: &mut Link, pace: Pace) -> Result<(), CallError> {
+/// Reads all topics and their limits. `is_new`: the link was opened for this refresh.
+async fn refresh(
+    shared: &ControlPlane,
+    link: &mut Link,
+    pace: Pace,
+    is_new: bool,
+) -> Result<(), CallError> {
     let sent_at = Instant::now();
     let request = MetadataRequest::default()
         .with_topics(None)
@@ -94,6 +102,9 @@ async fn refresh(shared: &ControlPlane, link: &mut Link, pace: Pace) -> Result<(
     let deadline = deadline_in(CALL_DEADLINE);
     let metadata = link.metadata(&request, deadline).await?;
     shared.served();
+    if is_new {
+        shared.confirm(link.peer());
+    }
     shared.learn_nodes(&metadata);
     let own = shared.own_nodes(&metadata.nodes()).await;
     shared.condition.own_nodes(own);

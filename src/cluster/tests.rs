@@ -414,6 +414,21 @@ async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
 }
 
 #[tokio::test]
+async fn a_broker_that_fails_a_refresh_is_tried_last() {
+    let failing = Scripted::with_tricks(when(ApiKey::DescribeConfigs, || Reply::Close)).await;
+    let good = Scripted::start().await;
+    failing.put("orders", 1, None);
+    good.put("orders", 1, None);
+    let running = run(&scripted::config(&[
+        failing.address.clone(),
+        good.address.clone(),
+    ]));
+    running.until_up().await;
+    let candidates = running.cluster.bootstrap_candidates();
+    assert_eq!(candidates, [good.address.clone(), failing.address.clone()]);
+}
+
+#[tokio::test]
 async fn a_loop_is_over_when_a_broker_answers_and_not_when_a_connection_breaks() {
     let closing = Scripted::with_tricks(|_| Some(Reply::Close)).await;
     let answering = Scripted::start().await;

@@ -234,6 +234,11 @@ impl Kafka {
         self.addresses(0)
     }
 
+    /// All nodes' controller addresses.
+    pub fn controllers(&self) -> String {
+        self.addresses(1)
+    }
+
     /// All nodes' SASL addresses (no TLS).
     pub fn sasl_bootstrap(&self) -> String {
         assert!(self.options.sasl, "started without sasl");

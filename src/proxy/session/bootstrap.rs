@@ -16,7 +16,7 @@ use crate::net::{Stream, race};
 use crate::proxy::Shared;
 use crate::wire::api::{self, FrameHead};
 
-/// Candidates that one connection tries. The health check tries all, and puts the one that answers first.
+/// Candidates that one connection tries. The health check tries all, and puts one that serves Metadata first.
 const MAX_CANDIDATES: usize = 6;
 /// Time for a broker to answer ApiVersions.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -49,7 +49,7 @@ pub(super) async fn connect(
         Ok((to, connected)) => {
             if first.as_ref() != Some(&to) {
                 tracing::debug!(broker = %to, "a bootstrap connection failed over to another broker");
-                shared.cluster.note_good_address(to);
+                shared.cluster.note_good_address(&to);
             }
             return Ok(connected);
         }

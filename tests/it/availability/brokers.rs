@@ -9,7 +9,9 @@ use kafka_protocol::messages::{ApiKey, MetadataResponse, ResponseHeader};
 use kafka_protocol::protocol::Decodable as _;
 
 use super::PATIENCE;
+use crate::cluster_security::guarded;
 use crate::support::client::text;
+use crate::support::kafka::PLAIN_USER;
 use crate::support::scripted::{self, Broker, Cluster, Request, Step};
 use crate::support::{
     Connection, Inside, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, admin, batch, command,
@@ -96,6 +98,79 @@ fn a_client_gets_metadata_however_the_first_bootstrap_servers_fail() {
         bootstrap(sizegate.bootstrap()),
         bootstrap(kafka.bootstrap())
     );
+}
+
+/// Starts a server that answers nothing but ApiVersions while the returned flag is set.
+fn hanging_after_api_versions(hangs: bool) -> (Broker, Arc<AtomicBool>) {
+    let hangs = Arc::new(AtomicBool::new(hangs));
+    let flag = Arc::clone(&hangs);
+    let server = broker(move |request, _| {
+        (flag.load(SeqCst) && request.api_key != ApiKey::ApiVersions as i16)
+            .then(|| vec![Step::Deaf])
+    });
+    (server, hangs)
+}
+
+#[test]
+fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_broker() {
+    let (kafka, (silent, _)) = (guarded(), hanging_after_api_versions(true));
+    for first in [
+        silent.bootstrap(),
+        kafka.controllers(),
+        kafka.sasl_bootstrap(),
+    ] {
+        let sizegate = Sizegate::before(&format!("{first},{}", kafka.bootstrap())).start();
+        assert_eq!(
+            bootstrap(sizegate.bootstrap()),
+            bootstrap(kafka.bootstrap()),
+            "{first}"
+        );
+        eventually(PATIENCE, "the control plane is up", || {
+            (sizegate.metrics().sum("control_plane_up", &[]) == 1.0).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_sasl_listener() {
+    let (kafka, (silent, _)) = (guarded(), hanging_after_api_versions(true));
+    let (user, password) = PLAIN_USER;
+    let login =
+        format!("admin: {{sasl: {{mechanism: PLAIN, username: {user}, password: {password}}}}}");
+    let servers = [
+        silent.bootstrap(),
+        kafka.controllers(),
+        kafka.sasl_bootstrap(),
+    ]
+    .join(",");
+    let proxies = [login.as_str(), "admin: {refresh_interval: 1h}"]
+        .map(|admin| Sizegate::before(&servers).cluster(admin).start_unready());
+    for sizegate in proxies {
+        sizegate.wait_until_ready();
+        let mut connection = Connection::open(sizegate.bootstrap());
+        connection.sasl_plain(user, password);
+        assert_eq!(admin::metadata(&mut connection, &[]).brokers.len(), 1);
+    }
+}
+
+#[test]
+fn the_last_good_broker_is_demoted_when_it_stops_answering_metadata() {
+    let ((first, hangs), second) = (hanging_after_api_versions(false), Broker::sound(&TOPICS));
+    let sizegate = Sizegate::before(&format!("{},{}", first.bootstrap(), second.bootstrap()))
+        .cluster("admin: {refresh_interval: 1h}")
+        .start();
+    hangs.store(true, SeqCst);
+    eventually(PATIENCE, "clients are sent to the second broker", || {
+        Connection::open(sizegate.bootstrap()).api_versions("raw", "1");
+        second.received().pop()
+    });
+    assert_eq!(bootstrap(sizegate.bootstrap()), "scripted");
+}
+
+#[test]
+fn a_controller_is_not_a_usable_broker() {
+    let sizegate = Sizegate::before(&guarded().controllers()).start_unready();
+    becomes_unready(&sizegate, "does not speak Metadata");
 }
 
 #[test]
