@@ -36,6 +36,8 @@ pub(super) struct Health {
     last: Mutex<Option<Result<(), Unusable>>>,
     /// When a response to a client last named a broker.
     pub(super) broker_named_at: MomentCell,
+    /// When a check last passed after one that failed.
+    recovered_at: MomentCell,
     /// Starts the next check early.
     pub(super) check_now: Notify,
 }
@@ -88,6 +90,13 @@ impl Cluster {
         let result = last.unwrap_or(Err(Unusable::Unchecked));
         // The brokers may have become known since the last check.
         result.and_then(|()| shared.addressable_brokers()).err()
+    }
+
+    /// Returns whether the control plane's last failure dates from an outage that has ended since.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        let shared = &self.0.shared;
+        !shared.condition.is_reached()
+            && shared.health.recovered_at.get() > shared.condition.failed_at.get()
     }
 
     /// Lists the addresses for a bootstrap connection, best first.
@@ -201,6 +210,9 @@ impl ControlPlane {
     }
 
     fn record_health(&self, result: Result<(), Unusable>) {
+        if result.is_ok() && matches!(*self.health.lock(), Some(Err(_))) {
+            self.health.recovered_at.set(Instant::now());
+        }
         let before = self.health.lock().replace(result.clone());
         match (before, result) {
             (Some(Err(_)), Ok(())) => tracing::info!("a broker is usable again"),

@@ -78,6 +78,7 @@ impl fmt::Display for OwnNode {
 pub(super) struct Condition {
     is_reached: AtomicBool,
     refreshed_at: MomentCell,
+    pub(super) failed_at: MomentCell,
     said: Mutex<LastLogged>,
     /// The configured node ids; `None` when every node has an address for clients.
     node_ids: Option<HashSet<i32>>,
@@ -116,6 +117,7 @@ impl Condition {
         Self {
             is_reached: AtomicBool::new(false),
             refreshed_at: MomentCell::default(),
+            failed_at: MomentCell::default(),
             said: Mutex::default(),
             node_ids: match &config.listener.advertise {
                 Advertise::NodePorts { node_ids, .. } => Some(node_ids.iter().copied().collect()),
@@ -165,6 +167,7 @@ impl Condition {
 
     pub(super) fn failed(&self, error: &CallError) {
         self.is_reached.store(is_response(error), Relaxed);
+        self.failed_at.set(Instant::now());
         let text = error.to_string();
         let mut said = self.lock();
         let is_news = said

@@ -9,19 +9,29 @@ impl Shared {
     /// Checks that clients can be served: a broker is usable, and what was learned of the cluster is in force. A fault
     /// that all replicas share and that affects only some traffic, such as a store outage, does not count.
     pub(super) fn readiness(&self, is_draining: bool) -> Readiness {
-        let mut readiness = self.readiness_to_judge(is_draining);
-        // Otherwise the control plane has already reported that no broker is reached.
-        if self.cluster.is_reached() {
-            let unusable = self.cluster.unusable();
-            readiness
-                .why_not
-                .extend(unusable.map(|why| why.to_string()));
-        }
-        readiness
+        // The health check connects as sessions do. A failure of the control plane alone is only a note.
+        let unreachable = match self.cluster.unusable() {
+            Some(why) => Some(why.to_string()),
+            None if self.cluster.is_catching_up() => {
+                Some("the control plane is reconnecting".to_owned())
+            }
+            None => None,
+        };
+        self.readiness_given(unreachable, is_draining)
     }
 
     /// Checks that batches can be judged as the configuration says, which is enough for commands that serve no clients.
     pub(super) fn readiness_to_judge(&self, is_draining: bool) -> Readiness {
+        let status = self.cluster.status();
+        let unreachable = (!status.is_reached).then(|| match status.error {
+            Some(error) => format!("no broker is reached: {error}"),
+            None => "no broker is reached".to_owned(),
+        });
+        self.readiness_given(unreachable, is_draining)
+    }
+
+    /// Lists the reasons for not being ready. `unreachable`: why no broker can be used, if none can.
+    fn readiness_given(&self, unreachable: Option<String>, is_draining: bool) -> Readiness {
         let status = self.cluster.status();
         let mut why_not = Vec::new();
         if is_draining {
@@ -38,12 +48,8 @@ impl Shared {
         let are_families_due = status.refresh_age.is_some()
             && self.policy.load().looks_for_families()
             && !self.is_grouped.load(Ordering::Relaxed);
-        if !status.is_reached {
-            let error = status
-                .error
-                .map(|error| format!(": {error}"))
-                .unwrap_or_default();
-            why_not.push(format!("no broker is reached{error}"));
+        if let Some(why) = unreachable {
+            why_not.push(why);
         } else if !is_tried {
             why_not.push("topics and their limits are being read for the first time".to_owned());
         } else if are_families_due {

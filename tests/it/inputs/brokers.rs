@@ -131,6 +131,16 @@ fn the_control_planes_certificate_is_reloaded() {
         .start_unready();
     proxy.log_line(&["cluster.admin.tls.cert_file for the control plane"]);
     wait_for_control_plane(&proxy, false);
+
+    // Clients are served meanwhile, so the replica is ready.
+    proxy.wait_until_ready();
+    assert_has(&proxy.get("/readyz").1, "but limits are not learned now");
+    let part = Part::new(&kafka.topic("served", 1, &[]), batch_of_bytes(100).build());
+    assert_eq!(
+        Connection::open(proxy.bootstrap()).produce(8, -1, &[part])[0].code,
+        0
+    );
+
     install("client");
     wait_for_control_plane(&proxy, true);
 }
