@@ -25,6 +25,7 @@ pub use own::Own;
 pub(crate) use pipe::limit_pipes;
 pub use pipe::{Pipe, lend as lend_pipe};
 pub(crate) use race::race;
+pub(crate) use reasons::explained_with_key;
 pub use reasons::{Side, explained, tls_reason};
 pub use stream::Stream;
 pub use tls::TlsConfigError;

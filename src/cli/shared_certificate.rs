@@ -57,8 +57,9 @@ fn brokers_require_sasl(config: &Config) -> Option<bool> {
 fn text(config: &Config) -> String {
     format!(
         "SECURITY: anyone who can connect to {} acts with the permissions of the certificate in cluster.tls.cert_file, \
-         without authenticating. Require client certificates (listener.tls.client_ca_file), use a broker listener with \
-         SASL, or move the certificate to cluster.admin.tls. If this is intended, add the finding `{}` to `ignore`",
+         without authenticating. Require client certificates (listener.tls.client_ca_file) or use a broker listener with \
+         SASL. Move the certificate to cluster.admin.tls only if the brokers also accept connections without one \
+         (ssl.client.auth=requested). If this is intended, add the finding `{}` to `ignore`",
         config.listener.bind,
         FindingRule::ClientCertificateShared
     )

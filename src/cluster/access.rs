@@ -1,14 +1,17 @@
 //! Reads what decides whether clients reach the right brokers with the right permissions, for `check --cluster`.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeAclsRequest;
 
 use super::Cluster;
 use super::call_error::CallError;
+use super::health::greet;
 use super::survey::{CALL_DEADLINE, OPEN_DEADLINE};
 use crate::config::HostPort;
 use crate::findings::access::{AccessFacts, HostAcl};
-use crate::net::deadline_in;
+use crate::net::{Connector, deadline_in, race};
 
 /// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
 const ANY: i8 = 1;
@@ -27,7 +30,16 @@ impl Cluster {
         AccessFacts {
             cluster_ids: ids.into_iter().flatten().collect(),
             host_acls: acls.unwrap_or_default(),
+            client_connection_error: None,
         }
+    }
+
+    /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no broker answers.
+    pub(crate) async fn client_connection_error(&self, connector: Connector) -> Option<String> {
+        let shared = &self.0.shared;
+        let connector = connector.with_own(Arc::clone(shared.connector.own()));
+        let answered = race(shared.candidates(), |to| greet(&connector, to)).await;
+        Some(CallError::of_all(answered.err()?).to_string())
     }
 
     async fn id_at(&self, server: &HostPort) -> Option<String> {

@@ -49,6 +49,8 @@ const API_VERSIONS_VERSION: i16 = 3;
 pub struct Link {
     stream: Stream,
     peer: HostPort,
+    /// The configuration key of the certificate that was presented.
+    certificate_key: &'static str,
     /// The credentials for the next login.
     sasl: Arc<ArcSwapOption<Sasl>>,
     /// Whether the broker accepts the password without its byte order mark and line ends; see [`Link::open`].
@@ -106,6 +108,7 @@ impl Link {
         let mut link = Self {
             stream,
             peer: to.clone(),
+            certificate_key: connector.certificate_key(),
             sasl: Arc::new(ArcSwapOption::from_pointee(sasl.cloned())),
             trims_password,
             versions: Versions::new(),
@@ -346,7 +349,7 @@ impl Link {
         let io_error = |link: &Self, source| CallError::Io {
             peer: link.peer.clone(),
             api,
-            source: net::explained(source, net::Side::Broker),
+            source: net::explained_with_key(source, net::Side::Broker, link.certificate_key),
         };
         let sent = match self.stream.write_all(frame).await {
             Ok(()) => self.stream.flush().await,

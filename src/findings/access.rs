@@ -16,6 +16,8 @@ pub(crate) struct AccessFacts {
     pub cluster_ids: Vec<(HostPort, String)>,
     /// The ACLs that apply to one client address.
     pub host_acls: Vec<HostAcl>,
+    /// Why no broker answers with the TLS settings of clients' connections.
+    pub client_connection_error: Option<String>,
 }
 
 /// An ACL that applies to one client address.
@@ -32,6 +34,29 @@ pub(super) fn find(comparison: &Comparison<'_>, facts: &AccessFacts, found: &mut
     found.extend(clusters_differ(facts));
     found.extend(outside_node_ids(comparison));
     found.extend(host_acls(facts));
+    found.extend(clients_cannot_connect(facts));
+}
+
+fn clients_cannot_connect(facts: &AccessFacts) -> Option<Finding> {
+    let error = facts.client_connection_error.as_ref()?;
+    Some(Finding {
+        severity: Severity::Error,
+        rule: FindingRule::ClientsCannotConnect,
+        topics: Vec::new(),
+        values: Vec::new(),
+        why: format!(
+            "The brokers answer with the certificate in cluster.admin.tls, but not with the settings in cluster.tls, \
+             which clients' connections use. No client can be served: {error}"
+        ),
+        fix: "Set cluster.tls.cert_file and cluster.tls.key_file to a certificate that the brokers accept, or use a \
+              broker listener that does not require one (ssl.client.auth=requested)."
+            .to_owned(),
+        also: Some(
+            "Clients act with the permissions of that certificate, so authenticate them with \
+             listener.tls.client_ca_file or SASL."
+                .to_owned(),
+        ),
+    })
 }
 
 fn clusters_differ(facts: &AccessFacts) -> Option<Finding> {

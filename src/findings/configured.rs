@@ -40,7 +40,8 @@ fn shared_certificate(config: &Config, found: &mut Vec<Finding>) {
         fix: "Require client certificates with listener.tls.client_ca_file, use a broker listener with SASL, or bind \
               listener.bind to a loopback address"
             .to_owned(),
-        also: Some("If only the control plane needs the certificate, move it to cluster.admin.tls".to_owned()),
+        also: Some("If the brokers also accept connections without a certificate (ssl.client.auth=requested), you can \
+                    move it to cluster.admin.tls. With ssl.client.auth=required, that locks out every client".to_owned()),
     });
 }
 

@@ -17,7 +17,7 @@ use super::deadline::{deadline_in, share};
 use super::keepalive;
 use super::own::Own;
 use super::read_ahead::ReadAhead;
-use super::reasons::{Side, explained, tls_reason};
+use super::reasons::{Side, explained_with_key, tls_reason};
 use super::stream::Stream;
 use super::tls::{self, TlsConfigError};
 use crate::config::{ClientTls, Cluster, HostPort, ServerTls};
@@ -35,6 +35,8 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Connector {
     tls: Option<Arc<ArcSwap<ClientSide>>>,
     own: Arc<Own>,
+    /// The configuration key of the certificate that it presents, for error messages.
+    certificate_key: &'static str,
 }
 
 #[derive(Clone)]
@@ -54,12 +56,26 @@ impl Connector {
         Ok(Self {
             tls,
             own: Own::new(None),
+            certificate_key: Side::Broker.our_certificate(),
         })
     }
 
     /// With what must not be connected to.
     pub fn with_own(self, own: Arc<Own>) -> Self {
         Self { own, ..self }
+    }
+
+    /// Makes errors name this configuration key for the certificate.
+    pub(super) fn with_certificate_key(self, certificate_key: &'static str) -> Self {
+        Self {
+            certificate_key,
+            ..self
+        }
+    }
+
+    /// Returns the configuration key of the certificate that it presents.
+    pub(crate) const fn certificate_key(&self) -> &'static str {
+        self.certificate_key
     }
 
     /// What is this process's own.
@@ -102,7 +118,11 @@ impl Connector {
         };
         match timeout_at(deadline, tls.connector.connect(name, ReadAhead::new(tcp))).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream), mark)),
-            Ok(Err(error)) => Err(with_context(to, "TLS", refused_by_broker(error))),
+            Ok(Err(error)) => Err(with_context(
+                to,
+                "TLS",
+                refused_by_broker(error, self.certificate_key),
+            )),
             Err(_) => Err(with_context(to, "TLS", timed_out())),
         }
     }
@@ -119,8 +139,8 @@ impl ClientSide {
 }
 
 /// A plaintext listener of Kafka takes a TLS hello for a request of 369 MB, and closes.
-fn refused_by_broker(error: io::Error) -> io::Error {
-    let error = explained(error, Side::Broker);
+fn refused_by_broker(error: io::Error, certificate_key: &str) -> io::Error {
+    let error = explained_with_key(error, Side::Broker, certificate_key);
     let kind = error.kind();
     match kind {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(

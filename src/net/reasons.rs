@@ -25,12 +25,10 @@ impl Side {
     }
 
     /// Our own certificate towards this peer.
-    const fn our_certificate(self) -> &'static str {
+    pub(super) const fn our_certificate(self) -> &'static str {
         match self {
             Self::Client => "listener.tls.cert_file",
-            Self::Broker => {
-                "cluster.tls.cert_file, or cluster.admin.tls.cert_file for the control plane"
-            }
+            Self::Broker => "cluster.tls.cert_file",
         }
     }
 
@@ -45,23 +43,32 @@ impl Side {
 
 /// The reason in an error of a TLS stream or handshake; `None` where TLS is not to blame.
 pub fn tls_reason(error: &io::Error, peer: Side) -> Option<String> {
+    reason(error, peer, peer.our_certificate())
+}
+
+fn reason(error: &io::Error, peer: Side, ours: &str) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    Some(format!("{} ({error})", in_words(error, peer)))
+    Some(format!("{} ({error})", in_words(error, peer, ours)))
 }
 
 /// The same error, with the reason in words where TLS is to blame. In TLS 1.3 a peer's refusal of our certificate comes
 /// with the first read, after the handshake.
 pub fn explained(error: io::Error, peer: Side) -> io::Error {
-    match tls_reason(&error, peer) {
+    explained_with_key(error, peer, peer.our_certificate())
+}
+
+/// Explains an error as [`explained`] does, on a connection whose certificate is configured by the key `ours`.
+pub(crate) fn explained_with_key(error: io::Error, peer: Side, ours: &str) -> io::Error {
+    match reason(&error, peer, ours) {
         Some(reason) => io::Error::new(error.kind(), reason),
         None => error,
     }
 }
 
-fn in_words(error: &Error, peer: Side) -> String {
+fn in_words(error: &Error, peer: Side, ours: &str) -> String {
     let who = peer.name();
     match error {
-        Error::AlertReceived(alert) => alert_in_words(*alert, peer),
+        Error::AlertReceived(alert) => alert_in_words(*alert, peer, ours),
         Error::InvalidCertificate(why) => certificate_in_words(why, peer),
         Error::NoCertificatesPresented => format!(
             "{who} brings no certificate, and {} asks for one",
@@ -76,8 +83,8 @@ fn in_words(error: &Error, peer: Side) -> String {
 }
 
 /// What the peer says of us (RFC 8446, section 6.2). Java says `certificate_unknown` for nearly everything.
-fn alert_in_words(alert: AlertDescription, peer: Side) -> String {
-    let (who, ours) = (peer.name(), peer.our_certificate());
+fn alert_in_words(alert: AlertDescription, peer: Side, ours: &str) -> String {
+    let who = peer.name();
     match alert {
         AlertDescription::CertificateExpired => {
             format!("{who} says that our certificate has expired: {ours}")
@@ -227,8 +234,7 @@ mod tests {
             (
                 Error::AlertReceived(AlertDescription::BadCertificate),
                 Side::Broker,
-                "the broker asks for a certificate that it trusts: cluster.tls.cert_file, or \
-                 cluster.admin.tls.cert_file for the control plane (",
+                "the broker asks for a certificate that it trusts: cluster.tls.cert_file (",
             ),
             (
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),

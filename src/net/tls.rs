@@ -104,7 +104,11 @@ impl Connector {
     /// the certificate of `cluster.admin.tls` if there is one, so it must never carry a client's traffic.
     pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
         check_control_plane_identity(config)?;
-        Self::new(&config.control_plane())
+        let connector = Self::new(&config.control_plane())?;
+        Ok(match config.control_plane_tls {
+            Some(_) => connector.with_certificate_key("cluster.admin.tls.cert_file"),
+            None => connector,
+        })
     }
 
     /// Reads the files of a connector made by [`Connector::for_control_plane`] again.

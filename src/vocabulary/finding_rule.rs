@@ -71,5 +71,7 @@ labelled! {
         ClientCertificateShared = "client_certificate_shared",
         /// One of a rule's patterns matches no topic, although another does.
         PatternMatchesNoTopic = "pattern_matches_no_topic",
+        /// The brokers accept the control plane's connections, but not those made for clients.
+        ClientsCannotConnect = "clients_cannot_connect",
     }
 }

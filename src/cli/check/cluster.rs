@@ -15,6 +15,7 @@ use crate::findings::{
     Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, Unseen, Value,
     acknowledge, find_with_access,
 };
+use crate::net::Connector;
 use crate::text::{counted, grouped};
 
 /// Topics of one finding that are named; the rest are counted.
@@ -27,7 +28,13 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         let survey = cluster.survey(Wanted::All(&names), commands).await;
         let facts = survey.map_err(|error| error.to_string())?;
         let comparison = Comparison::new(config, &facts)?;
-        let mut findings = find_with_access(&comparison, &cluster.survey_access().await);
+        let mut access = cluster.survey_access().await;
+        // Otherwise the survey has already connected as clients do.
+        if config.control_plane_tls.is_some() {
+            let connector = Connector::new(&config.cluster).map_err(|error| error.to_string())?;
+            access.client_connection_error = cluster.client_connection_error(connector).await;
+        }
+        let mut findings = find_with_access(&comparison, &access);
         let tickets = audit(&comparison, cluster).await;
         findings.extend(tickets.findings);
         findings.sort_by_key(|finding| (finding.severity, finding.rule));

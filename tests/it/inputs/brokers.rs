@@ -88,6 +88,11 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
     wait_for_control_plane(&proxy, true);
     assert!(produce(&proxy).is_err());
     assert_eq!(kafka.latest_offset(&topic.name, 0), 0);
+    let body = eventually(PATIENCE, "not ready", || {
+        let (status, body) = proxy.get("/readyz");
+        (status == 503 && body.contains("cluster.tls.cert_file")).then_some(body)
+    });
+    assert!(!body.contains("cluster.admin.tls"), "{body}");
 
     let yaml = |rest: &str| {
         format!(
@@ -111,6 +116,27 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
 }
 
 #[test]
+fn check_finds_that_only_the_control_plane_can_connect_and_its_fix_helps() {
+    let (kafka, folder) = (broker(), Folder::new());
+    let (ca, identity) = (ca(kafka), identity(kafka, "client"));
+    let finding = |tls: &str| {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}'], tls: {{{tls}}}, admin: {{tls: {{{identity}}}}}}}",
+            kafka.tls_bootstrap()
+        );
+        let found = check_cluster(&folder, &yaml).json();
+        let mut findings = found["findings"].as_array().unwrap().iter();
+        findings
+            .find(|finding| finding["rule"] == "clients_cannot_connect")
+            .cloned()
+    };
+    let found = finding(&ca).unwrap();
+    assert_eq!(found["severity"], "error");
+    assert_has(&found["fix"].to_string(), "Set cluster.tls.cert_file");
+    assert_eq!(finding(&format!("{ca}, {identity}")), None);
+}
+
+#[test]
 fn the_control_planes_certificate_is_reloaded() {
     let (kafka, folder) = (broker(), Folder::new());
     let install = |leaf: &str| {
@@ -129,7 +155,8 @@ fn the_control_planes_certificate_is_reloaded() {
             "admin: {{tls: {{cert_file: {own}, key_file: {own}}}}}"
         ))
         .start_unready();
-    proxy.log_line(&["cluster.admin.tls.cert_file for the control plane"]);
+    let line = proxy.log_line(&["control plane is down", "cluster.admin.tls.cert_file"]);
+    assert!(!line.contains("cluster.tls.cert_file"), "{line}");
     wait_for_control_plane(&proxy, false);
 
     // Clients are served meanwhile, so the replica is ready.
