@@ -8,6 +8,7 @@
 
 mod access;
 mod alter;
+mod anonymous;
 mod call_error;
 mod candidates;
 mod control_plane;
@@ -201,11 +202,6 @@ impl Cluster {
     /// A broker answered the last time one was asked.
     pub fn is_reached(&self) -> bool {
         self.0.shared.condition.is_reached()
-    }
-
-    /// Returns whether the brokers' listener is known to serve connections that have not logged in. One atomic load.
-    pub(crate) fn serves_anonymous(&self) -> bool {
-        self.0.shared.serves_anonymous()
     }
 
     /// How the control plane fares.

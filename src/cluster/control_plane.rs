@@ -1,6 +1,5 @@
 //! Holds the state that the tasks of the control plane share: what is known, how it fares, and how to reach a broker.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -36,8 +35,8 @@ pub(super) struct ControlPlane {
     pub(super) health: Health,
     /// The control plane presents the same TLS identity as the sessions.
     shares_certificate: bool,
-    /// A connection like a session's was served without a login.
-    serves_anonymous: AtomicBool,
+    /// The broker that last served a new connection like a session's without a login.
+    pub(super) anonymous_broker: ArcSwapOption<HostPort>,
 }
 
 impl ControlPlane {
@@ -56,7 +55,7 @@ impl ControlPlane {
             refresh_now: Notify::new(),
             health: Health::default(),
             shares_certificate: config.control_plane_tls.is_none(),
-            serves_anonymous: AtomicBool::new(false),
+            anonymous_broker: ArcSwapOption::empty(),
         }
     }
 
@@ -102,19 +101,12 @@ impl ControlPlane {
         self.health.check_now.notify_one();
     }
 
-    pub(super) fn serves_anonymous(&self) -> bool {
-        self.serves_anonymous.load(Relaxed)
-    }
-
-    pub(super) fn set_serves_anonymous(&self, serves: bool) {
-        self.serves_anonymous.store(serves, Relaxed);
-    }
-
-    /// Records that the control plane was served. Without credentials of its own, any client would have been.
-    pub(super) fn served(&self) {
-        self.condition.reached();
+    /// Records that a new connection of the control plane was served. Without credentials of its own, any client would
+    /// have been.
+    pub(super) fn served(&self, address: &HostPort, metadata: &Metadata) {
+        self.confirm(address);
         if self.shares_certificate && self.sasl.load().is_none() {
-            self.set_serves_anonymous(true);
+            self.served_anonymously(address, metadata);
         }
     }
 

@@ -132,11 +132,9 @@ impl ControlPlane {
         } else {
             self.find_anonymously(connector).await
         };
-        let found = found.map_err(|errors| {
-            // The brokers may come back with other listener settings.
-            self.set_serves_anonymous(false);
-            Unusable::Unreachable(text(errors))
-        })?;
+        // Only a broker that is still being tested stays trusted.
+        self.forget_anonymous(|trusted| found.as_ref().ok() != Some(trusted));
+        let found = found.map_err(|errors| Unusable::Unreachable(text(errors)))?;
         match self.addressable_brokers()? {
             Some(addresses) if !addresses.contains(&found) => {
                 let answered = race(addresses, |to| greet(connector, to)).await;
@@ -165,12 +163,21 @@ impl ControlPlane {
     async fn find_anonymously(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
         let ask = async |to: HostPort| {
             let deadline = deadline_in(DEADLINE);
-            let mut link = Link::open(connector, &to, None, deadline).await?;
-            link.brokers(deadline).await.map(|metadata| (to, metadata))
+            let asked = async {
+                let mut link = Link::open(connector, &to, None, deadline).await?;
+                link.brokers(deadline).await
+            };
+            let metadata = asked.await.inspect_err(|error| {
+                // A slow or unusual answer says nothing about logins.
+                if error.failed_at_metadata().is_none() {
+                    self.forget_anonymous(|trusted| *trusted == to);
+                }
+            })?;
+            Ok((to, metadata))
         };
         let errors = match self.find_serving(ask).await {
             Ok((found, metadata)) => {
-                self.set_serves_anonymous(true);
+                self.served_anonymously(&found, &metadata);
                 self.learn_nodes(&metadata);
                 return Ok(found);
             }
@@ -182,9 +189,6 @@ impl ControlPlane {
         let Some(found) = closed.or_else(|| failed.next()).cloned() else {
             return Err(errors);
         };
-        if closed.is_some() {
-            self.set_serves_anonymous(false);
-        }
         self.fall_back_to(&found);
         Ok(found)
     }

@@ -101,9 +101,9 @@ async fn refresh(
         .with_allow_auto_topic_creation(false);
     let deadline = deadline_in(CALL_DEADLINE);
     let metadata = link.metadata(&request, deadline).await?;
-    shared.served();
+    shared.condition.reached();
     if is_new {
-        shared.confirm(link.peer());
+        shared.served(link.peer(), &metadata);
     }
     shared.learn_nodes(&metadata);
     let own = shared.own_nodes(&metadata.nodes()).await;

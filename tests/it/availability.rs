@@ -1,6 +1,6 @@
 //! sizegate keeps serving under faults, and `/readyz` reports whether it can.
 
-mod brokers;
+pub(crate) mod brokers;
 mod connections;
 
 use std::time::Duration;

@@ -46,10 +46,11 @@ pub(super) async fn connect(
     let first = candidates.first().cloned();
     let attempts = race(candidates, |to| attempt(shared, to, greeting.as_ref()));
     let abandoned = match attempts.await {
-        Ok((to, connected)) => {
-            if first.as_ref() != Some(&to) {
+        Ok(connected) => {
+            let to = &connected.address;
+            if first.as_ref() != Some(to) {
                 tracing::debug!(broker = %to, "a bootstrap connection failed over to another broker");
-                shared.cluster.note_good_address(&to);
+                shared.cluster.note_good_address(to);
             }
             return Ok(connected);
         }
@@ -73,14 +74,14 @@ async fn attempt(
     shared: &Shared,
     to: HostPort,
     greeting: Option<&(FrameHead, Bytes)>,
-) -> Result<(HostPort, Connected), Abandoned> {
+) -> Result<Connected, Abandoned> {
     let mut stream = shared
         .connector
         .connect(&to)
         .await
         .map_err(Abandoned::NoConnection)?;
     let Some((head, frame)) = greeting else {
-        return Ok((to, Connected::unused(stream)));
+        return Ok(Connected::unused(stream, to));
     };
     let mut received = BytesMut::new();
     let exchange =
@@ -95,11 +96,12 @@ async fn attempt(
     let is_answer = api::begins_response(&received, head.correlation_id);
     let connected = Connected {
         stream,
+        address: to,
         sent_bytes: frame.len(),
         received: received.freeze(),
     };
     if is_answer {
-        Ok((to, connected))
+        Ok(connected)
     } else {
         Err(Abandoned::NoAnswer(connected))
     }

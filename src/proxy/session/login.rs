@@ -1,6 +1,6 @@
 //! Keeps sizegate from acting or answering for a client before the broker has accepted that client's connection.
 //!
-//! The broker's acceptance is known in one of three ways: its listener serves anonymous connections, it confirmed a
+//! The broker's acceptance is known in one of three ways: this broker serves anonymous connections, it confirmed a
 //! PLAIN or SCRAM login, or it answered a probe on this very connection. A broker that requires a login closes the
 //! connection instead of answering the probe, as it would have for the client's own request.
 //!
@@ -20,7 +20,7 @@ pub(super) enum Login {
     Unknown,
     /// A probe is in flight.
     Probing,
-    /// The listener requires no login.
+    /// The broker requires no login.
     NotRequired,
     /// The broker serves this connection.
     Accepted,
@@ -49,7 +49,7 @@ impl Session {
     pub(super) fn settle_login(&mut self) -> bool {
         self.login = if self.who.principal.is_some() {
             Login::Accepted
-        } else if self.shared.cluster.serves_anonymous() {
+        } else if self.upstream.serves_anonymous(&self.shared.cluster) {
             Login::NotRequired
         } else {
             // It follows any pipelined SASL requests, so the broker answers it according to their outcome.

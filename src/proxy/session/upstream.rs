@@ -13,6 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Close, Session, bootstrap, runs};
+use crate::cluster::Cluster;
+use crate::config::HostPort;
 use crate::net::Stream;
 use crate::proxy::Shared;
 use crate::proxy::advertised::Route;
@@ -25,6 +27,8 @@ const CONNECT: Duration = Duration::from_secs(15);
 pub(super) struct Upstream {
     route: Route,
     connection: Connection,
+    /// Where the connection leads, once it is open.
+    address: Option<HostPort>,
 }
 
 enum Connection {
@@ -37,6 +41,7 @@ enum Connection {
 /// A new connection to a broker, and what was exchanged while choosing it.
 pub(super) struct Connected {
     pub stream: Stream,
+    pub address: HostPort,
     /// Bytes of the queued requests that are already sent.
     pub sent_bytes: usize,
     /// The first bytes of the response.
@@ -45,9 +50,10 @@ pub(super) struct Connected {
 
 impl Connected {
     /// Wraps a connection on which nothing was exchanged.
-    pub(super) const fn unused(stream: Stream) -> Self {
+    pub(super) const fn unused(stream: Stream, address: HostPort) -> Self {
         Self {
             stream,
+            address,
             sent_bytes: 0,
             received: Bytes::new(),
         }
@@ -60,12 +66,27 @@ impl Upstream {
         Self {
             route,
             connection: Connection::Unneeded,
+            address: None,
         }
     }
 
     /// The broker's id, where it is known to be a particular one.
     pub(super) const fn node_id(&self) -> Option<i32> {
         self.route.node_id()
+    }
+
+    /// Returns whether every broker that this connection may lead to is known to require no login.
+    pub(super) fn serves_anonymous(&self, cluster: &Cluster) -> bool {
+        let is_open = |address: &HostPort| cluster.serves_anonymous(address);
+        match (&self.address, self.route) {
+            (Some(address), _) => is_open(address),
+            (None, Route::Node(node_id)) => {
+                cluster.node_address(node_id).as_ref().is_some_and(is_open)
+            }
+            (None, Route::Bootstrap) => {
+                matches!(cluster.bootstrap_candidates().as_slice(), [only] if is_open(only))
+            }
+        }
     }
 
     /// The connection, once it is open.
@@ -105,6 +126,7 @@ impl Session {
         {
             let connected = connected.map_err(Close::Unreachable)?;
             self.upstream.connection = Connection::Open(connected.stream);
+            self.upstream.address = Some(connected.address);
             self.to_upstream.advance(connected.sent_bytes);
             self.receive(connected.received)
                 .map_err(Close::MalformedResponse)?;
@@ -122,9 +144,7 @@ async fn connect(
     let connecting = async {
         match route {
             Route::Bootstrap => bootstrap::connect(&shared, greeting).await,
-            Route::Node(node_id) => connect_to_node(&shared, node_id)
-                .await
-                .map(Connected::unused),
+            Route::Node(node_id) => connect_to_node(&shared, node_id).await,
         }
     };
     tokio::time::timeout(CONNECT, connecting)
@@ -133,7 +153,7 @@ async fn connect(
         .inspect_err(|_| shared.cluster.note_connect_failure())
 }
 
-async fn connect_to_node(shared: &Shared, node_id: i32) -> io::Result<Stream> {
+async fn connect_to_node(shared: &Shared, node_id: i32) -> io::Result<Connected> {
     let address = match shared.cluster.node_address(node_id) {
         Some(address) => Some(address),
         None => shared.cluster.find_node(node_id).await,
@@ -144,5 +164,6 @@ async fn connect_to_node(shared: &Shared, node_id: i32) -> io::Result<Stream> {
             format!("the cluster has no broker {node_id}"),
         )
     })?;
-    shared.connector.connect(&address).await
+    let stream = shared.connector.connect(&address).await?;
+    Ok(Connected::unused(stream, address))
 }

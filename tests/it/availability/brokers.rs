@@ -38,7 +38,9 @@ fn hanging() -> (Broker, Arc<AtomicBool>) {
 }
 
 /// Starts a broker whose Metadata responses are edited.
-fn with_metadata(edit: impl Fn(&mut MetadataResponse) + Clone + Send + Sync + 'static) -> Broker {
+pub(crate) fn with_metadata(
+    edit: impl Fn(&mut MetadataResponse) + Clone + Send + Sync + 'static,
+) -> Broker {
     broker(move |request, cluster| {
         (request.api_key == ApiKey::Metadata as i16).then(|| {
             let mut body =

@@ -466,3 +466,40 @@ fn a_listener_without_logins_gets_no_additional_request() {
         .collect();
     assert_eq!(positions, [0, 1, 2]);
 }
+
+#[test]
+fn a_broker_without_logins_does_not_vouch_for_one_that_requires_them() {
+    let (kafka, store) = (secured(), Store::folder());
+    let limited = kafka.topic("limited", 1, &[]);
+    // A rolling change to SASL: broker 1 still serves anyone, and lists the real SASL listener as broker 2.
+    let sasl: std::net::SocketAddr = kafka.sasl_bootstrap().parse().unwrap();
+    let open = crate::availability::brokers::with_metadata(move |response| {
+        let second = response.brokers[0].clone().with_node_id(BrokerId(2));
+        response.brokers.push(second.with_port(sasl.port().into()));
+    });
+    let orders = open.topic("orders");
+    let yaml = format!(
+        "{}limits: {{record_bytes: 1KiB}}\nrules:\n{}",
+        claim_check(&store),
+        offloading(&orders)
+    );
+    let sizegate = Sizegate::before(&open.bootstrap()).yaml(&yaml).start();
+    for topic in [&orders, &limited] {
+        let request = produce("before a login", 9, large(topic, 1));
+        assert_eq!(
+            (request.send)(&mut Connection::open(sizegate.node(2))),
+            CLOSED
+        );
+        let mut greeted = Connection::open(sizegate.node(2));
+        greeted.api_versions("raw", "1");
+        assert_eq!((request.send)(&mut greeted), CLOSED);
+    }
+    assert_eq!(objects(&store, &orders), [""; 0]);
+
+    let request = produce("no login required", 9, large(&orders, 1));
+    assert_eq!(
+        (request.send)(&mut Connection::open(sizegate.node(1))),
+        Ok(0)
+    );
+    assert_eq!(objects(&store, &orders).len(), 1);
+}
