@@ -235,6 +235,20 @@ fn readiness_needs_a_broker_that_clients_can_be_sent_to() {
 }
 
 #[test]
+fn without_credentials_readiness_follows_the_broker_list_that_clients_received_until_it_expires() {
+    let sizegate = Sizegate::before(&guarded().sasl_bootstrap())
+        .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "5")
+        .start();
+    let mut connection = Connection::open(sizegate.bootstrap());
+    connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
+    admin::metadata(&mut connection, &[]);
+    becomes_unready(&sizegate, "broker ids [1] are all outside");
+    eventually(2 * PATIENCE, "the broker list expires", || {
+        (sizegate.get("/readyz").0 == 200).then_some(())
+    });
+}
+
+#[test]
 fn a_store_outage_shows_in_the_body_of_readyz_and_does_not_fail_it() {
     let (broker, folder) = (Broker::sound(&TOPICS), tempfile::tempdir().unwrap());
     let store = folder.path().join("store");
