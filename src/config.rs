@@ -52,7 +52,9 @@ pub(crate) use ignore::ignore;
 pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
 pub use mistakes::{ConfigErrors, Mistake};
 pub use own::OwnAddresses;
-pub(crate) use pem::{read_certificates, read_private_key, starts_with_byte_order_mark};
+pub(crate) use pem::{
+    follows_byte_order_mark, read_certificates, read_private_key, starts_with_byte_order_mark,
+};
 pub use raw::{KnownKey, Takes, key_table, known_keys};
 pub(crate) use redact::shown_path;
 pub use reload::{Reload, reload};

@@ -13,8 +13,8 @@ use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
 use super::Connector;
 use super::reasons::unusable_certificate;
 use crate::config::{
-    ClientTls, Config, Identity, ServerTls, read_certificates, read_private_key, shown_path,
-    starts_with_byte_order_mark,
+    ClientTls, Config, Identity, ServerTls, follows_byte_order_mark, read_certificates,
+    read_private_key, shown_path, starts_with_byte_order_mark,
 };
 
 /// Where systems keep the CAs they trust: Debian and Alpine, Fedora and RHEL, SUSE, macOS and the BSDs.
@@ -215,7 +215,11 @@ fn platform_roots() -> Result<RootCertStore, TlsConfigError> {
 fn roots(key: &'static str, path: &Path) -> Result<RootCertStore, TlsConfigError> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(key, path)? {
-        store.add(certificate).map_err(rustls_error(key))?;
+        match store.add(certificate.clone()) {
+            // Version 0.1 skipped a certificate behind a byte order mark, so such a file is in use and must keep loading.
+            Err(_) if follows_byte_order_mark(path, &certificate) => {}
+            added => added.map_err(rustls_error(key))?,
+        }
     }
     Ok(store)
 }

@@ -130,6 +130,33 @@ fn byte_order_marks_in_pem_files_are_ignored() {
 }
 
 #[test]
+fn an_unusable_ca_behind_a_byte_order_mark_is_skipped_if_the_file_has_a_good_one() {
+    let folder = with_certificates();
+    let good = std::fs::read_to_string(folder.path("ca.pem")).unwrap();
+    let yaml = "cluster: {bootstrap_servers: ['127.0.0.1:1'], tls: {ca_file: cas.pem}}\n\
+                listener: {tls: {cert_file: server.pem, key_file: server.key, client_ca_file: cas.pem}}";
+    // Not a certificate, and not base64.
+    for body in ["AAAA", "!!!!"] {
+        let bad = format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+        for text in [
+            format!("\u{feff}{bad}{good}"),
+            format!("{good}\u{feff}{bad}"),
+        ] {
+            folder.write("cas.pem", text);
+            folder.accepted(yaml);
+        }
+        for text in [
+            format!("{bad}{good}"),
+            format!("\u{feff}{bad}"),
+            format!("\u{feff}{good}{bad}"),
+        ] {
+            folder.write("cas.pem", text);
+            assert_has(&folder.rejected(yaml), "cluster.tls.ca_file");
+        }
+    }
+}
+
+#[test]
 fn an_expired_certificate_is_reported_by_check_and_at_start() {
     let folder = Folder::new();
     let certs = Certs::make(&folder.0);
