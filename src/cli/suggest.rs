@@ -91,20 +91,21 @@ fn suggested(args: &SuggestArgs) -> Result<String, String> {
     let token = args.token_file.as_deref().map(AdminToken::read).transpose();
     let token = token.map_err(|error| format!("--token-file: {error}"))?;
     let text = source::read(&args.from, token.as_ref().map(|token| &token.secret))?;
-    let mut topics = exposition::read(&text).map_err(|error| format!("{}: {error}", args.from))?;
+    let mut topics = exposition::read(&text)
+        .map_err(|error| format!("{}: {error}", source::shown(&args.from)))?;
     // What is counted there is of many topics.
     let has_other = topics.remove(OTHER).is_some();
     if let Some(missing) = args.topic.iter().find(|name| !topics.contains_key(*name)) {
         return Err(format!(
             "{}: nothing was measured of topic `{missing}`",
-            args.from
+            source::shown(&args.from)
         ));
     }
     topics.retain(|name, _| args.topic.is_empty() || args.topic.contains(name));
     if topics.is_empty() {
         return Err(format!(
             "{}: no topic has a size measured. Is it the admin address of a sizegate that clients produce through?",
-            args.from
+            source::shown(&args.from)
         ));
     }
     let found = found(args, topics, has_other);

@@ -173,7 +173,10 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         };
         let mut keys: Vec<(&String, &Value)> = section.iter().collect();
         keys.sort_by_key(|(key, _)| *key);
-        let has_secret = fields.iter().any(|field| is_secret_key(field));
+        // People also write the secret itself where only its file is accepted, as in `token` for `token_file`.
+        let has_secret = fields
+            .iter()
+            .any(|field| is_secret_key(field.trim_end_matches("_file")));
         let mut entries = Vec::new();
         for (key, value) in keys {
             let path = below(&self.path, key);

@@ -43,7 +43,7 @@ pub(super) fn may_be_secret(path: &Path) -> bool {
 /// Tells whether the value at a dotted path is a secret, or is inside of one.
 pub(super) fn is_secret_key(path: &str) -> bool {
     path.split(['.', '['])
-        .any(|key| matches!(key, "password" | "secret" | "store_options"))
+        .any(|key| matches!(key, "password" | "secret" | "store_options" | "token"))
 }
 
 /// Tells whether an unknown key next to a secret may be a piece of that secret. YAML makes such keys of

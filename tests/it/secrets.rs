@@ -263,6 +263,53 @@ fn credentials_in_addresses_are_never_printed() {
     }
 }
 
+#[test]
+fn a_secret_without_a_space_after_its_colon_is_never_printed() {
+    let secrets = Secrets::new();
+    let password = &secrets.password;
+    let mut inputs = secret_inputs();
+    inputs.push((
+        format!("cluster: {{{SERVERS}}}\nadmin: {{SLOT}}"),
+        "token",
+        "token_file",
+    ));
+    for (template, key, file_key) in inputs {
+        for key in [key, file_key] {
+            let yaml = template.replace("SLOT", &format!("{key}:{password}"));
+            assert!(secrets.check(yaml.as_bytes(), &[]), "{yaml}");
+        }
+    }
+}
+
+#[test]
+fn suggest_rejects_a_token_in_the_address_without_printing_it() {
+    let secrets = Secrets::new();
+    let token = secrets.password.replace('/', "");
+    let (start, end) = token.split_at(token.len() / 2);
+    for (before_host, expected) in [
+        (format!("http://u:{token}"), "--token-file"),
+        (format!("https://u:{token}"), "--token-file"),
+        (format!("http://{token}"), "--token-file"),
+        (format!("http://u:{start}/{end}"), "--token-file"),
+        (format!("u:{token}"), "(hidden)@127.0.0.1:1"),
+    ] {
+        let from = format!("{before_host}@127.0.0.1:1");
+        for output in ["yaml", "json"] {
+            let ran = std::process::Command::new(crate::support::sizegate::program())
+                .args(["suggest", "--from", &from, "--output", output])
+                .output()
+                .unwrap();
+            let printed = String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap();
+            assert_eq!(ran.status.code(), Some(2), "{printed}");
+            assert!(
+                printed.contains(expected) && !printed.contains(end),
+                "{printed}"
+            );
+            secrets.pieces.assert_absent(&printed, &from);
+        }
+    }
+}
+
 /// Returns the whole response to a GET with a bearer token.
 fn get(address: SocketAddr, path: &str, token: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();

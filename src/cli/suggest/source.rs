@@ -19,15 +19,43 @@ const MOST_BYTES: usize = 256 * 1024 * 1024;
 /// # Errors
 /// In words, with what to do.
 pub(super) fn read(from: &str, token: Option<&Secret>) -> Result<String, String> {
+    let name = shown(from);
+    if has_user_information(from) {
+        return Err(
+            "--from: the address must not contain a user or password; pass the admin token with --token-file FILE"
+                .to_owned(),
+        );
+    }
     if let Some(rest) = from.strip_prefix("http://") {
-        return over_http(rest, token).map_err(|error| format!("{from}: {error}"));
+        return over_http(rest, token).map_err(|error| format!("{name}: {error}"));
     }
     if from.contains("://") {
         return Err(format!(
-            "{from}: only http:// addresses are read; save the text to a file (curl '{from}?histograms=all' > metrics.txt) and name that"
+            "{name}: only http:// addresses are read; save the text to a file (curl '{name}?histograms=all' > metrics.txt) and name that"
         ));
     }
-    read_file(Path::new(from)).map_err(|error| format!("{from}: {error}"))
+    read_file(Path::new(from)).map_err(|error| format!("{name}: {error}"))
+}
+
+/// Formats `from` for output. Unless it is a file, anything before an `@` may be a credential and is hidden.
+pub(super) fn shown(from: &str) -> String {
+    match from.rsplit_once('@') {
+        Some((_, rest)) if !Path::new(from).exists() => format!("(hidden)@{rest}"),
+        _ => from.to_owned(),
+    }
+}
+
+/// Tells whether a URL has `user:password@` before its host. A token may contain `/`, and then looks like an invalid port.
+fn has_user_information(from: &str) -> bool {
+    let Some((_, rest)) = from.split_once("://") else {
+        return false;
+    };
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let has_invalid_port = !authority.ends_with(']')
+        && authority
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_err());
+    authority.contains('@') || (has_invalid_port && path.contains('@'))
 }
 
 fn read_file(path: &Path) -> io::Result<String> {
