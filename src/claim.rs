@@ -55,5 +55,7 @@ pub use service::{Handle, Service, Upload, Uploaded};
 pub(crate) use service::{NewObject, Offloaded};
 pub use store::{Listed, Put, Store};
 pub use ticket::{ContentType, Digest, ObjectForm, Ticket, TicketError};
+pub(crate) use ticket_topics::TopicListing;
 pub use trash::Moved;
+pub(crate) use values::ValuePin;
 pub use values::{Progress, Values, Waiting, WantedValue};

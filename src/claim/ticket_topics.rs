@@ -5,6 +5,9 @@
 //! topic's prefix has been visible for a full lease. A replica that receives a ticket therefore either knows the topic
 //! or has no current listing, and in that case it inspects every topic.
 //!
+//! A listing is not trusted if there is reason to think that it is of the wrong store: a ticket was found that the store
+//! has no trace of, or the store is empty although no rule explains why it is configured.
+//!
 //! A running process never forgets a topic, even if the topic's prefix disappears from the store.
 
 use std::collections::HashMap;
@@ -40,6 +43,20 @@ const REMOTE: Timing = Timing {
 /// The wait after the store has denied access to a marker.
 const DENIED_BACKOFF: Duration = Duration::from_secs(60);
 
+/// How long listings are not trusted after a ticket without a trace in the store. A held read is retried more often.
+const SUSPICION: Duration = Duration::from_secs(60);
+
+/// The result of a successful listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TopicListing {
+    /// It is trusted for one lease.
+    Trusted,
+    /// The store is empty, and no rule suggests that it is new.
+    Empty,
+    /// The store recently had no trace of a ticket.
+    Suspect,
+}
+
 /// The topics that hold tickets, as far as this process knows.
 #[derive(Debug)]
 pub(crate) struct TicketTopics {
@@ -54,8 +71,10 @@ pub(crate) struct TicketTopics {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The cluster root that listings are valid for.
-    root: String,
+    /// The cluster that listings are valid for.
+    namespace: Option<Namespace>,
+    /// When a ticket was last found that the store has no trace of.
+    suspected_at: Option<Instant>,
     /// By topic prefix, which includes the cluster id.
     topics: HashMap<String, Arc<Topic>>,
     /// When each key marker was last written.
@@ -111,16 +130,21 @@ impl TicketTopics {
     /// Switches to another cluster, of which nothing has been listed yet.
     pub(crate) fn follow(&self, namespace: &Namespace) {
         let mut state = locked(&self.state);
-        state.root = namespace.root();
+        state.namespace = Some(namespace.clone());
         self.current_until_ms.store(0, Ordering::Release);
         self.generation.fetch_add(1, Ordering::Release);
     }
 
-    /// Lists the topic prefixes in the store and starts a new lease.
+    /// Lists the topic prefixes in the store and starts a new lease if the listing is trusted. `may_be_empty` says that a
+    /// rule offloads or redeems, so that an empty store may simply be new.
     ///
     /// # Errors
     /// The store could not be listed.
-    pub(crate) async fn refresh(&self, namespace: &Namespace) -> Result<(), Failure> {
+    pub(crate) async fn refresh(
+        &self,
+        namespace: &Namespace,
+        may_be_empty: bool,
+    ) -> Result<TopicListing, Failure> {
         let (root, requested) = (namespace.root(), Instant::now());
         let folders = self.store.folders(&root).await?;
         let mut state = locked(&self.state);
@@ -133,12 +157,21 @@ impl TicketTopics {
         for folder in folders.iter().filter(|name| !Namespace::is_reserved(name)) {
             self.saw(state.topics.entry(format!("{root}{folder}/")).or_default());
         }
-        if state.root == root {
+        if folders.is_empty() && !may_be_empty {
+            return Ok(TopicListing::Empty);
+        }
+        if state
+            .suspected_at
+            .is_some_and(|at| at.elapsed() < SUSPICION)
+        {
+            return Ok(TopicListing::Suspect);
+        }
+        if state.namespace.as_ref() == Some(namespace) {
             let until = requested.checked_add(self.timing.lease);
             let until_ms = self.millis(until.unwrap_or(requested));
             self.current_until_ms.store(until_ms, Ordering::Release);
         }
-        Ok(())
+        Ok(TopicListing::Trusted)
     }
 
     /// Records that a topic's prefix is in the store, and returns since when that is known.
@@ -217,6 +250,10 @@ impl TicketTopics {
             Err(failure) if failure.class == Class::Transient || !is_for_upload => {
                 return Err(failure);
             }
+            // The topic is known only from a ticket. A marker would make the wrong store look like the right one.
+            Ok(None) if !is_for_upload && !topic.had_marker.load(Ordering::Relaxed) => {
+                return Ok(());
+            }
             Ok(None) | Err(_) => TopicMarker {
                 since: unix_millis(SystemTime::now()),
             },
@@ -284,18 +321,23 @@ impl TicketTopics {
         ticket_at_ms: Option<u64>,
     ) -> Result<(), Failure> {
         let prefix = prefix_of(place.key());
-        match self.history(prefix, &self.topic(prefix)).await? {
-            Some(marker) if marker.since <= ticket_at_ms.unwrap_or(0) => Ok(()),
-            _ => Err(Failure::new(
-                Class::Config,
-                "NoTraceInStore",
-                format_args!(
-                    "the store has no trace of this topic from when the ticket was written. Check claim_check.store \
-                     and its volume. If the objects are really gone, write an empty object to {}",
-                    ObjectKey::topic_marker(prefix).key()
-                ),
-            )),
+        let history = self.history(prefix, &self.topic(prefix)).await?;
+        if history.is_some_and(|marker| marker.since <= ticket_at_ms.unwrap_or(0)) {
+            return Ok(());
         }
+        let mut state = locked(&self.state);
+        state.suspected_at = Some(Instant::now());
+        let marker = ObjectKey::topic_marker(prefix);
+        let uri = state.namespace.as_ref().map(|of| of.uri(&marker));
+        Err(Failure::new(
+            Class::Config,
+            "NoTraceInStore",
+            format_args!(
+                "the store has no trace of this topic from when the ticket was written. Check claim_check.store and its \
+                 volume. If the objects are really gone, write an empty object to {}",
+                uri.as_deref().unwrap_or(marker.key())
+            ),
+        ))
     }
 }
 
@@ -326,7 +368,7 @@ mod tests {
         let ((writer, namespace), (reader, _)) = (replica(folder.path()), replica(folder.path()));
         let before = Instant::now();
         assert!(!reader.is_complete(before));
-        reader.refresh(&namespace).await.unwrap();
+        reader.refresh(&namespace, true).await.unwrap();
         assert!(reader.is_complete(before) && !reader.contains(&namespace, "scans"));
 
         let prefix = namespace.prefix("scans");
@@ -335,7 +377,7 @@ mod tests {
         assert!(!reader.is_complete(Instant::now()));
 
         let generation = reader.generation();
-        reader.refresh(&namespace).await.unwrap();
+        reader.refresh(&namespace, true).await.unwrap();
         assert!(reader.contains(&namespace, "scans") && !reader.contains(&namespace, "other"));
         assert_ne!(reader.generation(), generation);
     }
@@ -347,7 +389,7 @@ mod tests {
         let prefix = namespace.prefix("scans");
         topics.mark_for_upload(&prefix).await.unwrap();
         std::fs::remove_dir_all(folder.path().join(&prefix)).unwrap();
-        topics.refresh(&namespace).await.unwrap();
+        topics.refresh(&namespace, true).await.unwrap();
         assert!(topics.contains(&namespace, "scans"));
         topics.renew(&namespace, "scans").await.unwrap();
         assert!(folder.path().join("cluster/scans/=topic").is_file());
@@ -359,7 +401,7 @@ mod tests {
         let (topics, old) = replica(folder.path());
         let before = Instant::now();
         topics.follow(&Namespace::new("file:///claims", "rebuilt"));
-        topics.refresh(&old).await.unwrap();
+        topics.refresh(&old, true).await.unwrap();
         assert!(!topics.is_complete(before));
     }
 }

@@ -12,7 +12,7 @@ mod kept;
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use self::hold_off::HoldOff;
-use self::kept::Entries;
+use self::kept::{Entries, Pinned};
 use super::failure::{Class, Failure};
 use super::keys::Refuted;
 use super::object_key::ObjectKey;
@@ -65,6 +65,9 @@ pub struct WantedValue {
     pub(crate) unverified: Option<Refuted>,
 }
 
+/// How long a read waits for memory before it evicts pinned values.
+const WAIT_FOR_PINS: Duration = Duration::from_secs(2);
+
 /// Two tickets with the same key have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct ValueKey {
@@ -93,9 +96,21 @@ pub enum Progress {
 pub struct Waiting {
     progress: watch::Receiver<Progress>,
     is_collected: Arc<AtomicBool>,
+    pins: Weak<()>,
+}
+
+/// Keeps a value cached for a consumer's next request, unless other reads cannot proceed without its memory.
+#[derive(Debug)]
+pub(crate) struct ValuePin {
+    _counted: Arc<()>,
 }
 
 impl Waiting {
+    /// Pins the value, unless it has already been evicted.
+    pub(crate) fn pin(&self) -> Option<ValuePin> {
+        self.pins.upgrade().map(|_counted| ValuePin { _counted })
+    }
+
     /// As far as it is now.
     pub fn progress(&self) -> Progress {
         self.progress.borrow().clone()
@@ -137,6 +152,8 @@ struct Work {
     /// The timestamp of the newest ticket that waits for the value. A value can be uploaded again after it was lost, so
     /// only this ticket's grace period counts.
     newest_ticket_ms: AtomicU64,
+    /// Has one more reference than there are pins.
+    pins: Arc<()>,
 }
 
 impl Work {
@@ -170,6 +187,7 @@ impl Work {
         Waiting {
             progress: self.progress.subscribe(),
             is_collected: Arc::clone(&self.is_collected),
+            pins: Arc::downgrade(&self.pins),
         }
     }
 }
@@ -273,6 +291,7 @@ impl Values {
             progress: watch::Sender::new(Progress::Begun),
             asked_at: Mutex::new(Instant::now()),
             is_collected: Arc::default(),
+            pins: Arc::default(),
             newest_ticket_ms: AtomicU64::new(wanted.ticket.at_ms.unwrap_or(0)),
         });
         kept.begin(key.clone(), Arc::clone(&work));
@@ -328,7 +347,7 @@ impl Inner {
             if let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(units) {
                 return Some(room);
             }
-            self.update_cache(Entries::give_up_oldest)?;
+            self.update_cache(|kept| kept.give_up_oldest(Pinned::Kept))?;
         }
     }
 
@@ -346,12 +365,19 @@ impl Inner {
         }
         let waiting = Arc::clone(&self.room).acquire_many_owned(self.units(bytes));
         let mut waiting = std::pin::pin!(waiting);
+        let began = Instant::now();
         loop {
             if let Ok(room) = tokio::time::timeout(EVICTION_INTERVAL, &mut waiting).await {
                 return room.ok();
             }
             // Reads that were running have finished, and their values must not stay cached.
-            while self.update_cache(Entries::give_up_oldest).is_some() {}
+            while self
+                .update_cache(|kept| kept.give_up_oldest(Pinned::Kept))
+                .is_some()
+            {}
+            if began.elapsed() >= WAIT_FOR_PINS {
+                self.update_cache(|kept| kept.give_up_oldest(Pinned::Evicted));
+            }
         }
     }
 
@@ -584,6 +610,23 @@ mod tests {
         let new = written_at(fixture.stored(1024).await, 2);
         let value = fixture.values.begin(&new, true).unwrap().outcome().await;
         assert_eq!(value.unwrap().len(), 1024);
+    }
+
+    #[tokio::test]
+    async fn a_pinned_value_is_evicted_only_for_a_read_that_cannot_proceed() {
+        let fixture = Fixture::with_room(4 * MIB);
+        let (pinned, other) = (fixture.stored(2 * MIB).await, fixture.stored(3 * MIB).await);
+        let mut waiting = fixture.values.begin(&pinned, true).unwrap();
+        let _pin = waiting.pin().unwrap();
+        waiting.outcome().await.unwrap();
+        drop(waiting);
+        fixture.values.trim();
+        assert!(fixture.values.begin(&other, false).is_none());
+        assert_eq!(fixture.values.inner.lock().bytes(), 2 * MIB as u64);
+
+        let mut other = fixture.values.begin(&other, true).unwrap();
+        let other = tokio::time::timeout(LIMIT, other.outcome()).await;
+        assert_eq!(other.unwrap().unwrap().len(), 3 * MIB);
     }
 
     #[tokio::test]

@@ -38,7 +38,7 @@ const EXPECTED_FETCH_BYTES: u32 = reader::FETCH_BYTES + reader::ENVELOPE_BYTES;
 /// Share of a session's lifetime after which we authenticate again (Java clients: 85 to 95 %).
 const REAUTHENTICATE_AFTER: f64 = 0.85;
 
-/// `client_id` of every request but the first, which bears a name that tells a loop ([`Own`](net::Own)).
+/// `client_id` of every request except for Fetch and the first, whose id detects a loop ([`Own`](net::Own)).
 const CLIENT_ID: &str = "sizegate";
 
 /// `ApiVersions` since KIP-511; its responses can be told from v0.
@@ -305,14 +305,17 @@ impl Link {
             return Err(self.closed(api, ""));
         }
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame =
-            encode(request, version, self.correlation_id, &self.client_id).map_err(|source| {
-                CallError::Io {
-                    peer: self.peer.clone(),
-                    api,
-                    source,
-                }
-            })?;
+        let client_id = match api {
+            ApiKey::Fetch => &StrBytes::from_static_str(crate::wire::api::STORED_RECORDS_CLIENT_ID),
+            _ => &self.client_id,
+        };
+        let frame = encode(request, version, self.correlation_id, client_id).map_err(|source| {
+            CallError::Io {
+                peer: self.peer.clone(),
+                api,
+                source,
+            }
+        })?;
         // Until the response is whole; also if this future is dropped half-way.
         self.is_broken = true;
         let began = Instant::now();

@@ -522,6 +522,11 @@ impl Policy {
         self.claims.is_some() && self.rules.iter().any(is_redeemed)
     }
 
+    /// Returns whether a rule offloads or redeems.
+    pub(crate) fn has_ticket_rule(&self) -> bool {
+        self.rules.iter().any(|rule| rule.offload.is_some())
+    }
+
     /// Returns the claim check's settings, if one is configured.
     pub(crate) const fn claim_rules(&self) -> Option<&Arc<ClaimRules>> {
         self.claims.as_ref()

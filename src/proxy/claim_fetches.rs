@@ -12,6 +12,7 @@ use std::time::Instant;
 use super::Shared;
 use super::claims::Redemption;
 use super::topics::{OwnedKey, Resolved, TopicCache};
+use crate::claim::ValuePin;
 use crate::count::{Count as _, total};
 use crate::wire::fetch_request::{INITIAL_EPOCH, Layout};
 use crate::wire::produce::MOST_ENTRIES;
@@ -143,6 +144,8 @@ impl Classification {
 pub(super) struct Turns {
     turn: u64,
     waiting_since: HashMap<(OwnedKey, i32), u64>,
+    /// The first value that the latest response left without. A slow consumer's next request must still find it cached.
+    pub pinned: Option<ValuePin>,
 }
 
 impl Turns {

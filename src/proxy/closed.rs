@@ -99,6 +99,7 @@ fn detail(close: &Close) -> Option<String> {
         Close::Unreachable(error) => Some(error.to_string()),
         Close::ByBrokerOnLarge { .. } => Some("large Produce".to_owned()),
         Close::RefusedWithoutResponse
+        | Close::RetryOverdue
         | Close::Stalled
         | Close::HeadLate
         | Close::Loop
@@ -141,6 +142,9 @@ fn write(who: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
         }
         Close::RefusedWithoutResponse => {
             tracing::info!(%client, client_id, reason, "connection closed: a Produce with acks=0 was refused, and closing is the only response it can have");
+        }
+        Close::RetryOverdue => {
+            tracing::info!(%client, client_id, reason, "connection closed: a failed batch was not retried on it, as happens when leadership moves; the producer continues in order on a new connection");
         }
         Close::Loop => {
             tracing::error!(%client, client_id, reason, "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in a broker's advertised.listeners leads back to it");

@@ -95,6 +95,7 @@ pub(super) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
         .iter()
         .map(|of| (of.of.key.clone(), build::goes_out(of)));
     job.asked.turns().record(with_tickets);
+    job.asked.turns().pinned = chosen.iter().find_map(resolve::pin_next_value);
     if let Some(claims) = job.shared.claims.as_ref().filter(|_| !chosen.is_empty()) {
         claims.handle().values().trim();
     }

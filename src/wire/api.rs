@@ -2,6 +2,10 @@
 
 use super::{Malformed, Reader, Reason};
 
+/// The client id of sizegate's own Fetch requests. A proxy never redeems tickets for it, so that a command sees what is
+/// stored even if it is pointed at a proxy.
+pub(crate) const STORED_RECORDS_CLIENT_ID: &str = "sizegate-stored-records";
+
 /// Produce
 pub const PRODUCE: i16 = 0;
 /// Fetch

@@ -1,7 +1,7 @@
 //! Holds what is known of values: those under way, those that are here and lately used, those that are lost.
 //!
-//! Invariant: cached values take at most the configured bytes, except for those that no response has collected yet. At
-//! most [`MOST_LOST`] lost values are remembered.
+//! Invariant: cached values take at most the configured bytes, except for those that are pinned or that no response
+//! has collected yet. At most [`MOST_LOST`] lost values are remembered.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,6 +16,13 @@ const MOST_LOST: usize = 10_000;
 /// A value that arrives between two Fetch requests is not evicted for this long. Otherwise a value that takes longer to
 /// read than a response waits could be read again and again without ever being delivered.
 const COLLECTION_TIME: Duration = Duration::from_secs(10);
+
+/// Whether an eviction may take a pinned value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pinned {
+    Kept,
+    Evicted,
+}
 
 /// What an entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,7 +132,7 @@ impl Entries {
     pub(super) fn trim(&mut self) -> Vec<Arc<Work>> {
         let mut gone = Vec::new();
         while self.bytes > self.most_bytes {
-            match self.give_up_oldest() {
+            match self.give_up_oldest(Pinned::Kept) {
                 Some(oldest) => gone.push(oldest),
                 None => break,
             }
@@ -169,11 +176,14 @@ impl Entries {
 
     /// Gives up the value that was used longest ago, to be dropped when nothing is locked.
     #[must_use]
-    pub(super) fn give_up_oldest(&mut self) -> Option<Arc<Work>> {
+    pub(super) fn give_up_oldest(&mut self, pinned: Pinned) -> Option<Arc<Work>> {
         let mut oldest_first = self.here.iter();
         let (&used, _) = oldest_first.find(|(_, key)| {
             let entry = self.entries.get(*key);
-            entry.is_none_or(|entry| !entry.awaits_collection())
+            entry.is_none_or(|entry| {
+                let is_pinned = pinned == Pinned::Kept && Arc::strong_count(&entry.work.pins) > 1;
+                !is_pinned && !entry.awaits_collection()
+            })
         })?;
         let key = self.here.remove(&used)?;
         let entry = self.entries.remove(&key)?;

@@ -37,7 +37,7 @@ pub(super) enum Doubt {
     EmptyStore { store: String, cluster: String },
     #[error(
         "topic {0} has objects and values above its offload threshold, but no ticket. If cluster.bootstrap_servers \
-         names a sizegate proxy, which redeems tickets, name the brokers instead"
+         names a proxy that redeems tickets, name the brokers instead"
     )]
     NoTickets(String),
 }

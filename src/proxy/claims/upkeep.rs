@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crate::claim::{Handle, Namespace, UsedKey};
+use crate::claim::{Handle, Namespace, TopicListing, UsedKey};
 use crate::config::Unredeemed;
 use crate::policy::{ClaimRules, TicketRule};
 use crate::proxy::Shared;
@@ -60,11 +60,19 @@ impl Upkeep {
     async fn list_topics(&self) {
         let topics = self.handle.ticket_topics();
         let (mut pause, mut is_failing) = (topics.interval(), false);
+        let mut previous = TopicListing::Trusted;
         while let Some((shared, namespace)) = self.context().await {
             let metrics = Arc::clone(shared.metrics.claims());
+            let has_rule = shared.policy.load().has_ticket_rule();
             drop(shared);
             let began = Instant::now();
-            let failure = topics.refresh(&namespace).await.err();
+            let listed = topics.refresh(&namespace, has_rule).await;
+            if let Ok(listing) = listed
+                && std::mem::replace(&mut previous, listing) != listing
+            {
+                log_listing(listing);
+            }
+            let failure = listed.err();
             let outcome = failure
                 .as_ref()
                 .map_or("ok", |failure| failure.class.label());
@@ -141,6 +149,20 @@ impl Upkeep {
             known = missing;
             drop(shared);
             tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+fn log_listing(listing: TopicListing) {
+    match listing {
+        TopicListing::Trusted => {
+            tracing::info!(target: "sizegate::redeem", "only topics that hold tickets are inspected again");
+        }
+        TopicListing::Empty => {
+            tracing::warn!(target: "sizegate::redeem", "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs CPU; if values were offloaded before, check claim_check.store and its volume");
+        }
+        TopicListing::Suspect => {
+            tracing::warn!(target: "sizegate::redeem", "the object store has no trace of a ticket and may be the wrong one, so all topics are inspected for tickets, which costs CPU");
         }
     }
 }

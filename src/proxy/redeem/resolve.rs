@@ -11,7 +11,7 @@ use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
 use super::scan::{Batch, Judged};
 use super::{Job, Times};
 use crate::batch::{Headers, RecordParts};
-use crate::claim::{Class, Failure, OpenBatch, Waiting, WantedValue, fallen};
+use crate::claim::{Class, Failure, OpenBatch, ValuePin, Waiting, WantedValue, fallen};
 use crate::cluster::NewRecord;
 use crate::config::Unredeemed;
 use crate::proxy::Shared;
@@ -60,6 +60,16 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [Chosen], times: &Times) {
         // A client that gets nothing asks again at once.
         tokio::time::sleep_until(times.held).await;
     }
+}
+
+/// Pins the first value that a partition is still waiting for, if the partition delivers nothing and the read is not
+/// failing.
+pub(super) fn pin_next_value(of: &Chosen) -> Option<ValuePin> {
+    let waiting = of.tickets.iter().find_map(|ticket| match &ticket.state {
+        TicketState::Waits(waiting) => Some(waiting),
+        _ => None,
+    })?;
+    (!super::build::goes_out(of) && waiting.failing().is_none()).then(|| waiting.pin())?
 }
 
 /// Partitions go out that have nothing to do with tickets.

@@ -48,6 +48,8 @@ pub(in crate::proxy) enum Close {
     },
     /// A refused Produce with acks 0: closing is the only response it can have.
     RefusedWithoutResponse,
+    /// A producer went on without resending a batch that failed on this connection.
+    RetryOverdue,
     /// The broker did not accept the connection: the client has not logged in.
     Unauthenticated,
     /// No broker to talk to.
@@ -88,6 +90,7 @@ impl Close {
             Self::NoTls(_) => "tls",
             Self::FrameTooLarge { .. } => "frame_too_large",
             Self::RefusedWithoutResponse => "refused_without_response",
+            Self::RetryOverdue => "retry_overdue",
             Self::Unauthenticated => "unauthenticated",
             Self::Unreachable(_) => "broker_unreachable",
             Self::Idle => "idle",

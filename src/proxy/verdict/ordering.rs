@@ -4,9 +4,12 @@
 //! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Later
 //! batches therefore get the same error until the failed batch is sent again or the producer's epoch increases.
 //!
-//! State per connection is enough: on a new connection, a client starts with its oldest unacknowledged batch.
+//! State per connection is enough: on a new connection, a client starts with its oldest unacknowledged batch. The
+//! retry may also have gone to another broker, while that was the leader. A connection is therefore closed if a later
+//! batch arrives long after the failure.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use super::{Judge, Outcome, records_of};
 use crate::batch::BatchHeader;
@@ -18,6 +21,8 @@ use crate::wire::produce::TopicKey;
 const MAX_FAILED_BATCHES: usize = 16_384;
 /// About the memory for one of them.
 const ENTRY_BYTES: usize = 128;
+/// Batches that were in flight behind a failed one arrive well within this time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 const BEHIND_FAILED_BATCH: &str =
     "sizegate: an earlier batch of this producer and partition must be retried first";
@@ -30,6 +35,7 @@ type Key = (i64, i32, OwnedKey);
 pub(crate) struct FailedBatches {
     batches: BTreeMap<Key, Failed>,
     has_overflowed: bool,
+    is_retry_overdue: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +43,7 @@ struct Failed {
     epoch: i16,
     sequence: i32,
     error_code: i16,
+    at: Instant,
 }
 
 impl FailedBatches {
@@ -58,6 +65,11 @@ impl FailedBatches {
         self.has_overflowed
     }
 
+    /// Returns whether a batch was held back for a retry that is overdue, so that the connection must be closed.
+    pub(crate) const fn is_retry_overdue(&self) -> bool {
+        self.is_retry_overdue
+    }
+
     /// Returns about the memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         self.batches.len().saturating_mul(ENTRY_BYTES)
@@ -73,8 +85,9 @@ impl FailedBatches {
             self.batches.remove(key);
             return None;
         }
-        (is_same_epoch && is_later(batch.base_sequence, failed.sequence))
-            .then_some(failed.error_code)
+        let would_overtake = is_same_epoch && is_later(batch.base_sequence, failed.sequence);
+        self.is_retry_overdue |= would_overtake && failed.at.elapsed() > RETRY_TIMEOUT;
+        would_overtake.then_some(failed.error_code)
     }
 
     fn insert(&mut self, key: Key, batch: &BatchHeader, error_code: i16) {
@@ -82,6 +95,7 @@ impl FailedBatches {
             epoch: batch.producer_epoch,
             sequence: batch.base_sequence,
             error_code,
+            at: Instant::now(),
         };
         let is_full = self.batches.len() >= MAX_FAILED_BATCHES;
         match self.batches.get_mut(&key) {

@@ -163,6 +163,33 @@ fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
     assert_eq!(producer.send(1, 1, 10), 0);
 }
 
+/// Leadership moves away while a batch is retried, and returns later.
+#[test]
+fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one() {
+    let kafka = Kafka::shared("4.4.0");
+    let bucket = Bucket::new(Server::S3sFs);
+    let (link, store) = bucket.behind_link();
+    let topic = kafka.topic("claims", 1, &[]);
+    let proxy = Replica::start(kafka, &offloading(&store));
+    let mut producer = Producer::new(&proxy, &topic);
+    link.set(Condition::Down);
+    assert_eq!(producer.send(0, 0, 100_000), 19);
+    link.set(Condition::Up);
+    let first = std::mem::replace(
+        &mut producer.connection,
+        Connection::open(proxy.bootstrap()),
+    );
+    assert_eq!(producer.send(0, 0, 100_000), 0);
+
+    producer.connection = first;
+    std::thread::sleep(std::time::Duration::from_millis(10_100));
+    assert_eq!(producer.send(0, 1, 10), 19);
+    proxy.log_line(&["connection closed", "retry_overdue"]);
+    producer.connection = Connection::open(proxy.bootstrap());
+    assert_eq!(producer.send(0, 1, 10), 0);
+    assert_eq!(read(&proxy, &topic, 2).len(), 2);
+}
+
 /// Without a claim check too: sizegate answers for a partition that does not exist yet if the batch breaks a rule.
 #[test]
 fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {

@@ -116,6 +116,34 @@ fn a_held_partition_does_not_starve_the_others() {
 }
 
 #[test]
+fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill_the_cache() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let yaml = format!("memory: {{budget: 128MiB}}\n{}", offloading(&store.yaml()));
+    let proxy = Replica::start(kafka, &yaml);
+    let sent = produce(&proxy, &topic, 0, &values(40, 1_000_000));
+    produce(&proxy, &ordinary, 0, &["backlog".into()]);
+    let mut slow = Connection::open(proxy.bootstrap());
+    let mut fetch_both = |offset| {
+        let mut both = request(&topic, &[offset]);
+        both.topics.extend(request(&ordinary, &[0]).topics);
+        let records = records_of(&slow.ask(&both, 12));
+        assert_ne!(records[1], "");
+        decode(records[0].clone(), offset)
+    };
+    // A response with ordinary records does not wait for a value, but on a busy machine it may get one.
+    let mut next = 0;
+    while let (_, after) = fetch_both(next)
+        && after > next
+    {
+        next = after;
+    }
+    assert_eq!(read(&proxy, &topic, 40), sent);
+    assert_eq!(fetch_both(next).0[0].sha256, sent[&next]);
+}
+
+#[test]
 fn a_topic_whose_id_was_unknown_keeps_its_fetch_size() {
     let kafka = Kafka::shared("4.4.0");
     let store = Store::folder();

@@ -1,6 +1,7 @@
 //! A record is skipped only if the right store says that its object is gone.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use super::{PATIENCE, Replica, assert_held, claim_check, offloading, produce, read, rule, values};
@@ -56,6 +57,41 @@ fn an_unmounted_volume_holds_the_partition_even_after_new_values_are_written() {
 }
 
 #[test]
+fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
+    let kafka = Kafka::shared("4.4.0");
+    let (right, wrong) = (Store::folder(), Store::folder());
+    let (Store::Folder(folder), Store::Folder(volume)) = (&right, &wrong) else {
+        unreachable!()
+    };
+    let topics = [with_fallback(kafka, &[]), with_fallback(kafka, &[])];
+    let mut proxy = Replica::start(kafka, &offloading(&right.yaml()));
+    let sent = topics
+        .each_ref()
+        .map(|topic| produce(&proxy, topic, 0, &values(1, 100_000)));
+    proxy.end("KILL");
+    fs::rename(folder, volume).unwrap();
+    proxy.start_again();
+    let without_rules = claim_check(&right.yaml());
+    for topic in &topics {
+        proxy.replace(&without_rules);
+        proxy.log_line(&["level=warn", "the object store is empty"]);
+        assert_held(&proxy, topic, &["NoTraceInStore"]);
+    }
+
+    // One topic has a rule, and its tickets show that the store cannot be trusted about the other.
+    proxy.replace(&(without_rules + &rule(&topics[0].name, "redeem")));
+    assert_held(&proxy, &topics[0], &["NoTraceInStore"]);
+    proxy.log_line(&["level=warn", "may be the wrong one"]);
+    std::thread::sleep(Duration::from_secs(1));
+    assert_held(&proxy, &topics[1], &["NoTraceInStore"]);
+
+    fs::rename(volume, folder).unwrap();
+    for (topic, sent) in topics.iter().zip(sent) {
+        assert_eq!(read(&proxy, topic, 1), sent);
+    }
+}
+
+#[test]
 fn following_the_advice_for_an_empty_store_sends_its_records_to_the_fallback_topic() {
     let kafka = Kafka::shared("4.4.0");
     let store = Store::folder();
@@ -67,8 +103,10 @@ fn following_the_advice_for_an_empty_store_sends_its_records_to_the_fallback_top
     produce(&proxy, &topic, 0, &values(1, 100_000));
     fs::remove_dir_all(folder).unwrap();
     let line = assert_held(&proxy, &topic, &["NoTraceInStore"]);
-    let (_, advice) = line.split_once("write an empty object to ").unwrap();
-    store.put(advice.split([' ', '"']).next().unwrap(), "");
+    let (_, advice) = line.split_once("write an empty object to file://").unwrap();
+    let marker = Path::new(advice.split([' ', '"']).next().unwrap());
+    fs::create_dir_all(marker.parent().unwrap()).unwrap();
+    fs::write(marker, "").unwrap();
     assert_eq!(read(&proxy, &topic, 1).len(), 0);
     assert_eq!(fallen(kafka, &topic).len(), 1);
 }

@@ -68,7 +68,15 @@ fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
     let kafka = Kafka::shared("4.4.0");
     for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
         let topic = kafka.topic("claims", 1, &[]);
-        let mut writer = Replica::start(kafka, &claim_check(&store.yaml()));
+        // With an empty store and no rule, a replica would inspect every topic anyway.
+        let mut writer = Replica::start(kafka, &offloading(&store.yaml()));
+        produce(
+            &writer,
+            &kafka.topic("claims", 1, &[]),
+            0,
+            &values(1, 100_000),
+        );
+        writer.replace(&claim_check(&store.yaml()));
         let other = Replica::start(kafka, &claim_check(&store.yaml()));
         let waiting = [&writer, &other].map(|proxy| {
             let mut connection = Connection::open(proxy.bootstrap());

@@ -1,6 +1,7 @@
 //! A share consumer gets an error for topics that hold tickets, and records from all others.
 
 use super::{Replica, claim_check, offloading, produce, values};
+use crate::support::admin::delete_records;
 use crate::support::programs::Running;
 use crate::support::store_link::Condition;
 use crate::support::stores::{Bucket, Server, Store};
@@ -51,6 +52,22 @@ fn a_java_share_consumer_reads_its_other_topics_even_when_one_starts_to_hold_tic
         wait_for_record(consumer, &ordinary, "second");
         assert_no_ticket(consumer);
     }
+}
+
+#[test]
+fn a_rule_that_redeems_for_nobody_opens_a_former_ticket_topic_to_share_groups() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    produce(&proxy, &topic, 0, &values(1, 100_000));
+    produce(&proxy, &topic, 0, &["small".into()]);
+    delete_records(&kafka.bootstrap(), &topic.name, 1);
+    let rule = "rules: [{name: r, topics: ['claims*'], action: redeem, offload: {redeem: false}}]";
+    proxy.replace(&(claim_check(&store.yaml()) + rule));
+    let consumer = share_consumer(&proxy, [&topic, &ordinary]);
+    wait_for_record(&consumer, &topic, "small");
+    assert_no_ticket(&consumer);
 }
 
 #[test]

@@ -266,10 +266,23 @@ fn reading_through_a_proxy_that_redeems_deletes_nothing() {
         ),
         ..deployment.settings.clone()
     };
-    assert_stops(
-        &through.claim(&["gc", "--apply"]),
-        "name the brokers instead",
-    );
+    let ran = through.claim(&["gc", "--apply"]);
+    assert_eq!((ran.code, deployment.objects()), (0, 1), "{ran:?}");
+    let ran = through.claim(&["verify", &deployment.topic.name, "--output", "json"]);
+    assert_eq!(ran.json()["counts"]["tickets"], 1, "{ran:?}");
+}
+
+/// A proxy of commit 615bc8d redeems for `claim gc` too, and the topic then looks like this one.
+#[test]
+fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
+    let deployment = Deployment::start(Store::folder());
+    deployment.produce(1);
+    let broker = deployment.kafka.bootstrap();
+    send(&broker, &deployment.topic, Record::of_random(200_000, 1));
+    delete_records(&broker, &deployment.topic.name, 1);
+    deployment.age();
+    let ran = deployment.settings.claim(&["gc", "--apply"]);
+    assert_stops(&ran, "name the brokers instead");
     assert_eq!(deployment.objects(), 1);
 }
 

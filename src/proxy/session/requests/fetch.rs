@@ -51,12 +51,14 @@ impl Session {
         head: &FrameHead,
     ) -> Result<Response, Malformed> {
         let version = head.api_version;
-        self.who.learn_client_id(api::frame_client_id(frame));
+        let client_id = api::frame_client_id(frame);
+        self.who.learn_client_id(client_id);
         if fetch::VERSIONS.contains(&version) {
             self.consumer.hear(frame, layout);
         }
-        // A follower replicates what is stored.
-        if !self.redeems() || layout.replica_id >= 0 {
+        // Followers and sizegate's own commands need what is stored.
+        let is_own = || client_id == Some(api::STORED_RECORDS_CLIENT_ID.as_bytes());
+        if !self.redeems() || layout.replica_id >= 0 || is_own() {
             return Ok(Response::Forwarded);
         }
         let (shared, topics) = (&self.shared, &mut self.judge.topics);

@@ -93,6 +93,8 @@ impl Session {
         if self.judge.failed.has_overflowed() {
             let too_many = Malformed::new("partitions", Reason::TooLong);
             self.end_after(0, Close::MalformedRequest(too_many));
+        } else if self.judge.failed.is_retry_overdue() {
+            self.end_after(0, Close::RetryOverdue);
         }
         self.judge.release();
         if policy.is_none() {
