@@ -73,7 +73,7 @@ impl std::fmt::Debug for AdminState {
 /// The settings and state that a running proxy adds to [`AdminState`]. The default requires no token.
 #[derive(Clone)]
 pub(crate) struct AdminOptions {
-    /// Who may read.
+    /// The token that readers must present.
     pub access: access::CurrentAccess,
     /// Degraded states that have no field of their own in [`StatusView`], one sentence each.
     pub warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,

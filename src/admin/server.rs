@@ -27,7 +27,7 @@ use super::{AdminOptions, AdminState};
 
 /// Connections at once: each holds a socket, and until its request is here at most [`HEAD_BYTES`].
 const CONNECTIONS: usize = 64;
-/// Responses at once, but for health checks: `renderer.rs` bounds the memory of the large ones.
+/// Concurrent responses, except for health checks: `renderer.rs` bounds the memory of the large ones.
 const RESPONSES: usize = 16;
 /// From the accept to the end of the request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);

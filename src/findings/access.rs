@@ -9,7 +9,7 @@ use crate::text::{counted, printable};
 /// ACLs that one finding lists; the rest are counted.
 const MAX_LISTED_ACLS: usize = 10;
 
-/// What was read of the bootstrap servers and the ACLs.
+/// Facts about the bootstrap servers and the ACLs.
 #[derive(Debug, Default)]
 pub(crate) struct AccessFacts {
     /// The cluster id of each bootstrap server that answered.

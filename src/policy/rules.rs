@@ -117,7 +117,7 @@ impl ClaimRules {
 pub(crate) struct TicketPolicy {
     /// The claim check's settings.
     pub claims: Arc<ClaimRules>,
-    /// What the first rule with `action: offload` or `action: redeem` says.
+    /// The effect of the first rule with `action: offload` or `action: redeem`.
     pub rule: TicketRule,
     /// The configuration has `mode: observe`.
     pub is_observe_mode: bool,

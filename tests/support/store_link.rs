@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::lock;
 
-/// What the link does with requests.
+/// The link's treatment of requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Condition {
     /// They reach the store.

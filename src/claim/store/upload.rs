@@ -11,7 +11,7 @@ use super::{Put, Store};
 use crate::claim::failure::{Class, ErrorDetails, Failure};
 use crate::claim::object_key::ObjectKey;
 
-/// For larger objects, a HEAD request costs little compared with sending the object in vain.
+/// For larger objects, a HEAD request costs little compared with a needless upload.
 const MAX_BLIND_PUT_BYTES: usize = 1024 * 1024;
 /// Linux buffers up to this many bytes of an upload (`net.ipv4.tcp_wmem`); their progress cannot be observed.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;

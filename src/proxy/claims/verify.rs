@@ -11,7 +11,7 @@ use crate::claim::{Keys, OpenBatch, Refuted, Search, search, tickets};
 use crate::codec::Decoders;
 use crate::proxy::Shared;
 
-/// What the batches of a partition contain.
+/// The result of verifying a partition's batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::proxy) struct Verified {
     /// At least one record is a valid ticket.

@@ -46,7 +46,7 @@ pub(super) struct CandidateBatch {
     pub kind: TicketSign,
 }
 
-/// What is known about the tickets in a batch.
+/// The evidence of tickets in a batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TicketSign {
     /// It has none, or none that the consumer will read.

@@ -179,7 +179,14 @@ fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding
     // With its ports taken, `run` ends after its warnings and never listens on a public address.
     let port = ports::free_ports(2);
     let node_port = port + 1;
-    let _taken = [port, node_port].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
+    // A child process that is being started can briefly hold the socket with which `free_ports` tested a port.
+    let _taken = [port, node_port].map(|port| {
+        crate::support::eventually(
+            std::time::Duration::from_secs(60),
+            "the port is free",
+            || TcpListener::bind(("127.0.0.1", port)).ok(),
+        )
+    });
     let cluster = |kafka: &Kafka, address: String, more: &str| {
         let (ca, identity) = (ca(kafka), identity(kafka, "client"));
         format!(
