@@ -106,6 +106,7 @@ impl BatchHeader {
     }
 
     /// What the broker compares with `max.message.bytes`: `DefaultRecordBatch.sizeInBytes`.
+    #[inline]
     pub fn wire_bytes(&self) -> u64 {
         u64::from(self.batch_length.max(0).unsigned_abs()).saturating_add(LOG_OVERHEAD_BYTES as u64)
     }

@@ -63,6 +63,7 @@ impl std::error::Error for Malformed {}
 
 impl Malformed {
     /// `field` is wrong in the way of `reason`.
+    #[inline]
     pub const fn new(field: &'static str, reason: Reason) -> Self {
         Self { field, reason }
     }
@@ -79,6 +80,7 @@ type Result<T> = std::result::Result<T, Malformed>;
 
 impl<'a> Reader<'a> {
     /// Starts at the first byte.
+    #[inline]
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self {
             whole: bytes,
@@ -87,16 +89,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes read so far.
+    #[inline]
     pub const fn position(&self) -> usize {
         self.whole.len().saturating_sub(self.rest.len())
     }
 
     /// Bytes not yet read.
+    #[inline]
     pub const fn remaining(&self) -> usize {
         self.rest.len()
     }
 
     /// All that is left, without reading it.
+    #[inline]
     pub const fn rest(&self) -> &'a [u8] {
         self.rest
     }
