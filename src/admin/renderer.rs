@@ -4,12 +4,13 @@
 //! last byte is sent or the connection closes. Invariant: memory holds at most the budget (or [`MIN_BODIES`] very large
 //! bodies) plus the one response being built. A client that disconnects does not release the turn before the work ends.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The bytes of finished bodies that clients have not read yet.
@@ -68,7 +69,7 @@ impl Renderer {
     ) -> Result<Bytes, Failed> {
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let turn = turn.map_err(Failed::because)?;
-        let (built, _turn) = blocking(move || (build(), turn)).await?;
+        let (built, _turn) = on_builder_thread(move || (build(), turn)).await?;
         let mut bytes = built?;
         bytes.shrink_to_fit();
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
@@ -101,6 +102,21 @@ impl Renderer {
         self.json(move || std::collections::BTreeMap::from([(name, rows())]))
             .await
     }
+}
+
+/// Runs `work` like [`blocking`], but always on the same thread. The allocator keeps freed memory per thread, so each
+/// thread of a pool would retain the working memory of one response.
+async fn on_builder_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failed> {
+    static BUILDER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+        Builder::new_current_thread()
+            .max_blocking_threads(1)
+            .thread_name("admin-builder")
+            .build()
+    });
+    let builder = BUILDER.as_ref().map_err(Failed::because)?;
+    builder.spawn_blocking(work).await.map_err(Failed::because)
 }
 
 /// Runs `work` off the current thread, which also accepts Kafka clients. The work continues if its caller is cancelled.
