@@ -269,7 +269,7 @@ families:
   # The store's own keys, such as {region: eu-west-1, endpoint: https://…}; a secret as KEY_file: FILE. What is left
   # out comes from the store's usual environment. [live]
   #store_options: {}
-  # What signs tickets, 32 bytes at least: the first signs, all are accepted. To rotate, add the new key at the end
+  # Signing keys of at least 32 bytes. The first signs, and all verify. To rotate, add the new key at the end
   # on every replica, then move it to the front. Keep the old key until its last ticket has expired. [live]
   #keys:
     #- id: k1

@@ -84,7 +84,7 @@ struct State {
 #[derive(Debug, Default)]
 struct Topic {
     holds_tickets: AtomicBool,
-    /// The prefix has been in the store at least since then.
+    /// The start of the period in which the prefix has been seen in the store without a gap.
     visible_since: Mutex<Option<Instant>>,
     /// This process has seen the marker, so a store without it is not one that an earlier release wrote.
     had_marker: AtomicBool,

@@ -14,7 +14,7 @@ use super::control_plane::ControlPlane;
 use crate::config::HostPort;
 use crate::net::race;
 
-/// What earlier connections showed about the addresses.
+/// The results of earlier connections to the addresses.
 #[derive(Debug, Default)]
 pub(super) struct Ranking {
     last_good: Option<HostPort>,

@@ -12,7 +12,7 @@ use super::redact::shown_path;
 
 const BEGIN: &str = "-----BEGIN ";
 
-/// What a file is expected to contain.
+/// The expected content of a file.
 #[derive(Clone, Copy)]
 enum Content {
     Certificate,

@@ -33,7 +33,7 @@ pub enum TlsConfigError {
     File {
         /// The config key that names the file.
         key: &'static str,
-        /// What is wrong, with the file's name and nothing of its content.
+        /// The problem, with the file's name and none of its content.
         problem: String,
     },
     /// No longer returned, because the parser's error quotes the file: see [`TlsConfigError::File`].

@@ -123,7 +123,7 @@ pub(crate) struct TicketPolicy {
     pub is_observe_mode: bool,
 }
 
-/// What the rules say about redeeming a topic's tickets.
+/// The effect of the rules on redeeming a topic's tickets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TicketRule {
     /// No rule applies, so any tickets are redeemed for every client.

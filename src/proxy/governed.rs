@@ -647,7 +647,7 @@ const fn enforcement(action: Action) -> Enforcement {
     }
 }
 
-/// What each entry of a request does, with or without what it does to `internal.segment.bytes`.
+/// Returns the changes of each request entry, with or without those to `internal.segment.bytes`.
 fn changes(layout: &Layout, frame: &[u8], with_internal: bool) -> Vec<Option<Change>> {
     let change = |resource: &Resource| {
         let is_broker = match resource.resource_type {

@@ -21,7 +21,7 @@ const WRITE: i32 = 1 << 4;
 /// `topic_authorized_operations` of a broker that does not report them.
 const NOT_REPORTED: i32 = i32::MIN;
 
-/// What the broker says about the client's permission to write to a topic.
+/// The broker's answer about the client's permission to write to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteAccess {
     Allowed,

@@ -37,7 +37,7 @@ Examples:
 
 Without --apply it only says what it would do. A record comes back at the end of its original
 partition, with its key, its headers and a new timestamp; groups that had its original before get it a
-second time. What was brought back before is left out: the topic is read for that.
+second time. The command reads the topic to skip records that it has redriven.
 
 Exit codes: 0 nothing is left to do, 1 something cannot be brought back (or would be, without --apply),
 2 could not do it, 64 bad config or usage.")]

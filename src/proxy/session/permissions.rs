@@ -36,7 +36,7 @@ const MAX_TOPICS: usize = 256;
 /// Time for the broker to answer a check; most clients give a request 30 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What one session knows about its client's permission to write.
+/// One session's record of its client's permission to write.
 #[derive(Debug, Default)]
 pub(super) struct Permissions {
     topics: HashMap<Arc<str>, Permission>,

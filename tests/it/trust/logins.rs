@@ -14,7 +14,7 @@ use super::*;
 use crate::support::client::{frame, produce_request};
 use crate::support::{ErrorKind, unique};
 
-/// What a client sees of one request: an error code, or the end of its connection.
+/// The result of one request for a client: an error code, or the end of its connection.
 type Seen = Result<i16, ErrorKind>;
 const CLOSED: Seen = Err(ErrorKind::Closed);
 
