@@ -5,7 +5,6 @@
 
 mod access;
 mod exposition;
-mod families;
 mod page;
 mod renderer;
 mod replicas;
@@ -15,20 +14,18 @@ mod status;
 
 use std::sync::Arc;
 
-use serde::Serialize;
-
-use crate::explain::{BadQuestion, Explanation, Question};
-use crate::policy::Limit;
-use crate::telemetry::{
-    BatchCounts, GateCounts, LargestSizes, LastSizes, Metrics, Observed, Refusals,
-};
-use crate::vocabulary::{Action, Gate, Histograms, Source};
-
 pub(crate) use access::Access;
-pub use families::{FamilyView, FixView, GapView, MemberView};
 pub use replicas::Replicas;
+use serde::Serialize;
 pub use server::serve;
 pub(crate) use server::serve_with;
+use sizegate_policy::Limit;
+use sizegate_policy::explain::{BadQuestion, Explanation, Question};
+use sizegate_protocol::vocabulary::{Action, Gate, Histograms, Source};
+pub use sizegate_proxy::{FamilyView, FixView, GapView, MemberView, Readiness};
+use sizegate_telemetry::{
+    BatchCounts, GateCounts, LargestSizes, LastSizes, Metrics, Observed, Refusals,
+};
 pub use status::{ControlPlaneView, ReloadView, StatusView};
 
 /// Answers `POST /api/v1/explain`.
@@ -85,20 +82,6 @@ impl Default for AdminOptions {
             access: Arc::new(Access::default),
             warnings: Arc::new(Vec::new),
         }
-    }
-}
-
-/// Whether clients can be served.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Readiness {
-    /// Why not, each a sentence for people; none: ready.
-    pub why_not: Vec<String>,
-}
-
-impl Readiness {
-    /// Nothing stands in the way.
-    pub fn is_ready(&self) -> bool {
-        self.why_not.is_empty()
     }
 }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use clap::builder::Resettable;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use sizegate_cluster::Cluster;
+use sizegate_config::{Config, ConfigErrors, Overrides, OwnAddresses};
+use sizegate_net::{Connector, Own};
+use sizegate_policy::findings::Commands;
 
-use crate::cluster::Cluster;
-use crate::config::{self, Config, ConfigErrors, Overrides, OwnAddresses};
-use crate::findings::Commands;
-use crate::net::{Connector, Own};
 use crate::version;
 
 pub mod align;
@@ -141,10 +141,11 @@ impl ConfigArgs {
     /// # Errors
     /// Every mistake in it.
     pub fn load(&self) -> Result<Config, ConfigErrors> {
-        config::load(
+        sizegate_config::load(
             self.config.as_deref(),
             &self.overrides(),
-            &config::process_env(),
+            &sizegate_config::process_env(),
+            sizegate_store::has_option,
         )
     }
 
@@ -239,10 +240,10 @@ pub(crate) fn fail_on_mistakes(is_json: bool, errors: &ConfigErrors) -> ExitCode
 
 /// Advice on a configuration, and on the environment that it was read in.
 pub(crate) fn advice(config: &Config) -> Vec<String> {
-    let unknown = config::unknown_variables(&config::process_env());
+    let unknown = sizegate_config::unknown_variables(&sizegate_config::process_env());
     let advice = config.advice().into_iter();
     advice
-        .chain(config.expired_certificates())
+        .chain(sizegate_net::expired_certificates(config))
         .chain(unknown)
         .collect()
 }

@@ -21,25 +21,10 @@
 )]
 
 pub mod admin;
-pub mod batch;
-pub mod claim;
 pub mod cli;
-pub mod cluster;
-pub mod codec;
-pub mod config;
-mod count;
-pub mod error_code;
-pub mod explain;
-pub mod families;
-pub mod findings;
-pub mod inspect;
-pub mod net;
-pub mod patterns;
-pub mod policy;
-pub mod proxy;
+mod compat;
 pub mod run;
-pub mod telemetry;
-pub mod text;
 pub mod version;
-pub mod vocabulary;
-pub mod wire;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -11,9 +11,9 @@ use axum::middleware::Next;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use sizegate_config::Secret;
 
 use super::routes::{METRICS, is_health_check, no};
-use crate::config::Secret;
 
 /// The challenges of a 401 response. Browsers skip the first and prompt for the second.
 const CHALLENGES: [&str; 2] = [

@@ -22,6 +22,10 @@ use axum::response::Response;
 use futures_util::future::join_all;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use sizegate_config::{HostPort, Secret};
+use sizegate_net::http;
+use sizegate_net::http::Get;
+use sizegate_protocol::text::printable;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
@@ -29,9 +33,6 @@ use self::merge::{Together, merged};
 use self::shapes::together_of;
 use super::Access;
 use super::renderer::{Failed, MIN_BODIES, Renderer, blocking};
-use crate::config::{HostPort, Secret};
-use crate::net::http::{self, Get};
-use crate::text::printable;
 
 /// What asks for all replicas.
 const ASKS: &str = "peers=1";

@@ -15,15 +15,15 @@ use axum::{Extension, Router};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sizegate_policy::explain::{BadQuestion, Question};
+use sizegate_protocol::vocabulary::{Gate, Histograms};
+use sizegate_telemetry::RefusalQuery;
 use tokio::sync::Semaphore;
 
 use super::access::authorize;
 use super::renderer::{Failed, Renderer, blocking};
 use super::replicas::{INSTANCE, together};
 use super::{AdminOptions, AdminState, StatusView, exposition, page};
-use crate::explain::{BadQuestion, Question};
-use crate::telemetry::RefusalQuery;
-use crate::vocabulary::{Gate, Histograms};
 
 /// For browsers, with every response but the page: nothing is run, loaded or framed.
 const RUN_NOTHING: &str =

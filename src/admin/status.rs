@@ -3,8 +3,7 @@
 use std::time::SystemTime;
 
 use serde::Serialize;
-
-use crate::text::as_rfc3339;
+use sizegate_protocol::text::as_rfc3339;
 
 /// How the process fares.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -5,15 +5,15 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use sizegate_cluster::{Alteration, CallError, Cluster, NotAltered, Wanted};
+use sizegate_config::{Config, TopicPattern};
+use sizegate_policy::findings::align::{AlignPlan, Raise, plan};
+use sizegate_policy::findings::{AclResource, ClusterFacts, Commands, Comparison};
+use sizegate_protocol::text::{grouped, row, table};
+use sizegate_protocol::vocabulary::{MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print};
-use crate::cluster::{Alteration, CallError, Cluster, NotAltered, Wanted};
-use crate::config::{Config, TopicPattern};
-use crate::findings::align::{AlignPlan, Raise, plan};
-use crate::findings::{AclResource, ClusterFacts, Commands, Comparison};
-use crate::text::{grouped, row, table};
-use crate::vocabulary::{MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
 /// How often and how long what was set is read back: brokers agree on a change within a second.
 const READ_BACK: (u32, std::time::Duration) = (20, std::time::Duration::from_millis(250));
@@ -37,7 +37,7 @@ pub struct AlignArgs {
     #[arg(long)]
     pub apply: bool,
     /// Raise nothing above this
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::size)]
     pub ceiling: Option<u64>,
     /// Align the families too that are known by their topics' names alone
     #[arg(long)]
@@ -68,7 +68,7 @@ struct Applied {
     plan: AlignPlan,
     /// With `--apply`: each change with the value that is in force now.
     in_force: Option<Vec<Option<u64>>>,
-    unseen: Vec<crate::findings::Unseen>,
+    unseen: Vec<sizegate_policy::findings::Unseen>,
     /// Families that need each other: nothing is planned.
     circles: Vec<String>,
 }
@@ -208,7 +208,7 @@ fn value(facts: &ClusterFacts, change: &Raise) -> Option<u64> {
         MAX_MESSAGE_BYTES => topic.max_message_bytes.as_ref(),
         _ => topic.max_decompressed_message_bytes.as_ref(),
     };
-    setting.map(crate::findings::Setting::value)
+    setting.map(sizegate_policy::findings::Setting::value)
 }
 
 fn refusal(refused: &[NotAltered], commands: &Commands) -> Failed {

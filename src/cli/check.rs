@@ -8,13 +8,13 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use serde_json::json;
-
-use super::{ConfigArgs, FINE, USAGE, preflight, print, print_mistakes, shared_certificate};
-use crate::config::{
-    self, Advertise, Clients, Config, ConfigErrors, Family, Ignore, Limits, NamePattern, Rule,
+use sizegate_config::{
+    Advertise, Clients, Config, ConfigErrors, Family, Ignore, Limits, NamePattern, Rule,
     TopicPattern, size_text,
 };
-use crate::text::{row, table};
+use sizegate_protocol::text::{row, table};
+
+use super::{ConfigArgs, FINE, USAGE, preflight, print, print_mistakes, shared_certificate};
 
 /// Where [`rule_row`] says which clients a rule is for.
 const CLIENTS_COLUMN: usize = 2;
@@ -45,7 +45,7 @@ pub struct CheckArgs {
     pub fail_on: FailOn,
     /// Acknowledge a finding, about one topic (a name, a glob, a /regex/) or all; `ignore` in the config does it
     /// with a reason
-    #[arg(long, value_name = "FINDING[:TOPIC]", value_parser = config::ignore, requires = "cluster")]
+    #[arg(long, value_name = "FINDING[:TOPIC]", value_parser = sizegate_config::ignore, requires = "cluster")]
     pub ignore: Vec<Ignore>,
     /// For people or for programs
     #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
@@ -205,7 +205,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             let last = usize::from(*first).saturating_add(node_ids.len().saturating_sub(1));
             format!(
                 "{host}, ports {first}-{last}, for brokers {}",
-                crate::config::ranges(node_ids)
+                sizegate_config::ranges(node_ids)
             )
         }
         Advertise::Sni {

@@ -21,17 +21,17 @@ mod verify;
 
 use std::process::ExitCode;
 
+pub(super) use audit::audit;
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use sizegate_cluster::{Cluster, ReadError, TopicReader};
+use sizegate_config::{ClaimCheck, Config};
+use sizegate_policy::findings::Commands;
+use sizegate_store::Store;
+use sizegate_ticket::{Keys, Namespace};
 
 use super::check::Format;
 use super::{ConfigArgs, FAILED, USAGE, print};
-use crate::claim::{Keys, Namespace, Store};
-use crate::cluster::{Cluster, ReadError, TopicReader};
-use crate::config::{ClaimCheck, Config};
-use crate::findings::Commands;
-
-pub(super) use audit::audit;
 
 /// Arguments of `claim`.
 #[derive(Debug, Args)]
@@ -153,7 +153,7 @@ fn with_context(
         Ok(keys) => keys,
         Err(error) => return super::fail(is_json, USAGE, &format!("claim_check.keys: {error}")),
     };
-    let store = match claim.open_store() {
+    let store = match sizegate_store::Store::open(&claim.store, &claim.store_option_pairs()) {
         Ok(store) => store,
         Err(error) => return super::fail(is_json, FAILED, &format!("claim_check.store: {error}")),
     };
@@ -184,7 +184,7 @@ fn show(output: Format, outcome: &CommandOutput) -> ExitCode {
 fn read_error(error: &ReadError, commands: &Commands) -> String {
     match error {
         ReadError::Forbidden(topic) => {
-            let topic = crate::findings::AclResource::Topic(topic);
+            let topic = sizegate_policy::findings::AclResource::Topic(topic);
             format!(
                 "{error}. Grant: {}",
                 commands.allow(&["Describe", "Read"], topic)

@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use sizegate_cluster::{Cluster, Wanted};
+use sizegate_config::Config;
+use sizegate_policy::explain::{Explanation, Facts, Question, explain};
+use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
+use sizegate_protocol::vocabulary::Codec;
 
 use self::files::Content;
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, fail, fail_on_mistakes, print};
-use crate::cluster::{Cluster, Wanted};
-use crate::config::Config;
-use crate::explain::{Explanation, Facts, Question, explain};
-use crate::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
-use crate::vocabulary::Codec;
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub struct ExplainArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// Bytes of the record's value; null if not given
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
     pub value_bytes: Option<u64>,
     /// The record's value itself: its size, and with --compression what the codec makes of it
     #[arg(long, value_name = "FILE", conflicts_with = "value_bytes")]
@@ -55,25 +55,25 @@ pub struct ExplainArgs {
     #[arg(long, value_name = "CODEC", value_parser = PossibleValuesParser::new(codec_names()), conflicts_with = "compressed_bytes", requires = "value_file")]
     pub compression: Option<String>,
     /// Bytes of the record's key; null if not given
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
     pub key_bytes: Option<u64>,
     /// Bytes of all header names and values
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
     pub headers_bytes: Option<u64>,
     /// How many headers share these bytes; 1 if not given
     #[arg(long, value_name = "N")]
     pub headers: Option<u32>,
     /// The batch as it travels compressed, its 61-byte header included; not compressed if not given
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
     pub compressed_bytes: Option<u64>,
     /// The producer's max.request.size, or its like in another client; the client's default if not given
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
     pub max_request_size: Option<u64>,
     /// A Java producer's buffer.memory; its default, 33554432, if not given
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
     pub buffer_memory: Option<u64>,
     /// The client library; java if not given
-    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(crate::explain::client_names()))]
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(sizegate_policy::explain::client_names()))]
     pub client: Option<String>,
     /// The producer's client.id, which travels in each request; the client's default if not given
     #[arg(long, value_name = "ID")]

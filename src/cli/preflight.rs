@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::{ClaimCheck, Config, ConfigErrors, ConfigOrigin};
-use crate::net::{Acceptor, Connector, TlsConfigError};
-use crate::telemetry::log;
+use sizegate_config::{ClaimCheck, Config, ConfigErrors, ConfigOrigin};
+use sizegate_net::{Acceptor, Connector, TlsConfigError};
+use sizegate_telemetry::log;
 
 /// Returns the mistake that would keep `run` from starting with this configuration.
 pub(super) fn check(config: &Config) -> Result<(), ConfigErrors> {
@@ -42,7 +42,7 @@ fn open_store(claim_check: &ClaimCheck) -> Result<(), String> {
         .take_while(|folder| matches!(folder.try_exists(), Ok(false)))
         .map(Path::to_owned)
         .collect();
-    let opened = claim_check.open_store();
+    let opened = sizegate_store::Store::open(&claim_check.store, &claim_check.store_option_pairs());
     for folder in created {
         // Fails if another process has put something there in the meantime, and then the folder must stay.
         let _ = std::fs::remove_dir(folder);

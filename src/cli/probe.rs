@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use sizegate_cluster::{Cluster, Lookup, ProbeResponse};
+use sizegate_config::{Advertise, ClientTls, Config, HostPort};
+use sizegate_net::Connector;
+use sizegate_protocol::error_code::error_name;
+use sizegate_protocol::text::{grouped, row, table};
+use sizegate_proxy::Shared;
 
 use self::ladder::Rung;
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINE, USAGE, fail, fail_on_mistakes, print};
-use crate::cluster::{Cluster, Lookup, ProbeResponse};
-use crate::config::{Advertise, ClientTls, Config, HostPort};
-use crate::error_code::error_name;
-use crate::net::Connector;
-use crate::proxy::Shared;
 use crate::run::with_learned;
-use crate::text::{grouped, row, table};
 
 /// Arguments of `probe`.
 #[derive(Debug, Args)]

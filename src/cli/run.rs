@@ -4,12 +4,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use sizegate_telemetry::log;
 
 use super::{
     ConfigArgs, FAILED, FINE, USAGE, allocator, preflight, print_mistakes, shared_certificate,
 };
 use crate::run::{RunOptions, StartError, content_of};
-use crate::telemetry::log;
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
@@ -27,7 +27,7 @@ pub struct RunArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// How long requests in flight may take after SIGTERM
-    #[arg(long, value_name = "TIME", default_value = "25s", value_parser = crate::config::duration)]
+    #[arg(long, value_name = "TIME", default_value = "25s", value_parser = sizegate_config::duration)]
     pub drain_timeout: Duration,
     /// Worker threads; as many as there are CPUs if not given
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]

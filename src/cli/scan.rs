@@ -1,6 +1,6 @@
 //! `sizegate scan`: reads what is stored in topics and judges it by the configuration as if it were produced now.
 //!
-//! Invariant: the verdicts are those of a session ([`crate::proxy::Trial`]); nothing of a record's content is kept or
+//! Invariant: the verdicts are those of a session ([`sizegate_proxy::Trial`]); nothing of a record's content is kept or
 //! printed, and memory does not grow with the topic.
 
 mod pool;
@@ -16,17 +16,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use serde_json::{Value, json};
+use sizegate_cluster::{Position, ReadError, StoredBatch, TopicReader};
+use sizegate_protocol::text::counted;
+use sizegate_proxy::Shared;
 use tokio::time::Instant;
 
 use self::pool::Pool;
 use self::tally::TopicTally;
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_mistakes, print, suggest};
-use crate::cluster::{Position, ReadError, StoredBatch, TopicReader};
-use crate::config;
-use crate::proxy::Shared;
 use crate::run::with_learned;
-use crate::text::counted;
 
 /// Between two lines of progress.
 const PROGRESS: Duration = Duration::from_millis(500);
@@ -52,13 +51,13 @@ pub struct ScanArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// Only what is no older than this
-    #[arg(long, value_name = "TIME", value_parser = config::duration, conflicts_with = "from")]
+    #[arg(long, value_name = "TIME", value_parser = sizegate_config::duration, conflicts_with = "from")]
     pub last: Option<Duration>,
     /// In each partition from this offset on; from the first one that is kept if not given
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     pub from: Option<i64>,
     /// Bytes read a second at most; as fast as it goes if not given
-    #[arg(long, value_name = "SIZE", value_parser = config::size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::size)]
     pub max_rate: Option<u64>,
     /// Measures what is inside one batch in N only, which is faster; all are judged
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]

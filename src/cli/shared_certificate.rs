@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::cluster::Link;
-use crate::config::{Config, HostPort};
-use crate::net::{Connector, deadline_in, race};
-use crate::vocabulary::FindingRule;
+use sizegate_cluster::Link;
+use sizegate_config::{Config, HostPort};
+use sizegate_net::{Connector, deadline_in, race};
+use sizegate_protocol::vocabulary::FindingRule;
 
 /// The longest that the start is delayed by asking the brokers.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);

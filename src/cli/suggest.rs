@@ -13,17 +13,17 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
+use sizegate_config::{AdminToken, OFFLOAD_ABOVE_BYTES, size_text};
+use sizegate_policy::findings::{Owner, side_kind};
+use sizegate_protocol::text::noun;
+use sizegate_protocol::vocabulary::BATCHING_BYTES;
+use sizegate_telemetry::OTHER;
 
 pub(super) use self::exposition::{Histogram, MeasuredTopic, Unmeasured};
 use self::limits::{Proposal, Target, TopicLimits, Unknown};
 use self::offload::Gain;
 use super::{FAILED, FINE, print};
-use crate::config::{AdminToken, OFFLOAD_ABOVE_BYTES, size_text};
-use crate::findings::{Owner, side_kind};
-use crate::telemetry::OTHER;
-use crate::text::noun;
 use crate::version;
-use crate::vocabulary::BATCHING_BYTES;
 
 /// Arguments of `suggest`.
 #[derive(Debug, Args)]
@@ -346,7 +346,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
     }
 }
 
-/// As [`counted`](crate::text::counted), as programs write numbers: what is here is YAML.
+/// As [`counted`](sizegate_protocol::text::counted), as programs write numbers: what is here is YAML.
 fn counted(n: f64, what: &str) -> String {
     format!("{n} {}", noun(n as u64, what))
 }

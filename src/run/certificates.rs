@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
-
-use crate::config::{ClientTls, Config, ServerTls, shown_path};
-use crate::net::expires_at;
-use crate::proxy::Shared;
+use sizegate_config::{ClientTls, Config, ServerTls};
+use sizegate_proxy::Shared;
 
 /// What the files held: keys are not kept, only their digest.
 type Content = [u8; 32];
@@ -63,9 +61,11 @@ impl Certificates {
         shared.metrics.reloaded(listener.is_ok() && cluster.is_ok());
         match listener.and(cluster) {
             Ok(()) => {
-                shared.certificates.store(Arc::new(expiries(config)));
+                shared
+                    .certificates
+                    .store(Arc::new(sizegate_net::certificate_expiries(config)));
                 tracing::info!("certificates reloaded, for connections from now on");
-                for warning in config.expired_certificates() {
+                for warning in sizegate_net::expired_certificates(config) {
                     tracing::warn!("{warning}");
                 }
             }
@@ -74,61 +74,6 @@ impl Certificates {
                 "the changed certificates cannot be used; those read before stay in force"
             ),
         }
-    }
-}
-
-/// When the first certificate of each file ends. One that cannot be read has been told of elsewhere.
-pub(super) fn expiries(config: &Config) -> Vec<(&'static str, u64)> {
-    let of = |(key, file)| Some((key, expires_at(file)?));
-    certificate_files(config)
-        .into_iter()
-        .filter_map(of)
-        .collect()
-}
-
-fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
-    let mut files = Vec::new();
-    if let Some(tls) = &config.listener.tls {
-        files.push(("listener.tls.cert_file", tls.identity.cert_file.as_path()));
-        let client_ca = tls.client_ca_file.as_deref();
-        files.extend(client_ca.map(|file| ("listener.tls.client_ca_file", file)));
-    }
-    if let Some(tls) = &config.cluster.tls {
-        files.extend(
-            tls.ca_file
-                .as_deref()
-                .map(|file| ("cluster.tls.ca_file", file)),
-        );
-        let own = tls.identity.as_ref();
-        files.extend(own.map(|own| ("cluster.tls.cert_file", own.cert_file.as_path())));
-    }
-    if let Some(tls) = &config.control_plane_tls {
-        files.push((
-            "cluster.admin.tls.cert_file",
-            tls.identity.cert_file.as_path(),
-        ));
-    }
-    files
-}
-
-impl Config {
-    /// Returns a warning for each of sizegate's own certificate chains that holds an expired certificate. CA files are
-    /// left out: bundles often hold expired roots that nothing uses.
-    pub(crate) fn expired_certificates(&self) -> Vec<String> {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
-            .as_secs();
-        let files = certificate_files(self).into_iter();
-        files
-            .filter(|(key, file)| key.ends_with(".cert_file") && expires_at(file).is_some_and(|end| end < now))
-            .map(|(key, file)| {
-                format!(
-                    "{key}: a certificate in {} has expired, and peers that verify it refuse the connection: renew it",
-                    shown_path(file)
-                )
-            })
-            .collect()
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn fit_connections(
         return max_connections;
     };
     let allowance = Allowance::within(limit, listeners, workers);
-    crate::net::limit_pipes(allowance.pipes);
+    sizegate_net::limit_pipes(allowance.pipes);
     if allowance.connections < max_connections {
         tracing::warn!(
             open_files = limit,

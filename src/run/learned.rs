@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sizegate_config::Config;
+use sizegate_net::deadline_in;
+use sizegate_proxy::{Shared, follow_families};
 use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
 
-use super::{build, families};
-use crate::config::Config;
-use crate::net::deadline_in;
-use crate::proxy::Shared;
+use super::build;
 
 /// How long the first reading of topics and their limits may take.
 const FIRST_READING: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub fn with_learned<T>(
         let learning = async {
             tokio::join!(
                 shared.cluster.run(shutdown.clone()),
-                families::follow(Arc::clone(&shared), shutdown.clone())
+                follow_families(Arc::clone(&shared), shutdown.clone())
             )
         };
         let work = async {

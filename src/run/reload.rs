@@ -10,6 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use sizegate_config::{Config, Overrides};
+use sizegate_policy::Policy;
+use sizegate_proxy::Shared;
+use sizegate_telemetry::log::LevelHandle;
 use tokio::signal::unix::Signal;
 use tokio_util::sync::CancellationToken;
 
@@ -18,10 +22,6 @@ use super::certificates::Certificates;
 use super::notify::Notify;
 use super::off_thread;
 use crate::admin::ReloadView;
-use crate::config::{self, Config, Overrides};
-use crate::policy::Policy;
-use crate::proxy::Shared;
-use crate::telemetry::log::LevelHandle;
 
 /// How often the file is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -103,10 +103,11 @@ impl Live {
     /// With ten thousand rules, or as many families, it takes a second: never on the thread that accepts clients.
     fn reload(&self) {
         self.notify.reloading();
-        let read = config::load(
+        let read = sizegate_config::load(
             self.path.as_deref(),
             &self.overrides,
-            &config::process_env(),
+            &sizegate_config::process_env(),
+            sizegate_store::has_option,
         );
         let applied = read
             .map_err(|mistakes| mistakes.to_string())
@@ -145,7 +146,7 @@ impl Live {
 
     /// The keys that changed and need a restart.
     fn apply(&self, new: &Config) -> Result<Vec<String>, String> {
-        let reload = config::reload(&self.config.load(), new);
+        let reload = sizegate_config::reload(&self.config.load(), new);
         if let Some(rule) = unserved(&reload.config) {
             return Err(format!(
                 "rules[{rule}].action: `offload` and `redeem` need `claim_check`, which was not there when the process started: restart it"

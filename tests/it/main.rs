@@ -72,7 +72,6 @@ mod identity;
 mod inputs;
 mod inspect;
 mod inspect_reference;
-mod layers;
 mod libraryd;
 mod limit_advice;
 mod limits_live;

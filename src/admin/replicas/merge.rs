@@ -6,8 +6,7 @@
 use std::collections::HashMap;
 
 use serde_json::{Map, Value};
-
-use crate::text::first_chars;
+use sizegate_protocol::text::first_chars;
 
 /// Rows of a list.
 const MOST_ROWS: usize = 20_000;
@@ -344,8 +343,8 @@ fn each_list(kind: &MergeRule, value: &mut Value, act: &mut impl FnMut(&Rows, &m
 mod tests {
     use serde_json::json;
 
-    use super::super::shapes::together_of;
     use super::*;
+    use crate::admin::replicas::shapes::together_of;
 
     fn all(path: &str, own: Value, others: &[Value]) -> Value {
         let names = ["b", "c", "d"].map(str::to_owned);

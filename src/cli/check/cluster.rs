@@ -5,18 +5,18 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use serde_json::json;
+use sizegate_cluster::{Cluster, Wanted};
+use sizegate_config::{Config, Ignore, TopicPattern};
+use sizegate_net::Connector;
+use sizegate_policy::findings::{
+    Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, Unseen, Value,
+    acknowledge, find_with_access,
+};
+use sizegate_protocol::text::{counted, grouped};
 
 use super::{FailOn, Format};
 use crate::cli::claim::audit;
 use crate::cli::{FAILED, FINDINGS, FINE, print, with_cluster};
-use crate::cluster::{Cluster, Wanted};
-use crate::config::{Config, Ignore, TopicPattern};
-use crate::findings::{
-    Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, Unseen, Value,
-    acknowledge, find_with_access,
-};
-use crate::net::Connector;
-use crate::text::{counted, grouped};
 
 /// Topics of one finding that are named; the rest are counted.
 const NAMED: usize = 5;

@@ -7,8 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use sizegate_net::http::Get;
+
 use crate::cli::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print, print_mistakes};
-use crate::net::http::Get;
 
 /// For the whole of it. Container engines give a health check 30 s, kubelet 1 s unless told otherwise.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -82,8 +83,9 @@ fn ask(admin: SocketAddr) -> io::Result<(u16, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::TcpListener;
+
+    use super::*;
 
     #[test]
     fn every_interface_is_asked_over_loopback() {

@@ -6,16 +6,17 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use sizegate_cluster::Cluster;
+use sizegate_config::ClaimCheck;
+use sizegate_policy::explain::LIBRDKAFKA_RECEIVE_BYTES;
+use sizegate_policy::findings::claims::{DEFAULT_FALLBACK_SUFFIX, keys, redeem_settings};
+use sizegate_policy::findings::{Comparison, Finding};
+use sizegate_protocol::text::{counted, grouped};
+use sizegate_protocol::vocabulary::Action;
+use sizegate_ticket::{Namespace, UsedKey};
+
 use super::cluster_namespace;
 use super::samples::{Sample, sample};
-use crate::claim::{Namespace, UsedKey};
-use crate::cluster::Cluster;
-use crate::config::ClaimCheck;
-use crate::explain::LIBRDKAFKA_RECEIVE_BYTES;
-use crate::findings::claims::{DEFAULT_FALLBACK_SUFFIX, keys, redeem_settings};
-use crate::findings::{Comparison, Finding};
-use crate::text::{counted, grouped};
-use crate::vocabulary::Action;
 
 /// The time that the store has to list its markers.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -115,7 +116,8 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
 type Markers = (Vec<UsedKey>, BTreeSet<String>);
 
 async fn markers(claim: &ClaimCheck, namespace: &Namespace) -> Result<Markers, String> {
-    let store = claim.open_store().map_err(|error| error.to_string())?;
+    let store = sizegate_store::Store::open(&claim.store, &claim.store_option_pairs())
+        .map_err(|error| error.to_string())?;
     let listed =
         async { tokio::try_join!(store.used_keys(namespace), store.ticket_topics(namespace)) };
     match tokio::time::timeout(STORE_TIMEOUT, listed).await {

@@ -5,13 +5,13 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use sizegate_config::size;
+use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_ticket::{Capacity, Prices, Rates};
 
-use super::super::{FINE, USAGE};
 use super::{CommandOutput, show};
-use crate::claim::{Capacity, Prices, Rates};
 use crate::cli::check::Format;
-use crate::config::size;
-use crate::text::{counted, grouped, row, table};
+use crate::cli::{FINE, USAGE};
 
 /// Arguments of `claim capacity`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub struct CapacityArgs {
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub value_bytes: u64,
     /// Bytes of a record's key
-    #[arg(long, value_name = "SIZE", value_parser = crate::config::any_size, default_value = "23")]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size, default_value = "23")]
     pub key_bytes: u64,
     /// Bytes of a ticket; `claim inspect` shows one
     #[arg(long, value_name = "SIZE", value_parser = size, default_value = "233")]
@@ -89,7 +89,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
     ];
     if all.iter().any(|price| !price.is_finite() || *price < 0.0) {
         let error = "a price is a number of 0 or more";
-        return super::super::fail(args.output == Format::Json, USAGE, error);
+        return crate::cli::fail(args.output == Format::Json, USAGE, error);
     }
     let rates = Rates {
         events_per_day: args.events_per_day,

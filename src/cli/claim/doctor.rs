@@ -11,15 +11,16 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
+use sizegate_cluster::Wanted;
+use sizegate_policy::findings::claims::holders;
+use sizegate_policy::findings::{Commands, Comparison, Severity, find};
+use sizegate_protocol::text::{row, table};
+use sizegate_protocol::vocabulary::FindingRule;
+use sizegate_store::Failure;
+use sizegate_ticket::Class;
 
-use super::super::{FINDINGS, FINE};
 use super::{ClaimContext, CommandOutput, Common, audit, cluster_namespace, with_context};
-use crate::claim::{Class, Failure};
-use crate::cluster::Wanted;
-use crate::findings::claims::holders;
-use crate::findings::{Commands, Comparison, Severity, find};
-use crate::text::{row, table};
-use crate::vocabulary::FindingRule;
+use crate::cli::{FINDINGS, FINE};
 
 /// Arguments of `claim doctor`.
 #[derive(Debug, Args)]
@@ -181,7 +182,7 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
     for holder in held.iter().filter(|holder| holder.need.is_none()) {
         let grant = commands.allow(
             &["DescribeConfigs"],
-            crate::findings::AclResource::Topic(&holder.holder),
+            sizegate_policy::findings::AclResource::Topic(&holder.holder),
         );
         let said = format!(
             "{}: how long it keeps records cannot be read",
@@ -209,7 +210,7 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
     let _ = write!(
         text,
         "\nThe store's own lifecycle cannot be read from here: let it keep objects for {} at least.\n",
-        crate::config::time_text(context.claim.retention)
+        sizegate_config::time_text(context.claim.retention)
     );
     CommandOutput {
         text,

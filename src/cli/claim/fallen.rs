@@ -6,19 +6,21 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
+use sizegate_cluster::{Cluster, ReadError};
+use sizegate_policy::findings::Commands;
+use sizegate_protocol::batch::{Headers, RecordParts};
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::{grouped, row, table};
+use sizegate_ticket::fallen::{
+    ERROR, ERROR_MESSAGE, FALLEN_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
+};
+use sizegate_ticket::{
+    Namespace, ObjectKey, OpenBatch, Ticket, Unopened, offset_delta, tickets_from,
+};
 
 use super::progress::ProgressLine;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
-use crate::batch::{Headers, RecordParts};
-use crate::claim::fallen::{
-    ERROR, ERROR_MESSAGE, FALLEN_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
-};
-use crate::claim::{Namespace, ObjectKey, OpenBatch, Ticket, Unopened, offset_delta, tickets_from};
-use crate::cluster::{Cluster, ReadError};
-use crate::codec::Decoders;
-use crate::findings::Commands;
-use crate::text::{grouped, row, table};
 
 /// Records that are shown one by one.
 const SHOWN: usize = 20;

@@ -16,6 +16,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::{Value, json};
+use sizegate_config::duration;
+use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_store::{Failure, Listed, Moved};
+use sizegate_ticket::ObjectKey;
 
 use super::doubt::{Doubt, describe};
 use super::progress::ProgressLine;
@@ -23,9 +27,6 @@ use super::references::{Names, References};
 use super::sources::{Extent, Selection};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
-use crate::claim::{Failure, Listed, Moved, ObjectKey};
-use crate::config::duration;
-use crate::text::{counted, grouped, row, table};
 
 /// Objects that one run moves; the next goes on.
 const MOST_STEPS: usize = 100_000;

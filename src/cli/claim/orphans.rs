@@ -9,6 +9,8 @@ use std::time::SystemTime;
 
 use clap::Args;
 use serde_json::{Value, json};
+use sizegate_protocol::text::{counted, grouped, rfc3339, row, table};
+use sizegate_store::Listed;
 
 use super::doubt::describe;
 use super::progress::ProgressLine;
@@ -16,8 +18,6 @@ use super::references::{Names, References};
 use super::sources::{Extent, Selection};
 use super::tickets::worst;
 use super::{ClaimContext, CommandOutput, Common, with_context};
-use crate::claim::Listed;
-use crate::text::{counted, grouped, rfc3339, row, table};
 
 /// Keys that are kept as examples, of each topic; and shown in a table.
 const KEPT: usize = 1_000;

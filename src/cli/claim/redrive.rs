@@ -10,18 +10,18 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
+use sizegate_cluster::{Cluster, NewRecord, Producer};
+use sizegate_policy::findings::Commands;
+use sizegate_protocol::batch::Headers;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_ticket::{Class, ObjectKey, OpenBatch, Ticket, Unopened};
 use tokio_util::sync::CancellationToken;
 
 use super::fallen::{self, Fallen, said, shown};
 use super::progress::ProgressLine;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
-use crate::batch::Headers;
-use crate::claim::{Class, ObjectKey, OpenBatch, Ticket, Unopened};
-use crate::cluster::{Cluster, NewRecord, Producer};
-use crate::codec::Decoders;
-use crate::findings::Commands;
-use crate::text::{counted, grouped, row, table};
 
 /// Says of a record that was written again where it was: topic, partition and offset.
 const FROM: &str = "x-claim-redriven-from";

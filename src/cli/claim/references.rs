@@ -7,18 +7,19 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use memchr::memmem::Finder;
+use sizegate_cluster::{Cluster, ReadError, Wanted};
+use sizegate_policy::findings::{Commands, Comparison};
+use sizegate_protocol::batch::RecordParts;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::{counted, grouped};
+use sizegate_store::Listed;
+use sizegate_ticket::{Digest, Namespace, OpenBatch, Ticket, Unopened, prefix_of};
 
 use super::doubt::Doubt;
 use super::progress::ProgressLine;
 use super::sources::{Selection, Sources};
 use super::tickets::{MOST_BATCH_BYTES, mark_of};
 use super::{ClaimContext, cluster_namespace, read_error};
-use crate::batch::RecordParts;
-use crate::claim::{Digest, Listed, Namespace, OpenBatch, Ticket, Unopened, prefix_of};
-use crate::cluster::{Cluster, ReadError, Wanted};
-use crate::codec::Decoders;
-use crate::findings::{Commands, Comparison};
-use crate::text::{counted, grouped};
 
 /// No object key is longer: a cluster id, a topic name, a date and a digest.
 const MAX_KEY_BYTES: usize = 1024;

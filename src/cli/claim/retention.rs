@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use sizegate_cluster::Wanted;
+use sizegate_config::{duration, time_text};
+use sizegate_policy::findings::claims::{Holder, days, holders};
+use sizegate_policy::findings::{ClusterFacts, Comparison};
+use sizegate_protocol::text::{row, table};
+use sizegate_ticket::Cover;
 
-use super::super::{FAILED, FINDINGS, FINE};
 use super::{CommandOutput, Common, with_context};
-use crate::claim::Cover;
-use crate::cluster::Wanted;
-use crate::config::{duration, time_text};
-use crate::findings::claims::{Holder, days, holders};
-use crate::findings::{ClusterFacts, Comparison};
-use crate::text::{row, table};
+use crate::cli::{FAILED, FINDINGS, FINE};
 
 /// Arguments of `claim retention-check`.
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ pub(super) fn run(args: &RetentionArgs) -> ExitCode {
 
 fn outcome(holders: &[Holder<'_>], facts: &ClusterFacts, retention: Duration) -> CommandOutput {
     let rows = holders.iter().map(|holder| {
-        let ms = |setting: &Option<crate::findings::Setting<i64>>| match setting {
+        let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| match setting {
             Some(setting) if setting.value() < 0 => "for ever".to_owned(),
             Some(setting) => time_text(Duration::from_millis(setting.value().unsigned_abs())),
             None => "unknown".to_owned(),
@@ -123,7 +123,7 @@ fn verdict(holder: &Holder<'_>) -> &'static str {
 }
 
 fn as_json(holder: &Holder<'_>) -> Value {
-    let ms = |setting: &Option<crate::findings::Setting<i64>>| {
+    let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| {
         setting.as_ref().map(|setting| setting.value())
     };
     json!({

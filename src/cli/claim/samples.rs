@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use sizegate_cluster::{Cluster, ReadError, TopicReader};
+use sizegate_net::deadline_in;
+use sizegate_policy::findings::claims::keys::SeenTicket;
+use sizegate_protocol::batch::RecordParts;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::first_chars;
+use sizegate_ticket::{Keys, Namespace, OpenBatch, Ticket};
 
 use super::tickets::{key_id_of, mark_of};
-use crate::batch::RecordParts;
-use crate::claim::{Keys, Namespace, OpenBatch, Ticket};
-use crate::cluster::{Cluster, ReadError, TopicReader};
-use crate::codec::Decoders;
-use crate::findings::claims::keys::SeenTicket;
-use crate::net::deadline_in;
-use crate::text::first_chars;
 
 /// The time for all topics together.
 const TIME_LIMIT: Duration = Duration::from_secs(20);

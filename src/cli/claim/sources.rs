@@ -6,15 +6,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use sizegate_cluster::{Cluster, Wanted};
+use sizegate_config::families::Families;
+use sizegate_config::patterns::MAIN;
+use sizegate_config::{Redeem, TopicPattern};
+use sizegate_policy::findings::claims::{fallback_names, redeem_settings};
+use sizegate_policy::findings::{AclResource, ClusterFacts, Commands, Comparison};
+use sizegate_ticket::Namespace;
+
 use super::ClaimContext;
 use super::doubt::Doubt;
-use crate::claim::Namespace;
-use crate::cluster::{Cluster, Wanted};
-use crate::config::{Redeem, TopicPattern};
-use crate::families::Families;
-use crate::findings::claims::{fallback_names, redeem_settings};
-use crate::findings::{AclResource, ClusterFacts, Commands, Comparison};
-use crate::patterns::MAIN;
 
 /// Common names of retry and dead-letter topics. If one is hidden, the list of topics may lack others too.
 const USUAL_MEMBERS: [&str; 6] = [

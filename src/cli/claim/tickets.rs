@@ -8,19 +8,20 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
-
-use super::super::{FAILED, FINDINGS, FINE};
-use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
-use crate::batch::{Headers, RecordParts};
-use crate::claim::{
-    Class, Listed, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket, Unopened, tickets,
+use sizegate_cluster::Cluster;
+use sizegate_config::time_text;
+use sizegate_policy::findings::Commands;
+use sizegate_protocol::batch::{Headers, RecordParts};
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::{grouped, rfc3339, row, table};
+use sizegate_store::Listed;
+use sizegate_ticket::{
+    Class, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket, Unopened, tickets,
 };
+
+use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::cli::check::Format;
-use crate::cluster::Cluster;
-use crate::codec::Decoders;
-use crate::config::time_text;
-use crate::findings::Commands;
-use crate::text::{grouped, rfc3339, row, table};
+use crate::cli::{FAILED, FINDINGS, FINE};
 
 /// The most that is decompressed of a batch.
 pub(super) const MOST_BATCH_BYTES: u64 = 256 << 20;

@@ -8,14 +8,15 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::json;
+use sizegate_cluster::{ReadError, TopicReader};
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_store::Failure;
+use sizegate_ticket::{Class, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
 
 use super::progress::ProgressLine;
 use super::tickets::{MOST_BATCH_BYTES, worst};
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
-use crate::claim::{Class, Failure, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
-use crate::cluster::{ReadError, TopicReader};
-use crate::codec::Decoders;
-use crate::text::{counted, grouped, row, table};
 
 /// Objects that are read at once, and the most bytes of them: a larger one is read alone.
 const AT_ONCE: usize = 8;

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::batch::put_varint;
-use crate::codec::{Encoder, Encoding};
-use crate::policy::Library;
-use crate::vocabulary::Codec;
-use crate::wire::record_batch::BATCH_HEADER_BYTES;
+use sizegate_policy::Library;
+use sizegate_protocol::batch::put_varint;
+use sizegate_protocol::codec::{Encoder, Encoding};
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::wire::record_batch::BATCH_HEADER_BYTES;
 
 /// No record is larger, and a mistyped device never ends.
 const MOST_BYTES: u64 = i32::MAX as u64;

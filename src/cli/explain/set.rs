@@ -3,15 +3,18 @@
 use std::process::ExitCode;
 
 use serde_json::json;
+use sizegate_config::Config;
+use sizegate_policy::families::opening;
+use sizegate_policy::families::opening::TopicChange;
+use sizegate_policy::findings::ClusterFacts;
+use sizegate_policy::topic_config::Op;
+use sizegate_policy::{
+    Change, Enforcement, GovernedKey, Manner, Policy, Refusal, findings, topic_config,
+};
+use sizegate_protocol::vocabulary::Action;
 
-use super::super::check::Format;
-use super::super::{FAILED, FINDINGS, FINE, print};
-use crate::config::Config;
-use crate::findings::{self, ClusterFacts};
-use crate::policy::families::opening::{self, TopicChange};
-use crate::policy::topic_config::{self, Op};
-use crate::policy::{Change, Enforcement, GovernedKey, Manner, Policy, Refusal};
-use crate::vocabulary::Action;
+use crate::cli::check::Format;
+use crate::cli::{FAILED, FINDINGS, FINE, print};
 
 /// What is to be set, by config; of one that nobody governs its name alone.
 pub(super) type Ops = Vec<(String, Option<(GovernedKey, Op)>)>;

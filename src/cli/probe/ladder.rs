@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Checksum, put_varint};
-use crate::cluster::{Lookup, Topic};
-use crate::codec::{Encoder, Encoding};
-use crate::proxy::Shared;
-use crate::vocabulary::{Codec, Gate, Limit, Source};
-use crate::wire::record_batch::{ATTRIBUTES_AT, LOG_OVERHEAD_BYTES};
+use sizegate_cluster::{Lookup, Topic};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, Checksum, put_varint};
+use sizegate_protocol::codec::{Encoder, Encoding};
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, Source};
+use sizegate_protocol::wire::record_batch::{ATTRIBUTES_AT, LOG_OVERHEAD_BYTES};
+use sizegate_proxy::Shared;
 
 /// A larger limit is not probed: each rung travels several times.
 const MOST_BYTES: u64 = 64 << 20;
@@ -133,7 +132,7 @@ impl Record {
     fn estimate(self) -> u64 {
         // The fields but attributes, timestamp delta and offset delta, one byte each, and the length in front.
         let body = self.body(Filling::None).len() as u64;
-        crate::batch::ESTIMATE_OVERHEAD_BYTES.saturating_add(body.saturating_sub(3))
+        sizegate_protocol::batch::ESTIMATE_OVERHEAD_BYTES.saturating_add(body.saturating_sub(3))
     }
 
     fn body(self, filling: Filling) -> Vec<u8> {
@@ -257,8 +256,9 @@ fn int32(n: usize) -> i32 {
 
 #[cfg(test)]
 mod tests {
+    use sizegate_protocol::inspect::{DeepLimits, Effort, Scratch, inspect};
+
     use super::*;
-    use crate::inspect::{DeepLimits, Effort, Scratch, inspect};
 
     fn limit(gate: Gate, value: u64) -> Limit {
         Limit {
@@ -297,7 +297,7 @@ mod tests {
         for rung in rungs.iter().filter(|rung| rung.codec == Codec::None) {
             let batch = rung.batch();
             let header = BatchHeader::read(&batch).unwrap();
-            assert!(crate::batch::is_crc_right(&header, &batch));
+            assert!(sizegate_protocol::batch::is_crc_right(&header, &batch));
             let inspection = inspect(
                 &header,
                 &batch,

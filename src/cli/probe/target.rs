@@ -2,11 +2,12 @@
 
 use std::io::{self, IsTerminal as _};
 
+use sizegate_cluster::{Cluster, ReadError};
+use sizegate_policy::scratch_topic;
+use sizegate_protocol::text::counted;
+
 use super::ProbeArgs;
 use super::ladder::HEADER_NAME;
-use crate::cluster::{Cluster, ReadError};
-use crate::policy::scratch_topic;
-use crate::text::counted;
 
 /// The topic that the probe records go to.
 pub(super) struct ProbeTopic {

@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
+use sizegate_cluster::StoredBatch;
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::count::Count as _;
+use sizegate_proxy::{Shared, SharedConfirmed, Trial};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::tally::TopicTally;
-use crate::batch::BatchHeader;
-use crate::cluster::StoredBatch;
-use crate::codec::Decoders;
-use crate::count::Count as _;
-use crate::proxy::{Shared, SharedConfirmed, Trial};
 
 /// Read and not yet judged, at most: four responses.
 const AHEAD_BYTES: usize = 16 << 20;

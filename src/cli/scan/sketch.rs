@@ -1,6 +1,6 @@
 //! Quantiles of sizes in bounded memory: each size to within a sixty-fourth of itself, the largest exactly.
 
-use crate::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};
+use sizegate_protocol::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};
 
 /// Buckets for each doubling: the bound of a bucket is at most 1/64 above what is in it.
 const STEPS_BITS: u32 = 6;

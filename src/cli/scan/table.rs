@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use sizegate_policy::Size;
+use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_protocol::vocabulary::Source;
+
 use super::tally::{Example, Occurrences, ScanFinding, TopicTally, What};
-use crate::policy::Size;
-use crate::text::{counted, grouped, row, table};
-use crate::vocabulary::Source;
 
 /// One topic.
 pub(super) fn text(topic: &str, tally: &TopicTally) -> String {

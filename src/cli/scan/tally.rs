@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
+use sizegate_policy::{Size, Violation};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordSizes, RecordStream};
+use sizegate_protocol::codec::{Decoders, Output};
+use sizegate_protocol::count::Count as _;
+use sizegate_protocol::inspect::Measures;
+use sizegate_protocol::vocabulary::{Codec, Gate, Source};
+use sizegate_proxy::{Fate, Tried};
 
 use super::sketch::Sketch;
-use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordSizes, RecordStream};
 use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
-use crate::codec::{Decoders, Output};
-use crate::count::Count as _;
-use crate::inspect::Measures;
-use crate::policy::{Size, Violation};
-use crate::proxy::{Fate, Tried};
-use crate::vocabulary::{Codec, Gate, Source};
 
 /// Uncompressed bytes of one batch that are measured.
 const MOST_DECODED_BYTES: u64 = 1 << 30;

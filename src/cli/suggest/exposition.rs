@@ -3,8 +3,9 @@
 //! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
 //! combined.
 
-use crate::text::first_chars;
 use std::collections::{BTreeMap, HashMap};
+
+use sizegate_protocol::text::first_chars;
 
 /// What was measured of one topic.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -5,8 +5,9 @@
 //!
 //! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes that they miss.
 
+use sizegate_protocol::vocabulary::BATCHING_BYTES;
+
 use super::exposition::{Histogram, MeasuredTopic};
-use crate::vocabulary::BATCHING_BYTES;
 
 /// The broker's default `message.max.bytes`: a bound of the histograms, and no power of two.
 const BROKER_DEFAULT_BYTES: u64 = 1_048_588;

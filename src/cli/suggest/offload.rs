@@ -3,8 +3,9 @@
 //! A histogram knows no sizes but its bounds: what is large counts at the bound below it, what is small at the bound above, so
 //! the share is one that is reached at least.
 
+use sizegate_config::OFFLOAD_ABOVE_BYTES;
+
 use super::exposition::Histogram;
-use crate::config::OFFLOAD_ABOVE_BYTES;
 
 /// Below this share a topic's size is in its small records, which no claim check takes.
 const LEAST_SHARE: f64 = 0.25;

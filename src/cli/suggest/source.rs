@@ -5,8 +5,8 @@ use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::Secret;
-use crate::net::http::{Get, HttpResponse};
+use sizegate_config::Secret;
+use sizegate_net::http::{Get, HttpResponse};
 
 /// How long a proxy may say nothing, and how long it may take for everything over a slow line.
 const PATIENCE: Duration = Duration::from_secs(30);

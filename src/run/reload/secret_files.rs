@@ -1,6 +1,6 @@
 //! Notices rotated password, token and store option files. Their content is compared, because kubelet swaps symlinks.
 
-use crate::config::WatchedFile;
+use sizegate_config::WatchedFile;
 
 /// The secret files of the configuration, as they were at the last attempt to load them.
 pub(super) struct SecretFiles {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::super::audit::Audit;
-use super::super::samples::Sample;
+use sizegate_ticket::{Class, Namespace, SigningKey};
+
 use super::{Checks, ClaimContext, Diagnosis};
-use crate::claim::{Class, Namespace, SigningKey};
+use crate::cli::claim::audit::Audit;
+use crate::cli::claim::samples::Sample;
 
 /// Lists the keys with their fingerprints, so that two deployments can be compared without showing a secret.
 pub(super) fn list(context: &ClaimContext<'_>, checks: &mut Checks) {

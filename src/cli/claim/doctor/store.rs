@@ -3,9 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use sizegate_store::Put;
+use sizegate_ticket::{Class, Namespace, ObjectKey};
 
 use super::{Checks, ClaimContext, Diagnosis, remedy};
-use crate::claim::{Class, Namespace, ObjectKey, Put};
 
 /// A trial object's age is told by the store's clock.
 const CLOCKS: Duration = Duration::from_secs(300);

@@ -1,0 +1,77 @@
+//! Reads what decides whether clients reach the right brokers with the right permissions, for `check --cluster`.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::DescribeAclsRequest;
+use sizegate_config::HostPort;
+use sizegate_net::{Connector, deadline_in, race};
+use sizegate_policy::findings::access::{AccessFacts, HostAcl};
+
+use crate::Cluster;
+use crate::call_error::CallError;
+use crate::health::greet;
+use crate::survey::{CALL_DEADLINE, OPEN_DEADLINE};
+
+/// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
+const ANY: i8 = 1;
+/// `AclPermissionType.DENY`
+const DENY: i8 = 2;
+/// The host of an ACL that applies to every address.
+const EVERY_HOST: &str = "*";
+
+impl Cluster {
+    /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
+    /// answer, and ACLs that sizegate's principal may not describe. Works without [`Cluster::run`].
+    pub async fn survey_access(&self) -> AccessFacts {
+        let servers = self.0.shared.bootstrap_servers.iter();
+        let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
+        let (ids, acls) = tokio::join!(join_all(ids), self.host_acls());
+        AccessFacts {
+            cluster_ids: ids.into_iter().flatten().collect(),
+            host_acls: acls.unwrap_or_default(),
+            client_connection_error: None,
+        }
+    }
+
+    /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no broker answers.
+    pub async fn client_connection_error(&self, connector: Connector) -> Option<String> {
+        let shared = &self.0.shared;
+        let connector = connector.with_own(Arc::clone(shared.connector.own()));
+        let answered = race(shared.candidates(), |to| greet(&connector, to)).await;
+        Some(CallError::of_all(answered.err()?).to_string())
+    }
+
+    async fn id_at(&self, server: &HostPort) -> Option<String> {
+        let deadline = deadline_in(OPEN_DEADLINE);
+        let mut link = self.0.shared.open(server, deadline).await.ok()?;
+        let metadata = link.brokers(deadline).await.ok()?;
+        metadata.cluster_id().map(str::to_owned)
+    }
+
+    /// Lists the ACLs that name a host. A broker without an authorizer, or one that denies the request, lists none.
+    async fn host_acls(&self) -> Result<Vec<HostAcl>, CallError> {
+        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let resources = response.resources.iter();
+        let acls = resources.flat_map(|resource| {
+            let by_host = resource.acls.iter();
+            let by_host = by_host.filter(|acl| acl.host.as_str() != EVERY_HOST);
+            by_host.map(|acl| HostAcl {
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
+                resource: resource.resource_name.to_string(),
+                denies: acl.permission_type == DENY,
+            })
+        });
+        Ok(acls.collect())
+    }
+}

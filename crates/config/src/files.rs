@@ -1,0 +1,55 @@
+//! Reads the files that a configuration consists of or names.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::redact::{may_be_secret, shown_path};
+
+/// Ten thousand rules take one to two MB, and a system's CA bundle 200 kB. The bound stops a path such as
+/// `/dev/urandom` from exhausting memory.
+const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Reads a whole file of at most [`MAX_FILE_BYTES`].
+pub(crate) fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(MAX_FILE_BYTES.saturating_add(1))
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(io::Error::other(format!(
+            "longer than {MAX_FILE_BYTES} bytes"
+        )));
+    }
+    Ok(bytes)
+}
+
+/// Reads a file that a key names. The error is the text of a mistake.
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
+    read_bounded(path).map_err(|error| {
+        if may_be_secret(path) {
+            format!(
+                "cannot read the file: {error}. This key takes a path, not the file's content; the value is not shown \
+                 because it may be a secret"
+            )
+        } else {
+            format!("cannot read {}: {error}", shown_path(path))
+        }
+    })
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark (Windows PowerShell's `>` writes that). The mark is dropped.
+pub(crate) fn decode_text(bytes: &[u8]) -> Option<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| match rest.as_chunks() {
+        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit))
+            .collect::<Result<String, _>>()
+            .ok(),
+        _ => None,
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).ok()?,
+    };
+    Some(text.trim_start_matches('\u{feff}').to_owned())
+}

@@ -1,0 +1,121 @@
+//! Replaces what a file only refers to: environment variables (`${VAR}`), and the files of secrets (`*_file`).
+//!
+//! Invariant: what was put in is not looked at again, and no mistake shows it.
+
+use std::path::Path;
+
+use crate::Secret;
+use crate::layers::Env;
+use crate::mistakes::{Report, shown};
+use crate::redact::is_variable_name;
+
+/// Replaces every `${VAR}` and `${VAR:-DEFAULT}`; `$${` stands for `${`.
+pub(crate) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {
+    replace(raw, env, false)
+}
+
+/// Replaces variables in a secret. A literal `${…}` may be part of the secret, so the error does not quote it.
+pub(crate) fn interpolate_secret(raw: &str, env: &Env) -> Result<String, String> {
+    replace(raw, env, true)
+}
+
+fn replace(raw: &str, env: &Env, is_secret: bool) -> Result<String, String> {
+    let mut text = String::new();
+    let mut rest = raw;
+    while let Some((before, after)) = rest.split_once("${") {
+        if let Some(before) = before.strip_suffix('$') {
+            text.push_str(before);
+            text.push_str("${");
+            rest = after;
+            continue;
+        }
+        text.push_str(before);
+        let Some((reference, after)) = after.split_once('}') else {
+            return Err(
+                "opens `${` without a `}`; write `$${` for the two characters themselves"
+                    .to_owned(),
+            );
+        };
+        let is_whole = raw.len() == reference.len().saturating_add("${}".len());
+        let may_quote = !is_secret || (is_whole && is_variable_name(reference));
+        text.push_str(resolve(reference, env, may_quote)?);
+        rest = after;
+    }
+    text.push_str(rest);
+    Ok(text)
+}
+
+/// Returns the value of what stands between `${` and `}`. As in a shell, a default also replaces an empty value.
+fn resolve<'a>(reference: &'a str, env: &'a Env, may_quote: bool) -> Result<&'a str, String> {
+    if let Some(value) = env.get(reference) {
+        return Ok(value);
+    }
+    match reference.split_once(":-") {
+        Some((_, default)) if default.contains("${") => {
+            Err("has a variable inside a default, which is not supported".to_owned())
+        }
+        Some((name, default)) => {
+            let value = env.get(name).filter(|value| !value.is_empty());
+            Ok(value.map_or(default, String::as_str))
+        }
+        None if !may_quote => Err(
+            "names an environment variable that is not set; write `$${` if the two characters are part of the value"
+                .to_owned(),
+        ),
+        None if reference.contains([':', '-', '=', '?']) => Err(format!(
+            "names the environment variable {}, which is not set; a default is written `${{NAME:-DEFAULT}}`",
+            shown(reference)
+        )),
+        None => Err(format!(
+            "names the environment variable {}, which is not set",
+            shown(reference)
+        )),
+    }
+}
+
+/// Reads the secret in the file that `key` names, or notes why it cannot be used.
+pub(crate) fn password_from(file: &Path, key: &str, report: &mut Report) -> Option<Secret> {
+    Secret::read_file(file)
+        .map_err(|problem| report.note(key, problem))
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_are_replaced_and_a_doubled_dollar_is_not_one() {
+        let env = Env::from([
+            ("A".to_owned(), "1".to_owned()),
+            ("B".to_owned(), "${A}".to_owned()),
+        ]);
+        for (raw, expected) in [
+            ("plain $ text", Ok("plain $ text")),
+            ("${A}", Ok("1")),
+            ("<${A}${A}>", Ok("<11>")),
+            // What a variable holds is not looked at again.
+            ("${B}", Ok("${A}")),
+            ("$${A}", Ok("${A}")),
+            ("$$${A}", Ok("$${A}")),
+            (
+                "${",
+                Err("opens `${` without a `}`; write `$${` for the two characters themselves"),
+            ),
+            (
+                "${C}",
+                Err("names the environment variable `C`, which is not set"),
+            ),
+            (
+                "${}",
+                Err("names the environment variable ``, which is not set"),
+            ),
+        ] {
+            assert_eq!(
+                interpolate(raw, &env).as_deref().map_err(String::as_str),
+                expected,
+                "{raw}"
+            );
+        }
+    }
+}

@@ -1,0 +1,407 @@
+//! Reads sizes, times and other numbers.
+
+use std::time::Duration;
+
+use sizegate_protocol::text::grouped;
+
+use super::Scalar;
+use crate::{BatchLimit, InsideLimit};
+
+/// A size of `LEAST` to `MOST` bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WrittenSize<const LEAST: u64, const MOST: u64 = { u64::MAX }>(pub(crate) u64);
+
+const SIZE_UNITS: [(&str, u64); 7] = [
+    ("GiB", 1 << 30),
+    ("GB", 1_000_000_000),
+    ("MiB", 1 << 20),
+    ("MB", 1_000_000),
+    ("KiB", 1 << 10),
+    ("KB", 1_000),
+    ("B", 1),
+];
+
+impl<const LEAST: u64, const MOST: u64> Scalar for WrittenSize<LEAST, MOST> {
+    fn allowed() -> String {
+        let range = match (LEAST, MOST) {
+            (0, u64::MAX) => String::new(),
+            (1, u64::MAX) => " of at least 1 byte".to_owned(),
+            (_, u64::MAX) => format!(" of at least {} bytes", grouped(LEAST)),
+            _ => format!(" of {} to {} bytes", grouped(LEAST), grouped(MOST)),
+        };
+        format!("a size{range} (`65536`, `64KiB`, `1MiB`, `1MB`)")
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        let (number, unit) = Decimal::split(text)?;
+        let unit_bytes = size_unit(unit, text)?;
+        if unit_bytes == 1 && number.scale > 1 {
+            return Err("a number of bytes has no decimal point".to_owned());
+        }
+        let bytes = number.times(unit_bytes).ok_or("too large")?;
+        if (LEAST..=MOST).contains(&bytes) {
+            Ok(Self(bytes))
+        } else {
+            Err(String::new())
+        }
+    }
+}
+
+/// Returns the bytes of `unit`, with which `text` ends. Kubernetes' `Ki`, `Mi` and `Gi` are accepted too.
+fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
+    let find = |unit: &str| {
+        let mut units = SIZE_UNITS.iter();
+        units
+            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
+            .map(|(_, bytes)| *bytes)
+    };
+    match unit.to_ascii_uppercase().as_str() {
+        "" => Ok(1),
+        letter @ ("K" | "M" | "G") => {
+            let number = text.strip_suffix(unit).unwrap_or(text).trim_end();
+            Err(format!(
+                "the unit is ambiguous; did you mean `{number}{letter}iB` or `{number}{letter}B`?"
+            ))
+        }
+        short @ ("KI" | "MI" | "GI") => find(&format!("{short}B")).ok_or_else(String::new),
+        _ => find(unit).ok_or_else(String::new),
+    }
+}
+
+/// A size as the config file writes it, exactly: `64KiB`, `1MB`, else plain bytes.
+pub fn size_text(bytes: u64) -> String {
+    SIZE_UNITS
+        .iter()
+        .find(|(_, unit)| bytes >= *unit && bytes.is_multiple_of(*unit) && *unit > 1)
+        .map_or_else(
+            || bytes.to_string(),
+            |(name, unit)| format!("{}{name}", bytes.checked_div(*unit).unwrap_or(bytes)),
+        )
+}
+
+/// A time of `LEAST_MS` milliseconds to a year.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Interval<const LEAST_MS: u64>(pub(crate) Duration);
+
+const TIME_UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+impl<const LEAST_MS: u64> Scalar for Interval<LEAST_MS> {
+    fn allowed() -> String {
+        format!("a time of {LEAST_MS}ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)")
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        // Terms such as `1h30m`, larger units first.
+        let (mut rest, mut units, mut ms) = (text, TIME_UNITS.iter(), 0_u64);
+        loop {
+            let (number, after) = Decimal::split(rest)?;
+            rest = after.trim_start_matches(char::is_alphabetic);
+            let unit = after.strip_suffix(rest).unwrap_or(after);
+            let (_, unit_ms) = units
+                .find(|(name, _)| *name == unit)
+                .ok_or_else(String::new)?;
+            ms = ms.saturating_add(number.times(*unit_ms).ok_or_else(String::new)?);
+            if rest.is_empty() {
+                break;
+            }
+            rest = rest.trim_start();
+        }
+        if (LEAST_MS..=YEAR_MS).contains(&ms) {
+            Ok(Self(Duration::from_millis(ms)))
+        } else {
+            Err(String::new())
+        }
+    }
+}
+
+/// A time as the config file writes it.
+pub fn time_text(time: Duration) -> String {
+    let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    TIME_UNITS
+        .iter()
+        .find(|(_, unit)| ms >= *unit && ms.is_multiple_of(*unit))
+        .map_or_else(
+            || format!("{ms}ms"),
+            |(name, unit)| format!("{}{name}", ms.checked_div(*unit).unwrap_or(ms)),
+        )
+}
+
+/// Reads a time for the command line, such as `--drain-timeout 25s`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    argument::<Interval<0>>(text).map(|interval| interval.0)
+}
+
+/// A size of the command line, as in the configuration, in bytes.
+pub fn size(text: &str) -> Result<u64, String> {
+    argument::<WrittenSize<1>>(text).map(|size| size.0)
+}
+
+/// As [`size`], and 0 is one.
+pub fn any_size(text: &str) -> Result<u64, String> {
+    argument::<WrittenSize<0>>(text).map(|size| size.0)
+}
+
+/// Reads the value of a command-line flag.
+fn argument<T: Scalar>(text: &str) -> Result<T, String> {
+    T::read(text).map_err(|why| match why.as_str() {
+        "" => format!("not {}", T::allowed()),
+        why => format!("not {}: {why}", T::allowed()),
+    })
+}
+
+/// A non-negative decimal number, held exactly as `digits / scale`.
+#[derive(Clone, Copy)]
+struct Decimal {
+    digits: u128,
+    scale: u128,
+}
+
+impl Decimal {
+    /// Splits `text` into its leading number (`64`, `1.5`, `1_000`) and the rest.
+    fn split(text: &str) -> Result<(Self, &str), String> {
+        let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || "._,".contains(c));
+        let number = text.strip_suffix(rest).unwrap_or_default();
+        if number.split(['.', '_', ',']).any(str::is_empty) {
+            return Err(String::new());
+        }
+        if number.contains(',') || number.matches('.').count() > 1 {
+            return Err("write decimals with a point (`1.5`) and group digits with underscores (`1_000_000`)".to_owned());
+        }
+        let number = number.replace('_', "");
+        let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+        let scale = u32::try_from(fraction.len())
+            .ok()
+            .and_then(|places| 10_u128.checked_pow(places));
+        let digits = format!("{whole}{fraction}").parse().ok();
+        let (digits, scale) = digits.zip(scale).ok_or("too large")?;
+        Ok((Self { digits, scale }, rest.trim_start()))
+    }
+
+    /// Multiplies by a unit and rounds down.
+    fn times(self, unit: u64) -> Option<u64> {
+        let product = self.digits.checked_mul(u128::from(unit))?;
+        u64::try_from(product.checked_div(self.scale)?).ok()
+    }
+}
+
+/// The `batch_bytes` limit. A batch is a 61-byte header and at least one record of at least 7.
+impl Scalar for BatchLimit {
+    fn allowed() -> String {
+        format!("`inherit`, `none` or {}", WrittenSize::<68>::allowed())
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text {
+            "inherit" => Ok(Self::Inherit),
+            "none" => Ok(Self::None),
+            size => WrittenSize::<68>::read(size).map(|size| Self::Bytes(size.0)),
+        }
+    }
+}
+
+/// The limit of another gate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum OrNone<S> {
+    Some(S),
+    None,
+}
+
+impl<S: Scalar> Scalar for OrNone<S> {
+    fn allowed() -> String {
+        format!("`none` or {}", S::allowed())
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text {
+            "none" => Ok(Self::None),
+            number => S::read(number).map(Self::Some),
+        }
+    }
+}
+
+impl<S> OrNone<S> {
+    pub(crate) fn limit<T>(self, number: impl FnOnce(S) -> T) -> InsideLimit<T> {
+        match self {
+            Self::Some(scalar) => InsideLimit::At(number(scalar)),
+            Self::None => InsideLimit::None,
+        }
+    }
+}
+
+/// A whole number of `LEAST` to `MOST`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WrittenCount<const LEAST: u64, const MOST: u64>(pub(crate) u64);
+
+impl<const LEAST: u64, const MOST: u64> Scalar for WrittenCount<LEAST, MOST> {
+    fn allowed() -> String {
+        format!(
+            "a whole number from {} to {}",
+            grouped(LEAST),
+            grouped(MOST)
+        )
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        let number = text.replace('_', "").parse().map_err(|_| String::new())?;
+        if (LEAST..=MOST).contains(&number) {
+            Ok(Self(number))
+        } else {
+            Err(String::new())
+        }
+    }
+}
+
+/// The limit of the `ratio` gate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ratio(pub(crate) f64);
+
+impl Scalar for Ratio {
+    fn allowed() -> String {
+        "a number above 1, such as `100`: how many times its wire bytes a batch may hold".to_owned()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text.parse::<f64>() {
+            Ok(ratio) if ratio > 1.0 && ratio.is_finite() => Ok(Self(ratio)),
+            _ => Err(String::new()),
+        }
+    }
+}
+
+/// A share of a limit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Share(pub(crate) f64);
+
+impl Scalar for Share {
+    fn allowed() -> String {
+        "a share above 0 and at most 1, such as `0.8`".to_owned()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text.parse::<f64>() {
+            Ok(share) if share > 0.0 && share <= 1.0 => Ok(Self(share)),
+            _ => Err(String::new()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_exactly_and_written_back_the_same() {
+        for (text, expected) in [
+            ("0", Some(0)),
+            ("65536", Some(65_536)),
+            ("64KiB", Some(65_536)),
+            ("64 KiB", Some(65_536)),
+            ("64kib", Some(65_536)),
+            ("1MiB", Some(1_048_576)),
+            ("1MB", Some(1_000_000)),
+            ("1kB", Some(1_000)),
+            ("3GiB", Some(3 << 30)),
+            ("12B", Some(12)),
+            ("18446744073709551615", Some(u64::MAX)),
+            ("18446744073709551616", None),
+            ("17179869184GiB", None),
+            ("64K", None),
+            ("1.5MiB", Some(1_572_864)),
+            ("0.1KiB", Some(102)),
+            ("4Mi", Some(4_194_304)),
+            ("1_000_000", Some(1_000_000)),
+            ("1.000", None),
+            ("1,000", None),
+            ("1.000.000", None),
+            ("1.MiB", None),
+            ("_1", None),
+            ("-1", None),
+            ("", None),
+            ("KiB", None),
+            ("1 MiB of it", None),
+            ("６４KiB", None),
+        ] {
+            assert_eq!(
+                WrittenSize::<0>::read(text).map(|size| size.0).ok(),
+                expected,
+                "{text}"
+            );
+        }
+        for bytes in [
+            0,
+            1,
+            999,
+            1_000,
+            1_024,
+            65_536,
+            1_048_588,
+            1_000_000,
+            1_048_576,
+            5 << 30,
+            u64::MAX,
+        ] {
+            let text = size_text(bytes);
+            assert_eq!(
+                WrittenSize::<0>::read(&text).map(|size| size.0),
+                Ok(bytes),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn times_need_their_unit_and_are_written_back_the_same() {
+        for (text, expected) in [
+            ("500ms", Some(500)),
+            ("30s", Some(30_000)),
+            ("10m", Some(600_000)),
+            ("2h", Some(7_200_000)),
+            ("365d", Some(YEAR_MS)),
+            ("366d", None),
+            ("30", None),
+            ("30 seconds", None),
+            ("1.5s", Some(1_500)),
+            ("1h30m", Some(5_400_000)),
+            ("1d 1s500ms", Some(86_401_500)),
+            ("30m1h", None),
+            ("1h1h", None),
+            ("1h30", None),
+            ("-1s", None),
+            ("99", None),
+            ("99ms", None),
+            ("100ms", Some(100)),
+        ] {
+            let read = Interval::<100>::read(text).map(|interval| interval.0);
+            assert_eq!(
+                read.clone().ok(),
+                expected.map(Duration::from_millis),
+                "{text}"
+            );
+            if let Ok(time) = read {
+                assert_eq!(
+                    Interval::<100>::read(&time_text(time)).map(|interval| interval.0),
+                    Ok(time)
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn numbers_are_written_grouped() {
+        for (number, text) in [
+            (0, "0"),
+            (999, "999"),
+            (1_000, "1,000"),
+            (1_048_588, "1,048,588"),
+        ] {
+            assert_eq!(grouped(number), text);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Validates `cluster.bootstrap_servers`, including the security protocol that an entry may name.
+
+use crate::HostPort;
+use crate::mistakes::Report;
+use crate::raw::{Field, List, Text};
+use crate::scalars::{BootstrapServer, Several};
+
+const KEY: &str = "cluster.bootstrap_servers";
+
+/// Returns the brokers' addresses. `has_tls`: the section `cluster.tls` is present.
+pub(super) fn bootstrap_servers(
+    raw: List<Text<Several<BootstrapServer>>>,
+    has_tls: bool,
+    report: &mut Report,
+) -> Vec<HostPort> {
+    if raw.is_absent() {
+        report.missing(
+            KEY,
+            "name the Kafka brokers, such as `bootstrap_servers: [kafka-1:9092]` (or --bootstrap-servers, or \
+             SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS)",
+        );
+    } else if matches!(&raw, Field::Given(entries) if entries.is_empty()) {
+        report.note(KEY, "is an empty list: name at least one Kafka broker");
+    }
+    let servers = raw.flattened();
+    let mut protocols = servers.iter().filter_map(|server| server.protocol);
+    if let Some(protocol) = protocols.find(|protocol| protocol.ends_with("SSL") != has_tls) {
+        let text = if has_tls {
+            format!("`{protocol}://` means no TLS, but `cluster.tls` is set: remove one of the two")
+        } else {
+            format!(
+                "`{protocol}://` needs `cluster.tls`: write `tls: {{}}` under `cluster`, or `tls: {{ca_file: FILE}}` for \
+                 a private CA"
+            )
+        };
+        report.note(KEY, text);
+    }
+    servers.into_iter().map(|server| server.address).collect()
+}

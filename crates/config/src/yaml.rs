@@ -1,0 +1,287 @@
+//! Reads YAML text into a tree of values that know their line.
+//!
+//! Invariant: every scalar stays the text that was written (`007`, `no`, `1.0`); the key it belongs to
+//! decides what it means, not YAML's guess. Keys written twice are mistakes. Depth and the expansion of aliases are
+//! bounded.
+
+mod anchors;
+
+use ::config::{Map, Value, ValueKind};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput};
+use sizegate_protocol::text::grouped;
+
+use self::anchors::{AnchorError, Anchors, MAX_COPIED_VALUES};
+use crate::mistakes::{Report, below};
+use crate::redact::{is_secret_key, is_variable_name};
+
+/// Deeper than any key; a bound for the recursion below.
+const DEEPEST: usize = 32;
+
+const MERGE_KEY: &str = "<<";
+
+/// Reads one document. Syntax errors and doubled keys are noted in `report`; `None` when no tree came of it.
+pub(crate) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value> {
+    let mut lines = text.lines().zip(1_usize..);
+    if let Some((problem, line)) =
+        lines.find_map(|(text, line)| Some((pasting_remnant(text)?, line)))
+    {
+        report.suspect(format!("{file}:{line}"), problem);
+    }
+    let mut reader = YamlReader {
+        parser: Parser::new_from_str(text),
+        file,
+        report,
+        anchors: Anchors::default(),
+    };
+    match reader.document() {
+        Ok(root) => Some(root),
+        Err(YamlError { line, text: why }) => {
+            let quote = unquoted(text, line);
+            let quote = quote.map_or_else(String::new, |it| format!("; quote it: [\"{it}\"]"));
+            let text = format!("{why}{quote}");
+            reader.report.note_at(format!("{file}:{line}"), "", text);
+            None
+        }
+    }
+}
+
+/// Describes what copying from a web page or a chat has left on a line, if anything.
+fn pasting_remnant(line: &str) -> Option<&'static str> {
+    if line.starts_with("```") {
+        return Some("is a Markdown code fence: remove the lines with ```");
+    }
+    let is_key_or_indent = |c: char| c.is_ascii_alphanumeric() || " -_:".contains(c);
+    let (before, _) = line.split_once('\u{a0}')?;
+    let is_syntax = before.ends_with(':') || before.trim_matches([' ', '-']).is_empty();
+    (is_syntax && before.chars().all(is_key_or_indent))
+        .then_some("has a no-break space (U+00A0), which YAML does not treat as a space: replace it with a plain space")
+}
+
+/// `${NAME}` as the first entry of a list in brackets: to YAML its `{` begins a section.
+fn unquoted(text: &str, line: usize) -> Option<&str> {
+    let line = text.lines().nth(line.checked_sub(1)?)?;
+    let (_, variable) = line.split_once('[')?;
+    let variable = variable.trim_start();
+    let (name, _) = variable.strip_prefix("${")?.split_once('}')?;
+    // Anything else may be part of a secret.
+    if is_variable_name(name) {
+        variable.split_inclusive('}').next()
+    } else {
+        Some("${…}")
+    }
+}
+
+/// Why reading cannot go on.
+struct YamlError {
+    line: usize,
+    text: String,
+}
+
+impl From<ScanError> for YamlError {
+    fn from(error: ScanError) -> Self {
+        Self {
+            line: error.marker().line(),
+            text: format!("is not YAML: {}", error.info()),
+        }
+    }
+}
+
+impl YamlError {
+    fn of_anchor(error: &AnchorError, line: usize) -> Self {
+        let text = match error {
+            AnchorError::TooLarge => format!(
+                "anchors and aliases expand to more than {} values: is an alias repeated inside other anchors?",
+                grouped(MAX_COPIED_VALUES as u64)
+            ),
+            AnchorError::TooDeep => format!("is nested deeper than {DEEPEST} levels"),
+            AnchorError::Recursive => "holds an alias inside its own anchor".to_owned(),
+        };
+        Self { line, text }
+    }
+}
+
+struct YamlReader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    file: &'a str,
+    report: &'a mut Report,
+    anchors: Anchors,
+}
+
+impl<'a> YamlReader<'a> {
+    fn next(&mut self) -> Result<(Event<'a>, usize), YamlError> {
+        match self.parser.next_event() {
+            Some(Ok((event, Span { start, .. }))) => Ok((event, start.line())),
+            Some(Err(error)) => Err(error.into()),
+            None => Ok((Event::StreamEnd, 0)),
+        }
+    }
+
+    fn document(&mut self) -> Result<Value, YamlError> {
+        let mut root = None;
+        loop {
+            let (event, line) = self.next()?;
+            match event {
+                Event::StreamEnd => break,
+                Event::Nothing
+                | Event::StreamStart
+                | Event::DocumentStart(_)
+                | Event::DocumentEnd => {}
+                // An empty document, as a leading or trailing `---` makes.
+                Event::Scalar(text, style, ..)
+                    if matches!(scalar(&text, style), ValueKind::Nil) => {}
+                _ if root.is_some() => {
+                    return Err(YamlError {
+                        line,
+                        text: "a second document begins here: one file is one document".into(),
+                    });
+                }
+                event => root = Some(self.node(event, line, "", 0)?.kind),
+            }
+        }
+        let root = root.unwrap_or(ValueKind::Nil);
+        if !matches!(root, ValueKind::Nil | ValueKind::Table(_)) {
+            return Err(YamlError {
+                line: 1,
+                text: "must hold keys, such as `cluster:`".into(),
+            });
+        }
+        // The root's place is the file itself: what is missing from it is missing from no line.
+        Ok(Value::new(Some(&self.file.to_owned()), root))
+    }
+
+    fn node(
+        &mut self,
+        event: Event<'a>,
+        line: usize,
+        path: &str,
+        depth: usize,
+    ) -> Result<Value, YamlError> {
+        if depth > DEEPEST {
+            return Err(YamlError {
+                line,
+                text: format!("is nested deeper than {DEEPEST} levels"),
+            });
+        }
+        let (kind, anchor) = match event {
+            Event::Alias(anchor) => {
+                let copy = self.anchors.expand(anchor, DEEPEST.saturating_sub(depth));
+                (
+                    copy.map_err(|error| YamlError::of_anchor(&error, line))?
+                        .kind,
+                    0,
+                )
+            }
+            Event::Scalar(_, _, _, Some(_))
+            | Event::SequenceStart(_, Some(_))
+            | Event::MappingStart(_, Some(_)) => {
+                return Err(YamlError {
+                    line,
+                    text: "holds a YAML tag (`!…`), which means nothing here".into(),
+                });
+            }
+            Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),
+            Event::SequenceStart(anchor, _) => (self.list(path, depth)?, anchor),
+            Event::MappingStart(anchor, _) => (self.section(path, depth)?, anchor),
+            _ => (ValueKind::Nil, 0),
+        };
+        let value = Value::new(Some(&format!("{}:{line}", self.file)), kind);
+        // The parser numbers anchors from 1.
+        if anchor != 0 {
+            let defined = self.anchors.define(anchor, &value);
+            defined.map_err(|error| YamlError::of_anchor(&error, line))?;
+        }
+        Ok(value)
+    }
+
+    fn list(&mut self, path: &str, depth: usize) -> Result<ValueKind, YamlError> {
+        let mut list = Vec::new();
+        loop {
+            let (event, line) = self.next()?;
+            if matches!(event, Event::SequenceEnd | Event::StreamEnd) {
+                return Ok(ValueKind::Array(list));
+            }
+            let path = format!("{path}[{}]", list.len());
+            list.push(self.node(event, line, &path, depth.saturating_add(1))?);
+        }
+    }
+
+    fn section(&mut self, path: &str, depth: usize) -> Result<ValueKind, YamlError> {
+        let mut section = Map::<String, Value>::new();
+        let mut merge_line = 0;
+        loop {
+            let (event, line) = self.next()?;
+            let key = match event {
+                Event::MappingEnd | Event::StreamEnd => {
+                    return merge(section, merge_line).map(ValueKind::Table);
+                }
+                Event::Scalar(key, _, 0, None) => key.into_owned(),
+                _ => {
+                    return Err(YamlError {
+                        line,
+                        text: "a key must be a plain word".into(),
+                    });
+                }
+            };
+            if key == MERGE_KEY {
+                merge_line = line;
+            }
+            // A secret in braces is read as a section, and its keys are pieces of the secret.
+            let is_inside_secret = is_secret_key(path) && !path.ends_with("store_options");
+            let path = if is_inside_secret {
+                path.to_owned()
+            } else {
+                below(path, &key)
+            };
+            let (event, value_line) = self.next()?;
+            let value = self.node(event, value_line, &path, depth.saturating_add(1))?;
+            // A key's place is its own line, also where its value begins on the next.
+            let place = format!("{}:{line}", self.file);
+            if let Some(earlier) = section.get(&key) {
+                let earlier = earlier
+                    .origin()
+                    .and_then(|place| place.rsplit(':').next())
+                    .unwrap_or_default();
+                self.report.note_at(
+                    place,
+                    &path,
+                    format!("is written twice; the first is on line {earlier}"),
+                );
+            } else {
+                section.insert(key, Value::new(Some(&place), value.kind));
+            }
+        }
+    }
+}
+
+fn scalar(text: &str, style: ScalarStyle) -> ValueKind {
+    match (style, text) {
+        (ScalarStyle::Plain, "" | "~" | "null" | "Null" | "NULL") => ValueKind::Nil,
+        _ => ValueKind::String(text.to_owned()),
+    }
+}
+
+/// Replaces a section's merge key, written on `line`, by the keys of the sections that it names. The section's own keys
+/// take precedence, then those of earlier sections (<https://yaml.org/type/merge.html>).
+fn merge(mut section: Map<String, Value>, line: usize) -> Result<Map<String, Value>, YamlError> {
+    let sources = match section.remove(MERGE_KEY) {
+        None => Vec::new(),
+        Some(Value {
+            kind: ValueKind::Array(sources),
+            ..
+        }) => sources,
+        Some(source) => vec![source],
+    };
+    for source in sources {
+        let ValueKind::Table(source) = source.kind else {
+            return Err(YamlError {
+                line,
+                text: "`<<` merges a section or a list of sections, such as `<<: *defaults`"
+                    .to_owned(),
+            });
+        };
+        for (key, value) in source {
+            section.entry(key).or_insert(value);
+        }
+    }
+    Ok(section)
+}

@@ -1,0 +1,61 @@
+//! Finds when the certificates that a configuration names expire.
+
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use sizegate_config::{Config, shown_path};
+
+use crate::expiry::expires_at;
+
+/// When the first certificate of each file ends. One that cannot be read has been told of elsewhere.
+pub fn certificate_expiries(config: &Config) -> Vec<(&'static str, u64)> {
+    let of = |(key, file)| Some((key, expires_at(file)?));
+    certificate_files(config)
+        .into_iter()
+        .filter_map(of)
+        .collect()
+}
+
+fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
+    let mut files = Vec::new();
+    if let Some(tls) = &config.listener.tls {
+        files.push(("listener.tls.cert_file", tls.identity.cert_file.as_path()));
+        let client_ca = tls.client_ca_file.as_deref();
+        files.extend(client_ca.map(|file| ("listener.tls.client_ca_file", file)));
+    }
+    if let Some(tls) = &config.cluster.tls {
+        files.extend(
+            tls.ca_file
+                .as_deref()
+                .map(|file| ("cluster.tls.ca_file", file)),
+        );
+        let own = tls.identity.as_ref();
+        files.extend(own.map(|own| ("cluster.tls.cert_file", own.cert_file.as_path())));
+    }
+    if let Some(tls) = &config.control_plane_tls {
+        files.push((
+            "cluster.admin.tls.cert_file",
+            tls.identity.cert_file.as_path(),
+        ));
+    }
+    files
+}
+
+/// Returns a warning for each of sizegate's own certificate chains that holds an expired certificate. CA files are
+/// left out: bundles often hold expired roots that nothing uses.
+pub fn expired_certificates(config: &Config) -> Vec<String> {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs();
+    let files = certificate_files(config).into_iter();
+    files
+            .filter(|(key, file)| key.ends_with(".cert_file") && expires_at(file).is_some_and(|end| end < now))
+            .map(|(key, file)| {
+                format!(
+                    "{key}: a certificate in {} has expired, and peers that verify it refuse the connection: renew it",
+                    shown_path(file)
+                )
+            })
+            .collect()
+}

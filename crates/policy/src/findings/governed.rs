@@ -1,0 +1,283 @@
+//! Prepares a cluster's facts for the gate `config`: what is known of a topic's or broker's configs before a change,
+//! and what the change would make of the topic. Pure; a running proxy and `explain --set` ask the same.
+
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Source};
+
+use super::{
+    BrokerFacts, ClusterFacts, Comparison, Finding, FindingRule, Setting, SettingSource, Severity,
+    TopicFacts,
+};
+use crate::families::opening::{InForce, TopicChange};
+use crate::topic_config::{After, Breach, Fault, KnownConfigs, KnownValue, Op, after, breaches};
+use crate::{Change, ConfigValue, GovernedKey, Manner};
+
+/// Topics whose configs break their rule: they were set before it, or past sizegate.
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+    for topic in &comparison.facts.topics {
+        let Some(rule) = comparison.policy.rule_for(&topic.name) else {
+            continue;
+        };
+        let Some(governed) = &rule.topic_config else {
+            continue;
+        };
+        let known = known_topic(topic, Default::default());
+        let as_it_is = |&key: &GovernedKey| {
+            let text = match known.held.get(key as usize)?.now.clone()? {
+                ConfigValue::Bytes(bytes) => bytes.to_string(),
+                ConfigValue::Word(word) => word,
+            };
+            Some((key, Op::Set(text)))
+        };
+        let change = Change {
+            name: std::sync::Arc::clone(&topic.name),
+            is_broker: false,
+            manner: Manner::Change,
+            ops: GovernedKey::ALL.iter().filter_map(as_it_is).collect(),
+        };
+        for breach in breaches(&change, governed, None) {
+            found.extend(broken(comparison, topic, &rule.name, &breach));
+        }
+    }
+}
+
+fn broken(
+    comparison: &Comparison<'_>,
+    topic: &TopicFacts,
+    rule: &str,
+    breach: &Breach,
+) -> Option<Finding> {
+    let key = breach.key.label();
+    let commands = comparison.commands();
+    let (bound, fix) = match &breach.fault {
+        Fault::Above(most) => (
+            super::Value::new(format!("rule {rule}"), "max", *most, "config"),
+            commands.set_topic(&topic.name, &[(key, *most)]),
+        ),
+        Fault::Below(least) => (
+            super::Value::new(format!("rule {rule}"), "min", *least, "config"),
+            commands.set_topic(&topic.name, &[(key, *least)]),
+        ),
+        Fault::NotAmong(words) => {
+            let first = words.split(", ").next().unwrap_or_default();
+            (
+                super::Value::new(format!("rule {rule}"), key, words.as_str(), "config"),
+                commands.set_compression(&topic.name, first),
+            )
+        }
+        Fault::Unread | Fault::Illegible => return None,
+    };
+    let source = match breach.key {
+        GovernedKey::MaxMessageBytes => topic.max_message_bytes.as_ref().map(Setting::source),
+        GovernedKey::SegmentBytes => topic.segment_bytes.as_ref().map(Setting::source),
+        GovernedKey::CompressionType => topic.compression_type.as_ref().map(Setting::source),
+    };
+    let value: serde_json::Value = match breach.value.clone()? {
+        ConfigValue::Bytes(bytes) => bytes.into(),
+        ConfigValue::Word(word) => word.into(),
+    };
+    Some(Finding {
+        severity: Severity::Warning,
+        rule: FindingRule::TopicConfigBroken,
+        topics: vec![topic.name.to_string()],
+        values: vec![
+            super::Value::new(&*topic.name, key, value, source?.label()),
+            bound,
+        ],
+        why: format!(
+            "Rule \"{rule}\" lets nobody set {key} to that through sizegate; it was set before, past it, or is inherited."
+        ),
+        fix,
+        also: None,
+    })
+}
+
+/// What is known of the configs that a change is for. Of a topic that does not exist: what it would inherit.
+pub fn known(change: &Change, facts: &ClusterFacts) -> KnownConfigs {
+    if change.is_broker {
+        return known_broker(&change.name, &facts.brokers);
+    }
+    let inherited = inherited(&facts.brokers);
+    match facts.topic(&change.name) {
+        Some(topic) => known_topic(topic, inherited),
+        None => KnownConfigs {
+            held: inherited.map(|inherited| KnownValue {
+                inherited,
+                ..KnownValue::default()
+            }),
+        },
+    }
+}
+
+/// A topic before and after a change; `None`: nothing changes, or the broker refuses it (one that exists is not created,
+/// one that does not is not changed).
+pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
+    let topic = facts.topic(&change.name);
+    if (change.manner == Manner::Create) == topic.is_some() {
+        return None;
+    }
+    let known = known(change, facts);
+    let before = topic.map(in_force);
+    let then = |key: GovernedKey| match after(change, key, Some(&known)) {
+        After::Set(value @ ConfigValue::Bytes(_)) => Some(value),
+        After::Set(value) if key == GovernedKey::CompressionType => Some(value),
+        After::Inherited(values) => values.into_iter().next(),
+        // What is no number the broker refuses.
+        After::Set(_) | After::Kept => known.held.get(key as usize)?.now.clone(),
+    };
+    let bytes = |key| match then(key) {
+        Some(ConfigValue::Bytes(bytes)) => Some(bytes),
+        _ => None,
+    };
+    let (max, segment) = (
+        bytes(GovernedKey::MaxMessageBytes),
+        bytes(GovernedKey::SegmentBytes),
+    );
+    let after = InForce {
+        batch_bytes: max.into_iter().chain(segment).min(),
+        by_segment: matches!((max, segment), (Some(max), Some(segment)) if segment < max),
+        compression: match then(GovernedKey::CompressionType) {
+            Some(ConfigValue::Word(word)) => Some(word),
+            _ => None,
+        },
+    };
+    (before.as_ref() != Some(&after)).then(|| TopicChange {
+        topic: std::sync::Arc::clone(&change.name),
+        before,
+        after,
+    })
+}
+
+/// What is in force for a topic's batches.
+pub fn in_force(facts: &TopicFacts) -> InForce {
+    let limit = facts.batch_limit();
+    InForce {
+        batch_bytes: limit.map(|(bytes, _)| bytes),
+        by_segment: matches!(limit, Some((_, Source::Segment))),
+        compression: facts
+            .compression_type
+            .as_ref()
+            .map(|setting| word(setting.value()).to_owned()),
+    }
+}
+
+const fn word(compression: CompressionType) -> &'static str {
+    match compression {
+        CompressionType::Producer => "producer",
+        CompressionType::Stored(Codec::None) => "uncompressed",
+        CompressionType::Stored(codec) => codec.label(),
+    }
+}
+
+fn bytes(value: u64) -> ConfigValue {
+    ConfigValue::Bytes(value)
+}
+
+fn compression(value: CompressionType) -> ConfigValue {
+    ConfigValue::Word(word(value).to_owned())
+}
+
+/// What topics inherit from each broker, by [`GovernedKey`].
+fn inherited(brokers: &[BrokerFacts]) -> [Vec<ConfigValue>; 3] {
+    let mut values: [Vec<ConfigValue>; 3] = Default::default();
+    let [max, segment, codec] = &mut values;
+    for broker in brokers {
+        max.extend(
+            broker
+                .message_max_bytes
+                .as_ref()
+                .map(|set| bytes(set.value())),
+        );
+        segment.extend(
+            broker
+                .log_segment_bytes
+                .as_ref()
+                .map(|set| bytes(set.value())),
+        );
+        codec.extend(
+            broker
+                .compression_type
+                .as_ref()
+                .map(|set| compression(set.value())),
+        );
+    }
+    values
+}
+
+fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownConfigs {
+    fn held<T: Copy>(
+        setting: Option<&Setting<T>>,
+        value: fn(T) -> ConfigValue,
+        mut inherited: Vec<ConfigValue>,
+    ) -> KnownValue {
+        let Some(setting) = setting else {
+            return KnownValue {
+                // It may well be one.
+                is_override: true,
+                inherited,
+                now: None,
+            };
+        };
+        let below = setting.inherited().map(|step| value(step.value));
+        inherited.extend(below);
+        KnownValue {
+            now: Some(value(setting.value())),
+            is_override: setting.is_override(),
+            inherited,
+        }
+    }
+    let [max, segment, codec] = inherited;
+    KnownConfigs {
+        held: [
+            held(facts.max_message_bytes.as_ref(), bytes, max),
+            held(facts.segment_bytes.as_ref(), bytes, segment),
+            held(facts.compression_type.as_ref(), compression, codec),
+        ],
+    }
+}
+
+/// What a broker's own dynamic configs stand over; `name` is empty for the default of all.
+fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
+    fn held<'a, T: Copy + 'a>(
+        settings: impl Iterator<Item = &'a Setting<T>>,
+        level: SettingSource,
+        value: fn(T) -> ConfigValue,
+    ) -> KnownValue {
+        let mut held = KnownValue::default();
+        for setting in settings {
+            held.is_override |= setting.synonyms().any(|step| step.source == level);
+            let below = setting.synonyms().find(|step| step.source != level);
+            held.inherited.extend(below.map(|step| value(step.value)));
+        }
+        held
+    }
+    let level = if name.is_empty() {
+        SettingSource::Cluster
+    } else {
+        SettingSource::Node
+    };
+    let node_id = name.parse::<i32>().ok();
+    let concerned: Vec<&BrokerFacts> = brokers
+        .iter()
+        .filter(|broker| name.is_empty() || Some(broker.node_id) == node_id)
+        .collect();
+    let each = || concerned.iter().copied();
+    KnownConfigs {
+        held: [
+            held(
+                each().filter_map(|b| b.message_max_bytes.as_ref()),
+                level,
+                bytes,
+            ),
+            held(
+                each().filter_map(|b| b.log_segment_bytes.as_ref()),
+                level,
+                bytes,
+            ),
+            held(
+                each().filter_map(|b| b.compression_type.as_ref()),
+                level,
+                compression,
+            ),
+        ],
+    }
+}

@@ -1,0 +1,195 @@
+//! Recognises frameworks that make producers, by the client ids that they give them: there a producer's setting has
+//! another name and stands in another file.
+//!
+//! Asked when a refusal is written, never per request.
+
+use sizegate_protocol::vocabulary::labelled;
+
+labelled! {
+    /// What makes and configures a producer.
+    Framework {
+        /// A connector in Kafka Connect.
+        Connect = "connect",
+        /// MirrorMaker 2.
+        MirrorMaker = "mirrormaker2",
+        /// Kafka Streams.
+        Streams = "streams",
+        /// Spring for Apache Kafka, configured by Spring Boot.
+        Spring = "spring",
+        /// Debezium; in Connect it is a connector as others are.
+        Debezium = "debezium",
+        /// Confluent's REST Proxy.
+        RestProxy = "rest-proxy",
+        /// The producer of Debezium's schema history, which ignores the connector's producer settings.
+        DebeziumHistory = "debezium-schema-history",
+    }
+}
+
+/// Settings of a Java producer that our texts name.
+const SETTINGS: [&str; 4] = [
+    "max.request.size",
+    "batch.size",
+    "compression.type",
+    "buffer.memory",
+];
+
+/// The prefix of the settings that Debezium passes to the producer of its schema history.
+const HISTORY_PREFIX: &str = "schema.history.internal.producer.";
+
+/// The `buffer.memory` that Debezium gives that producer (`KafkaSchemaHistory.configure`).
+const HISTORY_BUFFER_BYTES: u64 = 1_048_576;
+
+impl Framework {
+    /// Returns whether a topic has one of the usual names of a Debezium schema history: `schemahistory.inventory`,
+    /// `schema-changes.inventory`, `dbhistory.inventory`, `inventory.schema_history`. The name is the user's choice.
+    pub(crate) fn is_schema_history(topic: &str) -> bool {
+        let words = format!("-{}-", topic.to_ascii_lowercase().replace(['.', '_'], "-"));
+        [
+            "-schemahistory-",
+            "-schema-history-",
+            "-schema-changes-",
+            "-dbhistory-",
+            "-db-history-",
+            "-database-history-",
+        ]
+        .iter()
+        .any(|name| words.contains(name))
+    }
+
+    /// Returns the `buffer.memory` that the framework sets instead of Java's default.
+    pub(crate) const fn buffer_memory_bytes(self) -> Option<u64> {
+        match self {
+            Self::DebeziumHistory => Some(HISTORY_BUFFER_BYTES),
+            _ => None,
+        }
+    }
+
+    /// Returns the prefix of the producer's settings, or nothing if it depends on how the framework is deployed.
+    pub(crate) const fn settings_prefix(self) -> &'static str {
+        match self {
+            Self::DebeziumHistory => HISTORY_PREFIX,
+            _ => "",
+        }
+    }
+
+    /// By a client id as the framework gives it; of Spring, Debezium and the REST proxy it is the user's own.
+    ///
+    /// Connect: `connector-producer-NAME-TASK`, `connector-dlq-producer-NAME-TASK` (`Worker`, `ConnectorTaskId`).
+    /// MirrorMaker 2 runs as such connectors. Streams: `…-StreamThread-N-producer` (`ClientUtils`).
+    /// Debezium's schema history: `PREFIX-schemahistory`.
+    pub fn of(client_id: &str) -> Option<Self> {
+        let in_connect = ["connector-producer-", "connector-dlq-producer-"]
+            .iter()
+            .find_map(|made| client_id.split_once(made));
+        match in_connect {
+            Some((_, connector)) if is_mirror(connector) => Some(Self::MirrorMaker),
+            Some(_) => Some(Self::Connect),
+            None if client_id.contains("-StreamThread-") && client_id.ends_with("-producer") => {
+                Some(Self::Streams)
+            }
+            None if client_id.ends_with("-schemahistory") => Some(Self::DebeziumHistory),
+            None => None,
+        }
+    }
+
+    /// Where a setting of the producer goes.
+    pub fn place_of(self, setting: &str) -> String {
+        match self {
+            Self::Connect => format!(
+                "In Kafka Connect that is producer.override.{setting} in the connector's configuration"
+            ),
+            Self::MirrorMaker => format!(
+                "In MirrorMaker 2 that is TARGET.producer.{setting} in mm2.properties (as a connector: producer.override.{setting})"
+            ),
+            Self::Streams => {
+                format!(
+                    "In Kafka Streams that is producer.{setting} in the application's StreamsConfig"
+                )
+            }
+            Self::Spring => format!(
+                "In Spring Boot that is spring.kafka.producer.properties.{setting}; a dead-letter template may have a factory of its own"
+            ),
+            Self::Debezium => format!(
+                "With Debezium that is producer.override.{setting} in the connector's configuration (Debezium Server: \
+                 debezium.sink.kafka.producer.{setting}). The schema history topic has its own producer, which needs \
+                 {HISTORY_PREFIX}max.request.size and {HISTORY_PREFIX}buffer.memory instead"
+            ),
+            Self::DebeziumHistory => format!(
+                "For Debezium's schema history that is {HISTORY_PREFIX}{setting} in the connector's configuration"
+            ),
+            Self::RestProxy => {
+                format!("In the REST Proxy that is producer.{setting} in kafka-rest.properties")
+            }
+        }
+    }
+
+    /// A sentence for a text that names settings of the producer: where these go. `None` where it names none.
+    pub fn places(self, text: &str) -> Option<String> {
+        let named: Vec<&str> = SETTINGS
+            .into_iter()
+            .filter(|setting| text.contains(setting))
+            .collect();
+        let (first, more) = named.split_first()?;
+        let others = if more.is_empty() {
+            String::new()
+        } else {
+            format!(", and {} likewise", more.join(" and "))
+        };
+        Some(format!("{}{others}.", self.place_of(first)))
+    }
+}
+
+/// `MirrorSourceConnector`, `MirrorHeartbeatConnector`, `MirrorCheckpointConnector`, by which MirrorMaker 2 names its own.
+fn is_mirror(connector: &str) -> bool {
+    ["MirrorSource", "MirrorHeartbeat", "MirrorCheckpoint"]
+        .iter()
+        .any(|name| connector.starts_with(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_framework_is_known_by_the_client_ids_that_it_gives() {
+        for (client_id, framework) in [
+            ("connector-producer-orders-sink-0", Some(Framework::Connect)),
+            (
+                "connector-dlq-producer-orders-sink-0",
+                Some(Framework::Connect),
+            ),
+            (
+                "connector-producer-MirrorSourceConnector-0",
+                Some(Framework::MirrorMaker),
+            ),
+            (
+                "a->b|connector-producer-MirrorHeartbeatConnector-0",
+                Some(Framework::MirrorMaker),
+            ),
+            (
+                "orders-3f0a-StreamThread-1-producer",
+                Some(Framework::Streams),
+            ),
+            ("orders-3f0a-StreamThread-1-consumer", None),
+            ("inventory-schemahistory", Some(Framework::DebeziumHistory)),
+            ("producer-1", None),
+            ("", None),
+        ] {
+            assert_eq!(Framework::of(client_id), framework, "{client_id}");
+        }
+    }
+
+    #[test]
+    fn the_settings_that_a_text_names_are_placed_and_others_are_not() {
+        let text = "Lower the producer's max.request.size or batch.size.";
+        assert_eq!(
+            Framework::Connect.places(text).unwrap(),
+            "In Kafka Connect that is producer.override.max.request.size in the connector's configuration, and batch.size \
+             likewise."
+        );
+        assert_eq!(Framework::Streams.places("Send less in one record."), None);
+        for framework in Framework::ALL {
+            assert!(framework.place_of("batch.size").contains("batch.size"));
+        }
+    }
+}

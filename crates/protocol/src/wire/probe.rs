@@ -1,0 +1,194 @@
+//! Writes the Metadata requests that sizegate sends on a client's broker connection, and reads their responses. They
+//! show whether the broker has accepted the client's login, and which topics the client may write to.
+//!
+//! Source: MetadataRequest.json and MetadataResponse.json of Apache Kafka; KIP-430 for authorized operations.
+
+use super::{FrameHead, Malformed, Reader, Writer, api};
+use crate::error_code::TOPIC_AUTHORIZATION_FAILED;
+
+/// The oldest version that cannot create topics (Kafka 0.11).
+const LOGIN_VERSION: i16 = 4;
+/// The oldest version with authorized operations (Kafka 2.3).
+const PERMISSIONS_VERSION: i16 = 8;
+
+/// Responses are matched by order, so any value will do.
+const CORRELATION_ID: i32 = 0x5347;
+/// Tells these requests from the client's own in the broker's request log.
+const CLIENT_ID: &[u8] = b"sizegate";
+
+/// The bit of `AclOperation.WRITE` in `topic_authorized_operations`.
+const WRITE: i32 = 1 << 4;
+/// `topic_authorized_operations` of a broker that does not report them.
+const NOT_REPORTED: i32 = i32::MIN;
+
+/// The broker's answer about the client's permission to write to a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteAccess {
+    Allowed,
+    Denied,
+    Unknown,
+}
+
+/// The response to a probe.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ProbeAnswer<'a> {
+    /// The broker served the request. In the middle of a SASL exchange it sends an error response instead, which lists
+    /// no brokers, and then closes the connection.
+    pub is_served: bool,
+    /// Each topic's name and the client's access to it.
+    pub topics: Vec<(&'a [u8], WriteAccess)>,
+}
+
+/// Builds a probe that asks for the client's permissions on `topics`, which may be empty.
+pub fn request(topics: &[&str]) -> (FrameHead, Vec<u8>) {
+    let version = if topics.is_empty() {
+        LOGIN_VERSION
+    } else {
+        PERMISSIONS_VERSION
+    };
+    let mut w = Writer::frame(64);
+    w.int16(api::METADATA);
+    w.int16(version);
+    w.int32(CORRELATION_ID);
+    w.string(false, Some(CLIENT_ID));
+    w.count(false, topics.len());
+    for topic in topics {
+        w.string(false, Some(topic.as_bytes()));
+    }
+    // allow_auto_topic_creation
+    w.raw(&[0]);
+    if version >= PERMISSIONS_VERSION {
+        // include_cluster_authorized_operations, include_topic_authorized_operations
+        w.raw(&[0, 1]);
+    }
+    let frame = w.into_frame();
+    let head = FrameHead {
+        request_bytes: u32::try_from(frame.len().saturating_sub(api::PREFIX_BYTES))
+            .unwrap_or(u32::MAX),
+        api_key: api::METADATA,
+        api_version: version,
+        correlation_id: CORRELATION_ID,
+    };
+    (head, frame)
+}
+
+/// Reads a whole response frame to a probe of this version.
+pub fn read_answer(frame: &[u8], version: i16) -> Result<ProbeAnswer<'_>, Malformed> {
+    let r = &mut Reader::new(frame);
+    r.take(8, "response_header")?;
+    r.int32("throttle_time_ms")?;
+    let brokers = r.count(false, "brokers")?.unwrap_or(0);
+    for _ in 0..brokers {
+        r.int32("node_id")?;
+        r.string(false, "host")?;
+        r.int32("port")?;
+        r.string(false, "rack")?;
+    }
+    r.string(false, "cluster_id")?;
+    r.int32("controller_id")?;
+    let mut topics = Vec::new();
+    if version >= PERMISSIONS_VERSION {
+        for _ in 0..r.count(false, "topics")?.unwrap_or(0) {
+            topics.push(read_topic(r)?);
+        }
+    }
+    Ok(ProbeAnswer {
+        is_served: brokers > 0,
+        topics,
+    })
+}
+
+fn read_topic<'a>(r: &mut Reader<'a>) -> Result<(&'a [u8], WriteAccess), Malformed> {
+    let error_code = r.int16("error_code")?;
+    let name = r.string(false, "name")?.unwrap_or_default();
+    r.int8("is_internal")?;
+    for _ in 0..r.count(false, "partitions")?.unwrap_or(0) {
+        // error_code, partition_index, leader_id, leader_epoch
+        r.take(2 + 4 + 4 + 4, "partition")?;
+        for field in ["replica_nodes", "isr_nodes", "offline_replicas"] {
+            let nodes = r.count(false, field)?.unwrap_or(0);
+            r.take(nodes.saturating_mul(4), field)?;
+        }
+    }
+    let access = match (error_code, r.int32("topic_authorized_operations")?) {
+        (TOPIC_AUTHORIZATION_FAILED, _) => WriteAccess::Denied,
+        // A topic that is listed has at least Describe, so an empty set was not filled in.
+        (_, NOT_REPORTED | 0) => WriteAccess::Unknown,
+        (_, operations) if operations & WRITE == 0 => WriteAccess::Denied,
+        _ => WriteAccess::Allowed,
+    };
+    Ok((name, access))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use kafka_protocol::messages::metadata_response::{
+        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
+    use kafka_protocol::messages::{
+        BrokerId, MetadataRequest, MetadataResponse, RequestHeader, TopicName,
+    };
+    use kafka_protocol::protocol::{Decodable as _, Encodable as _, StrBytes};
+
+    use super::*;
+
+    fn encoded(response: &MetadataResponse, version: i16) -> Vec<u8> {
+        let mut frame = vec![0; 8];
+        response.encode(&mut frame, version).unwrap();
+        frame
+    }
+
+    #[test]
+    fn a_probe_names_only_its_topics_and_creates_none() {
+        for topics in [&[][..], &["orders", "scans"]] {
+            let (head, frame) = request(topics);
+            assert_eq!(FrameHead::read(&frame), Ok(head));
+            let mut body = Bytes::from(frame).split_off(4);
+            RequestHeader::decode(&mut body, 1).unwrap();
+            let decoded = MetadataRequest::decode(&mut body, head.api_version).unwrap();
+            assert!(body.is_empty() && !decoded.allow_auto_topic_creation);
+            assert_eq!(
+                decoded.include_topic_authorized_operations,
+                !topics.is_empty()
+            );
+            assert_eq!(decoded.topics.unwrap().len(), topics.len());
+        }
+    }
+
+    #[test]
+    fn a_response_without_brokers_is_no_proof_of_a_login() {
+        let frame = encoded(&MetadataResponse::default(), LOGIN_VERSION);
+        assert!(!read_answer(&frame, LOGIN_VERSION).unwrap().is_served);
+    }
+
+    #[test]
+    fn write_access_follows_the_error_code_and_the_authorized_operations() {
+        const DESCRIBE: i32 = 1 << 8;
+        for (error_code, operations, access) in [
+            (0, DESCRIBE | WRITE, WriteAccess::Allowed),
+            (0, DESCRIBE, WriteAccess::Denied),
+            (29, NOT_REPORTED, WriteAccess::Denied),
+            (3, NOT_REPORTED, WriteAccess::Unknown),
+            (0, 0, WriteAccess::Unknown),
+        ] {
+            let partition = MetadataResponsePartition::default().with_isr_nodes(vec![BrokerId(1)]);
+            let topic = MetadataResponseTopic::default()
+                .with_name(Some(TopicName(StrBytes::from_static_str("orders"))))
+                .with_error_code(error_code)
+                .with_partitions(vec![partition])
+                .with_topic_authorized_operations(operations);
+            let response = MetadataResponse::default()
+                .with_brokers(vec![MetadataResponseBroker::default()])
+                .with_topics(vec![topic]);
+            let frame = encoded(&response, PERMISSIONS_VERSION);
+            let answer = read_answer(&frame, PERMISSIONS_VERSION).unwrap();
+            assert!(answer.is_served);
+            assert_eq!(answer.topics, [(&b"orders"[..], access)]);
+            // All but the cluster's operations, which are not read, must be there.
+            for cut in 0..frame.len() - 4 {
+                assert!(read_answer(&frame[..cut], PERMISSIONS_VERSION).is_err());
+            }
+        }
+    }
+}

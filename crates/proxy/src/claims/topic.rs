@@ -1,0 +1,87 @@
+//! Decides how the claim check treats one topic.
+
+use std::sync::{Arc, OnceLock};
+
+use sizegate_policy::{ClaimRules, TicketRule, TopicPolicy};
+use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
+use uuid::Uuid;
+
+use crate::Shared;
+
+/// When a topic's Fetch responses are inspected for tickets, for one client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Redemption {
+    /// A rule gives this client tickets, or no claim check is configured.
+    #[default]
+    Never,
+    /// The topic is not known to hold tickets, so it is inspected only while that knowledge is out of date.
+    WhenInDoubt,
+    /// A rule redeems the topic, or the store shows that it holds tickets.
+    Always,
+}
+
+impl Redemption {
+    /// `holds_tickets` is what the store shows.
+    pub(crate) fn of(policy: &TopicPolicy, holds_tickets: bool) -> Self {
+        match policy.tickets.as_ref().map(|tickets| tickets.rule) {
+            _ if policy.redeem.is_some() => Self::Always,
+            Some(TicketRule::Absent) if holds_tickets => Self::Always,
+            Some(TicketRule::Absent) => Self::WhenInDoubt,
+            Some(TicketRule::Redeems | TicketRule::RedeemsForNobody) | None => Self::Never,
+        }
+    }
+}
+
+/// Returns whether produced records with the ticket header are verified. An invalid ticket can block consumers only in
+/// a topic that holds tickets, so `mode: observe` refuses nothing elsewhere.
+pub(crate) fn verifies_produced(policy: &TopicPolicy, holds_tickets: bool) -> bool {
+    policy
+        .tickets
+        .as_ref()
+        .is_some_and(|tickets| match tickets.rule {
+            TicketRule::Absent => holds_tickets,
+            TicketRule::Redeems => holds_tickets || !tickets.is_observe_mode,
+            TicketRule::RedeemsForNobody => false,
+        })
+}
+
+/// A topic whose records are inspected for tickets.
+#[derive(Debug)]
+pub(crate) struct ClaimTopic {
+    /// Its name.
+    pub name: Arc<str>,
+    /// The claim check's settings.
+    pub rules: Arc<ClaimRules>,
+    /// `false` if the topic is inspected only because it is not known which topics hold tickets.
+    pub expects_tickets: bool,
+    /// Its id; nil if that is not known.
+    pub id: Uuid,
+    metrics: Arc<ClaimMetrics>,
+    counts: OnceLock<Arc<ClaimCounts>>,
+}
+
+impl ClaimTopic {
+    /// Returns `None` if the topic's tickets are never redeemed for the client that `policy` is for.
+    pub(crate) fn new(
+        (name, known): (&Arc<str>, Option<&sizegate_cluster::Topic>),
+        policy: &TopicPolicy,
+        redemption: Redemption,
+        shared: &Shared,
+    ) -> Option<Arc<Self>> {
+        let tickets = policy.tickets.as_ref();
+        let tickets = tickets.filter(|_| redemption != Redemption::Never)?;
+        Some(Arc::new(Self {
+            name: Arc::clone(name),
+            rules: Arc::clone(&tickets.claims),
+            expects_tickets: redemption == Redemption::Always,
+            id: known.map_or_else(Uuid::nil, |known| known.id),
+            metrics: Arc::clone(shared.metrics.claims()),
+            counts: OnceLock::new(),
+        }))
+    }
+
+    /// Returns the topic's counters. They are created on first use, so that topics without tickets have no series.
+    pub(crate) fn counts(&self) -> &Arc<ClaimCounts> {
+        self.counts.get_or_init(|| self.metrics.topic(&self.name))
+    }
+}

@@ -1,0 +1,217 @@
+//! Runs the claim check's background tasks: listing the topics that hold tickets, renewing their markers, and warning
+//! about missing keys and fallback topics.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use sizegate_config::Unredeemed;
+use sizegate_policy::{ClaimRules, TicketRule};
+use sizegate_protocol::text::rfc3339;
+use sizegate_store::{Handle, TopicListing};
+use sizegate_ticket::{Namespace, UsedKey};
+
+use crate::Shared;
+
+/// The interval of the tasks that are not urgent.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// How often the cluster id is checked for until it is known.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum backoff after a failed listing.
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
+/// The maximum number of topics named in one log line.
+const MAX_NAMED_TOPICS: usize = 10;
+
+/// Starts the tasks if a claim check is configured. They end with the store's thread.
+pub(crate) fn start(shared: &Arc<Shared>) {
+    let Some(claims) = &shared.claims else {
+        return;
+    };
+    let upkeep = Upkeep {
+        shared: Arc::downgrade(shared),
+        handle: claims.handle().clone(),
+    };
+    claims.handle().spawn(async move {
+        tokio::join!(
+            upkeep.list_topics(),
+            upkeep.renew_markers(),
+            upkeep.check_keys(),
+            upkeep.check_fallback_topics()
+        );
+    });
+}
+
+struct Upkeep {
+    shared: Weak<Shared>,
+    handle: Handle,
+}
+
+impl Upkeep {
+    /// Waits until the cluster id is known. Returns `None` once the proxy is gone.
+    async fn context(&self) -> Option<(Arc<Shared>, Arc<Namespace>)> {
+        loop {
+            let shared = self.shared.upgrade()?;
+            if let Some(namespace) = shared.claims.as_ref()?.namespace(&shared.cluster) {
+                return Some((shared, namespace));
+            }
+            drop(shared);
+            tokio::time::sleep(STARTUP_INTERVAL).await;
+        }
+    }
+
+    async fn list_topics(&self) {
+        let topics = self.handle.ticket_topics();
+        let (mut pause, mut is_failing) = (topics.interval(), false);
+        let mut previous = TopicListing::Trusted;
+        while let Some((shared, namespace)) = self.context().await {
+            let metrics = Arc::clone(shared.metrics.claims());
+            let has_rule = shared.policy.load().has_ticket_rule();
+            drop(shared);
+            let began = Instant::now();
+            let listed = topics.refresh(&namespace, has_rule).await;
+            if let Ok(listing) = listed
+                && std::mem::replace(&mut previous, listing) != listing
+            {
+                log_listing(listing);
+            }
+            let failure = listed.err();
+            let outcome = failure
+                .as_ref()
+                .map_or("ok", |failure| failure.class.label());
+            metrics.store_request("list", outcome, began.elapsed());
+            match (&failure, is_failing) {
+                (Some(failure), false) => {
+                    let (class, code, text) = failure.told();
+                    tracing::warn!(target: "sizegate::redeem", class, code, "cannot list the object store, so all topics are inspected for tickets, which costs CPU: {text}");
+                }
+                (None, true) => {
+                    tracing::info!(target: "sizegate::redeem", "the object store can be listed again");
+                }
+                (Some(_), true) | (None, false) => {}
+            }
+            is_failing = failure.is_some();
+            pause = match is_failing {
+                true => pause.saturating_mul(2).min(MAX_BACKOFF),
+                false => topics.interval(),
+            };
+            tokio::time::sleep(pause.saturating_sub(began.elapsed())).await;
+        }
+    }
+
+    /// Renews the markers of topics that still exist; those of deleted topics may expire.
+    async fn renew_markers(&self) {
+        let topics = self.handle.ticket_topics();
+        while let Some((shared, namespace)) = self.context().await {
+            let mut marked = shared.cluster.topics();
+            drop(shared);
+            marked.retain(|topic| topics.contains(&namespace, &topic.name));
+            for topic in marked {
+                if let Err(failure) = topics.renew(&namespace, &topic.name).await {
+                    tracing::debug!(topic = &*topic.name, %failure, "could not renew the topic marker");
+                }
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Compares the keys that have signed tickets with the configured ones, at start and after each reload.
+    async fn check_keys(&self) {
+        let mut checked: Option<Arc<ClaimRules>> = None;
+        while let Some((shared, namespace)) = self.context().await {
+            let rules = shared.policy.load().claim_rules().cloned();
+            drop(shared);
+            let is_checked =
+                |rules: &Arc<_>| checked.as_ref().is_some_and(|c| Arc::ptr_eq(c, rules));
+            if let Some(rules) = rules.filter(|rules| !is_checked(rules))
+                && let Ok(used) = self.handle.store().used_keys(&namespace).await
+            {
+                used.iter().for_each(|key| warn_if_missing(key, &rules));
+                checked = Some(rules);
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn check_fallback_topics(&self) {
+        let mut known = BTreeMap::new();
+        while let Some((shared, _)) = self.context().await {
+            let missing = missing_fallback_topics(&shared);
+            let new = missing
+                .iter()
+                .filter(|(topic, _)| !known.contains_key(*topic));
+            let new: Vec<&str> = new.map(|(_, fallback)| fallback.as_str()).collect();
+            if !new.is_empty() {
+                let named = new.get(..MAX_NAMED_TOPICS).unwrap_or(&new);
+                tracing::warn!(target: "sizegate::redeem", count = new.len(), topics = named.join(","), "fallback topics are missing, so a lost object would block its partition: create them, and allow cluster.admin to describe, read and write them");
+            }
+            shared
+                .metrics
+                .claims()
+                .set_missing_fallback_topics(&missing);
+            known = missing;
+            drop(shared);
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+fn log_listing(listing: TopicListing) {
+    match listing {
+        TopicListing::Trusted => {
+            tracing::info!(target: "sizegate::redeem", "only topics that hold tickets are inspected again");
+        }
+        TopicListing::Empty => {
+            tracing::warn!(target: "sizegate::redeem", "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs CPU; if values were offloaded before, check claim_check.store and its volume");
+        }
+        TopicListing::Suspect => {
+            tracing::warn!(target: "sizegate::redeem", "the object store has no trace of a ticket and may be the wrong one, so all topics are inspected for tickets, which costs CPU");
+        }
+    }
+}
+
+fn warn_if_missing(used: &UsedKey, rules: &ClaimRules) {
+    let has_expired = used
+        .signed_at
+        .elapsed()
+        .is_ok_and(|age| age > rules.retention());
+    let configured = rules.keys.iter().find(|key| key.id() == used.id);
+    let problem = match configured {
+        _ if has_expired => return,
+        Some(key) if key.fingerprint() == used.fingerprint => return,
+        Some(_) => "now has another secret",
+        None => "is no longer in claim_check.keys",
+    };
+    tracing::error!(
+        target: "sizegate::redeem",
+        key = used.id,
+        fingerprint = used.fingerprint,
+        signed_at = rfc3339(used.signed_at),
+        "a key that signed tickets within claim_check.retention {problem}: partitions will stop at these tickets until the key is restored"
+    );
+}
+
+/// Returns each redeemed topic whose fallback topic is needed and not in the cluster, with the name of the latter.
+fn missing_fallback_topics(shared: &Shared) -> BTreeMap<String, String> {
+    let policy = shared.policy.load();
+    let uses_fallback = |rules: &&Arc<ClaimRules>| {
+        [rules.on_missing, rules.on_corrupt].contains(&Unredeemed::Fallback)
+    };
+    let Some(rules) = policy.claim_rules().filter(uses_fallback) else {
+        return BTreeMap::new();
+    };
+    let topics = shared.cluster.topics();
+    let redeemed = topics.iter().filter(|topic| {
+        match policy
+            .ticket_policy(&topic.name)
+            .map(|tickets| tickets.rule)
+        {
+            Some(TicketRule::Redeems) => true,
+            Some(TicketRule::Absent) => shared.holds_tickets(&topic.name),
+            Some(TicketRule::RedeemsForNobody) | None => false,
+        }
+    });
+    redeemed
+        .map(|topic| (topic.name.to_string(), rules.fallback_topic(&topic.name)))
+        .filter(|(_, fallback)| shared.cluster.topic(fallback).is_none())
+        .collect()
+}

@@ -1,0 +1,4 @@
+//! Handles the requests that set topic and broker configs.
+
+pub(crate) mod governed;
+pub(crate) mod handler;

@@ -1,0 +1,117 @@
+//! Finds a broker that answers for a client that connected to the bootstrap address.
+//!
+//! Nearly every client begins with ApiVersions, which is safe to send more than once. It goes to one candidate after
+//! another until one answers, so a server that accepts connections and hangs costs the client one second. Any other
+//! first request goes to the first candidate that accepts a connection; the health check keeps a good one in front.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use sizegate_config::HostPort;
+use sizegate_net::{Stream, race};
+use sizegate_protocol::wire::api;
+use sizegate_protocol::wire::api::FrameHead;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::upstream::Connected;
+use crate::Shared;
+
+/// Candidates that one connection tries. The health check tries all, and puts one that serves Metadata first.
+const MAX_CANDIDATES: usize = 6;
+/// Time for a broker to answer ApiVersions.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Why a candidate was abandoned.
+enum Abandoned {
+    NoConnection(io::Error),
+    /// It closed the connection, sent something else, or stayed silent.
+    NoAnswer(Connected),
+}
+
+/// Returns the ApiVersions request at the front of `queued`, if all of it is there.
+pub(crate) fn greeting(queued: &Bytes) -> Option<(FrameHead, Bytes)> {
+    let head = FrameHead::read(queued).ok()?;
+    let is_whole = head.api_key == api::API_VERSIONS && queued.len() >= head.frame_bytes();
+    is_whole.then(|| (head, queued.slice(..head.frame_bytes())))
+}
+
+/// Connects to the last good broker, or else to any other that is known.
+pub(crate) async fn connect(
+    shared: &Shared,
+    greeting: Option<(FrameHead, Bytes)>,
+) -> io::Result<Connected> {
+    let mut candidates = shared.cluster.bootstrap_candidates();
+    candidates.truncate(MAX_CANDIDATES);
+    let greeting = greeting.filter(|_| candidates.len() > 1);
+    let first = candidates.first().cloned();
+    let attempts = race(candidates, |to| attempt(shared, to, greeting.as_ref()));
+    let abandoned = match attempts.await {
+        Ok(connected) => {
+            let to = &connected.address;
+            if first.as_ref() != Some(to) {
+                tracing::debug!(broker = %to, "a bootstrap connection failed over to another broker");
+                shared.cluster.note_good_address(to);
+            }
+            return Ok(connected);
+        }
+        Err(abandoned) => abandoned,
+    };
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "no bootstrap server is configured");
+    for candidate in abandoned {
+        match candidate {
+            // No broker did better: the session deals with this one as with any broker that misbehaves.
+            Abandoned::NoAnswer(connected) => {
+                shared.cluster.note_connect_failure();
+                return Ok(connected);
+            }
+            Abandoned::NoConnection(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+async fn attempt(
+    shared: &Shared,
+    to: HostPort,
+    greeting: Option<&(FrameHead, Bytes)>,
+) -> Result<Connected, Abandoned> {
+    let mut stream = shared
+        .connector
+        .connect(&to)
+        .await
+        .map_err(Abandoned::NoConnection)?;
+    let Some((head, frame)) = greeting else {
+        return Ok(Connected::unused(stream, to));
+    };
+    let mut received = BytesMut::new();
+    let exchange =
+        tokio::time::timeout(ANSWER_TIMEOUT, exchange(&mut stream, frame, &mut received));
+    if let Ok(Err(error)) = exchange.await {
+        let error = sizegate_net::explained(error, sizegate_net::Side::Broker);
+        return Err(Abandoned::NoConnection(io::Error::new(
+            error.kind(),
+            format!("{to}: {error}"),
+        )));
+    }
+    let is_answer = api::begins_response(&received, head.correlation_id);
+    let connected = Connected {
+        stream,
+        address: to,
+        sent_bytes: frame.len(),
+        received: received.freeze(),
+    };
+    if is_answer {
+        Ok(connected)
+    } else {
+        Err(Abandoned::NoAnswer(connected))
+    }
+}
+
+/// Sends the request, and reads until the response's head is here or the connection ends.
+async fn exchange(stream: &mut Stream, frame: &[u8], received: &mut BytesMut) -> io::Result<()> {
+    stream.write_all(frame).await?;
+    stream.flush().await?;
+    while received.len() < super::responses::HEAD_BYTES && stream.read_buf(received).await? > 0 {}
+    Ok(())
+}

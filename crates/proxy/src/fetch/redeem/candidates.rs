@@ -1,0 +1,231 @@
+//! Finds the batches of a response that may contain tickets, without keeping any decompressed data.
+//!
+//! The cheapest checks come first: the topic, the batch header, and a search for the header's name. Compressed batches
+//! are searched on another thread, and those without the name are remembered.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sizegate_protocol::batch::{BatchHeader, is_crc_right};
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::wire::fetch_response::{Aborted, Layout};
+use sizegate_protocol::wire::record_batch::{LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
+use sizegate_ticket::{MAX_SEARCHED_BYTES, Search, search};
+use tokio::time::Instant;
+
+use super::transactions::Transactions;
+use super::{Job, Times};
+use crate::Shared;
+use crate::claims::{BatchId, ClaimTopic, TicketFreeBatches};
+use crate::fetch::claim_fetches::FetchAsked;
+use crate::topics::{OwnedKey, Resolved, TopicCache};
+
+/// A partition that may contain tickets.
+#[derive(Debug)]
+pub(crate) struct CandidatePartition {
+    /// Its entry in the response.
+    pub(super) entry: usize,
+    /// The topic as the response names it, and the partition's number.
+    pub(super) key: (OwnedKey, i32),
+    /// `None` if the topic id is unknown.
+    pub(super) topic: Option<Arc<ClaimTopic>>,
+    /// The offset asked for.
+    pub(super) offset: i64,
+    /// The client's limit for the partition.
+    pub(super) max_bytes: i32,
+    pub(super) batches: Vec<CandidateBatch>,
+}
+
+/// A batch in the response.
+#[derive(Debug)]
+pub(super) struct CandidateBatch {
+    pub range: Range<usize>,
+    pub header: Option<BatchHeader>,
+    pub kind: TicketSign,
+}
+
+/// The evidence of tickets in a batch.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum TicketSign {
+    /// It has none, or none that the consumer will read.
+    Opaque,
+    /// The header's name occurs in it. Opening it takes this much memory.
+    Marked { decoded_bytes: u64 },
+    /// It is compressed and has not been searched.
+    Unsearched(BatchId),
+}
+
+impl From<Search> for TicketSign {
+    fn from(search: Search) -> Self {
+        match search {
+            Search::Found { decoded_bytes } => Self::Marked { decoded_bytes },
+            Search::Absent | Search::Incomplete => Self::Opaque,
+        }
+    }
+}
+
+impl CandidatePartition {
+    fn may_have_tickets(&self) -> bool {
+        let mut kinds = self.batches.iter().map(|batch| batch.kind);
+        kinds.any(|kind| !matches!(kind, TicketSign::Opaque))
+    }
+}
+
+/// Returns the partitions that may contain tickets, in the order in which they are served, and the entries with records
+/// of topics that are not known to hold tickets.
+pub(crate) fn candidates(
+    frame: &Bytes,
+    layout: &Layout,
+    asked: &FetchAsked,
+    (shared, topics, now): (&Shared, &mut TopicCache, std::time::Instant),
+) -> (Vec<CandidatePartition>, Vec<usize>) {
+    let (mut found, mut ordinary) = (Vec::new(), Vec::new());
+    let Some(claims) = &shared.claims else {
+        return (found, ordinary);
+    };
+    let is_in_doubt = shared.are_ticket_topics_in_doubt(now);
+    for topic_entry in &layout.topics {
+        let entries = topic_entry.partitions.clone().filter_map(|entry| {
+            let partition = layout.partitions.get(entry)?;
+            let records = partition.records.clone().filter(|all| !all.is_empty())?;
+            Some((entry, partition, records))
+        });
+        let (Ok(key), Some(_)) = (layout.topic_key(frame, topic_entry), entries.clone().next())
+        else {
+            continue;
+        };
+        let (topic, is_unknown) = match topics.resolve(shared, key) {
+            Resolved::Topic(handle) => (handle.claim_topic(shared), false),
+            Resolved::Impossible => (None, false),
+            Resolved::UnknownId(_) => (None, true),
+        };
+        if !topic.as_ref().is_some_and(|topic| topic.expects_tickets) {
+            ordinary.extend(entries.clone().map(|(entry, ..)| entry));
+            if !(is_unknown || (topic.is_some() && is_in_doubt)) {
+                continue;
+            }
+        }
+        let key = OwnedKey::from(key);
+        let of_topic = asked.asked.topic(&key);
+        for (entry, partition, records) in entries {
+            let aborted = layout.aborted.get(partition.aborted.clone());
+            let aborted = aborted.filter(|_| asked.is_committed).unwrap_or_default();
+            let key = (key.clone(), partition.index);
+            let of_partition = of_topic.and_then(|topic| topic.get(&partition.index));
+            let candidate = CandidatePartition {
+                entry,
+                batches: batches(frame, records, aborted, (&key, claims.ticket_free())),
+                key,
+                topic: topic.clone(),
+                offset: of_partition.map_or(i64::MIN, |asked| asked.offset),
+                max_bytes: of_partition.map_or(i32::MAX, |asked| asked.max_bytes),
+            };
+            found.extend(candidate.may_have_tickets().then_some(candidate));
+        }
+    }
+    let turns = asked.turns();
+    found.sort_by_cached_key(|candidate| turns.rank(&candidate.key));
+    (found, ordinary)
+}
+
+/// Returns the whole batches at the front of `records`; a partial batch may follow them.
+fn batches(
+    frame: &[u8],
+    records: Range<usize>,
+    aborted: &[Aborted],
+    (partition, ticket_free): (&(OwnedKey, i32), &TicketFreeBatches),
+) -> Vec<CandidateBatch> {
+    let mut open = Transactions::new(aborted);
+    let mut decoders = Decoders::new();
+    let mut batches = Vec::new();
+    let mut at = records.start;
+    while let Some(rest) = frame.get(at..records.end) {
+        let Some(bytes) = batch_bytes(rest) else {
+            break;
+        };
+        let range = at..at.saturating_add(bytes);
+        let batch = rest.get(..bytes).unwrap_or_default();
+        let header = BatchHeader::read(batch)
+            .ok()
+            .filter(|header| header.magic == 2);
+        let kind = match header.filter(|header| !open.is_aborted(header, batch)) {
+            None => TicketSign::Opaque,
+            Some(header) if header.codec() == Some(Codec::None) => {
+                search(batch, &mut 0, &mut decoders).into()
+            }
+            Some(header) => {
+                let id = ticket_free.id((partition, header.base_offset, header.crc, bytes));
+                match ticket_free.contains(id) {
+                    true => TicketSign::Opaque,
+                    false => TicketSign::Unsearched(id),
+                }
+            }
+        };
+        at = range.end;
+        batches.push(CandidateBatch {
+            range,
+            header,
+            kind,
+        });
+    }
+    batches
+}
+
+/// Bytes of the batch or message at the front, if all of it is here.
+fn batch_bytes(rest: &[u8]) -> Option<usize> {
+    rest.get(..UP_TO_MAGIC_BYTES)?;
+    let length = rest.get(8..LOG_OVERHEAD_BYTES)?.first_chunk()?;
+    let length = usize::try_from(i32::from_be_bytes(*length)).ok()?;
+    let bytes = length.checked_add(LOG_OVERHEAD_BYTES)?;
+    (bytes >= UP_TO_MAGIC_BYTES && bytes <= rest.len()).then_some(bytes)
+}
+
+/// Searches the compressed batches, and drops the partitions that turn out to have no tickets. Batches that are not
+/// reached in time stay [`TicketSign::Unsearched`] and are left for the next request.
+pub(super) async fn search_compressed(job: &mut Job, times: &Times) {
+    let batches = job.candidates.iter_mut().flat_map(|of| &mut of.batches);
+    let unsearched: Vec<(&mut CandidateBatch, BatchId)> = batches
+        .filter_map(|batch| match batch.kind {
+            TicketSign::Unsearched(id) => Some((batch, id)),
+            TicketSign::Opaque | TicketSign::Marked { .. } => None,
+        })
+        .collect();
+    let Some(claims) = job
+        .shared
+        .claims
+        .as_ref()
+        .filter(|_| !unsearched.is_empty())
+    else {
+        return;
+    };
+    let work: Vec<(Bytes, BatchId)> = unsearched
+        .iter()
+        .map(|(batch, id)| (job.frame.slice(batch.range.clone()), *id))
+        .collect();
+    let (shared, stop_at) = (Arc::clone(&job.shared), times.usual);
+    let searching = claims.decode(times.longest, move || {
+        let mut decoders = Decoders::new();
+        let mut kinds = Vec::new();
+        for (batch, id) in work {
+            let kind = search(&batch, &mut { MAX_SEARCHED_BYTES }, &mut decoders).into();
+            // A damaged copy says nothing about the stored batch.
+            if let (TicketSign::Opaque, Some(claims)) = (kind, &shared.claims)
+                && BatchHeader::read(&batch).is_ok_and(|header| is_crc_right(&header, &batch))
+            {
+                claims.ticket_free().insert(id);
+            }
+            kinds.push(kind);
+            if Instant::now() >= stop_at {
+                break;
+            }
+        }
+        kinds
+    });
+    let kinds = searching.await.unwrap_or_default();
+    for ((batch, _), kind) in unsearched.into_iter().zip(kinds) {
+        batch.kind = kind;
+    }
+    job.candidates.retain(CandidatePartition::may_have_tickets);
+}

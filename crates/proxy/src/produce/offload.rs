@@ -1,0 +1,4 @@
+//! Offloads large values.
+
+pub(crate) mod permissions;
+pub(crate) mod upload;

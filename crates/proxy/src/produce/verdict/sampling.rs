@@ -1,0 +1,241 @@
+//! Measures a share of the batches that no limit asks to look into: their sizes are for the histograms.
+//!
+//! Invariant: on average at most [`SHARE`] of a worker's time goes into it; what is left out is left out evenly
+//! over time, not by size, but for batches that pass before they are whole: of these one in [`PASSING_SHARE`] at most is
+//! held to be measured, and holding it counts as time spent.
+//!
+//! Such a sample misses rare large records. Each worker therefore has a small allowance of extra samples for batches that
+//! may hold their topic's largest record so far. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use sizegate_config::Decode;
+use sizegate_policy::Size;
+use sizegate_protocol::count::Count as _;
+use sizegate_protocol::inspect::{DeepLimits, Effort, inspect};
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_telemetry::Metrics;
+
+use super::Measured;
+use super::measure::{MOST_BYTES, with_scratch};
+
+/// One two-hundredth of a worker's time.
+const SHARE: u32 = 200;
+/// Time is accounted for in windows of this length, so that a quiet night does not pay for a busy morning.
+const WINDOW: Duration = Duration::from_secs(1);
+/// Samples in one window: more would not make a histogram truer.
+const MOST_SAMPLES: u32 = 1000;
+/// What samples may take of a window.
+const MOST_SPENT: Duration = match WINDOW.checked_div(SHARE) {
+    Some(share) => share,
+    None => WINDOW,
+};
+
+/// Of batches that need not be here to be judged, one in so many is held and may be measured.
+const PASSING_SHARE: u32 = 32;
+/// The first of them: not the very first, which is what a client waits for that sends one only.
+const FIRST_HELD: u32 = 8;
+/// What holding such a batch costs beside passing it, in a pipe: its bytes are copied twice (`benches/README.md`).
+const HOLDING_NS_PER_KIB: u64 = 300;
+
+/// The number of extra samples that a worker can save up. It earns one per [`WINDOW`].
+const MAX_EXTRA_SAMPLES: u32 = 16;
+/// Smaller batches get no extra sample. This is Java's default `batch.size`, below which no record limit is suggested.
+const EXTRA_SAMPLE_FROM_BYTES: u64 = 16 * 1024;
+/// The bytes that an extra sample may decompress: twice the default `max.request.size` of producers.
+const EXTRA_SAMPLE_DECODED_BYTES: u64 = 2 * 1024 * 1024;
+
+thread_local! {
+    static EXTRA: RefCell<Allowance> = RefCell::new(Allowance::new(Instant::now()));
+    static SAMPLER: RefCell<Sampler> = RefCell::new(Sampler::new());
+    static PASSING: Cell<u32> = const { Cell::new(0) };
+}
+
+/// A request of so many bytes that could pass before it is whole is to be measured: it must be held.
+pub(super) fn holds<'a>(
+    decode: Decode,
+    request_bytes: u32,
+    mut batches: impl Iterator<Item = &'a Measured>,
+    now: Instant,
+) -> bool {
+    match decode {
+        Decode::Always => true,
+        Decode::Never => false,
+        Decode::WhenNeeded => {
+            let nth = PASSING.replace(PASSING.get().wrapping_add(1));
+            let is_sampled = nth % PASSING_SHARE == FIRST_HELD
+                && SAMPLER.with_borrow_mut(|sampler| sampler.may_hold(request_bytes, now));
+            is_sampled
+                || (EXTRA.with_borrow_mut(|extra| extra.has_any(now))
+                    && batches.any(may_hide_largest_record))
+        }
+    }
+}
+
+/// Returns whether only opening the batch can tell if it holds the topic's largest record so far.
+fn may_hide_largest_record(measured: &Measured) -> bool {
+    let facts = &measured.facts;
+    if facts.wire_bytes < EXTRA_SAMPLE_FROM_BYTES || facts.largest.is_some() {
+        return false;
+    }
+    let largest = measured.topic.metrics.record_bytes.largest().unwrap_or(0);
+    facts.codec != Some(Codec::None) || (facts.records > 1 && facts.wire_bytes > largest)
+}
+
+/// A token bucket of extra samples.
+struct Allowance {
+    left: u32,
+    refilled_at: Instant,
+}
+
+impl Allowance {
+    const fn new(now: Instant) -> Self {
+        Self {
+            left: MAX_EXTRA_SAMPLES,
+            refilled_at: now,
+        }
+    }
+
+    fn has_any(&mut self, now: Instant) -> bool {
+        let elapsed = now.saturating_duration_since(self.refilled_at);
+        let windows = elapsed.as_millis().checked_div(WINDOW.as_millis());
+        let earned = u32::try_from(windows.unwrap_or(0)).unwrap_or(u32::MAX);
+        if earned > 0 {
+            self.left = self.left.saturating_add(earned).min(MAX_EXTRA_SAMPLES);
+            self.refilled_at = now;
+        }
+        self.left > 0
+    }
+
+    fn take(&mut self, now: Instant) -> bool {
+        let has_any = self.has_any(now);
+        self.left = self.left.saturating_sub(1);
+        has_any
+    }
+}
+
+/// How much of the window has gone into samples.
+struct Sampler {
+    since: Instant,
+    spent: Duration,
+    samples: u32,
+}
+
+impl Sampler {
+    fn new() -> Self {
+        Self {
+            since: Instant::now(),
+            spent: Duration::ZERO,
+            samples: 0,
+        }
+    }
+
+    fn may_sample(&mut self, now: Instant) -> bool {
+        if now.saturating_duration_since(self.since) > WINDOW {
+            *self = Self {
+                since: now,
+                spent: Duration::ZERO,
+                samples: 0,
+            };
+        }
+        self.spent < MOST_SPENT && self.samples < MOST_SAMPLES
+    }
+
+    /// As [`Sampler::may_sample`]; and then it is paid for.
+    fn may_hold(&mut self, request_bytes: u32, now: Instant) -> bool {
+        let may_hold = self.may_sample(now);
+        if may_hold {
+            let kib = u64::from(request_bytes >> 10);
+            let costs = Duration::from_nanos(kib.saturating_mul(HOLDING_NS_PER_KIB));
+            self.spent = self.spent.saturating_add(costs);
+        }
+        may_hold
+    }
+}
+
+/// Counts the sizes inside a batch that passed: always, never, or as often as its share of time allows.
+pub(super) fn sample(
+    measured: &mut Measured,
+    batch: &[u8],
+    decode: Decode,
+    metrics: &Metrics,
+    now: Instant,
+) {
+    let (may_sample, most) = match decode {
+        Decode::Always => (true, u64::MAX),
+        Decode::WhenNeeded
+            if may_hide_largest_record(measured)
+                && EXTRA.with_borrow_mut(|extra| extra.take(now)) =>
+        {
+            (true, EXTRA_SAMPLE_DECODED_BYTES)
+        }
+        Decode::WhenNeeded => (
+            SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(now)),
+            MOST_BYTES,
+        ),
+        Decode::Never => return,
+    };
+    let Some(codec) = measured
+        .facts
+        .codec
+        .filter(|_| may_sample && measured.header.magic == 2)
+    else {
+        return;
+    };
+    let begun = Instant::now();
+    let inspection = with_scratch(|scratch| {
+        let effort = Effort::MEASURES.decode_at_most(most);
+        let inspection = inspect(&measured.header, batch, &DeepLimits::NONE, effort, scratch);
+        if inspection.records.is_some() {
+            measured.sizes = Some(Box::new(*scratch.sizes()));
+        }
+        inspection
+    });
+    let took = begun.elapsed();
+    SAMPLER.with_borrow_mut(|sampler| {
+        sampler.spent = sampler.spent.saturating_add(took);
+        sampler.samples.increment();
+    });
+    if codec != Codec::None {
+        metrics.inspection("sampled", codec);
+        metrics.inspection_seconds(codec).observe(took);
+    }
+    // Should the broker refuse it, its text says what was seen.
+    if let Some(Size::Exact(bytes)) = inspection.uncompressed {
+        measured.uncompressed_bytes = Some(bytes);
+    }
+    measured.facts.uncompressed = measured.facts.uncompressed.or(inspection.uncompressed);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_samples_come_in_a_small_burst_and_then_once_a_second() {
+        let now = Instant::now();
+        let mut extra = Allowance::new(now);
+        let mut taken = |at| (0..100).filter(|_| extra.take(at)).count();
+        assert_eq!(taken(now), 16);
+        assert_eq!(taken(now + Duration::from_millis(999)), 0);
+        assert_eq!(taken(now + Duration::from_secs(3)), 3);
+        assert_eq!(taken(now + Duration::from_secs(3_600)), 16);
+    }
+
+    #[test]
+    fn what_is_held_to_be_measured_takes_its_share_of_time_and_no_more() {
+        let mut sampler = Sampler::new();
+        let now = sampler.since;
+        let held = |sampler: &mut Sampler, bytes, at| {
+            (0..10_000)
+                .take_while(|_| sampler.may_hold(bytes, at))
+                .count()
+        };
+        // 307.2 µs for each MiB, 19.2 for each 64 KiB, of 5 ms.
+        assert_eq!(held(&mut sampler, 1 << 20, now), 17);
+        let next = now + WINDOW + Duration::from_millis(1);
+        assert_eq!(held(&mut sampler, 64 << 10, next), 261);
+        assert!(!sampler.may_sample(next), "it is one share for both");
+    }
+}

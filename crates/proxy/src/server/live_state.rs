@@ -1,0 +1,77 @@
+//! Reports the proxy's current state to the metrics at each scrape.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sizegate_cluster::{Cluster, Topic};
+use sizegate_policy::{Learned, Limit, TopicPolicy};
+use sizegate_telemetry::{FamilyFit, LiveState};
+
+use crate::Shared;
+
+impl LiveState for Shared {
+    fn has_topic(&self, topic: &str) -> bool {
+        self.cluster.topic(topic).is_some()
+    }
+
+    fn limits(&self, topic: &str) -> Vec<Limit> {
+        let policy = self.policy.load().for_topic(topic);
+        in_force(&self.cluster, &policy, self.cluster.topic(topic).as_deref())
+    }
+
+    fn families(&self, most: usize) -> Vec<FamilyFit> {
+        self.family_fits(most)
+    }
+
+    fn is_control_plane_up(&self) -> bool {
+        let status = self.cluster.status();
+        status.is_up && status.missing_rights.is_none()
+    }
+
+    fn is_ready(&self) -> bool {
+        let is_draining = self.is_draining.load(Ordering::Relaxed);
+        self.readiness(is_draining).is_ready()
+    }
+
+    fn certificates(&self) -> Vec<(&'static str, u64)> {
+        self.certificates.load().to_vec()
+    }
+
+    fn limits_age(&self) -> Option<Duration> {
+        self.cluster.status().refresh_age
+    }
+
+    fn unusable_brokers(&self) -> Vec<(i32, &'static str)> {
+        let status = self.cluster.status();
+        let outside = status.nodes_outside.iter();
+        let outside = outside.map(|node_id| (*node_id, "outside_node_ids"));
+        let own = status.own_nodes.iter();
+        outside
+            .chain(own.map(|node| (node.node_id, "own_address")))
+            .collect()
+    }
+}
+
+impl Shared {
+    /// The limits in force on a topic, each with its source.
+    pub fn limits_in_force(&self, topic: &str, known: Option<&Arc<Topic>>) -> Vec<Limit> {
+        let policy = self.policy.load().for_topic(topic);
+        in_force(&self.cluster, &policy, known.map(|known| &**known))
+    }
+}
+
+/// Every limit that holds for a topic, the batch gate's first.
+pub fn in_force(cluster: &Cluster, policy: &TopicPolicy, known: Option<&Topic>) -> Vec<Limit> {
+    let own = known.and_then(Topic::batch_limit).map(Learned::own);
+    let learned = policy.tightest(own, |at| {
+        let member = cluster.topic(&policy.members.get(at)?.topic)?;
+        member.batch_limit().map(|(bytes, _)| bytes)
+    });
+    policy
+        .batch_limit(learned)
+        .into_iter()
+        .chain(policy.inside_limits().iter().cloned())
+        .chain(policy.codecs.iter().map(|rule| rule.limit()))
+        .collect()
+}

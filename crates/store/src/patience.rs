@@ -1,0 +1,83 @@
+//! Bounds a request to the store: how long it may take, how often it is tried, and how long to wait in between.
+
+use std::future::Future;
+use std::time::Duration;
+
+use sizegate_ticket::Class;
+
+use crate::failure::Failure;
+use crate::transport::Attempt;
+
+/// Bounds of one operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Patience {
+    /// Times that it is tried in all, one at least.
+    pub attempts: u32,
+    /// The most that is waited after the first attempt; twice as much after each further one. What is waited is drawn
+    /// from all of it (full jitter): a store that comes back is not met by everybody at once.
+    pub first_pause: Duration,
+    /// The most that is ever waited.
+    pub longest_pause: Duration,
+    /// An attempt times out when it makes no progress for this long.
+    pub attempt: Duration,
+    /// The rate in bytes per second that is assumed for data whose progress cannot be observed, such as the part of an
+    /// upload that waits in socket buffers.
+    pub least_rate_bytes: u32,
+}
+
+impl Default for Patience {
+    fn default() -> Self {
+        Self {
+            attempts: 5,
+            first_pause: Duration::from_millis(100),
+            longest_pause: Duration::from_secs(5),
+            attempt: Duration::from_secs(8),
+            least_rate_bytes: 256 * 1024,
+        }
+    }
+}
+
+impl Patience {
+    /// Returns how long an attempt may go without progress while `bytes` are being transferred unobserved.
+    fn stall_timeout(&self, bytes: usize) -> Duration {
+        let millis = (bytes as u64).saturating_mul(1_000);
+        let millis = millis
+            .checked_div(u64::from(self.least_rate_bytes))
+            .unwrap_or(millis);
+        self.attempt.saturating_add(Duration::from_millis(millis))
+    }
+
+    /// Runs an operation and retries transient failures with backoff. `bytes` is the amount of data whose progress
+    /// cannot be observed.
+    pub(crate) async fn attempt<T, F>(
+        &self,
+        bytes: usize,
+        mut once: impl FnMut() -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let mut pause = self.first_pause;
+        let mut left = self.attempts.max(1);
+        loop {
+            left = left.saturating_sub(1);
+            let failure = match Attempt::run(self.stall_timeout(bytes), once()).await {
+                Some(Ok(done)) => return Ok(done),
+                Some(Err(failure)) => failure,
+                None => Failure::timeout(),
+            };
+            if left == 0 || failure.class != Class::Transient {
+                return Err(failure);
+            }
+            tokio::time::sleep(pause.mul_f64(random_share())).await;
+            pause = pause.saturating_mul(2).min(self.longest_pause);
+        }
+    }
+}
+
+/// From 0 to 1.
+pub(crate) fn random_share() -> f64 {
+    let (high, _) = uuid::Uuid::new_v4().as_u64_pair();
+    // The upper 32 bits of a version 4 UUID are random.
+    (high >> 32) as f64 / f64::from(u32::MAX)
+}

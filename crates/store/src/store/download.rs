@@ -1,0 +1,158 @@
+//! Reads objects of a known size.
+
+use std::fs::File;
+use std::io::Read as _;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use object_store::path::Path;
+use object_store::{GetResult, GetResultPayload, ObjectStoreExt};
+use sizegate_ticket::Class;
+use sizegate_ticket::object_key::ObjectKey;
+
+use super::{Store, unless_missing};
+use crate::failure::Failure;
+use crate::transport::Attempt;
+
+/// The unit of progress when reading a file.
+const FILE_CHUNK_BYTES: u64 = 1024 * 1024;
+
+impl Store {
+    /// Reads an object that must have this many bytes. An object of another size is not read.
+    ///
+    /// # Errors
+    /// [`Class::Corrupt`] is certain at the first attempt; [`Class::Missing`] is the result of one request.
+    pub async fn get(&self, place: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
+        self.get_made(place, bytes, |object| object).await
+    }
+
+    /// Like [`Store::get`], and runs `make` on the object in a blocking thread.
+    pub(crate) async fn get_made<T: Send + 'static>(
+        &self,
+        place: &ObjectKey,
+        bytes: u64,
+        make: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
+    ) -> Result<T, Failure> {
+        let path = self.path(place.key());
+        let expected = usize::try_from(bytes)
+            .map_err(|_| Failure::new(Class::Corrupt, "SizeMismatch", "larger than memory"))?;
+        self.patience
+            .attempt(0, || self.get_once(&path, expected, make.clone()))
+            .await
+    }
+
+    async fn get_once<T: Send + 'static>(
+        &self,
+        path: &Path,
+        expected: usize,
+        make: impl FnOnce(Bytes) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let object = self.start_get(path).await?;
+        if object.meta.size != expected as u64 {
+            return Err(self.size_mismatch(path, object.meta.size, expected).await);
+        }
+        let attempt = Attempt::current();
+        if let GetResultPayload::File(file, _) = object.payload {
+            // As a stream, a file would be read in pieces of 8 KiB, each on another thread.
+            return run_blocking(move || read_file(&file, expected, &attempt).map(make)).await?;
+        }
+        let whole = read_body(object, expected, &attempt).await?;
+        run_blocking(move || make(whole)).await
+    }
+
+    async fn start_get(&self, path: &Path) -> Result<GetResult, Failure> {
+        let started = self.client().get(path).await;
+        started.map_err(|error| Failure::of(&error))
+    }
+
+    /// Classifies a response of the wrong size. Any web server can answer 200 with a page of its own, so the object
+    /// counts as corrupt only if the store's listing confirms that size.
+    async fn size_mismatch(&self, path: &Path, found: u64, expected: usize) -> Failure {
+        let is_confirmed = match self.is_local {
+            true => Ok(true),
+            false => self.listed_size(path).await.map(|size| size == Some(found)),
+        };
+        match is_confirmed {
+            Ok(true) => Failure::new(
+                Class::Corrupt,
+                "SizeMismatch",
+                format_args!("{found} bytes, not {expected}"),
+            ),
+            Ok(false) => Failure::new(
+                Class::Config,
+                "UnexpectedResponse",
+                format_args!(
+                    "the response has {found} bytes instead of {expected}, but the store lists no object of that size"
+                ),
+            ),
+            Err(failure) => failure,
+        }
+    }
+
+    /// Reads an object of up to `max_bytes`, or returns `None` if the store says that it does not exist.
+    pub(crate) async fn get_small(
+        &self,
+        place: &ObjectKey,
+        max_bytes: u64,
+    ) -> Result<Option<Bytes>, Failure> {
+        let path = self.path(place.key());
+        let read = self.patience.attempt(0, || async {
+            let object = self.start_get(&path).await?;
+            let size = usize::try_from(object.meta.size.min(max_bytes)).unwrap_or(0);
+            read_body(object, size, &Attempt::current()).await
+        });
+        unless_missing(read.await)
+    }
+}
+
+/// Runs slow work away from the thread that serves all store requests.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| Failure::stopped("the process is shutting down"))
+}
+
+fn read_file(file: &File, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
+    let mut whole = Vec::with_capacity(expected);
+    let mut file = file.take(expected as u64);
+    while whole.len() < expected {
+        let read = (&mut file).take(FILE_CHUNK_BYTES).read_to_end(&mut whole);
+        if read.map_err(|error| Failure::new(Class::Transient, "FileNotRead", error))? == 0 {
+            break;
+        }
+        attempt.record_progress();
+    }
+    complete(whole, expected, attempt)
+}
+
+async fn read_body(
+    object: GetResult,
+    expected: usize,
+    attempt: &Attempt,
+) -> Result<Bytes, Failure> {
+    let mut chunks = object.into_stream();
+    let mut whole = Vec::with_capacity(expected);
+    while whole.len() < expected
+        && let Some(chunk) = chunks.next().await
+    {
+        let chunk = chunk.map_err(|error| Failure {
+            class: Class::Transient,
+            ..Failure::of(&error)
+        })?;
+        attempt.record_progress();
+        let wanted = expected.saturating_sub(whole.len());
+        whole.extend_from_slice(chunk.get(..wanted).unwrap_or(&chunk));
+    }
+    complete(whole, expected, attempt)
+}
+
+fn complete(whole: Vec<u8>, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
+    if whole.len() != expected {
+        let text = format!("{} of {expected} bytes", whole.len());
+        return Err(Failure::new(Class::Transient, "ShortBody", text));
+    }
+    attempt.finish_transfer();
+    Ok(whole.into())
+}

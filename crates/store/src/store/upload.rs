@@ -1,0 +1,138 @@
+//! Writes objects, and avoids sending one that the store already has.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
+use sizegate_ticket::Class;
+use sizegate_ticket::object_key::ObjectKey;
+
+use super::{Put, Store};
+use crate::failure::{ErrorDetails, Failure};
+
+/// For larger objects, a HEAD request costs little compared with a needless upload.
+const MAX_BLIND_PUT_BYTES: usize = 1024 * 1024;
+/// Linux buffers up to this many bytes of an upload (`net.ipv4.tcp_wmem`); their progress cannot be observed.
+const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+
+/// One object to be written, across all attempts.
+struct PendingPut<'a> {
+    path: Path,
+    object: &'a Bytes,
+    renew_after: Duration,
+    /// Whether to check for the object before sending it.
+    checks_first: AtomicBool,
+}
+
+impl PendingPut<'_> {
+    /// Returns whether an existing object can be used as it is. A store whose clock is ahead has just written it.
+    fn is_satisfied_by(&self, existing: &ObjectMeta) -> bool {
+        let written: SystemTime = existing.last_modified.into();
+        existing.size == self.object.len() as u64
+            && written.elapsed().unwrap_or_default() <= self.renew_after
+    }
+}
+
+impl Store {
+    /// Ensures that the object exists. An existing one is written again if it is older than `renew_after` or has
+    /// another size. A ticket may be forwarded only after this has succeeded.
+    ///
+    /// # Errors
+    /// The object may or may not exist.
+    pub async fn put(
+        &self,
+        place: &ObjectKey,
+        object: &Bytes,
+        renew_after: Duration,
+    ) -> Result<Put, Failure> {
+        let put = PendingPut {
+            path: self.path(place.key()),
+            object,
+            renew_after,
+            checks_first: AtomicBool::new(object.len() > MAX_BLIND_PUT_BYTES),
+        };
+        let unobserved_bytes = match self.is_local {
+            true => object.len(),
+            false => object.len().min(SOCKET_BUFFER_BYTES),
+        };
+        self.patience
+            .attempt(unobserved_bytes, || self.put_once(&put))
+            .await
+    }
+
+    async fn put_once(&self, put: &PendingPut<'_>) -> Result<Put, Failure> {
+        let backend = self.backend.load_full();
+        let is_conditional = !backend.lacks_conditional_put.load(Relaxed);
+        if (put.checks_first.load(Relaxed) || !is_conditional)
+            && let Some(existing) = self.find_existing(&put.path).await?
+        {
+            return self.renew(put, &existing).await;
+        }
+        if !is_conditional {
+            return self.overwrite(put).await.map(|()| Put::Created);
+        }
+        let Err(error) = self.write(&put.path, put.object, PutMode::Create).await else {
+            return Ok(Put::Created);
+        };
+        let (failure, details) = (Failure::of(&error), ErrorDetails::of(&error));
+        let is_unsupported = details.is_not_implemented(&error);
+        if !is_unsupported && !failure.is_already_there(&error) {
+            // MinIO answers a conditional write of an existing object by closing the connection mid-request.
+            put.checks_first
+                .fetch_or(details.is_connection_lost(), Relaxed);
+            return Err(failure);
+        }
+        put.checks_first.store(true, Relaxed);
+        // The object may be about to be deleted, so "already exists" counts only once the object has been seen.
+        if let Some(existing) = self.find_existing(&put.path).await? {
+            return self.renew(put, &existing).await;
+        }
+        self.overwrite(put).await?;
+        backend
+            .lacks_conditional_put
+            .fetch_or(is_unsupported, Relaxed);
+        Ok(Put::Created)
+    }
+
+    /// Returns `None` unless the object is known to exist. Writing it is harmless in every other case, including the
+    /// 403 that S3 returns for a missing key to credentials that may not list.
+    async fn find_existing(&self, path: &Path) -> Result<Option<ObjectMeta>, Failure> {
+        match self.client().head(path).await {
+            Ok(existing) => Ok(Some(existing)),
+            Err(error) => match Failure::of(&error) {
+                failure if failure.class == Class::Transient => Err(failure),
+                _ => Ok(None),
+            },
+        }
+    }
+
+    async fn renew(&self, put: &PendingPut<'_>, existing: &ObjectMeta) -> Result<Put, Failure> {
+        if put.is_satisfied_by(existing) {
+            return Ok(Put::There);
+        }
+        self.overwrite(put).await.map(|()| Put::Renewed)
+    }
+
+    async fn overwrite(&self, put: &PendingPut<'_>) -> Result<(), Failure> {
+        let written = self.write(&put.path, put.object, PutMode::Overwrite).await;
+        written.map_err(|error| Failure::of(&error))
+    }
+
+    pub(crate) async fn write(
+        &self,
+        path: &Path,
+        object: &Bytes,
+        mode: PutMode,
+    ) -> Result<(), object_store::Error> {
+        let options = PutOptions {
+            mode,
+            ..PutOptions::default()
+        };
+        let payload = PutPayload::from(object.clone());
+        let written = self.client().put_opts(path, payload, options).await;
+        written.map(drop)
+    }
+}

@@ -1,0 +1,39 @@
+//! Tries the store operations that only `gc` depends on, for `claim doctor`.
+
+use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _};
+use sizegate_ticket::Class;
+use sizegate_ticket::object_key::ObjectKey;
+
+use crate::failure::Failure;
+use crate::store::Store;
+
+impl Store {
+    /// Returns the id of an object's current version, if the store has such ids.
+    pub async fn version(&self, place: &ObjectKey) -> Result<Option<String>, Failure> {
+        let path = self.path(place.key());
+        let head = self.patience.attempt(0, || async {
+            let head = self.client().head(&path).await;
+            head.map_err(|error| Failure::of(&error))
+        });
+        // S3 reports the version "null" while versioning is suspended.
+        Ok(head.await?.version.filter(|version| version != "null"))
+    }
+
+    /// Returns whether this version of an object can still be read.
+    pub async fn has_version(&self, place: &ObjectKey, version: &str) -> Result<bool, Failure> {
+        let path = self.path(place.key());
+        let read = self.patience.attempt(0, || async {
+            let options = GetOptions {
+                version: Some(version.to_owned()),
+                ..GetOptions::default()
+            };
+            let read = self.client().get_opts(&path, options).await;
+            read.map(drop).map_err(|error| Failure::of(&error))
+        });
+        match read.await {
+            Ok(()) => Ok(true),
+            Err(failure) if failure.class == Class::Missing => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Tells operators about the proxy: metrics, the last refusals, logs.
+//!
+//! Invariants: counting a batch takes no lock and no lookup ([`TopicMetrics`] is resolved once); nothing here grows
+//! with what clients send (topics, software names, refusals and repeated log lines are all bounded); no record
+//! content ever gets here, and of a key what `refusals.record_key` asks for.
+
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::expect_used,
+        clippy::panic,
+        clippy::indexing_slicing,
+        clippy::arithmetic_side_effects,
+        clippy::string_slice,
+        clippy::unreachable,
+        clippy::todo,
+        reason = "tests"
+    )
+)]
+
+mod claims;
+mod clients;
+mod counters;
+mod kafka_names;
+mod labels;
+pub mod log;
+mod metrics;
+mod observations;
+mod observed;
+mod prometheus_text;
+mod recent;
+mod refusals;
+mod topic;
+mod unmeasured;
+
+pub use claims::{
+    ClaimCounts, ClaimMetrics, ClaimTopicView, ClaimsView, HeldView, MissingFallbackView, StoreView,
+};
+pub use clients::{ClientConnection, ClientView, ConnectedClients};
+pub use counters::{Counter, SizeBucket, SizeDistribution, SizeHistogram, TimeHistogram};
+pub use kafka_names::api_name;
+pub use metrics::{FamilyFit, LiveState, Metrics};
+pub use observations::{Observation, Observations, Seen};
+pub use observed::{
+    FetchSetting, Lingering, OVERSIZED_NOTE, Observed, OversizedFetch, Peer, Stuck, stuck_note,
+};
+pub use recent::RecentGroup;
+pub use refusals::{BrokerRefusal, RefusalQuery, RefusalRecord, Refusals, Refused};
+pub use topic::{
+    BatchCounts, CodecMetrics, GateCounts, LargestSizes, LastSizes, OTHER, TopicMetrics,
+};
+pub use unmeasured::SizeBounds;

@@ -1,0 +1,473 @@
+//! Signs tickets and verifies their signatures: the header `x-claim-check: 1;KEY-ID;MAC`.
+//!
+//! It tells a ticket from JSON that only looks like one. Without the MAC anyone who can produce could make the proxy's
+//! credentials read another tenant's object. The first key signs, all are accepted: a new one is put in front, the old
+//! one leaves when the last ticket that it signed has.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+
+use crate::ticket::Ticket;
+
+/// The header's name.
+pub const MARK_HEADER: &str = "x-claim-check";
+
+/// Of what the MAC covers and of the header.
+const VERSION: &str = "1";
+/// HMAC-SHA-256, its first 128 bits.
+const MAC_BYTES: usize = 16;
+/// A key's id is read by people and stands in every record.
+const MOST_ID_BYTES: usize = 32;
+/// RFC 2104 advises against keys shorter than the digest.
+const LEAST_SECRET_BYTES: usize = 32;
+/// Enough to tell keys apart.
+const FINGERPRINT_BYTES: usize = 8;
+/// Some editors on Windows start a file with this character.
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// One key.
+#[derive(Clone)]
+pub struct SigningKey {
+    id: String,
+    mac: Hmac<Sha256>,
+    /// Other spellings of the secret, which verify tickets but never sign them.
+    variants: Vec<Hmac<Sha256>>,
+    fingerprint: String,
+}
+
+impl fmt::Debug for SigningKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Why a key cannot be one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyError {
+    /// An id of other than 1 to 32 letters, digits, `-` and `_`.
+    Id,
+    /// A secret below 32 bytes.
+    ShortSecret,
+    /// Two keys of one id.
+    SameId,
+    /// No key at all: nothing could be signed.
+    None,
+}
+
+impl fmt::Display for KeyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Id => "a key's id is 1 to 32 letters, digits, `-` and `_`",
+            Self::ShortSecret => "a key's secret has 32 bytes at least",
+            Self::SameId => "two keys have the same id",
+            Self::None => "there is no key",
+        })
+    }
+}
+
+impl std::error::Error for KeyError {}
+
+impl SigningKey {
+    /// A key from its id and its secret.
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub fn new(id: &str, secret: &[u8]) -> Result<Self, KeyError> {
+        let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        if !(1..=MOST_ID_BYTES).contains(&id.len()) || !id.bytes().all(is_letter) {
+            return Err(KeyError::Id);
+        }
+        if secret.len() < LEAST_SECRET_BYTES {
+            return Err(KeyError::ShortSecret);
+        }
+        let mac = Hmac::new_from_slice(secret).map_err(|_| KeyError::ShortSecret)?;
+        Ok(Self {
+            id: id.to_owned(),
+            fingerprint: fingerprint_of(&mac),
+            mac,
+            variants: Vec::new(),
+        })
+    }
+
+    /// Creates a key from a configured secret, ignoring a byte order mark and trailing line breaks.
+    ///
+    /// Earlier releases signed with these characters included, depending on where the secret came from. The key
+    /// therefore also verifies tickets that were signed with any such spelling of the secret.
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub fn from_text(id: &str, secret: &str) -> Result<Self, KeyError> {
+        let trimmed = secret.strip_prefix(BYTE_ORDER_MARK).unwrap_or(secret);
+        let trimmed = trimmed.trim_end_matches(['\r', '\n']);
+        let mac = |secret: &str| {
+            Hmac::new_from_slice(secret.as_bytes()).map_err(|_| KeyError::ShortSecret)
+        };
+        let mut spellings = BTreeSet::from([secret.to_owned()]);
+        for start in ["", BYTE_ORDER_MARK] {
+            spellings.extend(["", "\n", "\r\n"].map(|end| format!("{start}{trimmed}{end}")));
+        }
+        spellings.remove(trimmed);
+        let variants = spellings.iter().map(|spelling| mac(spelling));
+        Ok(Self {
+            fingerprint: fingerprint_of(&mac(trimmed)?),
+            mac: mac(trimmed)?,
+            variants: variants.collect::<Result<_, _>>()?,
+            // The minimum length applies to the secret as configured.
+            ..Self::new(id, secret.as_bytes())?
+        })
+    }
+
+    /// Returns 16 hexadecimal digits that identify the secret without revealing it.
+    pub fn fingerprint(&self) -> String {
+        self.fingerprint.clone()
+    }
+
+    pub fn fingerprint_text(&self) -> &str {
+        &self.fingerprint
+    }
+
+    /// Its id.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The MAC of what a ticket promises, and of whose it is. Each field behind its length, so that no two tickets
+    /// have the same bytes.
+    fn covers(key: &Hmac<Sha256>, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
+        let mut mac = key.clone();
+        let size = ticket.size.to_be_bytes();
+        let fields: [&[u8]; 6] = [
+            VERSION.as_bytes(),
+            cluster.as_bytes(),
+            topic.as_bytes(),
+            ticket.uri.as_bytes(),
+            &ticket.sha256.0,
+            &size,
+        ];
+        for field in fields {
+            mac.update(&(field.len() as u64).to_be_bytes());
+            mac.update(field);
+        }
+        mac
+    }
+}
+
+fn fingerprint_of(key: &Hmac<Sha256>) -> String {
+    // Every signed message starts with a zero byte, so this is never the signature of a ticket.
+    let mac = key.clone().chain_update(b"sizegate key fingerprint");
+    let bytes = mac.finalize().into_bytes();
+    let shown = bytes.iter().take(FINGERPRINT_BYTES);
+    shown.map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Why a record that bears the mark is not one of ours.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refuted {
+    /// The header's value is not what this writes, or there is more than one.
+    Malformed,
+    /// The value beside it is no ticket.
+    NotATicket,
+    /// Signed by a key that is not configured.
+    UnknownKey,
+    /// The signature is not that of this ticket on this topic of this cluster.
+    WrongMac,
+    /// Rightly signed, but for a place outside the topic's own prefix.
+    ForeignUri,
+}
+
+impl Refuted {
+    /// The metric label and log field.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Malformed => "malformed_mark",
+            Self::NotATicket => "not_a_ticket",
+            Self::UnknownKey => "unknown_key",
+            Self::WrongMac => "wrong_mac",
+            Self::ForeignUri => "foreign_uri",
+        }
+    }
+}
+
+impl fmt::Display for Refuted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.label())
+    }
+}
+
+impl std::error::Error for Refuted {}
+
+/// All keys: the first signs, all are accepted.
+#[derive(Debug, Clone)]
+pub struct Keys {
+    first: SigningKey,
+    others: Vec<SigningKey>,
+}
+
+impl Keys {
+    /// Keys in the order of the configuration.
+    ///
+    /// # Errors
+    /// There is none, or two have one id.
+    pub fn new(keys: impl IntoIterator<Item = SigningKey>) -> Result<Self, KeyError> {
+        let mut keys = keys.into_iter();
+        let first = keys.next().ok_or(KeyError::None)?;
+        let mut all = Self {
+            first,
+            others: Vec::new(),
+        };
+        for key in keys {
+            if all.by_id(&key.id).is_some() {
+                return Err(KeyError::SameId);
+            }
+            all.others.push(key);
+        }
+        Ok(all)
+    }
+
+    /// Iterates over the keys, starting with the one that signs.
+    pub fn iter(&self) -> impl Iterator<Item = &SigningKey> {
+        std::iter::once(&self.first).chain(&self.others)
+    }
+
+    /// Returns the key that signs.
+    pub const fn signer(&self) -> &SigningKey {
+        &self.first
+    }
+
+    fn by_id(&self, id: &str) -> Option<&SigningKey> {
+        self.iter().find(|key| key.id == id)
+    }
+
+    /// The header's value for a ticket on a topic.
+    pub fn sign(&self, cluster: &str, topic: &str, ticket: &Ticket) -> String {
+        let mac = SigningKey::covers(&self.first.mac, cluster, topic, ticket)
+            .finalize()
+            .into_bytes();
+        let mac = mac.get(..MAC_BYTES).unwrap_or_default();
+        format!(
+            "{VERSION};{};{}",
+            self.first.id,
+            URL_SAFE_NO_PAD.encode(mac)
+        )
+    }
+
+    /// Whether `mark` is the value that one of the keys gave to this ticket on this topic.
+    ///
+    /// # Errors
+    /// It is not, and why.
+    pub fn verify(
+        &self,
+        cluster: &str,
+        topic: &str,
+        ticket: &Ticket,
+        mark: &[u8],
+    ) -> Result<(), Refuted> {
+        let mark = std::str::from_utf8(mark).map_err(|_| Refuted::Malformed)?;
+        let mut parts = mark.split(';');
+        let (Some(VERSION), Some(id), Some(mac), None) =
+            (parts.next(), parts.next(), parts.next(), parts.next())
+        else {
+            return Err(Refuted::Malformed);
+        };
+        let mac = URL_SAFE_NO_PAD
+            .decode(mac)
+            .ok()
+            .filter(|mac| mac.len() == MAC_BYTES)
+            .ok_or(Refuted::Malformed)?;
+        let key = self.by_id(id).ok_or(Refuted::UnknownKey)?;
+        // In a time that says nothing of where the first difference is.
+        let mut spellings = std::iter::once(&key.mac).chain(&key.variants);
+        let is_valid = spellings.any(|spelling| {
+            let expected = SigningKey::covers(spelling, cluster, topic, ticket);
+            expected.verify_truncated_left(&mac).is_ok()
+        });
+        is_valid.then_some(()).ok_or(Refuted::WrongMac)
+    }
+}
+
+/// A key that has signed tickets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedKey {
+    /// The key's id.
+    pub id: String,
+    /// The key's [fingerprint](SigningKey::fingerprint).
+    pub fingerprint: String,
+    /// When the key last signed a ticket, up to two hours too early.
+    pub signed_at: std::time::SystemTime,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ticket::{Digest, ObjectForm};
+
+    fn key(id: &str) -> SigningKey {
+        SigningKey::new(id, &[id.len() as u8; 32]).unwrap()
+    }
+
+    fn keys(ids: &[&str]) -> Keys {
+        Keys::new(ids.iter().map(|id| key(id))).unwrap()
+    }
+
+    fn ticket() -> Ticket {
+        Ticket {
+            uri: "s3://b/c/t/aa".to_owned(),
+            sha256: Digest::of(b"value"),
+            size: 5,
+            content_type: "text/plain".to_owned(),
+            at_ms: Some(1),
+            form: ObjectForm::Plain,
+            object_bytes: None,
+        }
+    }
+
+    #[test]
+    fn the_mark_is_the_hmac_of_what_the_ticket_promises() {
+        let mark = keys(&["k1"]).sign("cl", "t", &ticket());
+        // The same by hand: each field behind its length.
+        let mut message = Vec::new();
+        let sha256 = Digest::of(b"value").0;
+        for field in [
+            &b"1"[..],
+            b"cl",
+            b"t",
+            b"s3://b/c/t/aa",
+            &sha256,
+            &5u64.to_be_bytes(),
+        ] {
+            message.extend((field.len() as u64).to_be_bytes());
+            message.extend(field);
+        }
+        let mut mac = Hmac::<Sha256>::new_from_slice(&[2; 32]).unwrap();
+        mac.update(&message);
+        let full = mac.finalize().into_bytes();
+        assert_eq!(
+            mark,
+            format!("1;k1;{}", URL_SAFE_NO_PAD.encode(&full[..16]))
+        );
+        assert_eq!(mark.len(), 27);
+    }
+
+    #[test]
+    fn any_change_of_what_is_promised_is_found() {
+        let keys = keys(&["k1"]);
+        let mark = keys.sign("cl", "t", &ticket());
+        let verify = |cluster: &str, topic: &str, ticket: &Ticket| {
+            keys.verify(cluster, topic, ticket, mark.as_bytes())
+        };
+        assert_eq!(verify("cl", "t", &ticket()), Ok(()));
+        let changed = |change: fn(&mut Ticket)| {
+            let mut ticket = ticket();
+            change(&mut ticket);
+            ticket
+        };
+        for (cluster, topic, ticket) in [
+            ("cl", "u", ticket()),
+            ("cm", "t", ticket()),
+            // The same bytes with another border between two fields.
+            ("clt", "", ticket()),
+            ("cl", "t", changed(|t| t.uri.push('b'))),
+            ("cl", "t", changed(|t| t.size = 6)),
+            ("cl", "t", changed(|t| t.sha256 = Digest::of(b"other"))),
+        ] {
+            assert_eq!(verify(cluster, topic, &ticket), Err(Refuted::WrongMac));
+        }
+    }
+
+    #[test]
+    fn keys_are_rotated_by_putting_a_new_one_in_front() {
+        let old = keys(&["k1"]).sign("cl", "t", &ticket());
+        let both = keys(&["key2", "k1"]);
+        let new = both.sign("cl", "t", &ticket());
+        assert!(new.starts_with("1;key2;"), "{new}");
+        for mark in [&old, &new] {
+            assert_eq!(both.verify("cl", "t", &ticket(), mark.as_bytes()), Ok(()));
+        }
+        let only_new = keys(&["key2"]);
+        assert_eq!(
+            only_new.verify("cl", "t", &ticket(), old.as_bytes()),
+            Err(Refuted::UnknownKey)
+        );
+        // One key's signature under another's name.
+        let swapped = old.replacen("k1", "key2", 1);
+        assert_eq!(
+            both.verify("cl", "t", &ticket(), swapped.as_bytes()),
+            Err(Refuted::WrongMac)
+        );
+    }
+
+    #[test]
+    fn every_spelling_of_a_secret_is_the_same_key() {
+        let secret = "s".repeat(32);
+        let spellings = ["{}", "{}\n", "{}\r\n", "\u{feff}{}", "\u{feff}{}\r\n"];
+        let spellings = spellings.map(|spelling| spelling.replace("{}", &secret));
+        let verbatim = |secret: &str| SigningKey::new("k1", secret.as_bytes()).unwrap();
+        let sign = |key: SigningKey| Keys::new([key]).unwrap().sign("cl", "t", &ticket());
+        for configured in &spellings {
+            let key = SigningKey::from_text("k1", configured).unwrap();
+            assert_eq!(key.fingerprint(), verbatim(&secret).fingerprint());
+            assert_eq!(sign(key.clone()), sign(verbatim(&secret)));
+            let keys = Keys::new([key]).unwrap();
+            let verify = |mark: String| keys.verify("cl", "t", &ticket(), mark.as_bytes());
+            for earlier in &spellings {
+                assert_eq!(verify(sign(verbatim(earlier))), Ok(()), "{earlier:?}");
+            }
+            let other = verbatim(&format!("{secret} "));
+            assert_ne!(other.fingerprint(), keys.signer().fingerprint());
+            assert_eq!(verify(sign(other)), Err(Refuted::WrongMac));
+        }
+        assert!(SigningKey::from_text("k1", &format!("{}\n", "s".repeat(31))).is_ok());
+    }
+
+    #[test]
+    fn a_mark_of_another_form_is_malformed() {
+        let keys = keys(&["k1"]);
+        let mark = keys.sign("cl", "t", &ticket());
+        let mac = &mark[5..];
+        for mark in [
+            String::new(),
+            mac.to_owned(),
+            format!("2;k1;{mac}"),
+            format!("1;k1;{mac};"),
+            format!("1;k1;{mac}="),
+            format!("1;k1;{}", &mac[1..]),
+            format!("1;k1;{mac}AAAA"),
+            "1;k1;".to_owned(),
+        ] {
+            let verified = keys.verify("cl", "t", &ticket(), mark.as_bytes());
+            assert_eq!(verified, Err(Refuted::Malformed), "{mark}");
+        }
+        assert_eq!(
+            keys.verify("cl", "t", &ticket(), &[0xff]),
+            Err(Refuted::Malformed)
+        );
+    }
+
+    #[test]
+    fn keys_that_cannot_be_are_refused() {
+        for id in ["", "a;b", "a b", "ä", &"a".repeat(33)] {
+            assert_eq!(
+                SigningKey::new(id, &[1; 32]).unwrap_err(),
+                KeyError::Id,
+                "{id}"
+            );
+        }
+        assert_eq!(
+            SigningKey::new("a", &[1; 31]).unwrap_err(),
+            KeyError::ShortSecret
+        );
+        assert_eq!(Keys::new([]).unwrap_err(), KeyError::None);
+        assert_eq!(
+            Keys::new([key("a"), key("a")]).unwrap_err(),
+            KeyError::SameId
+        );
+        assert!(!format!("{:?}", key("a")).contains('1'));
+    }
+}

@@ -1,0 +1,109 @@
+//! Searches a batch for the name of the ticket header without keeping its decompressed records.
+
+use std::ops::ControlFlow;
+
+use memchr::memmem;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use sizegate_protocol::codec::{Decoders, End, Output};
+use sizegate_protocol::vocabulary::Codec;
+
+use crate::keys::MARK_HEADER;
+
+/// The maximum that is decompressed of one batch. No replica with a plausible budget offloads from a larger one.
+pub const MAX_SEARCHED_BYTES: u64 = 1024 * 1024 * 1024;
+
+/// The result of a search.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Search {
+    /// The batch has no ticket: the name does not occur, or the batch cannot be decoded.
+    Absent,
+    /// The name occurs, possibly inside a key or value.
+    Found {
+        /// The memory that opening the batch takes.
+        decoded_bytes: u64,
+    },
+    /// The name does not occur in the part that could be searched.
+    Incomplete,
+}
+
+/// Searches one whole batch and subtracts the bytes that it decompresses from `budget_bytes`.
+pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> Search {
+    let header = BatchHeader::read(batch).ok();
+    let header = header.filter(|header| header.magic == 2 && !header.is_control());
+    let (Some(codec), Some(payload)) = (
+        header.and_then(|header| header.codec()),
+        batch.get(BATCH_HEADER_BYTES..),
+    ) else {
+        return Search::Absent;
+    };
+    if codec == Codec::None {
+        return match has_name(payload) {
+            true => Search::Found { decoded_bytes: 0 },
+            false => Search::Absent,
+        };
+    }
+    let mut searcher = Searcher::default();
+    let end = decoders
+        .decoder(codec, *budget_bytes)
+        .decode(payload, &mut searcher);
+    *budget_bytes = budget_bytes.saturating_sub(searcher.bytes);
+    match end {
+        // Kafka's readers stop after the last record, so an error behind it does not hide a ticket.
+        _ if searcher.is_found && end != Ok(End::OverCap) => Search::Found {
+            decoded_bytes: searcher.bytes,
+        },
+        Ok(End::OverCap) => Search::Incomplete,
+        Ok(End::Complete | End::Stopped) | Err(_) => Search::Absent,
+    }
+}
+
+fn has_name(bytes: &[u8]) -> bool {
+    memmem::find(bytes, MARK_HEADER.as_bytes()).is_some()
+}
+
+#[derive(Default)]
+struct Searcher {
+    /// The end of the previous pieces, for a name that spans two of them.
+    overlap: Vec<u8>,
+    bytes: u64,
+    is_found: bool,
+}
+
+impl Output for Searcher {
+    fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
+        self.bytes = self.bytes.saturating_add(bytes.len() as u64);
+        if !self.is_found {
+            let name_bytes = MARK_HEADER.len();
+            self.overlap.extend(bytes.iter().take(name_bytes));
+            self.is_found = has_name(&self.overlap) || has_name(bytes);
+            if let Some(end) = bytes.last_chunk::<{ MARK_HEADER.len() }>() {
+                self.overlap.extend(end);
+            }
+            self.overlap
+                .drain(..self.overlap.len().saturating_sub(name_bytes));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_is_found_wherever_the_pieces_end() {
+        for (text, expected) in [
+            ("some bytes before x-claim-check and some after it", true),
+            ("some bytes before x-claim-chec, and some after it", false),
+        ] {
+            for piece_bytes in 1..text.len() {
+                let mut searcher = Searcher::default();
+                for piece in text.as_bytes().chunks(piece_bytes) {
+                    let _ = searcher.piece(piece);
+                }
+                assert_eq!(searcher.is_found, expected, "{piece_bytes}");
+                assert_eq!(searcher.bytes, text.len() as u64);
+            }
+        }
+    }
+}
