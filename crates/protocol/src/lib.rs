@@ -17,6 +17,7 @@
     )
 )]
 
+pub mod backoff;
 pub mod batch;
 pub mod codec;
 pub mod count;
