@@ -1,72 +1,55 @@
-//! Reads the response to a Fetch for one partition in place: records are shared, not copied.
+//! Extracts the batches from the response to a single-partition Fetch, without copying the records.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, Prefix, prefix};
+use sizegate_protocol::wire::fetch_response::Layout;
 use sizegate_protocol::wire::{Malformed, Reader, Reason};
 
 use super::StoredBatch;
 
-/// The newest that names topics and not their ids (Kafka 2.7).
+/// The latest version that identifies topics by name rather than by id (Kafka 2.7).
 pub(crate) const FETCH_VERSION: i16 = 12;
 
-/// What a broker says of one partition.
+/// The result of fetching one partition.
 #[derive(Debug)]
 pub(crate) struct Fetched {
-    /// Of the request, else of the partition.
+    /// The top-level error code if there is one, otherwise the partition's.
     pub(crate) error_code: i16,
     records: Bytes,
 }
 
 impl Fetched {
-    /// Reads a FetchResponse of [`FETCH_VERSION`] that has one partition.
+    /// Parses the body of a single-partition response in [`FETCH_VERSION`].
     pub(crate) fn read(body: &Bytes) -> Result<Self, Malformed> {
-        let r = &mut Reader::new(body);
-        r.int32("throttle_time_ms")?;
-        let error_code = r.int16("error_code")?;
-        r.int32("session_id")?;
-        if r.count(true, "responses")?.unwrap_or(0) == 0 {
+        let layout = Layout::read_body(&mut Reader::new(body), FETCH_VERSION)?;
+        let Some(topic) = layout.topics.first() else {
             return Ok(Self {
-                error_code,
+                error_code: layout.error_code,
                 records: Bytes::new(),
             });
-        }
-        r.string(true, "topic")?;
-        if r.count(true, "partitions")?.unwrap_or(0) == 0 {
-            return Err(Malformed::new("partitions", Reason::InvalidValue));
-        }
-        r.int32("partition_index")?;
-        let of_partition = r.int16("error_code")?;
-        r.int64("high_watermark")?;
-        r.int64("last_stable_offset")?;
-        r.int64("log_start_offset")?;
-        for _ in 0..r.count(true, "aborted_transactions")?.unwrap_or(0) {
-            r.int64("producer_id")?;
-            r.int64("first_offset")?;
-            r.skip_tags("aborted_transaction")?;
-        }
-        r.int32("preferred_read_replica")?;
-        let records = r.bytes(true, "records")?.unwrap_or_default();
-        let end = r.position();
+        };
+        let partition = (layout.partitions.get(topic.partitions.clone()))
+            .and_then(<[_]>::first)
+            .ok_or(Malformed::new("partitions", Reason::InvalidValue))?;
         Ok(Self {
-            error_code: if error_code == 0 {
-                of_partition
-            } else {
-                error_code
+            error_code: match layout.error_code {
+                0 => partition.error_code,
+                code => code,
             },
-            records: body.slice(end.saturating_sub(records.len())..end),
+            records: body.slice(partition.records.clone().unwrap_or_default()),
         })
     }
 
-    /// The whole batches in it that hold offsets of `from` or above. The last one that the broker sends may be cut.
+    /// Returns the complete batches that contain offsets from `from` on. The broker may truncate the last batch.
     pub(crate) fn batches(&self, from: i64) -> Result<VecDeque<StoredBatch>, Malformed> {
-        let mut left = self.records.clone();
+        let mut rest = self.records.clone();
         let mut found = VecDeque::new();
-        let mut whole = 0u64;
-        while let Prefix::Whole { magic, bytes } = prefix(&left) {
-            let batch = left.split_to(bytes);
-            whole = whole.saturating_add(1);
+        let mut complete_batches = 0u64;
+        while let Prefix::Whole { magic, bytes } = prefix(&rest) {
+            let batch = rest.split_to(bytes);
+            complete_batches = complete_batches.saturating_add(1);
             let base_offset = Reader::new(&batch).int64("base_offset")?;
             let last_offset = match magic {
                 2 => base_offset
@@ -81,15 +64,15 @@ impl Fetched {
                 });
             }
         }
-        match prefix(&left) {
-            Prefix::Broken(what) => return Err(what),
+        match prefix(&rest) {
+            Prefix::Broken(malformed) => return Err(malformed),
             Prefix::Overflowing => {
                 return Err(Malformed::new("batch_length", Reason::TooLong));
             }
             Prefix::Cut | Prefix::Whole { .. } => {}
         }
-        // Since Fetch 3 the first batch comes whole, and it holds the offset that was asked for.
-        if found.is_empty() && (whole > 0 || !left.is_empty()) {
+        // Since Fetch version 3, the first batch is always complete and contains the requested offset.
+        if found.is_empty() && (complete_batches > 0 || !rest.is_empty()) {
             return Err(Malformed::new("records", Reason::Truncated));
         }
         Ok(found)
@@ -139,10 +122,10 @@ mod tests {
             [(5, 7), (8, 8), (20, 29)]
         );
         assert_eq!(offsets(&fetched(records.clone()), 8), [(8, 8), (20, 29)]);
-        // The last one is cut: it comes again.
+        // A truncated last batch is left for the next request.
         records.truncate(records.len() - 1);
         assert_eq!(offsets(&fetched(records.clone()), 8), [(8, 8)]);
-        // Nothing of use although there is something: it would be asked for without end.
+        // Records without a usable batch are an error: the same request would be repeated forever.
         assert!(fetched(records).batches(30).is_err());
         assert!(fetched(batch(5, 2, 70)[..60].to_vec()).batches(5).is_err());
         assert_eq!(offsets(&fetched(Vec::new()), 5), []);

@@ -1,15 +1,17 @@
-//! Reads Fetch as it streams past: what a consumer asks for, and the heads of the batches it is served.
+//! Reads the batch headers of a Fetch or ShareFetch response as it streams through.
 //!
-//! Versions 4–18. Nothing of a batch is looked at but its first 17 bytes: base offset, length and magic, which stand
-//! there in every format (`LogOverhead`). Invariant: memory is bounded by one string and one head, whatever either
-//! side declares, and what cannot be understood is only not seen.
+//! Only the first 17 bytes of a batch are read: base offset, length and magic, which have the same position in every
+//! format (`LogOverhead`). Memory is bounded by one string and one header, whatever the broker declares. Records that
+//! are not valid batches are skipped.
+//!
+//! Buffered messages are parsed by [`super::fetch_request`] and [`super::fetch_response`].
 
 use super::produce::TopicKey;
 use super::record_batch::{LEAST_LENGTH, LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
 use super::walk::{FETCH_REQUEST, Visitor, Walker};
 use super::{HEAD_BYTES, Malformed};
 
-/// The versions that are read: older ones are not spoken by any broker since Kafka 4.
+/// The Fetch versions whose responses can be read. Brokers dropped older versions in Kafka 4.
 pub const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
 
 /// Is told what a consumer asks for, in this order.
@@ -23,7 +25,7 @@ pub trait RequestVisitor {
     fn partition(&mut self, topic: TopicKey<'_>, ask: PartitionRequest);
 }
 
-/// What is asked of one partition.
+/// The requested position and size limit of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionRequest {
     /// `partition`
@@ -34,35 +36,35 @@ pub struct PartitionRequest {
     pub max_bytes: i32,
 }
 
-/// Is told what a consumer is served, in this order.
+/// A receiver of the topics and batches of a response. The methods are called in the order listed.
 pub trait ResponseVisitor {
-    /// The batches that follow are this topic's.
+    /// Starts a topic. The batches that follow belong to it.
     fn topic(&mut self, topic: TopicKey<'_>);
-    /// So many bytes of records follow for a partition.
+    /// Announces the size of a partition's records.
     fn records(&mut self, _bytes: u64) {}
-    /// The first batch of a partition in this response begins. `false`: no more is to be told of them.
+    /// Starts the first batch of a partition. Returns `false` to skip the partition's records, including this batch.
     fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool;
-    /// A batch is over: all of it was in the response.
+    /// Ends a batch that the response contains completely.
     fn batch(&mut self, wire_bytes: u64);
-    /// That batch came behind others of its partition, and this is where it stands in the log.
+    /// Reports the base offset of the batch that just ended, unless it was the first of its partition.
     fn behind(&mut self, _of: (TopicKey<'_>, i32), _base_offset: i64, _wire_bytes: u64) {}
 }
 
-/// A topic, kept from field to field.
+/// The current topic, retained from one field to the next.
 #[derive(Debug, Default)]
-struct TopicFields {
+struct CurrentTopic {
     name: Vec<u8>,
     id: Option<[u8; 16]>,
 }
 
-impl TopicFields {
-    fn named(&mut self, name: Option<&[u8]>) {
+impl CurrentTopic {
+    fn set_name(&mut self, name: Option<&[u8]>) {
         self.id = None;
         self.name.clear();
         self.name.extend_from_slice(name.unwrap_or_default());
     }
 
-    fn identified(&mut self, id: &[u8]) {
+    fn set_id(&mut self, id: &[u8]) {
         self.id = id.first_chunk().copied();
     }
 
@@ -78,7 +80,7 @@ pub struct RequestReader {
     /// Bytes of the frame's head still to come.
     head_left: usize,
     version: i16,
-    topic: TopicFields,
+    topic: CurrentTopic,
     max_bytes: i32,
     ask: PartitionRequest,
 }
@@ -91,7 +93,7 @@ impl RequestReader {
             walker: Walker::new(&FETCH_REQUEST, version, body_bytes as u64),
             head_left: HEAD_BYTES,
             version,
-            topic: TopicFields::default(),
+            topic: CurrentTopic::default(),
             max_bytes: 0,
             ask: PartitionRequest {
                 partition: 0,
@@ -130,7 +132,7 @@ impl RequestReader {
 
 struct RequestFields<'a> {
     version: i16,
-    topic: &'a mut TopicFields,
+    topic: &'a mut CurrentTopic,
     max_bytes: &'a mut i32,
     ask: &'a mut PartitionRequest,
     asked: &'a mut dyn RequestVisitor,
@@ -144,7 +146,7 @@ impl Visitor for RequestFields<'_> {
             "isolation_level" if self.version < 7 => self.asked.begins(*self.max_bytes, true),
             // 0 begins a session, −1 ends it; both name everything.
             "session_epoch" => self.asked.begins(*self.max_bytes, int32(bytes) <= 0),
-            "topic_id" => self.topic.identified(bytes),
+            "topic_id" => self.topic.set_id(bytes),
             "partition" => self.ask.partition = int32(bytes),
             "fetch_offset" => self.ask.offset = int64(bytes),
             "partition_max_bytes" => {
@@ -158,51 +160,51 @@ impl Visitor for RequestFields<'_> {
     fn text(&mut self, field: &'static str, bytes: Option<&[u8]>) {
         match field {
             "client_id" => self.asked.client_id(bytes),
-            "topic" => self.topic.named(bytes),
+            "topic" => self.topic.set_name(bytes),
             _ => {}
         }
     }
 }
 
-/// Where in a response the walk stands. The walk itself is the caller's: [`super::walk::FETCH_ANSWER`] or
-/// [`super::walk::SHARE_FETCH_ANSWER`], with [`ResponseReader::seen_by`] as its visitor.
+/// The current position in a response. The caller drives the walk over [`super::walk::FETCH_RESPONSE`] or
+/// [`super::walk::SHARE_FETCH_RESPONSE`], with [`ResponseReader::seen_by`] as its visitor.
 #[derive(Debug, Default)]
 pub struct ResponseReader {
-    topic: TopicFields,
+    topic: CurrentTopic,
     partition: i32,
-    batches: Batches,
+    batches: BatchScanner,
 }
 
 impl ResponseReader {
-    /// So many of the next bytes need not be looked at.
+    /// Returns how many of the next bytes need not be read.
     pub fn opaque_bytes(&self, walker: &Walker) -> u64 {
         self.batches.opaque_bytes().min(walker.bytes_left())
     }
 
-    /// The visitor for the next bytes.
-    pub fn seen_by<'a, S: ResponseVisitor>(&'a mut self, served: &'a mut S) -> impl Visitor + 'a {
+    /// Returns the walker's visitor for the next bytes.
+    pub fn seen_by<'a, S: ResponseVisitor>(&'a mut self, visitor: &'a mut S) -> impl Visitor + 'a {
         ResponseFields {
             response: self,
-            served,
+            visitor,
         }
     }
 }
 
 struct ResponseFields<'a, S> {
     response: &'a mut ResponseReader,
-    served: &'a mut S,
+    visitor: &'a mut S,
 }
 
 impl<S: ResponseVisitor> Visitor for ResponseFields<'_, S> {
     fn fixed(&mut self, field: &'static str, bytes: &[u8]) {
         match field {
             "topic_id" => {
-                self.response.topic.identified(bytes);
-                self.served.topic(self.response.topic.key());
+                self.response.topic.set_id(bytes);
+                self.visitor.topic(self.response.topic.key());
             }
             "partition_index" => {
                 self.response.partition = int32(bytes);
-                self.response.batches = Batches::default();
+                self.response.batches = BatchScanner::default();
             }
             _ => {}
         }
@@ -210,14 +212,14 @@ impl<S: ResponseVisitor> Visitor for ResponseFields<'_, S> {
 
     fn text(&mut self, field: &'static str, bytes: Option<&[u8]>) {
         if field == "topic" {
-            self.response.topic.named(bytes);
-            self.served.topic(self.response.topic.key());
+            self.response.topic.set_name(bytes);
+            self.visitor.topic(self.response.topic.key());
         }
     }
 
     fn begins(&mut self, field: &'static str, bytes: u64) {
         if field == "records" {
-            self.served.records(bytes);
+            self.visitor.records(bytes);
         }
     }
 
@@ -228,7 +230,7 @@ impl<S: ResponseVisitor> Visitor for ResponseFields<'_, S> {
                 partition,
                 batches,
             } = &mut *self.response;
-            batches.read(piece, (topic.key(), *partition), self.served);
+            batches.read(piece, (topic.key(), *partition), self.visitor);
         }
     }
 
@@ -239,91 +241,96 @@ impl<S: ResponseVisitor> Visitor for ResponseFields<'_, S> {
                 partition,
                 batches,
             } = &mut *self.response;
-            batches.pass(bytes, (topic.key(), *partition), self.served);
+            batches.pass(bytes, (topic.key(), *partition), self.visitor);
         }
     }
 }
 
-/// The batches of one partition, head by head.
+/// A scanner of the batch headers of one partition.
 #[derive(Debug)]
-struct Batches {
+struct BatchScanner {
     head: [u8; UP_TO_MAGIC_BYTES],
-    /// Bytes of the head that have come.
-    here: usize,
-    /// Of the batch in hand.
+    /// The number of bytes of `head` that have arrived.
+    head_bytes: usize,
+    /// The size of the current batch.
     wire_bytes: u64,
     base_offset: i64,
-    is_behind: bool,
-    /// Bytes of it still to come.
-    left: u64,
+    is_subsequent: bool,
+    /// The number of bytes of the current batch that are still to come.
+    remaining_bytes: u64,
     is_first: bool,
-    /// What follows is not looked at: it is not asked for, or no batch.
-    is_over: bool,
+    /// Whether the remaining records are skipped, because the visitor declined them or they are not batches.
+    is_skipping: bool,
 }
 
-impl Default for Batches {
+impl Default for BatchScanner {
     fn default() -> Self {
         Self {
             head: [0; UP_TO_MAGIC_BYTES],
-            here: 0,
+            head_bytes: 0,
             wire_bytes: 0,
             base_offset: 0,
-            is_behind: false,
-            left: 0,
+            is_subsequent: false,
+            remaining_bytes: 0,
             is_first: true,
-            is_over: false,
+            is_skipping: false,
         }
     }
 }
 
-impl Batches {
+impl BatchScanner {
     fn read<S: ResponseVisitor>(
         &mut self,
         mut rest: &[u8],
-        of: (TopicKey<'_>, i32),
-        served: &mut S,
+        partition_key: (TopicKey<'_>, i32),
+        visitor: &mut S,
     ) {
-        while !rest.is_empty() && !self.is_over {
-            if self.left > 0 {
-                let wanted = usize::try_from(self.left)
+        while !rest.is_empty() && !self.is_skipping {
+            if self.remaining_bytes > 0 {
+                let wanted = usize::try_from(self.remaining_bytes)
                     .unwrap_or(usize::MAX)
                     .min(rest.len());
                 rest = rest.get(wanted..).unwrap_or_default();
-                self.pass(wanted as u64, of, served);
+                self.pass(wanted as u64, partition_key, visitor);
                 continue;
             }
-            let free = self.head.get_mut(self.here..).unwrap_or_default();
+            let free = self.head.get_mut(self.head_bytes..).unwrap_or_default();
             let wanted = free.len().min(rest.len());
             let (taken, after) = rest.split_at_checked(wanted).unwrap_or((rest, &[]));
-            for (place, byte) in free.iter_mut().zip(taken) {
-                *place = *byte;
+            for (slot, byte) in free.iter_mut().zip(taken) {
+                *slot = *byte;
             }
             rest = after;
-            self.here = self.here.saturating_add(wanted);
-            if self.here == UP_TO_MAGIC_BYTES {
-                self.begin(of, served);
+            self.head_bytes = self.head_bytes.saturating_add(wanted);
+            if self.head_bytes == UP_TO_MAGIC_BYTES {
+                self.begin(partition_key, visitor);
             }
         }
     }
 
-    /// So many of the next bytes are records, or of no interest.
+    /// Returns how many of the next bytes need not be read.
     fn opaque_bytes(&self) -> u64 {
-        match self.is_over {
+        match self.is_skipping {
             true => u64::MAX,
-            false => self.left,
+            false => self.remaining_bytes,
         }
     }
 
-    /// So many bytes passed, at most [`Self::opaque_bytes`].
-    fn pass<S: ResponseVisitor>(&mut self, bytes: u64, of: (TopicKey<'_>, i32), served: &mut S) {
-        if self.is_over {
+    /// Advances over `bytes` unread bytes, at most [`Self::opaque_bytes`].
+    fn pass<S: ResponseVisitor>(
+        &mut self,
+        bytes: u64,
+        partition_key: (TopicKey<'_>, i32),
+        visitor: &mut S,
+    ) {
+        if self.is_skipping {
             return;
         }
-        self.left = self.left.saturating_sub(bytes);
-        if self.left == 0 {
-            served.batch(self.wire_bytes);
-            if self.is_behind {
-                served.behind(of, self.base_offset, self.wire_bytes);
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(bytes);
+        if self.remaining_bytes == 0 {
+            visitor.batch(self.wire_bytes);
+            if self.is_subsequent {
+                visitor.behind(partition_key, self.base_offset, self.wire_bytes);
             }
         }
     }
@@ -331,22 +338,22 @@ impl Batches {
     fn begin<S: ResponseVisitor>(
         &mut self,
         (topic, partition): (TopicKey<'_>, i32),
-        served: &mut S,
+        visitor: &mut S,
     ) {
-        self.here = 0;
+        self.head_bytes = 0;
         let [o, p, q, r, s, t, u, v, a, b, c, d, _, _, _, _, magic] = self.head;
         let length = i32::from_be_bytes([a, b, c, d]);
         if length < LEAST_LENGTH || magic > 2 {
-            self.is_over = true;
+            self.is_skipping = true;
             return;
         }
         self.wire_bytes =
             u64::from(length.unsigned_abs()).saturating_add(LOG_OVERHEAD_BYTES as u64);
-        self.left = self.wire_bytes.saturating_sub(UP_TO_MAGIC_BYTES as u64);
+        self.remaining_bytes = self.wire_bytes.saturating_sub(UP_TO_MAGIC_BYTES as u64);
         self.base_offset = i64::from_be_bytes([o, p, q, r, s, t, u, v]);
-        self.is_behind = !self.is_first;
+        self.is_subsequent = !self.is_first;
         if std::mem::take(&mut self.is_first) {
-            self.is_over = !served.first(topic, partition, self.wire_bytes);
+            self.is_skipping = !visitor.first(topic, partition, self.wire_bytes);
         }
     }
 }

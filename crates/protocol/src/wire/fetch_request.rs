@@ -1,41 +1,41 @@
-//! Reads a Fetch request as a layout over its own bytes: what is asked of each partition, and where its limits stand,
-//! so that they can be lowered in place.
+//! Parses a buffered Fetch request, and records the positions of its limits so that they can be lowered in place.
 //!
-//! Versions 0–18. Version 13 names topics by id (KIP-516). Nothing changes its length: limits are of fixed width.
+//! Supports versions 0–18; version 13 and later identify topics by id (KIP-516). Limits have a fixed width, so lowering
+//! one never changes the length of the frame.
 
 use std::ops::Range;
 
 use super::produce::{MOST_ENTRIES, TopicKey};
 use super::{Malformed, Reader, Reason, api};
 
-/// From this version on arrays are compact and sections end in tagged fields.
+/// The first version with compact arrays and tagged fields.
 pub const FIRST_FLEXIBLE_VERSION: i16 = 12;
-/// From this version on topics are named by id.
+/// The first version that identifies topics by id.
 pub const FIRST_TOPIC_ID_VERSION: i16 = 13;
-/// From this version on there are fetch sessions (KIP-227).
+/// The first version with fetch sessions (KIP-227).
 pub const FIRST_SESSION_VERSION: i16 = 7;
-/// From this version on a follower says who it is in a tagged field (KIP-903).
+/// The first version in which a follower identifies itself in a tagged field (KIP-903).
 const FIRST_REPLICA_STATE_VERSION: i16 = 15;
-/// The tag of that field.
+/// The tag of the `replica_state` field.
 const REPLICA_STATE_TAG: u32 = 1;
 
-/// The session epoch of a request that names everything and begins a session (`FetchMetadata.INITIAL_EPOCH`).
+/// The session epoch of a full request that opens a session (`FetchMetadata.INITIAL_EPOCH`).
 pub const INITIAL_EPOCH: i32 = 0;
 
-/// One topic entry of a request, or of a response.
+/// One topic entry of a request or response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchTopicEntry {
-    /// The name or the id, as encoded (length included).
+    /// The position of the encoded name or id, including its length.
     pub(super) key: Range<usize>,
-    /// Its partitions in its layout's `partitions`, or in [`Layout::forgotten_partitions`].
+    /// The topic's range in the layout's `partitions`, or in [`Layout::forgotten_partitions`].
     pub partitions: Range<usize>,
 }
 
 impl FetchTopicEntry {
-    /// How `frame`, of this version, names it.
+    /// Returns the topic's name or id from `frame`.
     ///
     /// # Errors
-    /// `frame` is not the one that was read.
+    /// Fails if `frame` is not the frame that was parsed.
     pub fn key<'a>(&self, frame: &'a [u8], version: i16) -> Result<TopicKey<'a>, Malformed> {
         let encoded = frame
             .get(self.key.clone())
@@ -44,7 +44,7 @@ impl FetchTopicEntry {
     }
 }
 
-/// What is asked of one partition.
+/// One partition entry of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionEntry {
     /// `partition`
@@ -53,44 +53,44 @@ pub struct PartitionEntry {
     pub fetch_offset: i64,
     /// `partition_max_bytes`
     pub max_bytes: i32,
-    /// Where that stands.
+    /// The position of `max_bytes` in the frame.
     max_bytes_at: usize,
 }
 
-/// Where everything stands in one request frame.
+/// The fields of one request frame and their positions.
 #[derive(Debug, Default)]
 pub struct Layout {
     version: i16,
-    /// Who asks: −1 is a consumer, another id a follower, which replicates what is stored.
+    /// −1 for a consumer. Any other id is a follower, which replicates records as they are stored.
     pub replica_id: i32,
     /// `max_wait_ms`
     pub max_wait_ms: i32,
     min_bytes: i32,
     min_bytes_at: usize,
-    /// `max_bytes`; before version 3 there is no such limit.
+    /// `max_bytes`; `i32::MAX` before version 3, which has no such limit.
     pub max_bytes: i32,
     max_bytes_at: Option<usize>,
     /// `isolation_level`: 1 is `read_committed`.
     pub isolation_level: i8,
-    /// `session_id`; 0 where there is none.
+    /// `session_id`; 0 without a session.
     pub session_id: i32,
-    /// `session_epoch`: 0 begins a session, −1 ends it or goes without; both name everything.
+    /// `session_epoch`: 0 opens a session, and −1 closes it or fetches without one. Both are full requests.
     pub session_epoch: i32,
-    /// All topic entries, in their order.
+    /// All topic entries, in request order.
     pub topics: Vec<FetchTopicEntry>,
-    /// All partition entries, in their order.
+    /// All partition entries, in request order.
     pub partitions: Vec<PartitionEntry>,
-    /// Topics of which partitions are no longer asked for.
+    /// The topics from which partitions are removed from the fetch session.
     pub forgotten: Vec<FetchTopicEntry>,
-    /// These partitions.
+    /// The partitions that are removed.
     pub forgotten_partitions: Vec<i32>,
 }
 
 impl Layout {
-    /// Reads a whole frame, length prefix included.
+    /// Parses a complete frame, including its length prefix.
     ///
     /// # Errors
-    /// [`Malformed`] where Kafka itself would close the connection.
+    /// Returns [`Malformed`] where a broker would close the connection.
     pub fn read(frame: &[u8], version: i16) -> Result<Self, Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut layout = Self {
@@ -140,20 +140,20 @@ impl Layout {
         Ok(layout)
     }
 
-    /// A count of entries that may still be remembered.
+    /// Reads an array length, and rejects it if the request would exceed the maximum number of entries.
     fn count(&self, r: &mut Reader<'_>, field: &'static str) -> Result<usize, Malformed> {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
         let count = r
             .count(flexible, field)?
             .ok_or(Malformed::new(field, Reason::NegativeLength))?;
-        let so_far = [
+        let existing = [
             self.topics.len(),
             self.partitions.len(),
             self.forgotten.len(),
             self.forgotten_partitions.len(),
         ];
-        let so_far = so_far.into_iter().fold(0, usize::saturating_add);
-        if so_far.saturating_add(count) > MOST_ENTRIES {
+        let existing = existing.into_iter().fold(0, usize::saturating_add);
+        if existing.saturating_add(count) > MOST_ENTRIES {
             return Err(Malformed::new(field, Reason::TooLong));
         }
         Ok(count)
@@ -218,7 +218,7 @@ impl Layout {
         Ok(())
     }
 
-    /// The request's own tagged fields: among them who replicates.
+    /// Reads the top-level tagged fields, which include a follower's replica id.
     fn read_tags(&mut self, r: &mut Reader<'_>) -> Result<(), Malformed> {
         for _ in 0..r.unsigned_varint("fetch_tags")? {
             let tag = r.unsigned_varint("tag")?;
@@ -231,10 +231,10 @@ impl Layout {
         Ok(())
     }
 
-    /// How the request names a topic of [`Layout::topics`] or [`Layout::forgotten`].
+    /// Returns the name or id of an entry of [`Layout::topics`] or [`Layout::forgotten`].
     ///
     /// # Errors
-    /// `frame` is not the one that was read.
+    /// Fails if `frame` is not the frame that was parsed.
     pub fn topic_key<'a>(
         &self,
         frame: &'a [u8],
@@ -243,46 +243,46 @@ impl Layout {
         topic.key(frame, self.version)
     }
 
-    /// What is asked of a topic of [`Layout::topics`].
+    /// Returns the partitions of an entry of [`Layout::topics`].
     pub fn partitions_of(&self, topic: &FetchTopicEntry) -> &[PartitionEntry] {
         let partitions = self.partitions.get(topic.partitions.clone());
         partitions.unwrap_or_default()
     }
 
-    /// Lowers `min_bytes` in `frame`.
+    /// Lowers `min_bytes` in `frame` to at most `max`.
     pub fn lower_min_bytes(&self, frame: &mut [u8], max: i32) {
         if self.min_bytes > max {
             put_int32(frame, self.min_bytes_at, max);
         }
     }
 
-    /// Lowers in `frame` what all partitions together may have.
-    pub fn lower_max_bytes(&self, frame: &mut [u8], most: i32) {
+    /// Lowers the limit for the whole response in `frame` to at most `max`.
+    pub fn lower_max_bytes(&self, frame: &mut [u8], max: i32) {
         if let Some(at) = self.max_bytes_at
-            && self.max_bytes > most
+            && self.max_bytes > max
         {
-            put_int32(frame, at, most);
+            put_int32(frame, at, max);
         }
     }
 }
 
 impl PartitionEntry {
-    /// Lowers in `frame` what this partition may have.
-    pub fn lower_max_bytes(&self, frame: &mut [u8], most: i32) {
-        if self.max_bytes > most {
-            put_int32(frame, self.max_bytes_at, most);
+    /// Lowers this partition's limit in `frame` to at most `max`.
+    pub fn lower_max_bytes(&self, frame: &mut [u8], max: i32) {
+        if self.max_bytes > max {
+            put_int32(frame, self.max_bytes_at, max);
         }
     }
 }
 
 fn put_int32(frame: &mut [u8], at: usize, value: i32) {
-    let place = frame.get_mut(at..).and_then(|rest| rest.first_chunk_mut());
-    if let Some(place) = place {
-        *place = value.to_be_bytes();
+    let field = frame.get_mut(at..).and_then(|rest| rest.first_chunk_mut());
+    if let Some(field) = field {
+        *field = value.to_be_bytes();
     }
 }
 
-/// A topic as requests and responses of `version` name it.
+/// Reads a topic's name or id, depending on `version`.
 pub(super) fn read_key<'a>(r: &mut Reader<'a>, version: i16) -> Result<TopicKey<'a>, Malformed> {
     if version >= FIRST_TOPIC_ID_VERSION {
         return r.array("topic_id").map(TopicKey::Id);
@@ -417,7 +417,7 @@ mod tests {
             let mut lowered = original.clone();
             layout.lower_max_bytes(&mut lowered, 1_000_000);
             layout.partitions[2].lower_max_bytes(&mut lowered, 65_536);
-            // Not raised.
+            // A limit is never raised.
             layout.partitions[3].lower_max_bytes(&mut lowered, i32::MAX);
             let mut expected = written.clone();
             expected.max_bytes = 1_000_000;
@@ -458,7 +458,7 @@ mod tests {
     #[test]
     fn a_count_that_lies_is_refused_without_memory_for_it() {
         let mut frame = frame(&request(4, -1), 4);
-        // The count of topics stands behind header, four fields and the isolation level.
+        // The topic count follows the header, four INT32 fields and the isolation level.
         let at = 12 + 2 + 8 + 4 * 4 + 1;
         frame[at..at + 4].copy_from_slice(&i32::MAX.to_be_bytes());
         assert_eq!(

@@ -1,7 +1,6 @@
-//! Reads a Fetch response as a layout over its own bytes, so that partitions can be given other records: spliced from
-//! the original bytes, with nothing copied that stays.
+//! Parses a buffered Fetch response, and replaces the records of its partitions without copying the unchanged bytes.
 //!
-//! Versions 4–18.
+//! Supports versions 4–18.
 
 use std::ops::Range;
 
@@ -15,10 +14,10 @@ use super::produce::{MOST_ENTRIES, TopicKey};
 use super::splice::{Piece, Pieces, chain_bytes};
 use super::{Malformed, Reader, Reason, Writer, api};
 
-/// From this version on the response names the brokers of new leaders (KIP-951).
+/// The first version that lists the endpoints of new leaders (KIP-951).
 const FIRST_ENDPOINTS_VERSION: i16 = 16;
 
-/// A transaction that was aborted.
+/// An aborted transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Aborted {
     /// `producer_id`
@@ -27,70 +26,80 @@ pub struct Aborted {
     pub first_offset: i64,
 }
 
-/// One partition entry.
+/// One partition entry of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionEntry {
     /// `partition_index`
     pub index: i32,
     /// `error_code`
     pub error_code: i16,
-    /// Where that stands.
+    /// The position of `error_code` in the frame.
     error_code_at: usize,
-    /// Its transactions in [`Layout::aborted`].
+    /// The partition's range in [`Layout::aborted`].
     pub aborted: Range<usize>,
-    /// Where the length of `records` begins.
+    /// The position of the length of `records`.
     records_at: usize,
-    /// The bytes of `records`; `None` is null.
+    /// The position of the content of `records`; `None` if it is null.
     pub records: Option<Range<usize>>,
-    /// Where `records` ends.
+    /// The position after `records`.
     records_end: usize,
 }
 
-/// What a partition is given instead.
+/// The new content of a partition entry.
 #[derive(Debug, Clone, Default)]
 pub struct Replacement {
-    /// Its records.
+    /// The new records.
     pub records: Vec<Bytes>,
-    /// Another error.
+    /// The new error code; `None` keeps the broker's.
     pub error_code: Option<i16>,
 }
 
-/// Where everything stands in one response frame.
+/// The fields of one response frame and their positions.
 #[derive(Debug, Default)]
 pub struct Layout {
     version: i16,
-    /// `session_id`; 0 where there is none.
+    /// The top-level `error_code`; 0 before version 7.
+    pub error_code: i16,
+    /// `session_id`; 0 without a session.
     pub session_id: i32,
-    /// All topic entries, in their order.
+    /// All topic entries, in response order.
     pub topics: Vec<FetchTopicEntry>,
-    /// All partition entries, in their order.
+    /// All partition entries, in response order.
     pub partitions: Vec<PartitionEntry>,
     /// All aborted transactions.
     pub aborted: Vec<Aborted>,
-    /// Where the response's own tagged fields begin.
+    /// The position of the top-level tagged fields.
     tail_at: usize,
 }
 
 impl Layout {
-    /// Reads a whole frame, length prefix included.
+    /// Parses a complete frame, including its length prefix.
     ///
     /// # Errors
-    /// The broker's bytes are not the protocol.
+    /// Fails if the response is malformed.
     pub fn read(frame: &[u8], version: i16) -> Result<Self, Malformed> {
+        let r = &mut Reader::new(frame);
+        r.int32("response_length")?;
+        r.int32("correlation_id")?;
+        if version >= FIRST_FLEXIBLE_VERSION {
+            r.skip_tags("response_header_tags")?;
+        }
+        Self::read_body(r, version)
+    }
+
+    /// Parses the part of a response that follows its header. Positions are relative to the start of `r`.
+    ///
+    /// # Errors
+    /// Fails if the response is malformed.
+    pub fn read_body(r: &mut Reader<'_>, version: i16) -> Result<Self, Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut layout = Self {
             version,
             ..Self::default()
         };
-        let r = &mut Reader::new(frame);
-        r.int32("response_length")?;
-        r.int32("correlation_id")?;
-        if flexible {
-            r.skip_tags("response_header_tags")?;
-        }
         r.int32("throttle_time_ms")?;
         if version >= FIRST_SESSION_VERSION {
-            r.int16("error_code")?;
+            layout.error_code = r.int16("error_code")?;
             layout.session_id = r.int32("session_id")?;
         }
         for _ in 0..layout.count(r, "responses")? {
@@ -106,9 +115,9 @@ impl Layout {
     fn count(&self, r: &mut Reader<'_>, field: &'static str) -> Result<usize, Malformed> {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
         let count = r.count(flexible, field)?.unwrap_or(0);
-        let so_far = [self.topics.len(), self.partitions.len(), self.aborted.len()];
-        let so_far = so_far.into_iter().fold(0, usize::saturating_add);
-        if so_far.saturating_add(count) > MOST_ENTRIES {
+        let existing = [self.topics.len(), self.partitions.len(), self.aborted.len()];
+        let existing = existing.into_iter().fold(0, usize::saturating_add);
+        if existing.saturating_add(count) > MOST_ENTRIES {
             return Err(Malformed::new(field, Reason::TooLong));
         }
         Ok(count)
@@ -174,10 +183,10 @@ impl Layout {
         })
     }
 
-    /// How the response names a topic.
+    /// Returns the name or id of a topic entry.
     ///
     /// # Errors
-    /// `frame` is not the one that was read.
+    /// Fails if `frame` is not the frame that was parsed.
     pub fn topic_key<'a>(
         &self,
         frame: &'a [u8],
@@ -186,10 +195,11 @@ impl Layout {
         topic.key(frame, self.version)
     }
 
-    /// The response with what `replaced` gives to partition entries, and with the addresses that `map` has.
+    /// Returns the response in pieces, with broker addresses rewritten by `map`. `replaced` is called with the index of
+    /// each partition entry and may return new content for it.
     ///
     /// # Errors
-    /// The addresses cannot be read.
+    /// Fails if the broker addresses are malformed.
     pub fn splice(
         &self,
         frame: &Bytes,
@@ -221,7 +231,7 @@ impl Layout {
         }
         pieces.original(copied_to..self.tail_at);
         self.splice_tail(frame, &mut pieces, map)?;
-        Ok(joined(frame, pieces.finish()))
+        Ok(into_bytes(frame, pieces.finish()))
     }
 
     fn splice_tail(
@@ -243,7 +253,7 @@ impl Layout {
     }
 }
 
-fn joined(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
+fn into_bytes(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
     let bytes = |piece| match piece {
         Piece::Original(range) => frame
             .get(range)
@@ -254,7 +264,7 @@ fn joined(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
     pieces.into_iter().map(bytes).collect()
 }
 
-/// A response with an error and without partitions, as a broker gives it to a request in a version with fetch sessions.
+/// Builds a response with a top-level error and no partitions. `version` must support fetch sessions.
 pub fn error_response(version: i16, correlation_id: i32, error_code: i16) -> Vec<u8> {
     let flexible = version >= FIRST_FLEXIBLE_VERSION;
     let mut w = Writer::frame(32);
