@@ -1,8 +1,11 @@
-//! Shows sessions the object store: who uploads, where a topic's objects lie, and the memory that work on them takes.
+//! Holds the claim check's process-wide state: the object store, the namespace of the cluster's objects, the fallback
+//! writer, and the memory for offloading.
 //!
-//! Memory that is made for offloading has a lane of its own beside the budget of frames, taken whole and before any of
-//! it is made. Who holds some of the lane waits for the store alone, never for the budget: there is no circle.
+//! Offloading has its own memory pool in addition to the budget for frames. All memory for an offload is reserved at
+//! once, before any of it is allocated. A holder of that memory waits only for the store and never for the budget, so
+//! the two cannot deadlock.
 
+mod fallback;
 mod ticket_free;
 mod topic;
 pub(crate) mod upkeep;
@@ -19,44 +22,44 @@ use sizegate_telemetry::log::RedeemLog;
 use sizegate_ticket::Namespace;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
 pub(crate) use self::ticket_free::{BatchId, TicketFreeBatches};
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, whole_batches};
 use crate::Shared;
-use crate::fetch::fallback::Fallbacks;
 
-/// The lane's share of the budget's size.
-const LANE: usize = 2;
-/// The same, for originals on their way to consumers.
-const VALUES: usize = 2;
-/// What the lane is counted in.
+/// The offload pool is `memory.budget` divided by this.
+const OFFLOAD_BUDGET_DIVISOR: usize = 2;
+/// The memory for values on their way to consumers is `memory.budget` divided by this.
+const VALUES_BUDGET_DIVISOR: usize = 2;
+/// The number of bytes per permit of the offload pool.
 const UNIT_BYTES: usize = 1024;
 
-/// The claim check's store and lane.
+/// The claim check's object store and the resources that all connections share.
 pub struct Claims {
     handle: Handle,
-    /// Taken when the process ends.
+    /// The store's background thread; taken at shutdown.
     service: Mutex<Option<Service>>,
     store: String,
     namespace: Mutex<Option<Arc<Namespace>>>,
-    lane: Arc<Semaphore>,
-    lane_units: u32,
-    fallbacks: Arc<Fallbacks>,
+    offload_pool: Arc<Semaphore>,
+    offload_units: u32,
+    fallbacks: Arc<FallbackWriter>,
     /// Limits concurrent decodes for consumers. Producers have their own limit, so they cannot delay consumers.
     decoding: Arc<Semaphore>,
     ticket_free: TicketFreeBatches,
 }
 
-/// Why there is no store.
+/// The reason why the object store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("claim_check.store: {0}")]
 pub struct NoStore(String);
 
 impl Claims {
-    /// Opens the store; sends nothing yet.
+    /// Opens the store without sending a request.
     ///
     /// # Errors
-    /// It cannot be one, or the system gives no thread.
+    /// Fails if the store's configuration is invalid or its thread cannot be started.
     pub fn open(
         config: &ClaimCheck,
         budget_bytes: usize,
@@ -66,12 +69,13 @@ impl Claims {
     ) -> Result<Self, NoStore> {
         let store = sizegate_store::Store::open(&config.store, &config.store_option_pairs())
             .map_err(|error| NoStore(error.0))?;
-        let values_bytes = budget_bytes / VALUES;
+        let values_bytes = budget_bytes / VALUES_BUDGET_DIVISOR;
         let service = Service::start(store, Arc::clone(metrics.claims()), values_bytes)
             .map_err(|error| NoStore(error.to_string()))?;
-        let lane_units = u32::try_from(budget_bytes / LANE / UNIT_BYTES).unwrap_or(u32::MAX / 8);
-        let lane_units = lane_units.clamp(1, u32::MAX / 8);
-        let fallbacks = Fallbacks::new(service.handle(), cluster, Arc::clone(log));
+        let offload_units = u32::try_from(budget_bytes / OFFLOAD_BUDGET_DIVISOR / UNIT_BYTES)
+            .unwrap_or(u32::MAX / 8);
+        let offload_units = offload_units.clamp(1, u32::MAX / 8);
+        let fallbacks = FallbackWriter::new(service.handle(), cluster, Arc::clone(log));
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let decoders = cores.div_ceil(2).max(2);
         Ok(Self {
@@ -79,43 +83,46 @@ impl Claims {
             service: Mutex::new(Some(service)),
             store: config.store.to_string(),
             namespace: Mutex::default(),
-            lane: Arc::new(Semaphore::new(lane_units as usize)),
-            lane_units,
+            offload_pool: Arc::new(Semaphore::new(offload_units as usize)),
+            offload_units,
             fallbacks: Arc::new(fallbacks),
             decoding: Arc::new(Semaphore::new(decoders)),
             ticket_free: TicketFreeBatches::default(),
         })
     }
 
-    /// Where records go whose tickets cannot be redeemed.
-    pub const fn fallbacks(&self) -> &Arc<Fallbacks> {
+    /// Returns the writer for records whose tickets cannot be redeemed.
+    pub const fn fallbacks(&self) -> &Arc<FallbackWriter> {
         &self.fallbacks
     }
 
-    /// Who uploads.
+    /// Returns the handle of the store's background service.
     pub const fn handle(&self) -> &Handle {
         &self.handle
     }
 
     /// Returns where the current cluster's objects are stored, or `None` until a broker has reported the cluster id.
     pub fn namespace(&self, cluster: &Cluster) -> Option<Arc<Namespace>> {
-        let mut known = self
+        let mut cached = self
             .namespace
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let id = cluster.cluster_id()?;
-        if known.as_ref().is_none_or(|known| known.cluster() != &*id) {
+        if cached
+            .as_ref()
+            .is_none_or(|cached| cached.cluster() != &*id)
+        {
             let namespace = Namespace::new(&self.store, &id);
             self.handle.ticket_topics().follow(&namespace);
-            *known = Some(Arc::new(namespace));
+            *cached = Some(Arc::new(namespace));
         }
-        known.clone()
+        cached.clone()
     }
 
     /// Sends new requests with the reloaded `store_options`. Running transfers continue with the previous ones.
     ///
     /// # Errors
-    /// The store cannot be opened with these options.
+    /// Fails if the store cannot be opened with these options.
     pub fn reconnect(&self, config: &ClaimCheck) -> Result<(), NoStore> {
         // A directory has no options, and opening it would create it again if its volume is missing.
         if !self.handle.store().is_local() {
@@ -151,25 +158,26 @@ impl Claims {
         tokio::time::timeout_at(deadline, decoding).await.ok()?
     }
 
-    /// Bytes of the whole lane.
+    /// Returns the size of the offload pool.
     pub fn lane_bytes(&self) -> u64 {
-        u64::from(self.lane_units).saturating_mul(UNIT_BYTES as u64)
+        u64::from(self.offload_units).saturating_mul(UNIT_BYTES as u64)
     }
 
-    /// Waits in turn for memory; who asks for more than all of it gets all. `None`: not in time.
+    /// Reserves offload memory in FIFO order. A request for more than the pool reserves the whole pool. Returns `None`
+    /// if the deadline passes first.
     pub async fn room(&self, bytes: u64, deadline: Instant) -> Option<OwnedSemaphorePermit> {
         let units = bytes.div_ceil(UNIT_BYTES as u64);
         let units = u32::try_from(units)
             .unwrap_or(u32::MAX)
-            .min(self.lane_units);
-        let room = Arc::clone(&self.lane).acquire_many_owned(units);
+            .min(self.offload_units);
+        let room = Arc::clone(&self.offload_pool).acquire_many_owned(units);
         tokio::time::timeout_at(deadline.into(), room)
             .await
             .ok()?
             .ok()
     }
 
-    /// Takes nothing new, and waits until what was begun is over.
+    /// Stops accepting work and waits for the running store operations.
     pub fn finish(&self) {
         let service = self
             .service
@@ -187,7 +195,8 @@ impl Shared {
     pub fn holds_tickets(&self, topic: &str) -> bool {
         self.claims.as_ref().is_some_and(|claims| {
             let namespace = claims.namespace(&self.cluster);
-            namespace.is_some_and(|of| claims.handle.ticket_topics().contains(&of, topic))
+            namespace
+                .is_some_and(|namespace| claims.handle.ticket_topics().contains(&namespace, topic))
         })
     }
 

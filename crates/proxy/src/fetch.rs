@@ -2,7 +2,6 @@
 
 pub(crate) mod claim_fetches;
 pub(crate) mod consumer;
-pub(crate) mod fallback;
 pub(crate) mod observe;
 pub(crate) mod redeem;
 pub(crate) mod request;

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// 512 KiB in total. A new entry replaces the one in its slot.
+/// The number of slots, 512 KiB in total. A new entry replaces the one in its slot.
 const SLOTS: usize = 65_536;
 
 /// A fixed-size set of keyed 64-bit hashes.
@@ -27,7 +27,8 @@ impl Default for TicketFreeBatches {
 }
 
 impl TicketFreeBatches {
-    /// `identity` must include the batch's topic, partition and offset, because a producer can choose its CRC.
+    /// Hashes a batch's `identity`, which must include its topic, partition and offset, because a producer can choose
+    /// the CRC.
     pub(crate) fn id(&self, identity: impl Hash) -> BatchId {
         BatchId(self.hasher.hash_one(identity).max(1))
     }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::Shared;
 
-/// When a topic's Fetch responses are inspected for tickets, for one client.
+/// The condition under which a topic's Fetch responses are inspected for tickets, for one client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Redemption {
     /// A rule gives this client tickets, or no claim check is configured.
@@ -21,7 +21,7 @@ pub(crate) enum Redemption {
 }
 
 impl Redemption {
-    /// `holds_tickets` is what the store shows.
+    /// Classifies a topic by its policy and by whether the store shows that it holds tickets.
     pub(crate) fn of(policy: &TopicPolicy, holds_tickets: bool) -> Self {
         match policy.tickets.as_ref().map(|tickets| tickets.rule) {
             _ if policy.redeem.is_some() => Self::Always,
@@ -48,20 +48,21 @@ pub(crate) fn verifies_produced(policy: &TopicPolicy, holds_tickets: bool) -> bo
 /// A topic whose records are inspected for tickets.
 #[derive(Debug)]
 pub(crate) struct ClaimTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: Arc<str>,
     /// The claim check's settings.
     pub rules: Arc<ClaimRules>,
     /// `false` if the topic is inspected only because it is not known which topics hold tickets.
     pub expects_tickets: bool,
-    /// Its id; nil if that is not known.
+    /// The topic's id; nil if it is unknown.
     pub id: Uuid,
     metrics: Arc<ClaimMetrics>,
     counts: OnceLock<Arc<ClaimCounts>>,
 }
 
 impl ClaimTopic {
-    /// Returns `None` if the topic's tickets are never redeemed for the client that `policy` is for.
+    /// Creates the topic's claim-check state. Returns `None` if its tickets are never redeemed for the client that
+    /// `policy` applies to.
     pub(crate) fn new(
         (name, known): (&Arc<str>, Option<&sizegate_cluster::Topic>),
         policy: &TopicPolicy,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use sizegate_config::Unredeemed;
 use sizegate_policy::{ClaimRules, TicketRule};
+use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::text::rfc3339;
 use sizegate_store::{Handle, TopicListing};
 use sizegate_ticket::{Namespace, UsedKey};
@@ -15,7 +16,7 @@ use crate::Shared;
 
 /// The interval of the tasks that are not urgent.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// How often the cluster id is checked for until it is known.
+/// The polling interval while the cluster id is unknown.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum backoff after a failed listing.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
@@ -61,13 +62,16 @@ impl Upkeep {
 
     async fn list_topics(&self) {
         let topics = self.handle.ticket_topics();
-        let (mut pause, mut is_failing) = (topics.interval(), false);
+        let mut is_failing = false;
+        let mut backoff = Backoff::new(topics.interval(), MAX_BACKOFF);
+        // The first delay is the regular interval, so the first failure already doubles it.
+        backoff.next_delay();
         let mut previous = TopicListing::Trusted;
         while let Some((shared, namespace)) = self.context().await {
             let metrics = Arc::clone(shared.metrics.claims());
             let has_rule = shared.policy.load().has_ticket_rule();
             drop(shared);
-            let began = Instant::now();
+            let started = Instant::now();
             let listed = topics.refresh(&namespace, has_rule).await;
             if let Ok(listing) = listed
                 && std::mem::replace(&mut previous, listing) != listing
@@ -78,7 +82,7 @@ impl Upkeep {
             let outcome = failure
                 .as_ref()
                 .map_or("ok", |failure| failure.class.label());
-            metrics.store_request("list", outcome, began.elapsed());
+            metrics.store_request("list", outcome, started.elapsed());
             match (&failure, is_failing) {
                 (Some(failure), false) => {
                     let (class, code, text) = failure.told();
@@ -90,11 +94,10 @@ impl Upkeep {
                 (Some(_), true) | (None, false) => {}
             }
             is_failing = failure.is_some();
-            pause = match is_failing {
-                true => pause.saturating_mul(2).min(MAX_BACKOFF),
-                false => topics.interval(),
-            };
-            tokio::time::sleep(pause.saturating_sub(began.elapsed())).await;
+            if !is_failing {
+                backoff.reset();
+            }
+            tokio::time::sleep(backoff.next_delay().saturating_sub(started.elapsed())).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Verifies the records with the ticket header in the batches of one partition, away from the session's thread.
+//! Verifies the records that have the ticket header in the batches of one partition, on a blocking thread.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,7 +20,7 @@ pub(crate) struct Verified {
     pub first_invalid: Option<(u32, Refuted)>,
 }
 
-/// Why batches could not be verified.
+/// The reason why batches could not be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VerifyError {
     /// A batch that may contain the header is too large to be decompressed.
@@ -52,11 +52,11 @@ impl Claims {
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {
         let mut budget = *budget_bytes;
-        let searching = shared.off_turn(move || (suspects(&records, &mut budget), budget));
-        let (suspects, budget) = searching.await.ok_or(VerifyError::Unavailable)?;
+        let searching = shared.off_turn(move || (marked_batches(&records, &mut budget), budget));
+        let (marked_batches, budget) = searching.await.ok_or(VerifyError::Unavailable)?;
         *budget_bytes = budget;
         let mut verified = Verified::default();
-        for (batch, decoded_bytes) in suspects? {
+        for (batch, decoded_bytes) in marked_batches? {
             if decoded_bytes > self.max_opened_bytes() {
                 return Err(VerifyError::TooLarge);
             }
@@ -66,7 +66,7 @@ impl Claims {
             let room = room.ok_or(VerifyError::Unavailable)?;
             let (topic, keys) = (Arc::clone(topic), Arc::clone(keys));
             let checking = shared.off_turn(move || {
-                // Consumers get a batch that cannot be opened as it is, so it cannot block them.
+                // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
                 if let Ok(batch) = OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()) {
                     for marked in tickets(&batch, &topic, &namespace, &keys) {
                         verified.has_valid |= marked.ticket.is_ok();
@@ -84,17 +84,20 @@ impl Claims {
 }
 
 /// Returns the batches in which the header's name occurs, each with its decompressed size.
-fn suspects(records: &Bytes, budget_bytes: &mut u64) -> Result<Vec<(Bytes, u64)>, VerifyError> {
+fn marked_batches(
+    records: &Bytes,
+    budget_bytes: &mut u64,
+) -> Result<Vec<(Bytes, u64)>, VerifyError> {
     let mut decoders = Decoders::new();
-    let mut suspects = Vec::new();
+    let mut marked_batches = Vec::new();
     for batch in whole_batches(records) {
         match search(batch, budget_bytes, &mut decoders) {
             Search::Absent => {}
             Search::Found { decoded_bytes } => {
-                suspects.push((records.slice_ref(batch), decoded_bytes));
+                marked_batches.push((records.slice_ref(batch), decoded_bytes));
             }
             Search::Incomplete => return Err(VerifyError::TooLarge),
         }
     }
-    Ok(suspects)
+    Ok(marked_batches)
 }

@@ -1,10 +1,20 @@
-//! Redeems a Fetch response: the originals in the place of tickets, as much as fits and has come in time.
+//! Replaces the tickets in a Fetch response with their original values, as far as these fit and arrive in time.
 //!
-//! The tickets of a response are found (`candidates`), verified (`scan`), chosen within the client's limits and ours (`choose`), waited for
-//! (`resolve`), and put together (`build`). Invariants: memory for an original is taken before it is asked for, and is
-//! not waited for but for the first record of a response; no response goes past a record that is neither delivered nor
-//! acknowledged in the fallback topic; a response is late by [`LONGEST`] at most, and what did not come in time serves
-//! the next.
+//! The steps are:
+//!
+//! 1. `candidates` finds the batches that may contain tickets.
+//! 2. `scan` opens them and verifies the tickets.
+//! 3. `choose` selects the records that fit the client's limits and the available memory.
+//! 4. `resolve` waits for the values, or for the fallback topic if a value is lost.
+//! 5. `build` assembles the response.
+//!
+//! Invariants:
+//!
+//! * Memory for a value is reserved before the value is requested. Only the first value of a response waits for memory,
+//!   and it holds none while it waits. A holder waits only for the store or for its own client, so there is no
+//!   deadlock. Records without memory are cut off, and the client requests them again.
+//! * A response never advances past a record that is neither delivered nor acknowledged in the fallback topic.
+//! * A response is delayed by at most [`MAX_WAIT`]. Values that arrive later serve the next request.
 
 mod build;
 mod candidates;
@@ -31,69 +41,71 @@ use crate::Shared;
 use crate::claims::{ClaimTopic, Redemption};
 use crate::topics::OwnedKey;
 
-/// The longest that a response waits for originals: well below what clients give a request, 10 s for the most impatient.
-const LONGEST: Duration = Duration::from_secs(5);
-/// After this, what is here goes out.
-const USUAL: Duration = Duration::from_millis(500);
-/// So long a response is kept that has nothing for its client: other partitions of that client wait with it.
-const HELD: Duration = Duration::from_secs(1);
-/// How long the control plane is waited for to tell which topic has an id.
-const ASK: Duration = Duration::from_secs(3);
+/// The maximum wait for values. It is well below the shortest default request timeout of any client, which is 10 s.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The wait after which a response is sent with the values that have arrived.
+const USUAL_WAIT: Duration = Duration::from_millis(500);
+/// The delay of a response that has no records for its client. The client's other partitions wait with it.
+const EMPTY_RESPONSE_DELAY: Duration = Duration::from_secs(1);
+/// The timeout for resolving topic ids through the control plane.
+const TOPIC_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The largest response, whatever a client says it can take: most take 100 MB. The first record may exceed it.
-const RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
+/// The maximum response size, whatever the client allows; most clients accept 100 MB. The first record may exceed it.
+const MAX_RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
 
-/// Something of ours failed: nothing of the response may go out.
-const FAILED: Malformed = Malformed::new("records", Reason::InvalidValue);
+/// The error for an internal failure, after which no part of the response may be sent.
+const INTERNAL_ERROR: Malformed = Malformed::new("records", Reason::InvalidValue);
 
-/// A response to be redeemed.
+/// A response to redeem.
 pub(crate) struct Job {
-    /// What all sessions share.
     pub shared: Arc<Shared>,
-    /// The response as it came.
+    /// The response as received from the broker.
     pub frame: Bytes,
-    /// Where everything stands in it.
+    /// The parsed form of `frame`.
     pub layout: Layout,
-    /// What was asked.
+    /// The request that the response answers.
     pub asked: Box<FetchAsked>,
-    /// Partitions that may bear tickets.
+    /// The partitions that may contain tickets.
     pub candidates: Vec<CandidatePartition>,
-    /// The entries with records of topics that are not known to hold tickets.
+    /// The partition entries that have records and whose topics are not known to hold tickets.
     pub ordinary: Vec<usize>,
-    /// The rules in force, and those for the client.
+    /// The current policy and the client's rules.
     pub rules: Option<(Arc<Policy>, ClientRules)>,
 }
 
-/// Until when a response waits.
-struct Times {
-    /// For all of its originals.
-    usual: Instant,
-    /// Where it has nothing for its client.
-    held: Instant,
-    /// For the first.
-    longest: Instant,
+/// The deadlines of one response.
+struct Deadlines {
+    /// The deadline for all of its values.
+    all_values: Instant,
+    /// The earliest time at which a response without records is sent.
+    empty_response: Instant,
+    /// The deadline for its first value.
+    first_value: Instant,
 }
 
-/// The response as it goes out.
+/// Redeems a response and returns the pieces to send.
 ///
 /// # Errors
-/// The broker's bytes are not the protocol.
+/// Fails if the response is malformed.
 pub(crate) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
-    let began = Instant::now();
-    let after = |time| began.checked_add(time).unwrap_or(began);
-    let times = Times {
-        usual: after(USUAL),
-        held: after(HELD),
-        longest: after(LONGEST),
+    let started = Instant::now();
+    let after = |time| started.checked_add(time).unwrap_or(started);
+    let deadlines = Deadlines {
+        all_values: after(USUAL_WAIT),
+        empty_response: after(EMPTY_RESPONSE_DELAY),
+        first_value: after(MAX_WAIT),
     };
-    candidates::search_compressed(&mut job, &times).await;
-    name_topics(&mut job).await;
-    let opened = scan::open(&mut job, times.longest).await;
+    candidates::search_compressed(&mut job, &deadlines).await;
+    resolve_topic_ids(&mut job).await;
+    let opened = scan::open(&mut job, deadlines.first_value).await;
     let mut chosen = choose::choose(&job, opened);
-    resolve::resolve(&job, &mut chosen, &times).await;
-    let with_tickets = chosen
-        .iter()
-        .map(|of| (of.of.key.clone(), build::goes_out(of)));
+    resolve::resolve(&job, &mut chosen, &deadlines).await;
+    let with_tickets = chosen.iter().map(|partition| {
+        (
+            partition.opened.key.clone(),
+            build::delivers_records(partition),
+        )
+    });
     job.asked.turns().record(with_tickets);
     job.asked.turns().pinned = chosen.iter().find_map(resolve::pin_next_value);
     if let Some(claims) = job.shared.claims.as_ref().filter(|_| !chosen.is_empty()) {
@@ -102,12 +114,14 @@ pub(crate) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
     build::build(job, chosen).await
 }
 
-/// Finds out which topics have the ids that nobody knew. What still has no name is looked through all the same: a
-/// ticket on it is held back.
-async fn name_topics(job: &mut Job) {
-    let unknown = job.candidates.iter().filter(|of| of.topic.is_none());
+/// Resolves unknown topic ids. A topic that remains unknown is still searched, and its tickets are withheld.
+async fn resolve_topic_ids(job: &mut Job) {
+    let unknown = job
+        .candidates
+        .iter()
+        .filter(|partition| partition.topic.is_none());
     let mut ids: Vec<[u8; 16]> = unknown
-        .filter_map(|of| match of.key.0 {
+        .filter_map(|partition| match partition.key.0 {
             OwnedKey::Id(id) => Some(id),
             OwnedKey::Name(_) => None,
         })
@@ -121,14 +135,14 @@ async fn name_topics(job: &mut Job) {
         let name = TopicName::Id(Uuid::from_bytes(*id));
         job.shared.cluster.find_topic_at(name, None)
     });
-    let Ok(found) = tokio::time::timeout(ASK, join_all(lookups)).await else {
+    let Ok(found) = tokio::time::timeout(TOPIC_LOOKUP_TIMEOUT, join_all(lookups)).await else {
         return;
     };
     for (id, found) in ids.into_iter().zip(found) {
         let Lookup::Found(topic) = found else {
             continue;
         };
-        let named = job.rules.as_ref().and_then(|(policy, client)| {
+        let claim_topic = job.rules.as_ref().and_then(|(policy, client)| {
             let policy = policy.for_client(&topic.name, client);
             let redemption = Redemption::of(&policy, job.shared.holds_tickets(&topic.name));
             ClaimTopic::new(
@@ -138,13 +152,18 @@ async fn name_topics(job: &mut Job) {
                 &job.shared,
             )
         });
-        let is_other = |of: &CandidatePartition| of.topic.is_some() || of.key.0 != OwnedKey::Id(id);
-        match named {
-            // Its tickets are not redeemed for this client.
+        let is_other = |partition: &CandidatePartition| {
+            partition.topic.is_some() || partition.key.0 != OwnedKey::Id(id)
+        };
+        match claim_topic {
+            // The topic's tickets are not redeemed for this client.
             None => job.candidates.retain(is_other),
             Some(topic) => {
-                let of_it = job.candidates.iter_mut().filter(|of| !is_other(of));
-                of_it.for_each(|of| of.topic = Some(Arc::clone(&topic)));
+                let matching = job
+                    .candidates
+                    .iter_mut()
+                    .filter(|partition| !is_other(partition));
+                matching.for_each(|partition| partition.topic = Some(Arc::clone(&topic)));
             }
         }
     }

@@ -36,11 +36,11 @@ const UNKNOWN_ID: ShareRefusal<'static> = ShareRefusal {
 /// The epochs that open and close a session.
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
-/// The maximum number of unknown topic ids that one connection has looked up at a time.
+/// The maximum number of unknown topic ids that one connection looks up at a time.
 const MAX_LOOKUPS: usize = 1_000;
 /// The maximum wait for memory to verify a response.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
-/// About the memory for a topic and for a partition.
+/// The approximate memory per topic and per partition.
 const TOPIC_BYTES: usize = 128;
 const PARTITION_BYTES: usize = 16;
 
@@ -51,7 +51,7 @@ type TopicId = [u8; 16];
 pub(crate) struct ShareSession {
     is_open: bool,
     topics: BTreeMap<TopicId, SessionTopic>,
-    /// A running lookup holds a clone of this.
+    /// A token that a running lookup holds a clone of.
     lookup: Arc<()>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct ShareAsked {
 }
 
 impl ShareSession {
-    /// Returns about the memory in use.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         let topics = self.topics.values();
         topics.map(|topic| bytes_of(topic.partitions.len())).sum()
@@ -80,7 +80,7 @@ impl ShareSession {
     /// decision about one of its topics has changed.
     ///
     /// # Errors
-    /// The session has more partitions than are tracked.
+    /// Fails if the session has more partitions than can be tracked.
     pub(crate) fn track(
         &mut self,
         request: &ShareRequest,
@@ -97,7 +97,8 @@ impl ShareSession {
         }
         let mut known = self.topics.iter();
         self.is_open &= known.all(|(id, topic)| {
-            let code = |refusal: Option<ShareRefusal<'_>>| refusal.map(|of| of.error_code);
+            let code =
+                |refusal: Option<ShareRefusal<'_>>| refusal.map(|refusal| refusal.error_code);
             code(topic.refusal) == code(refusal(*id, shared, topics))
         });
         if !self.is_open {
@@ -150,7 +151,7 @@ impl ShareSession {
         let unknown = self.topics.iter().filter(|(_, topic)| {
             topic
                 .refusal
-                .is_some_and(|of| of.error_code == UNKNOWN_TOPIC_ID)
+                .is_some_and(|refusal| refusal.error_code == UNKNOWN_TOPIC_ID)
         });
         let ids: Vec<TopicId> = unknown.map(|(id, _)| *id).take(MAX_LOOKUPS).collect();
         if ids.is_empty() || Arc::strong_count(&self.lookup) > 1 {
@@ -182,7 +183,7 @@ fn refusal(id: TopicId, shared: &Shared, topics: &mut TopicCache) -> Option<Shar
 }
 
 impl ShareAsked {
-    /// Returns about the memory in use.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         let refused = self.refused.iter();
         let refused = refused.map(|(topic, _)| bytes_of(topic.partitions.len()));
@@ -202,14 +203,14 @@ impl ShareAsked {
         topics: &mut TopicCache,
         now: Instant,
     ) -> bool {
-        let least = match shared.are_ticket_topics_in_doubt(now) {
+        let threshold = match shared.are_ticket_topics_in_doubt(now) {
             true => Redemption::WhenInDoubt,
             false => Redemption::Always,
         };
         !self.refused.is_empty()
             || self.forwarded.iter().any(|id| {
                 let topic = topics.resolve(shared, TopicKey::Id(*id));
-                matches!(topic, Resolved::Topic(handle) if handle.redemption() >= least)
+                matches!(topic, Resolved::Topic(handle) if handle.redemption() >= threshold)
             })
     }
 
@@ -217,7 +218,7 @@ impl ShareAsked {
     /// tickets after the request was forwarded. The broker delivers those again when their lock expires.
     ///
     /// # Errors
-    /// The response is malformed.
+    /// Fails if the response is malformed.
     pub(crate) fn rewrite(
         mut self,
         frame: Bytes,
@@ -267,9 +268,9 @@ async fn may_hold_tickets(
     let deadline = now.checked_add(VERIFY_TIMEOUT).unwrap_or(now);
     let mut budget_bytes = MAX_SEARCHED_BYTES;
     for records in partitions {
-        let whose = (&topic.name, &topic.rules.keys);
+        let signer = (&topic.name, &topic.rules.keys);
         match claims
-            .verify(shared, records, whose, &mut budget_bytes, deadline)
+            .verify(shared, records, signer, &mut budget_bytes, deadline)
             .await
         {
             Ok(verified) if verified.has_valid => {

@@ -1,7 +1,8 @@
-//! Puts the response together: each partition as far as its tickets are resolved, cut at a record.
+//! Assembles the response. Each partition is cut at a record, before its first unresolved ticket.
 //!
-//! Invariant: a partition that is cut keeps a record at or past the offset asked for, or nothing at all: with less, most
-//! clients ask again without pause.
+//! A partition that is cut keeps either a record at or after the requested offset, or nothing. A fetch that starts
+//! inside a batch receives that batch from its first record; given only the earlier records, most clients repeat the
+//! request without a delay, and some stop.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,38 +16,38 @@ use sizegate_store::Failure;
 use sizegate_ticket::fallen::ERROR;
 use sizegate_ticket::{Class, Delivery, deliver, encoded_header};
 
-use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
-use super::scan::Batch;
-use super::{FAILED, Job, RESPONSE_BYTES};
+use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
+use super::scan::ScannedBatch;
+use super::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use crate::Shared;
-use crate::claims::ClaimTopic;
-use crate::fetch::fallback::LostAt;
+use crate::claims::{ClaimTopic, RecordId};
 
-/// The checksum of so many bytes takes some fifty microseconds: about what it takes to have another thread do it.
-const MOST_AT_ONCE: usize = 512 * 1024;
+/// The maximum number of bytes that are checksummed on the connection's thread. That takes about 50 µs, which is
+/// roughly the cost of handing the work to another thread.
+const MAX_INLINE_BYTES: usize = 512 * 1024;
 
 /// The value of `x-claim-error` on a ticket whose signature is not valid.
 const UNVERIFIED: &str = "unverified";
 
-/// How far a partition goes: whole batches, and records of the one behind them.
+/// The end of a partition's delivered records: a number of complete batches, and of records of the next batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cut {
     batches: usize,
     records: u32,
 }
 
-/// As chosen, and not past a ticket that is not resolved.
-fn cut(of: &Chosen) -> Cut {
+/// Returns the end of the selected records, or the position of the first unresolved ticket if there is one.
+fn cut(partition: &ChosenPartition) -> Cut {
     let chosen = Cut {
-        batches: of.batches,
-        records: of.records,
+        batches: partition.batches,
+        records: partition.records,
     };
-    let unresolved = of.tickets.iter().find(|ticket| {
+    let unresolved = partition.tickets.iter().find(|ticket| {
         !matches!(
             ticket.state,
             TicketState::Resolved(
                 Resolution::Original(_)
-                    | Resolution::Fallen
+                    | Resolution::Skipped
                     | Resolution::Explained(_)
                     | Resolution::Unverified(_)
             )
@@ -61,62 +62,64 @@ fn cut(of: &Chosen) -> Cut {
     }
 }
 
-/// The cut, if something at or past the offset asked for is before it.
-fn useful(of: &Chosen) -> Option<Cut> {
-    let mut cut = cut(of);
-    if let Some(Batch::Open(batch)) = of.of.batches.get(cut.batches)
+/// Returns the cut if it keeps a record at or after the requested offset.
+fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
+    let mut cut = cut(partition);
+    if let Some(ScannedBatch::Open(batch)) = partition.opened.batches.get(cut.batches)
         && cut.records <= batch.first
     {
-        // Of this batch nothing that is asked for.
+        // None of the kept records of this batch was requested.
         cut.records = 0;
     }
-    let whole = of.of.batches.iter().take(cut.batches);
+    let whole = partition.opened.batches.iter().take(cut.batches);
     let is_useful = cut.records > 0
         || whole.into_iter().any(|batch| match batch {
-            Batch::Original { last_offset, .. } => *last_offset >= of.of.offset,
-            // It was opened because something in it is asked for.
-            Batch::Open(_) => true,
+            ScannedBatch::Original { last_offset, .. } => *last_offset >= partition.opened.offset,
+            // A batch is opened only if it contains a requested record.
+            ScannedBatch::Open(_) => true,
         });
     is_useful.then_some(cut)
 }
 
-/// The partition has something for its consumer.
-pub(super) fn goes_out(of: &Chosen) -> bool {
-    useful(of).is_some()
+/// Returns whether a partition delivers any requested record.
+pub(super) fn delivers_records(partition: &ChosenPartition) -> bool {
+    deliverable_cut(partition).is_some()
 }
 
-/// The whole response, spliced: at once where little is to be summed, else away from the session's thread.
-pub(super) async fn build(job: Job, chosen: Vec<Chosen>) -> Result<Vec<Bytes>, Malformed> {
-    if summed_bytes(&chosen) <= MOST_AT_ONCE {
+/// Assembles the response, on a blocking thread unless there is little to checksum.
+pub(super) async fn build(job: Job, chosen: Vec<ChosenPartition>) -> Result<Vec<Bytes>, Malformed> {
+    if checksum_bytes(&chosen) <= MAX_INLINE_BYTES {
         return splice(&job, &chosen);
     }
     // The size of a response bounds this work, so it does not queue behind decodes.
     let built = tokio::task::spawn_blocking(move || splice(&job, &chosen));
-    built.await.map_err(|_| FAILED)?
+    built.await.map_err(|_| INTERNAL_ERROR)?
 }
 
-/// About the bytes that go into checksums: originals, and the records that these stand between.
-fn summed_bytes(chosen: &[Chosen]) -> usize {
-    let tickets = chosen.iter().flat_map(|of| &of.tickets);
+/// Estimates the bytes to checksum: the values and the other records of their batches.
+fn checksum_bytes(chosen: &[ChosenPartition]) -> usize {
+    let tickets = chosen.iter().flat_map(|partition| &partition.tickets);
     let originals = tickets.map(|ticket| match &ticket.state {
         TicketState::Resolved(Resolution::Original(value)) => value.len(),
         _ => 0,
     });
-    let batches = chosen.iter().flat_map(|of| &of.of.batches);
+    let batches = chosen
+        .iter()
+        .flat_map(|partition| &partition.opened.batches);
     let records = batches.map(|batch| match batch {
-        Batch::Open(batch) => batch.batch.records().len(),
-        Batch::Original { .. } => 0,
+        ScannedBatch::Open(batch) => batch.batch.records().len(),
+        ScannedBatch::Original { .. } => 0,
     });
     originals.chain(records).sum()
 }
 
-fn splice(job: &Job, chosen: &[Chosen]) -> Result<Vec<Bytes>, Malformed> {
-    for of in chosen {
-        tell(&job.shared, of);
+fn splice(job: &Job, chosen: &[ChosenPartition]) -> Result<Vec<Bytes>, Malformed> {
+    for partition in chosen {
+        report(&job.shared, partition);
     }
     let mut replaced: HashMap<usize, Replacement> = chosen
         .iter()
-        .map(|of| (of.of.entry, replacement(job, of)))
+        .map(|partition| (partition.opened.entry, replacement(job, partition)))
         .collect();
     let Job {
         shared,
@@ -127,7 +130,7 @@ fn splice(job: &Job, chosen: &[Chosen]) -> Result<Vec<Bytes>, Malformed> {
     // A value near the client's maximum response size must not be pushed over it by other partitions.
     let is_alone = replaced
         .values()
-        .any(|of| chain_bytes(&of.records) as u64 > RESPONSE_BYTES);
+        .any(|replacement| chain_bytes(&replacement.records) as u64 > MAX_RESPONSE_BYTES);
     let replace = |entry| {
         replaced
             .remove(&entry)
@@ -136,16 +139,16 @@ fn splice(job: &Job, chosen: &[Chosen]) -> Result<Vec<Bytes>, Malformed> {
     layout.splice(frame, replace, &shared.advertised)
 }
 
-fn replacement(job: &Job, of: &Chosen) -> Replacement {
-    let Some(cut) = useful(of) else {
-        let is_unknown = of.of.topic.is_none();
+fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
+    let Some(cut) = deliverable_cut(partition) else {
+        let is_unknown = partition.opened.topic.is_none();
         return Replacement {
             records: Vec::new(),
             error_code: is_unknown.then_some(UNKNOWN_TOPIC_ID),
         };
     };
     let mut records = Vec::new();
-    for (at, batch) in of.of.batches.iter().enumerate() {
+    for (at, batch) in partition.opened.batches.iter().enumerate() {
         let kept = if at < cut.batches {
             u32::MAX
         } else if at == cut.batches {
@@ -157,20 +160,20 @@ fn replacement(job: &Job, of: &Chosen) -> Replacement {
             break;
         }
         match batch {
-            Batch::Original { range, .. } => {
+            ScannedBatch::Original { range, .. } => {
                 let part = job.frame.get(range.clone()).unwrap_or_default();
                 records.push(job.frame.slice_ref(part));
             }
-            Batch::Open(batch) => {
-                let fates: Vec<(u32, Delivery)> = of
+            ScannedBatch::Open(batch) => {
+                let deliveries: Vec<(u32, Delivery)> = partition
                     .tickets
                     .iter()
                     .filter(|ticket| ticket.batch == at && ticket.record < kept)
-                    .filter_map(|ticket| Some((ticket.record, fate(ticket)?)))
+                    .filter_map(|ticket| Some((ticket.record, delivery(ticket)?)))
                     .collect();
-                match deliver(&batch.batch, kept, &fates) {
+                match deliver(&batch.batch, kept, &deliveries) {
                     Ok(chain) => records.extend(chain),
-                    // A batch beyond what its length can say.
+                    // The batch would overflow its length field.
                     Err(_) => break,
                 }
             }
@@ -182,13 +185,13 @@ fn replacement(job: &Job, of: &Chosen) -> Replacement {
     }
 }
 
-fn fate(ticket: &ChosenTicket) -> Option<Delivery> {
+fn delivery(ticket: &ChosenTicket) -> Option<Delivery> {
     let TicketState::Resolved(outcome) = &ticket.state else {
         return None;
     };
     match outcome {
         Resolution::Original(value) => Some(Delivery::Redeemed(value.clone())),
-        Resolution::Fallen => Some(Delivery::LeftOut),
+        Resolution::Skipped => Some(Delivery::LeftOut),
         Resolution::Explained(failure) => Some(Delivery::Explained(encoded_header(
             ERROR,
             failure.class.label(),
@@ -198,61 +201,61 @@ fn fate(ticket: &ChosenTicket) -> Option<Delivery> {
     }
 }
 
-/// Counts what goes out, and says who waits.
-fn tell(shared: &Shared, of: &Chosen) {
-    let Some(topic) = &of.of.topic else {
+/// Counts the delivered records, and reports the tickets that block or stop blocking their partition.
+fn report(shared: &Shared, partition: &ChosenPartition) {
+    let Some(topic) = &partition.opened.topic else {
         return;
     };
     let metrics = shared.metrics.claims();
     let is_any_held = metrics.is_any_held();
-    let went = useful(of);
-    if let Some(offset) = of.of.too_large_at
-        && metrics.hold((Arc::clone(&topic.name), of.of.key.1, offset))
+    let delivered = deliverable_cut(partition);
+    if let Some(offset) = partition.opened.too_large_at
+        && metrics.hold((Arc::clone(&topic.name), partition.opened.key.1, offset))
     {
         let text = "the batch may contain tickets and decompresses to more than a quarter of memory.budget: raise it";
         let failure = Failure::new(Class::Config, "BatchTooLarge", text);
-        shared
-            .redeem_log
-            .log_held((&topic.name, of.of.key.1, offset), failure.told());
-    }
-    for ticket in &of.tickets {
-        let at = (
-            Arc::clone(&ticket.at.topic),
-            ticket.at.partition,
-            ticket.at.offset,
+        shared.redeem_log.log_held(
+            (&topic.name, partition.opened.key.1, offset),
+            failure.told(),
         );
-        let is_before = went.is_some_and(|cut| {
+    }
+    for ticket in &partition.tickets {
+        let at = (
+            Arc::clone(&ticket.id.topic),
+            ticket.id.partition,
+            ticket.id.offset,
+        );
+        let is_delivered = delivered.is_some_and(|cut| {
             ticket.batch < cut.batches
                 || (ticket.batch == cut.batches && ticket.record < cut.records)
         });
-        let waits_for = match &ticket.state {
-            TicketState::Resolved(Resolution::Held(failure)) | TicketState::Unclear(failure) => {
-                Some(failure.clone())
-            }
-            TicketState::Waits(waiting) => waiting.failing().or_else(|| {
+        let blocked_by = match &ticket.state {
+            TicketState::Resolved(Resolution::Held(failure))
+            | TicketState::Unverifiable(failure) => Some(failure.clone()),
+            TicketState::Reading(waiting) => waiting.failing().or_else(|| {
                 let fallbacks = shared.claims.as_ref()?.fallbacks();
-                let why = fallbacks.failing(&ticket.at)?;
-                Some(Failure::new(Class::Config, "FallbackNotWritten", why))
+                let error = fallbacks.last_error(&ticket.id)?;
+                Some(Failure::new(Class::Config, "FallbackNotWritten", error))
             }),
-            TicketState::Resolved(_) | TicketState::Falls => None,
+            TicketState::Resolved(_) | TicketState::WritingFallback => None,
         };
-        if let Some(failure) = waits_for {
+        if let Some(failure) = blocked_by {
             let is_new = metrics.hold(at.clone());
             if is_new {
                 shared
                     .redeem_log
                     .log_held((&at.0, at.1, at.2), failure.told());
             }
-        } else if is_any_held && is_before && metrics.let_go(&at) {
+        } else if is_any_held && is_delivered && metrics.let_go(&at) {
             shared.redeem_log.log_let_go((&at.0, at.1, at.2));
         }
-        if let (TicketState::Resolved(resolution), true) = (&ticket.state, is_before) {
-            count_delivered(shared, topic, &ticket.at, resolution);
+        if let (TicketState::Resolved(resolution), true) = (&ticket.state, is_delivered) {
+            count_delivered(shared, topic, &ticket.id, resolution);
         }
     }
 }
 
-fn count_delivered(shared: &Shared, topic: &ClaimTopic, at: &LostAt, resolution: &Resolution) {
+fn count_delivered(shared: &Shared, topic: &ClaimTopic, id: &RecordId, resolution: &Resolution) {
     match resolution {
         Resolution::Original(value) => {
             topic.counts().redeemed_records.inc();
@@ -263,9 +266,9 @@ fn count_delivered(shared: &Shared, topic: &ClaimTopic, at: &LostAt, resolution:
             if matches!(resolution, Resolution::Unverified(_)) {
                 topic.counts().forged.inc();
             }
-            let at = (&*at.topic, at.partition, at.offset);
+            let at = (&*id.topic, id.partition, id.offset);
             shared.redeem_log.log_passed(at, failure.told());
         }
-        Resolution::Fallen | Resolution::Held(_) => {}
+        Resolution::Skipped | Resolution::Held(_) => {}
     }
 }

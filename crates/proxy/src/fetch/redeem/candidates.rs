@@ -16,7 +16,7 @@ use sizegate_ticket::{MAX_SEARCHED_BYTES, Search, search};
 use tokio::time::Instant;
 
 use super::transactions::Transactions;
-use super::{Job, Times};
+use super::{Deadlines, Job};
 use crate::Shared;
 use crate::claims::{BatchId, ClaimTopic, TicketFreeBatches};
 use crate::fetch::claim_fetches::FetchAsked;
@@ -25,13 +25,13 @@ use crate::topics::{OwnedKey, Resolved, TopicCache};
 /// A partition that may contain tickets.
 #[derive(Debug)]
 pub(crate) struct CandidatePartition {
-    /// Its entry in the response.
+    /// The index of the partition entry in the response.
     pub(super) entry: usize,
     /// The topic as the response names it, and the partition's number.
     pub(super) key: (OwnedKey, i32),
     /// `None` if the topic id is unknown.
     pub(super) topic: Option<Arc<ClaimTopic>>,
-    /// The offset asked for.
+    /// The requested offset.
     pub(super) offset: i64,
     /// The client's limit for the partition.
     pub(super) max_bytes: i32,
@@ -49,11 +49,11 @@ pub(super) struct CandidateBatch {
 /// The evidence of tickets in a batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TicketSign {
-    /// It has none, or none that the consumer will read.
-    Opaque,
-    /// The header's name occurs in it. Opening it takes this much memory.
+    /// The batch has no tickets, or none that the consumer will read.
+    Absent,
+    /// The header's name occurs in the batch, and opening it takes `decoded_bytes` of memory.
     Marked { decoded_bytes: u64 },
-    /// It is compressed and has not been searched.
+    /// The batch is compressed and has not been searched.
     Unsearched(BatchId),
 }
 
@@ -61,7 +61,7 @@ impl From<Search> for TicketSign {
     fn from(search: Search) -> Self {
         match search {
             Search::Found { decoded_bytes } => Self::Marked { decoded_bytes },
-            Search::Absent | Search::Incomplete => Self::Opaque,
+            Search::Absent | Search::Incomplete => Self::Absent,
         }
     }
 }
@@ -69,7 +69,7 @@ impl From<Search> for TicketSign {
 impl CandidatePartition {
     fn may_have_tickets(&self) -> bool {
         let mut kinds = self.batches.iter().map(|batch| batch.kind);
-        kinds.any(|kind| !matches!(kind, TicketSign::Opaque))
+        kinds.any(|kind| !matches!(kind, TicketSign::Absent))
     }
 }
 
@@ -137,7 +137,7 @@ fn batches(
     aborted: &[Aborted],
     (partition, ticket_free): (&(OwnedKey, i32), &TicketFreeBatches),
 ) -> Vec<CandidateBatch> {
-    let mut open = Transactions::new(aborted);
+    let mut transactions = Transactions::new(aborted);
     let mut decoders = Decoders::new();
     let mut batches = Vec::new();
     let mut at = records.start;
@@ -150,15 +150,15 @@ fn batches(
         let header = BatchHeader::read(batch)
             .ok()
             .filter(|header| header.magic == 2);
-        let kind = match header.filter(|header| !open.is_aborted(header, batch)) {
-            None => TicketSign::Opaque,
+        let kind = match header.filter(|header| !transactions.is_aborted(header, batch)) {
+            None => TicketSign::Absent,
             Some(header) if header.codec() == Some(Codec::None) => {
                 search(batch, &mut 0, &mut decoders).into()
             }
             Some(header) => {
                 let id = ticket_free.id((partition, header.base_offset, header.crc, bytes));
                 match ticket_free.contains(id) {
-                    true => TicketSign::Opaque,
+                    true => TicketSign::Absent,
                     false => TicketSign::Unsearched(id),
                 }
             }
@@ -173,7 +173,7 @@ fn batches(
     batches
 }
 
-/// Bytes of the batch or message at the front, if all of it is here.
+/// Returns the size of the batch or legacy message at the front of `rest`, if it is complete.
 fn batch_bytes(rest: &[u8]) -> Option<usize> {
     rest.get(..UP_TO_MAGIC_BYTES)?;
     let length = rest.get(8..LOG_OVERHEAD_BYTES)?.first_chunk()?;
@@ -184,12 +184,15 @@ fn batch_bytes(rest: &[u8]) -> Option<usize> {
 
 /// Searches the compressed batches, and drops the partitions that turn out to have no tickets. Batches that are not
 /// reached in time stay [`TicketSign::Unsearched`] and are left for the next request.
-pub(super) async fn search_compressed(job: &mut Job, times: &Times) {
-    let batches = job.candidates.iter_mut().flat_map(|of| &mut of.batches);
+pub(super) async fn search_compressed(job: &mut Job, deadlines: &Deadlines) {
+    let batches = job
+        .candidates
+        .iter_mut()
+        .flat_map(|partition| &mut partition.batches);
     let unsearched: Vec<(&mut CandidateBatch, BatchId)> = batches
         .filter_map(|batch| match batch.kind {
             TicketSign::Unsearched(id) => Some((batch, id)),
-            TicketSign::Opaque | TicketSign::Marked { .. } => None,
+            TicketSign::Absent | TicketSign::Marked { .. } => None,
         })
         .collect();
     let Some(claims) = job
@@ -204,14 +207,14 @@ pub(super) async fn search_compressed(job: &mut Job, times: &Times) {
         .iter()
         .map(|(batch, id)| (job.frame.slice(batch.range.clone()), *id))
         .collect();
-    let (shared, stop_at) = (Arc::clone(&job.shared), times.usual);
-    let searching = claims.decode(times.longest, move || {
+    let (shared, stop_at) = (Arc::clone(&job.shared), deadlines.all_values);
+    let searching = claims.decode(deadlines.first_value, move || {
         let mut decoders = Decoders::new();
         let mut kinds = Vec::new();
         for (batch, id) in work {
             let kind = search(&batch, &mut { MAX_SEARCHED_BYTES }, &mut decoders).into();
             // A damaged copy says nothing about the stored batch.
-            if let (TicketSign::Opaque, Some(claims)) = (kind, &shared.claims)
+            if let (TicketSign::Absent, Some(claims)) = (kind, &shared.claims)
                 && BatchHeader::read(&batch).is_ok_and(|header| is_crc_right(&header, &batch))
             {
                 claims.ticket_free().insert(id);

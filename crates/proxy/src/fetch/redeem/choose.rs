@@ -1,7 +1,7 @@
-//! Chooses how much of each partition goes out: within the client's limits, our own, and the room that there is.
+//! Selects the records of each partition that fit the client's limits, sizegate's own limit and the available memory.
 //!
-//! A ticket states the size of its value, so all of this is known before anything is asked for. As in Kafka (KIP-74), the
-//! first record of a response is above every limit; all others are within them.
+//! A ticket states the size of its value, so the selection is made before any value is read. As in Kafka (KIP-74), only
+//! the first record of a response may exceed the limits.
 
 use std::sync::Arc;
 
@@ -11,81 +11,83 @@ use sizegate_store::{Failure, Progress, Values, Waiting, WantedValue};
 use sizegate_ticket::offset_delta;
 use uuid::Uuid;
 
-use super::scan::{Batch, Judged, Opened, WithTickets};
-use super::{Job, RESPONSE_BYTES};
-use crate::fetch::fallback::{Fallbacks, LostAt};
+use super::scan::{OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
+use super::{Job, MAX_RESPONSE_BYTES};
+use crate::claims::{FallbackWriter, RecordId};
 
-/// The share of all room that one response takes.
-const SHARE: u64 = 4;
+/// One response may use the memory for values divided by this.
+const MEMORY_DIVISOR: u64 = 4;
 
-/// A partition with what goes out of it, at most.
-pub(super) struct Chosen {
-    pub of: Opened,
-    /// Batches that go out whole, so far as their tickets are redeemed.
+/// A partition and the records that it delivers if all of their tickets are resolved.
+pub(super) struct ChosenPartition {
+    pub opened: OpenedPartition,
+    /// The number of batches that are selected completely.
     pub batches: usize,
-    /// Records of the batch behind them.
+    /// The number of selected records of the next batch.
     pub records: u32,
     pub tickets: Vec<ChosenTicket>,
 }
 
-/// A ticket that is to be redeemed.
+/// A ticket among the selected records.
 pub(super) struct ChosenTicket {
-    /// Its batch.
+    /// The index of its batch in the partition.
     pub batch: usize,
-    /// Its record.
+    /// The index of its record in the batch.
     pub record: u32,
-    /// Which record that is.
-    pub at: LostAt,
+    /// The identity of its record.
+    pub id: RecordId,
     pub state: TicketState,
 }
 
 pub(super) enum TicketState {
-    /// Its value is asked for.
-    Waits(Waiting),
-    /// It is on its way to the fallback topic.
-    Falls,
-    /// It is none that could be asked for.
-    Unclear(Failure),
-    /// What became of it.
+    /// The value has been requested from the store.
+    Reading(Waiting),
+    /// The record is being written to the fallback topic.
+    WritingFallback,
+    /// The ticket cannot be verified, so its value cannot be requested.
+    Unverifiable(Failure),
+    /// The outcome is known.
     Resolved(Resolution),
 }
 
 pub(super) enum Resolution {
-    /// Here is its value.
+    /// The original value is delivered.
     Original(bytes::Bytes),
-    /// The fallback topic has it.
-    Fallen,
-    /// It goes out as a ticket.
+    /// The record is skipped, because it is in the fallback topic.
+    Skipped,
+    /// The ticket is delivered with an error header, because its value is lost.
     Explained(Failure),
-    /// It is delivered as a ticket, because its signature is not valid.
+    /// The ticket is delivered with an error header, because its signature is not valid.
     Unverified(Failure),
-    /// It keeps its consumers waiting.
+    /// The ticket blocks its partition.
     Held(Failure),
 }
 
-/// What may still go out.
-struct Room<'a> {
+/// The remaining capacity of a response.
+struct Capacity<'a> {
     values: &'a Values,
-    fallbacks: &'a Fallbacks,
+    fallbacks: &'a FallbackWriter,
     response_bytes: u64,
     partition_bytes: u64,
-    /// Something goes out already: the limits hold.
-    is_any: bool,
-    /// One ticket waits for room in turn.
-    was_must: bool,
+    /// Whether a record has been selected. The limits apply only from then on.
+    has_records: bool,
+    /// Whether a ticket is already queued for memory. Only one per response may be.
+    has_queued: bool,
 }
 
-impl Room<'_> {
-    fn has(&self, bytes: u64) -> bool {
-        !self.is_any || bytes <= self.response_bytes.min(self.partition_bytes)
+impl Capacity<'_> {
+    fn fits(&self, bytes: u64) -> bool {
+        !self.has_records || bytes <= self.response_bytes.min(self.partition_bytes)
     }
 
-    /// What is known of a record that was found lost before.
-    fn fallen(&self, at: &LostAt) -> Option<TicketState> {
-        if self.fallbacks.is_lost(at) {
-            return Some(TicketState::Resolved(Resolution::Fallen));
+    /// Returns the state of a record whose value was already found to be lost.
+    fn fallback_state(&self, id: &RecordId) -> Option<TicketState> {
+        if self.fallbacks.is_lost(id) {
+            return Some(TicketState::Resolved(Resolution::Skipped));
         }
-        self.fallbacks.under_way(at).map(|_| TicketState::Falls)
+        self.fallbacks
+            .pending_write(id)
+            .map(|_| TicketState::WritingFallback)
     }
 
     fn spend(&mut self, bytes: u64) {
@@ -94,68 +96,71 @@ impl Room<'_> {
     }
 }
 
-/// Chooses in the order of `opened`, and begins to ask for the values.
-pub(super) fn choose(job: &Job, opened: Vec<Opened>) -> Vec<Chosen> {
+/// Selects records from the partitions in the given order, and starts reading their values.
+pub(super) fn choose(job: &Job, opened: Vec<OpenedPartition>) -> Vec<ChosenPartition> {
     let Some(claims) = &job.shared.claims else {
         return Vec::new();
     };
     let values = claims.handle().values();
-    let most = u64::try_from(job.asked.max_bytes).unwrap_or(0);
-    let mut room = Room {
+    let max_bytes = u64::try_from(job.asked.max_bytes).unwrap_or(0);
+    let mut capacity = Capacity {
         values,
         fallbacks: claims.fallbacks(),
-        response_bytes: most
-            .min(RESPONSE_BYTES)
-            .min(values.room_bytes().checked_div(SHARE).unwrap_or(0)),
+        response_bytes: max_bytes
+            .min(MAX_RESPONSE_BYTES)
+            .min(values.room_bytes().checked_div(MEMORY_DIVISOR).unwrap_or(0)),
         partition_bytes: 0,
-        is_any: false,
-        was_must: false,
+        has_records: false,
+        has_queued: false,
     };
-    let chosen = opened.into_iter().map(|of| choose_of(of, &mut room));
+    let chosen = opened
+        .into_iter()
+        .map(|opened| choose_partition(opened, &mut capacity));
     chosen.collect()
 }
 
-fn choose_of(of: Opened, room: &mut Room<'_>) -> Chosen {
-    room.partition_bytes = u64::try_from(of.max_bytes).unwrap_or(0);
-    let mut chosen = Chosen {
+fn choose_partition(opened: OpenedPartition, capacity: &mut Capacity<'_>) -> ChosenPartition {
+    capacity.partition_bytes = u64::try_from(opened.max_bytes).unwrap_or(0);
+    let mut chosen = ChosenPartition {
         batches: 0,
         records: 0,
         tickets: Vec::new(),
-        of,
+        opened,
     };
-    for (at, batch) in chosen.of.batches.iter().enumerate() {
+    for (batch_index, batch) in chosen.opened.batches.iter().enumerate() {
         let (is_whole, records) = match batch {
-            Batch::Original { range, last_offset } => {
+            ScannedBatch::Original { range, last_offset } => {
                 let bytes = range.len() as u64;
-                let fits = room.has(bytes);
+                let fits = capacity.fits(bytes);
                 if fits {
-                    room.spend(bytes);
-                    room.is_any |= *last_offset >= chosen.of.offset;
+                    capacity.spend(bytes);
+                    capacity.has_records |= *last_offset >= chosen.opened.offset;
                 }
                 (fits, 0)
             }
-            Batch::Open(batch) => {
+            ScannedBatch::Open(batch) => {
                 let mut tickets = Vec::new();
-                let went = choose_records(&chosen.of, (at, batch), room, &mut tickets);
+                let selected =
+                    choose_records(&chosen.opened, (batch_index, batch), capacity, &mut tickets);
                 chosen.tickets.append(&mut tickets);
-                went
+                selected
             }
         };
         chosen.records = records;
         if !is_whole {
             break;
         }
-        chosen.batches = at.saturating_add(1);
+        chosen.batches = batch_index.saturating_add(1);
         chosen.records = 0;
     }
     chosen
 }
 
-/// Whether all of the batch goes out, else how many of its records.
+/// Selects records from one batch. Returns whether the whole batch is selected, and otherwise how many records are.
 fn choose_records(
-    of: &Opened,
-    (at, batch): (usize, &WithTickets),
-    room: &mut Room<'_>,
+    opened: &OpenedPartition,
+    (batch_index, batch): (usize, &TicketBatch),
+    capacity: &mut Capacity<'_>,
     chosen: &mut Vec<ChosenTicket>,
 ) -> (bool, u32) {
     let mut tickets = batch.tickets.iter().peekable();
@@ -163,67 +168,67 @@ fn choose_records(
         if record >= batch.records {
             return (false, record);
         }
-        let ticket = tickets.next_if(|(of, _)| *of == record);
+        let ticket = tickets.next_if(|(index, _)| *index == record);
         let bytes = parts.sizes.record_bytes;
         match ticket {
-            None | Some((_, Judged::NotATicket | Judged::Invalid(_))) => {
-                let is_asked = record >= batch.first;
-                if is_asked && !room.has(bytes) {
+            None | Some((_, TicketStatus::NotATicket | TicketStatus::Invalid(_))) => {
+                let is_requested = record >= batch.first;
+                if is_requested && !capacity.fits(bytes) {
                     return (false, record);
                 }
-                if let Some((_, Judged::Invalid(failure))) = ticket {
+                if let Some((_, TicketStatus::Invalid(failure))) = ticket {
                     chosen.push(ChosenTicket {
-                        batch: at,
+                        batch: batch_index,
                         record,
-                        at: place(of, batch, &parts, None),
+                        id: record_id(opened, batch, &parts, None),
                         state: TicketState::Resolved(Resolution::Unverified(failure.clone())),
                     });
                 }
-                room.spend(bytes);
-                room.is_any |= is_asked;
+                capacity.spend(bytes);
+                capacity.has_records |= is_requested;
             }
-            Some((_, Judged::Unclear(failure))) => {
+            Some((_, TicketStatus::Unverifiable(failure))) => {
                 chosen.push(ChosenTicket {
-                    batch: at,
+                    batch: batch_index,
                     record,
-                    at: place(of, batch, &parts, None),
-                    state: TicketState::Unclear(failure.clone()),
+                    id: record_id(opened, batch, &parts, None),
+                    state: TicketState::Unverifiable(failure.clone()),
                 });
                 return (false, record);
             }
-            Some((_, Judged::Sound(wanted))) => {
-                let lost = place(of, batch, &parts, Some(wanted));
-                if let Some(state) = room.fallen(&lost) {
+            Some((_, TicketStatus::Redeemable(wanted))) => {
+                let id = record_id(opened, batch, &parts, Some(wanted));
+                if let Some(state) = capacity.fallback_state(&id) {
                     chosen.push(ChosenTicket {
-                        batch: at,
+                        batch: batch_index,
                         record,
-                        at: lost,
+                        id,
                         state,
                     });
                     continue;
                 }
                 let bytes = bytes.saturating_add(wanted.value_bytes());
-                if !room.has(bytes) {
+                if !capacity.fits(bytes) {
                     return (false, record);
                 }
-                let must = !room.is_any && !room.was_must;
-                let Some(waiting) = room.values.begin(wanted, must) else {
+                let may_queue = !capacity.has_records && !capacity.has_queued;
+                let Some(waiting) = capacity.values.begin(wanted, may_queue) else {
                     return (false, record);
                 };
-                let is_blocked = may_block(of, wanted, &waiting);
+                let is_blocked = may_block(opened, wanted, &waiting);
                 chosen.push(ChosenTicket {
-                    batch: at,
+                    batch: batch_index,
                     record,
-                    at: lost,
-                    state: TicketState::Waits(waiting),
+                    id,
+                    state: TicketState::Reading(waiting),
                 });
                 if is_blocked {
                     // Later records would wait with it. Other partitions keep the response's memory and first position.
                     return (false, record.saturating_add(1));
                 }
-                room.was_must |= must;
-                room.spend(bytes);
-                room.is_any = true;
+                capacity.has_queued |= may_queue;
+                capacity.spend(bytes);
+                capacity.has_records = true;
             }
         }
     }
@@ -231,8 +236,8 @@ fn choose_records(
 }
 
 /// Returns whether a ticket may keep its partition waiting indefinitely.
-fn may_block(of: &Opened, wanted: &WantedValue, waiting: &Waiting) -> bool {
-    match (waiting.progress(), &of.topic) {
+fn may_block(opened: &OpenedPartition, wanted: &WantedValue, waiting: &Waiting) -> bool {
+    match (waiting.progress(), &opened.topic) {
         (Progress::Begun | Progress::Here(_), _) => false,
         (Progress::Lost(_), _) if wanted.unverified.is_some() => false,
         (Progress::Lost(failure), Some(topic)) => {
@@ -242,21 +247,24 @@ fn may_block(of: &Opened, wanted: &WantedValue, waiting: &Waiting) -> bool {
     }
 }
 
-fn place(
-    of: &Opened,
-    batch: &WithTickets,
+fn record_id(
+    opened: &OpenedPartition,
+    batch: &TicketBatch,
     parts: &RecordParts,
     wanted: Option<&WantedValue>,
-) -> LostAt {
+) -> RecordId {
     let delta = offset_delta(batch.batch.records(), parts).unwrap_or(0);
     let base = batch.batch.header().base_offset;
-    LostAt {
-        topic: of
+    RecordId {
+        topic: opened
             .topic
             .as_ref()
             .map_or_else(|| "".into(), |topic| Arc::clone(&topic.name)),
-        topic_id: of.topic.as_ref().map_or_else(Uuid::nil, |topic| topic.id),
-        partition: of.key.1,
+        topic_id: opened
+            .topic
+            .as_ref()
+            .map_or_else(Uuid::nil, |topic| topic.id),
+        partition: opened.key.1,
         offset: base.saturating_add(i64::from(delta)),
         sha256: wanted.map_or(sizegate_ticket::Digest([0; 32]), |wanted| {
             wanted.ticket.sha256

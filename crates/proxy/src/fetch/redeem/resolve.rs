@@ -1,4 +1,5 @@
-//! Waits for values, and for the fallback topic where a value is lost: until all is known, or long enough.
+//! Waits for values, and for the fallback topic if a value is lost, until all tickets are resolved or a deadline
+//! passes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,69 +13,81 @@ use sizegate_protocol::batch::{Headers, RecordParts};
 use sizegate_store::{Failure, ValuePin, Waiting, WantedValue};
 use sizegate_ticket::{Class, OpenBatch, fallen};
 
-use super::choose::{Chosen, ChosenTicket, Resolution, TicketState};
-use super::scan::{Batch, Judged};
-use super::{Job, Times};
+use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
+use super::scan::{ScannedBatch, TicketStatus};
+use super::{Deadlines, Job};
 use crate::Shared;
-use crate::claims::ClaimTopic;
-use crate::fetch::fallback::{Falling, LostAt};
+use crate::claims::{ClaimTopic, FallbackWrite, RecordId};
 
-/// Which ticket of which partition.
-type Which = (usize, usize);
+/// The index of a partition, and of a ticket in that partition.
+type TicketIndex = (usize, usize);
 
-/// Resolves what can be resolved in time.
-pub(super) async fn resolve(job: &Job, chosen: &mut [Chosen], times: &Times) {
+/// Resolves as many tickets as the deadlines allow.
+pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines: &Deadlines) {
     let mut waiting: FuturesUnordered<_> = chosen
         .iter()
         .enumerate()
-        .flat_map(|(part, of)| {
-            let tickets = of.tickets.iter().enumerate();
-            tickets.filter_map(move |(at, ticket)| one(job, of, ticket, (part, at)))
+        .flat_map(|(partition_index, partition)| {
+            let tickets = partition.tickets.iter().enumerate();
+            tickets.filter_map(move |(ticket_index, ticket)| {
+                resolve_ticket(job, partition, ticket, (partition_index, ticket_index))
+            })
         })
         .collect();
-    let redeemed: HashSet<usize> = chosen.iter().map(|of| of.of.entry).collect();
-    let others = others(job, &redeemed);
+    let redeemed: HashSet<usize> = chosen
+        .iter()
+        .map(|partition| partition.opened.entry)
+        .collect();
+    let has_other_records = has_other_records(job, &redeemed);
     // Records of topics without tickets never wait for the store. The values are ready for the next request.
     let may_wait = job.ordinary.iter().all(|entry| redeemed.contains(entry));
-    let mut until = times.usual;
+    let mut until = deadlines.all_values;
     while !waiting.is_empty() {
-        if !may_wait || (chosen.iter().all(is_failing) && (others || goes_out(chosen))) {
+        if !may_wait
+            || (chosen.iter().all(is_failing) && (has_other_records || delivers_records(chosen)))
+        {
             match waiting.next().now_or_never().flatten() {
-                Some((which, outcome)) => put(chosen, which, outcome),
+                Some((index, outcome)) => set_resolution(chosen, index, outcome),
                 None => break,
             }
             continue;
         }
         match tokio::time::timeout_at(until, waiting.next()).await {
-            Ok(Some((which, outcome))) => put(chosen, which, outcome),
+            Ok(Some((index, outcome))) => set_resolution(chosen, index, outcome),
             Ok(None) => break,
-            Err(_) if until == times.longest => break,
-            Err(_) => until = times.longest,
+            Err(_) if until == deadlines.first_value => break,
+            Err(_) => until = deadlines.first_value,
         }
-        let is_late = until > times.usual;
-        if is_late && (others || goes_out(chosen) || chosen.iter().all(is_failing)) {
+        let is_late = until > deadlines.all_values;
+        if is_late
+            && (has_other_records || delivers_records(chosen) || chosen.iter().all(is_failing))
+        {
             break;
         }
     }
     drop(waiting);
-    if !others && !goes_out(chosen) {
-        // A client that gets nothing asks again at once.
-        tokio::time::sleep_until(times.held).await;
+    if !has_other_records && !delivers_records(chosen) {
+        // A client that receives nothing would repeat its request immediately.
+        tokio::time::sleep_until(deadlines.empty_response).await;
     }
 }
 
 /// Pins the first value that a partition is still waiting for, if the partition delivers nothing and the read is not
 /// failing.
-pub(super) fn pin_next_value(of: &Chosen) -> Option<ValuePin> {
-    let waiting = of.tickets.iter().find_map(|ticket| match &ticket.state {
-        TicketState::Waits(waiting) => Some(waiting),
-        _ => None,
-    })?;
-    (!super::build::goes_out(of) && waiting.failing().is_none()).then(|| waiting.pin())?
+pub(super) fn pin_next_value(partition: &ChosenPartition) -> Option<ValuePin> {
+    let waiting = partition
+        .tickets
+        .iter()
+        .find_map(|ticket| match &ticket.state {
+            TicketState::Reading(waiting) => Some(waiting),
+            _ => None,
+        })?;
+    (!super::build::delivers_records(partition) && waiting.failing().is_none())
+        .then(|| waiting.pin())?
 }
 
-/// Partitions go out that have nothing to do with tickets.
-fn others(job: &Job, redeemed: &HashSet<usize>) -> bool {
+/// Returns whether the response has records in partitions without tickets.
+fn has_other_records(job: &Job, redeemed: &HashSet<usize>) -> bool {
     let mut partitions = job.layout.partitions.iter().enumerate();
     partitions.any(|(entry, partition)| {
         let has_records = partition
@@ -85,87 +98,94 @@ fn others(job: &Job, redeemed: &HashSet<usize>) -> bool {
     })
 }
 
-/// What the partition waits for was tried in vain.
-fn is_failing(of: &Chosen) -> bool {
-    let waits = |ticket: &&ChosenTicket| match &ticket.state {
-        TicketState::Waits(waiting) => waiting.failing().is_none(),
-        TicketState::Falls => true,
-        TicketState::Unclear(_) | TicketState::Resolved(_) => false,
+/// Returns whether every pending read of a partition has already failed.
+fn is_failing(partition: &ChosenPartition) -> bool {
+    let is_pending = |ticket: &&ChosenTicket| match &ticket.state {
+        TicketState::Reading(waiting) => waiting.failing().is_none(),
+        TicketState::WritingFallback => true,
+        TicketState::Unverifiable(_) | TicketState::Resolved(_) => false,
     };
-    !of.tickets.iter().any(|ticket| waits(&ticket))
+    !partition.tickets.iter().any(|ticket| is_pending(&ticket))
 }
 
-fn put(chosen: &mut [Chosen], (part, at): Which, outcome: Resolution) {
-    let ticket = chosen.get_mut(part).and_then(|of| of.tickets.get_mut(at));
+fn set_resolution(
+    chosen: &mut [ChosenPartition],
+    (partition_index, ticket_index): TicketIndex,
+    outcome: Resolution,
+) {
+    let ticket = chosen
+        .get_mut(partition_index)
+        .and_then(|partition| partition.tickets.get_mut(ticket_index));
     if let Some(ticket) = ticket {
         ticket.state = TicketState::Resolved(outcome);
     }
 }
 
-/// Some partition has something for its consumer.
-fn goes_out(chosen: &[Chosen]) -> bool {
-    chosen.iter().any(super::build::goes_out)
+/// Returns whether any partition delivers a requested record.
+fn delivers_records(chosen: &[ChosenPartition]) -> bool {
+    chosen.iter().any(super::build::delivers_records)
 }
 
-fn one(
+fn resolve_ticket(
     job: &Job,
-    of: &Chosen,
+    partition: &ChosenPartition,
     ticket: &ChosenTicket,
-    which: Which,
-) -> Option<impl Future<Output = (Which, Resolution)> + use<>> {
+    index: TicketIndex,
+) -> Option<impl Future<Output = (TicketIndex, Resolution)> + use<>> {
     let waiting = match &ticket.state {
-        TicketState::Waits(waiting) => Some(waiting.clone()),
-        TicketState::Falls => None,
-        TicketState::Unclear(_) | TicketState::Resolved(_) => return None,
+        TicketState::Reading(waiting) => Some(waiting.clone()),
+        TicketState::WritingFallback => None,
+        TicketState::Unverifiable(_) | TicketState::Resolved(_) => return None,
     };
-    let topic = Arc::clone(of.of.topic.as_ref()?);
-    let Batch::Open(batch) = of.of.batches.get(ticket.batch)? else {
+    let topic = Arc::clone(partition.opened.topic.as_ref()?);
+    let ScannedBatch::Open(batch) = partition.opened.batches.get(ticket.batch)? else {
         return None;
     };
     let wanted = batch
         .tickets
         .iter()
-        .find_map(|(record, judged)| match judged {
-            Judged::Sound(wanted) if *record == ticket.record => Some(wanted.clone()),
+        .find_map(|(record, status)| match status {
+            TicketStatus::Redeemable(wanted) if *record == ticket.record => Some(wanted.clone()),
             _ => None,
         })?;
-    let lost = Lost {
+    let pending = PendingTicket {
         shared: Arc::clone(&job.shared),
         topic,
         wanted,
-        // Shares the records.
+        // The clone shares the records.
         batch: batch.batch.clone(),
         record: ticket.record,
-        at: ticket.at.clone(),
+        id: ticket.id.clone(),
     };
     Some(async move {
         let outcome = match waiting {
-            Some(waiting) => lost.resolve(waiting).await,
-            None => lost.falls().await,
+            Some(waiting) => pending.resolve(waiting).await,
+            None => pending.await_fallback().await,
         };
-        (which, outcome)
+        (index, outcome)
     })
 }
 
-/// A record that may turn out to be lost.
-struct Lost {
+/// A ticket to resolve, with the data needed for the fallback topic in case its value is lost.
+struct PendingTicket {
     shared: Arc<Shared>,
     topic: Arc<ClaimTopic>,
     wanted: WantedValue,
     batch: OpenBatch,
     record: u32,
-    at: LostAt,
+    id: RecordId,
 }
 
-impl Lost {
-    /// It is on its way; where it has come to an end meanwhile, the next response knows which.
-    async fn falls(self) -> Resolution {
+impl PendingTicket {
+    /// Waits for the record's pending write to the fallback topic. If that write has failed meanwhile, this never
+    /// completes, and the next response handles the record.
+    async fn await_fallback(self) -> Resolution {
         let claims = self.shared.claims.as_ref();
-        let under_way = claims.and_then(|claims| claims.fallbacks().under_way(&self.at));
-        match under_way {
-            Some(under_way) => fallen_or_held(under_way.await),
-            None if claims.is_some_and(|claims| claims.fallbacks().is_written(&self.at)) => {
-                Resolution::Fallen
+        let pending_write = claims.and_then(|claims| claims.fallbacks().pending_write(&self.id));
+        match pending_write {
+            Some(pending_write) => fallback_resolution(pending_write.await),
+            None if claims.is_some_and(|claims| claims.fallbacks().is_written(&self.id)) => {
+                Resolution::Skipped
             }
             None => std::future::pending().await,
         }
@@ -190,16 +210,17 @@ impl Lost {
         let Some(claims) = &self.shared.claims else {
             return std::future::pending().await;
         };
-        let falling = Falling {
-            at: self.at.clone(),
+        let write = FallbackWrite {
+            id: self.id.clone(),
             wanted: self.wanted.clone(),
             record: self.record(&failure),
             failure,
         };
-        fallen_or_held(claims.fallbacks().write(falling).await)
+        fallback_resolution(claims.fallbacks().write(write).await)
     }
 
-    /// Key, ticket and headers as they are, and why they are there.
+    /// Builds the fallback record: the original key, ticket and headers, followed by headers with the origin and the
+    /// error.
     fn record(&self, failure: &Failure) -> NewRecord {
         let records = self.batch.records();
         let found = self
@@ -214,25 +235,25 @@ impl Lost {
             ),
             None => (None, None, Vec::new()),
         };
-        let id = Some(self.at.topic_id).filter(|id| !id.is_nil());
-        let ours = [
+        let id = Some(self.id.topic_id).filter(|id| !id.is_nil());
+        let added = [
             (fallen::ERROR, Some(failure.class.label().to_owned())),
             (fallen::ERROR_MESSAGE, Some(failure.to_string())),
-            (fallen::ORIGINAL_TOPIC, Some(self.at.topic.to_string())),
+            (fallen::ORIGINAL_TOPIC, Some(self.id.topic.to_string())),
             (fallen::ORIGINAL_TOPIC_ID, id.map(|id| id.to_string())),
             (
                 fallen::ORIGINAL_PARTITION,
-                Some(self.at.partition.to_string()),
+                Some(self.id.partition.to_string()),
             ),
-            (fallen::ORIGINAL_OFFSET, Some(self.at.offset.to_string())),
+            (fallen::ORIGINAL_OFFSET, Some(self.id.offset.to_string())),
         ];
-        let ours = ours
+        let added = added
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)));
-        let ours = ours.map(|(name, value)| (name.to_owned(), Some(Bytes::from(value))));
-        headers.extend(ours);
+        let added = added.map(|(name, value)| (name.to_owned(), Some(Bytes::from(value))));
+        headers.extend(added);
         NewRecord {
-            topic: self.topic.rules.fallback_topic(&self.at.topic).into(),
+            topic: self.topic.rules.fallback_topic(&self.id.topic).into(),
             key,
             value: Some(value.unwrap_or_default()),
             headers,
@@ -240,8 +261,8 @@ impl Lost {
     }
 }
 
-fn fallen_or_held(written: Result<(), Failure>) -> Resolution {
-    written.map_or_else(Resolution::Held, |()| Resolution::Fallen)
+fn fallback_resolution(written: Result<(), Failure>) -> Resolution {
+    written.map_or_else(Resolution::Held, |()| Resolution::Skipped)
 }
 
 fn copied(records: &Bytes, range: std::ops::Range<usize>) -> Bytes {
@@ -250,10 +271,10 @@ fn copied(records: &Bytes, range: std::ops::Range<usize>) -> Bytes {
 
 fn headers(records: &Bytes, parts: &RecordParts) -> Vec<(String, Option<Bytes>)> {
     let all = Headers::of(parts, records);
-    let own = |range: &std::ops::Range<usize>| Bytes::copy_from_slice(all.bytes(range));
+    let copy = |range: &std::ops::Range<usize>| Bytes::copy_from_slice(all.bytes(range));
     let header =
         |name: &std::ops::Range<usize>| String::from_utf8_lossy(all.bytes(name)).into_owned();
     all.clone()
-        .map(|of| (header(&of.name), of.value.as_ref().map(own)))
+        .map(|entry| (header(&entry.name), entry.value.as_ref().map(copy)))
         .collect()
 }

@@ -6,10 +6,10 @@ use sizegate_protocol::batch::{BatchHeader, RecordCursor};
 use sizegate_protocol::wire::fetch_response::Aborted;
 use sizegate_protocol::wire::record_batch::BATCH_HEADER_BYTES;
 
-/// Follows transactions as a consumer does (`CompletedFetch`): which batches it will leave out.
+/// A tracker of aborted transactions that follows the Java consumer's `CompletedFetch`.
 pub(super) struct Transactions<'a> {
-    /// By ascending first offset.
-    to_come: std::vec::IntoIter<&'a Aborted>,
+    /// The transactions that have not started yet, by ascending first offset.
+    upcoming: std::vec::IntoIter<&'a Aborted>,
     next: Option<&'a Aborted>,
     aborted: HashSet<i64>,
 }
@@ -18,10 +18,10 @@ impl<'a> Transactions<'a> {
     pub(super) fn new(aborted: &'a [Aborted]) -> Self {
         let mut sorted: Vec<&Aborted> = aborted.iter().collect();
         sorted.sort_by_key(|aborted| aborted.first_offset);
-        let mut to_come = sorted.into_iter();
-        let next = to_come.next();
+        let mut upcoming = sorted.into_iter();
+        let next = upcoming.next();
         Self {
-            to_come,
+            upcoming,
             next,
             aborted: HashSet::new(),
         }
@@ -30,9 +30,9 @@ impl<'a> Transactions<'a> {
     pub(super) fn is_aborted(&mut self, header: &BatchHeader, batch: &[u8]) -> bool {
         let delta = i64::from(header.last_offset_delta);
         let last_offset = header.base_offset.saturating_add(delta);
-        while let Some(begun) = self.next.filter(|next| next.first_offset <= last_offset) {
-            self.aborted.insert(begun.producer_id);
-            self.next = self.to_come.next();
+        while let Some(started) = self.next.filter(|next| next.first_offset <= last_offset) {
+            self.aborted.insert(started.producer_id);
+            self.next = self.upcoming.next();
         }
         if header.is_control() {
             if is_abort_marker(batch) {
@@ -44,8 +44,8 @@ impl<'a> Transactions<'a> {
     }
 }
 
-/// The key of a control record is its version and its type: 0 is ABORT (`ControlRecordType`). Markers are alone in
-/// their batch, and never compressed.
+/// Returns whether a control batch is an abort marker. A control record's key is its version and its type, where 0 is
+/// ABORT (`ControlRecordType`). A marker is alone in its batch and never compressed.
 fn is_abort_marker(batch: &[u8]) -> bool {
     let records = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
     let first = RecordCursor::new(records, 1).next();

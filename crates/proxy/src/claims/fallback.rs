@@ -1,0 +1,314 @@
+//! Writes records whose tickets cannot be redeemed to the fallback topic.
+//!
+//! Invariants:
+//!
+//! * A record counts as written only once all in-sync replicas have acknowledged it, or it was found in the fallback
+//!   topic. Consumers advance past it only then, so a crash can cause a duplicate but never a gap.
+//! * This process writes a record once, however many consumers reach it, for as long as it remembers the record. A
+//!   record that the previous process wrote recently is not written again (`written`).
+//! * Records of a compacted topic are never written (`compacted`).
+//! * A write continues after the response that started it has been sent.
+
+mod compacted;
+mod written;
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use sizegate_cluster::{Cluster, NewRecord, Producer};
+use sizegate_protocol::backoff::Backoff;
+use sizegate_store::{Failure, Handle, WantedValue};
+use sizegate_telemetry::log::RedeemLog;
+use sizegate_ticket::Digest;
+use tokio::sync::{OnceCell, watch};
+use uuid::Uuid;
+
+use self::compacted::CompactedTopics;
+
+/// The producer's buffer for pending records, which are tickets of about a kilobyte each.
+const BUFFER_BYTES: u32 = 16 * 1024 * 1024;
+/// The maximum number of records that are remembered as written.
+const MAX_REMEMBERED_RECORDS: usize = 100_000;
+/// The delay after the first failed write. It doubles with each further failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// The maximum delay between attempts.
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
+/// The time for which a value counts as lost. After that it is looked up again, because it may have been restored.
+const LOSS_TTL: Duration = Duration::from_secs(600);
+/// The timeout for reading the existing records of a fallback topic.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// A pending write is abandoned once no consumer has waited for it for this long.
+const ABANDON_AFTER: Duration = Duration::from_secs(60);
+
+/// The identity of a record. A Fetch names no consumer group, so the identity is the same for all consumers.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RecordId {
+    pub topic: Arc<str>,
+    /// The topic's id, or nil if it is unknown. A topic that is recreated under the same name starts at offset 0 again.
+    pub topic_id: Uuid,
+    pub partition: i32,
+    pub offset: i64,
+    /// The digest of the value, as stated in the ticket.
+    pub sha256: Digest,
+}
+
+/// A record to write to the fallback topic.
+pub struct FallbackWrite {
+    /// The identity of the original record.
+    pub id: RecordId,
+    /// The lost value.
+    pub wanted: WantedValue,
+    /// The reason why the value is lost.
+    pub failure: Failure,
+    /// The record to write: the original key, ticket and headers, followed by sizegate's headers.
+    pub record: NewRecord,
+}
+
+/// The state of a write.
+#[derive(Debug, Clone)]
+enum WriteState {
+    Started,
+    /// The latest attempt failed for this reason and will be retried.
+    Retrying(String),
+    Acknowledged,
+    /// The record must not be skipped, so it is not written.
+    Held(Failure),
+}
+
+#[derive(Debug)]
+struct WriteTask {
+    progress: watch::Sender<WriteState>,
+    last_awaited: Mutex<Instant>,
+    /// The time of the acknowledgement.
+    written_at: OnceLock<Instant>,
+}
+
+impl WriteTask {
+    fn touch(&self) {
+        *self
+            .last_awaited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    fn is_abandoned(&self) -> bool {
+        let last_awaited = *self
+            .last_awaited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        last_awaited.elapsed() >= ABANDON_AFTER
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    records: HashMap<RecordId, Arc<WriteTask>>,
+    /// The written records, oldest first.
+    written: VecDeque<RecordId>,
+    /// The records that each fallback topic contained before this process first wrote to it.
+    existing: HashMap<Arc<str>, ExistingRecords>,
+}
+
+/// The existing records of a fallback topic. They are read once, and concurrent writes wait for that read.
+type ExistingRecords = Arc<OnceCell<HashSet<RecordId>>>;
+
+/// The process-wide writer to the fallback topics.
+pub struct FallbackWriter {
+    /// The runtime for writes, which may outlive the connection that started them.
+    background: Handle,
+    cluster: Cluster,
+    producer: Producer,
+    compacted: CompactedTopics,
+    log: Arc<RedeemLog>,
+    state: Mutex<State>,
+}
+
+impl FallbackWriter {
+    /// Creates a writer that produces through the control plane.
+    pub(crate) fn new(background: Handle, cluster: &Cluster, log: Arc<RedeemLog>) -> Self {
+        Self {
+            background,
+            cluster: cluster.clone(),
+            producer: cluster.producer(BUFFER_BYTES),
+            compacted: CompactedTopics::default(),
+            log,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Writes a record and waits for its acknowledgement, without a timeout.
+    ///
+    /// # Errors
+    /// Returns the reason why the record must not be skipped, regardless of the rule.
+    pub async fn write(self: &Arc<Self>, write: FallbackWrite) -> Result<(), Failure> {
+        completion(self.begin(write)).await
+    }
+
+    /// Returns a future for a record's pending write, unless an attempt has already failed. Its value was found to be
+    /// lost a moment ago and need not be looked up again meanwhile.
+    pub fn pending_write(
+        &self,
+        id: &RecordId,
+    ) -> Option<impl Future<Output = Result<(), Failure>> + Send + use<>> {
+        let state = lock(&self.state);
+        let task = state.records.get(id)?;
+        let is_started = matches!(*task.progress.borrow(), WriteState::Started);
+        is_started.then(|| {
+            task.touch();
+            completion(task.progress.subscribe())
+        })
+    }
+
+    /// Returns the error of a record's latest attempt, if its write is being retried.
+    pub fn last_error(&self, id: &RecordId) -> Option<String> {
+        let state = lock(&self.state);
+        match &*state.records.get(id)?.progress.borrow() {
+            WriteState::Retrying(error) => Some(error.clone()),
+            WriteState::Started | WriteState::Acknowledged | WriteState::Held(_) => None,
+        }
+    }
+
+    /// Returns whether a record is in the fallback topic.
+    pub fn is_written(&self, id: &RecordId) -> bool {
+        let state = lock(&self.state);
+        let task = state.records.get(id);
+        task.is_some_and(|task| task.written_at.get().is_some())
+    }
+
+    /// Returns whether a record was written so recently that its value need not be looked up again.
+    pub fn is_lost(&self, id: &RecordId) -> bool {
+        let state = lock(&self.state);
+        let written_at = state.records.get(id).and_then(|task| task.written_at.get());
+        written_at.is_some_and(|at| at.elapsed() < LOSS_TTL)
+    }
+
+    fn begin(self: &Arc<Self>, write: FallbackWrite) -> watch::Receiver<WriteState> {
+        let mut state = lock(&self.state);
+        if let Some(task) = state.records.get(&write.id).cloned() {
+            drop(state);
+            self.forget_lost(&write);
+            task.touch();
+            return task.progress.subscribe();
+        }
+        let task = Arc::new(WriteTask {
+            progress: watch::Sender::new(WriteState::Started),
+            last_awaited: Mutex::new(Instant::now()),
+            written_at: OnceLock::new(),
+        });
+        state.records.insert(write.id.clone(), Arc::clone(&task));
+        drop(state);
+        let receiver = task.progress.subscribe();
+        let writer = Arc::clone(self);
+        self.background
+            .spawn(async move { writer.run_write(write, &task).await });
+        receiver
+    }
+
+    /// Clears the cached loss of a value: another record may have the same ticket, and the object may be restored by
+    /// then.
+    fn forget_lost(&self, write: &FallbackWrite) {
+        self.background.values().forget_lost(&write.wanted);
+    }
+
+    async fn run_write(&self, write: FallbackWrite, task: &WriteTask) {
+        let FallbackWrite { id, failure, .. } = &write;
+        if let Some(held) = self
+            .compacted
+            .hold_reason(&self.cluster, &id.topic, failure)
+            .await
+        {
+            lock(&self.state).records.remove(id);
+            task.progress.send_replace(WriteState::Held(held));
+            return;
+        }
+        self.forget_lost(&write);
+        if !self.was_written(&write).await && !self.write_while_wanted(&write, task).await {
+            lock(&self.state).records.remove(id);
+            return;
+        }
+        self.log
+            .log_fallback((&id.topic, id.partition, id.offset), failure.told());
+        let _ = task.written_at.set(Instant::now());
+        lock(&self.state).remember(write.id);
+        task.progress.send_replace(WriteState::Acknowledged);
+    }
+
+    /// Retries a write until all in-sync replicas acknowledge it. Returns `false` once no consumer is waiting for it.
+    async fn write_while_wanted(&self, write: &FallbackWrite, task: &WriteTask) -> bool {
+        let counts = &write.wanted.counts;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        loop {
+            let Err(error) = self.producer.write(write.record.clone()).await else {
+                counts.fell_back(write.failure.class.label());
+                return true;
+            };
+            counts.fallback_failures.inc();
+            task.progress
+                .send_replace(WriteState::Retrying(error.to_string()));
+            tokio::time::sleep(backoff.next_delay()).await;
+            if task.is_abandoned() {
+                return false;
+            }
+        }
+    }
+
+    /// Returns whether an earlier process wrote the record. An unreadable topic counts as empty, because a duplicate
+    /// does less harm than a missing record.
+    async fn was_written(&self, write: &FallbackWrite) -> bool {
+        let topic = &write.record.topic;
+        let existing = Arc::clone(
+            lock(&self.state)
+                .existing
+                .entry(Arc::clone(topic))
+                .or_default(),
+        );
+        let read = existing.get_or_init(|| async {
+            self.read_written(topic).await.unwrap_or_else(|error| {
+                tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read: records that a process before this one wrote there may be written again: {error}");
+                HashSet::new()
+            })
+        });
+        read.await.contains(&write.id)
+    }
+
+    /// Reads the most recent records of a fallback topic.
+    async fn read_written(&self, topic: &str) -> Result<HashSet<RecordId>, String> {
+        let (cluster, topic) = (self.cluster.clone(), topic.to_owned());
+        // The reader borrows its connections to the leaders and cannot move between threads, so it gets its own.
+        let read =
+            move || written::read_blocking(&cluster, &topic, MAX_REMEMBERED_RECORDS, READ_TIMEOUT);
+        let read = tokio::task::spawn_blocking(read).await;
+        read.map_err(|_| "the process ends".to_owned())?
+    }
+}
+
+async fn completion(mut progress: watch::Receiver<WriteState>) -> Result<(), Failure> {
+    let is_final =
+        |progress: &_| matches!(progress, WriteState::Acknowledged | WriteState::Held(_));
+    let outcome = progress
+        .wait_for(is_final)
+        .await
+        .map(|outcome| outcome.clone());
+    match outcome {
+        Ok(WriteState::Held(failure)) => Err(failure),
+        Ok(_) => Ok(()),
+        // The write was abandoned. The next response that contains the record starts another.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+impl State {
+    fn remember(&mut self, id: RecordId) {
+        self.written.push_back(id);
+        if self.written.len() > MAX_REMEMBERED_RECORDS
+            && let Some(oldest) = self.written.pop_front()
+        {
+            self.records.remove(&oldest);
+        }
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
