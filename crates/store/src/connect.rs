@@ -1,7 +1,7 @@
-//! Makes a store of the configuration's `store` and `store_options`.
+//! Opens a store from the configuration's `store` and `store_options`.
 //!
-//! `file:///FOLDER` is the embedded one: written beside, synced, renamed. `s3://`, `gs://` and `az://` are reached with
-//! their usual environment, which the options override.
+//! `file:///FOLDER` is the embedded store: each object is written to a temporary file, synced and renamed. `s3://`,
+//! `gs://` and `az://` read their usual environment variables, which the options override.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use sizegate_ticket::{Scheme, StoreError, StoreUri};
 
-use crate::digests::Digests;
+use crate::digests::DigestProvider;
 use crate::store::Store;
 use crate::transport::ObservingConnector;
 
@@ -43,12 +43,12 @@ fn no_retries() -> RetryConfig {
 }
 
 impl Store {
-    /// Opens a store; sends nothing yet.
+    /// Opens a store without sending a request.
     ///
     /// # Errors
-    /// An option that the store does not have, a value that cannot be, a folder that cannot be made.
+    /// An option is unknown to this kind of store or has an invalid value, or the directory cannot be created.
     pub fn open(uri: &StoreUri, options: &[(String, String)]) -> Result<Self, StoreError> {
-        // TLS is the one provider of the whole process; that another part has set it already is as well.
+        // The process has one TLS provider, which another component may have installed already.
         #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let url = format!("{}://{}", scheme_of(uri), uri.bucket);
@@ -57,20 +57,20 @@ impl Store {
             Scheme::S3 => {
                 check_environment("AWS_", uri)?;
                 let builder = AmazonS3Builder::from_env().with_url(url);
-                let builder = configured(builder, options, |builder, key, value| {
+                let builder = apply_options(builder, options, |builder, key, value| {
                     Some(builder.with_config(key.parse().ok()?, value))
                 })?;
                 let builder = builder
                     .with_retry(no_retries())
                     .with_http_connector(ObservingConnector)
                     .with_checksum_algorithm(checksum(options))
-                    .with_crypto_provider(Arc::new(Digests));
+                    .with_crypto_provider(Arc::new(DigestProvider));
                 Arc::new(builder.build().map_err(as_store_error)?)
             }
             Scheme::Google => {
                 check_environment("GOOGLE_", uri)?;
                 let builder = GoogleCloudStorageBuilder::from_env().with_url(url);
-                let builder = configured(builder, options, |builder, key, value| {
+                let builder = apply_options(builder, options, |builder, key, value| {
                     Some(builder.with_config(key.parse().ok()?, value))
                 })?;
                 let builder = builder
@@ -81,7 +81,7 @@ impl Store {
             Scheme::Azure => {
                 check_environment("AZURE_", uri)?;
                 let builder = MicrosoftAzureBuilder::from_env().with_url(url);
-                let builder = configured(builder, options, |builder, key, value| {
+                let builder = apply_options(builder, options, |builder, key, value| {
                     Some(builder.with_config(key.parse().ok()?, value))
                 })?;
                 let builder = builder
@@ -120,39 +120,40 @@ fn scheme_of(uri: &StoreUri) -> &'static str {
     }
 }
 
-/// Sets our own options first, so that a user's come last.
-fn configured<B: Clone>(
+/// Applies [`CLIENT_OPTIONS`] and then the user's options, so that the user's take precedence.
+fn apply_options<B: Clone>(
     builder: B,
     options: &[(String, String)],
     set: impl Fn(B, &str, &str) -> Option<B>,
 ) -> Result<B, StoreError> {
-    let ours = CLIENT_OPTIONS.iter().copied();
-    let theirs = options
+    let defaults = CLIENT_OPTIONS.iter().copied();
+    let overrides = options
         .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()));
-    theirs
+    overrides
         .clone()
         .try_for_each(|(key, value)| check_endpoint(key, value))?;
-    ours.chain(theirs)
+    defaults
+        .chain(overrides)
         .try_fold(builder, |builder, (key, value)| {
             set(builder, &key.to_ascii_lowercase(), value)
                 .ok_or_else(|| StoreError(format!("this store has no option `{key}`")))
         })
 }
 
-/// The same for what the store takes from the environment.
+/// Validates the endpoints that the store reads from environment variables.
 fn check_environment(prefix: &str, uri: &StoreUri) -> Result<(), StoreError> {
-    let taken = std::env::vars_os().filter_map(|(key, value)| {
+    let variables = std::env::vars_os().filter_map(|(key, value)| {
         let (key, value) = (key.into_string().ok()?, value.into_string().ok()?);
-        (key.starts_with(prefix) && has_option(&uri, &key)).then_some((key, value))
+        (key.starts_with(prefix) && has_option(uri, &key)).then_some((key, value))
     });
-    for (key, value) in taken {
+    for (key, value) in variables {
         check_endpoint(&key, &value)?;
     }
     Ok(())
 }
 
-/// Options that are URLs, whatever stands in front.
+/// Suffixes of the options whose value is a URL.
 const ENDPOINTS: [&str; 5] = [
     "endpoint",
     "endpoint_url",
@@ -161,7 +162,8 @@ const ENDPOINTS: [&str; 5] = [
     "base_url",
 ];
 
-/// `object_store` takes an endpoint at its word, and panics at the first request where it is no URL.
+/// Validates an option if it is an endpoint. `object_store` does not, and panics at the first request if the value is
+/// not a URL.
 fn check_endpoint(key: &str, value: &str) -> Result<(), StoreError> {
     let name = key.to_ascii_lowercase();
     let is_url = ENDPOINTS.iter().any(|option| name.ends_with(option));
@@ -178,11 +180,11 @@ fn check_endpoint(key: &str, value: &str) -> Result<(), StoreError> {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b".-_[]:".contains(&byte))
     };
-    let is_fine = authority.is_some_and(|authority| match authority.rsplit_once(':') {
+    let is_valid = authority.is_some_and(|authority| match authority.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => is_host(host) && port.parse::<u16>().is_ok(),
         _ => is_host(authority),
     });
-    if is_fine {
+    if is_valid {
         Ok(())
     } else {
         Err(StoreError(format!(
@@ -246,7 +248,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_a_url_or_refused() {
-        for (endpoint, is_fine) in [
+        for (endpoint, is_valid) in [
             ("http://127.0.0.1:9000", true),
             ("http://127.0.0.1:10000/devstoreaccount1", true),
             ("https://s3.eu-west-1.example", true),
@@ -259,7 +261,7 @@ mod tests {
             ("http://a b", false),
         ] {
             let checked = check_endpoint("aws_endpoint", endpoint);
-            assert_eq!(checked.is_ok(), is_fine, "{endpoint}");
+            assert_eq!(checked.is_ok(), is_valid, "{endpoint}");
         }
         for key in [
             "AWS_ENDPOINT_URL",

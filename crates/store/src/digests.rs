@@ -1,9 +1,10 @@
-//! Hashes a large object once: what S3 is told of an object's SHA-256 is what was counted for its ticket.
+//! Avoids hashing a large object twice, by giving S3 the SHA-256 that was computed for the ticket.
 //!
-//! `object_store` counts the digest of every payload that it sends, for the signature and for the checksum beside it, on
-//! the thread that all requests run on; the ticket's was counted before, on another. Invariant: a digest is taken for
-//! known only of the very bytes in memory that it was counted of, while they are held and cannot change; of all others
-//! it is counted.
+//! `object_store` hashes every payload, for the request signature and the checksum header, on the thread that runs all
+//! store requests. The ticket's digest has already been computed on another thread.
+//!
+//! Invariant: a known digest is reused only for the exact memory range that it was computed from, which is kept alive
+//! and immutable. All other data is hashed.
 
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
@@ -16,27 +17,27 @@ use sizegate_ticket::ticket::Digest;
 
 /// Bytes whose digest is known.
 #[derive(Debug, Clone)]
-pub(crate) struct Digested {
+pub(crate) struct KnownDigest {
     bytes: Bytes,
     digest: Digest,
 }
 
 tokio::task_local! {
-    static KNOWN: Digested;
+    static KNOWN: KnownDigest;
 }
 
-impl Digested {
-    /// These bytes have this digest.
+impl KnownDigest {
+    /// Pairs bytes with their digest.
     pub(crate) const fn new(bytes: Bytes, digest: Digest) -> Self {
         Self { bytes, digest }
     }
 
-    /// What `sending` sends of these bytes is not hashed again.
-    pub(crate) async fn during<T>(self, sending: impl Future<Output = T>) -> T {
+    /// Runs `sending`, during which these bytes are not hashed again.
+    pub(crate) async fn scope<T>(self, sending: impl Future<Output = T>) -> T {
         KNOWN.scope(self, sending).await
     }
 
-    /// What is known of these bytes: those at this very place in memory.
+    /// Returns the known digest of `data`. Slices are compared by address and length, not by content.
     fn of(data: &[u8]) -> Option<Self> {
         let is_same = |known: &Self| std::ptr::eq(data, &known.bytes[..]);
         let known = |known: &Self| is_same(known).then(|| known.clone());
@@ -44,18 +45,19 @@ impl Digested {
     }
 }
 
-/// Counts digests for `object_store`, except where they are known. What S3 needs, and no more: nothing is signed with RSA.
+/// A crypto provider for `object_store` that reuses known digests. It supports only what S3 needs, which excludes RSA
+/// signatures.
 #[derive(Debug)]
-pub(crate) struct Digests;
+pub(crate) struct DigestProvider;
 
-impl CryptoProvider for Digests {
+impl CryptoProvider for DigestProvider {
     fn digest(&self, _: DigestAlgorithm) -> Result<Box<dyn DigestContext>> {
-        Ok(Box::new(Counted::default()))
+        Ok(Box::new(Sha256Context::default()))
     }
 
     fn hmac(&self, _: DigestAlgorithm, secret: &[u8]) -> Result<Box<dyn HmacContext>> {
         let mac = Hmac::new_from_slice(secret).map_err(unsupported)?;
-        Ok(Box::new(Authenticated {
+        Ok(Box::new(HmacSha256Context {
             mac,
             finished: [0; 32],
         }))
@@ -66,25 +68,27 @@ impl CryptoProvider for Digests {
     }
 }
 
-fn unsupported(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::NotSupported { source: why.into() }
+fn unsupported(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::NotSupported {
+        source: reason.into(),
+    }
 }
 
-/// A digest on its way.
+/// A SHA-256 computation in progress.
 #[derive(Default)]
-struct Counted {
-    /// All there is so far, if its digest is known.
-    known: Option<Digested>,
-    is_begun: bool,
+struct Sha256Context {
+    /// Set while the only input so far is a slice with a known digest.
+    known: Option<KnownDigest>,
+    has_input: bool,
     hasher: Sha256,
     finished: [u8; 32],
 }
 
-impl DigestContext for Counted {
+impl DigestContext for Sha256Context {
     fn update(&mut self, data: &[u8]) {
-        if !self.is_begun {
-            self.is_begun = true;
-            self.known = Digested::of(data);
+        if !self.has_input {
+            self.has_input = true;
+            self.known = KnownDigest::of(data);
             if self.known.is_some() {
                 return;
             }
@@ -104,12 +108,12 @@ impl DigestContext for Counted {
     }
 }
 
-struct Authenticated {
+struct HmacSha256Context {
     mac: Hmac<Sha256>,
     finished: [u8; 32],
 }
 
-impl HmacContext for Authenticated {
+impl HmacContext for HmacSha256Context {
     fn update(&mut self, data: &[u8]) {
         self.mac.update(data);
     }
@@ -125,7 +129,7 @@ mod tests {
     use super::*;
 
     fn digest(pieces: &[&[u8]]) -> Vec<u8> {
-        let mut context = Digests.digest(DigestAlgorithm::Sha256).unwrap();
+        let mut context = DigestProvider.digest(DigestAlgorithm::Sha256).unwrap();
         pieces.iter().for_each(|piece| context.update(piece));
         context.finish().unwrap().to_vec()
     }
@@ -134,14 +138,14 @@ mod tests {
     async fn a_digest_is_taken_for_known_of_the_very_bytes_and_of_no_others() {
         let object = Bytes::from(vec![7; 1000]);
         let equal = object.to_vec();
-        // Not its digest: so that it is seen whether it was taken.
-        let known = Digested::new(object.clone(), Digest([1; 32]));
-        let right = Digest::of(&object).0;
+        // A wrong digest shows whether the known one was reused.
+        let known = KnownDigest::new(object.clone(), Digest([1; 32]));
+        let correct = Digest::of(&object).0;
         known
-            .during(async {
+            .scope(async {
                 assert_eq!(digest(&[&object]), [1; 32]);
-                assert_eq!(digest(&[&equal]), right);
-                assert_eq!(digest(&[&object[..999], &object[999..]]), right);
+                assert_eq!(digest(&[&equal]), correct);
+                assert_eq!(digest(&[&object[..999], &object[999..]]), correct);
                 assert_eq!(digest(&[&object[..999]]), Digest::of(&equal[..999]).0);
                 let twice = Digest::of(&[&equal[..], &equal].concat());
                 assert_eq!(digest(&[&object, &object]), twice.0);
@@ -149,17 +153,19 @@ mod tests {
                 assert_eq!(digest(&[]), Digest::of(b"").0);
             })
             .await;
-        assert_eq!(digest(&[&object]), right);
+        assert_eq!(digest(&[&object]), correct);
     }
 
     /// RFC 4231, test case 2.
     #[test]
     fn the_hmac_is_the_one_of_the_standard() {
-        let mut context = Digests.hmac(DigestAlgorithm::Sha256, b"Jefe").unwrap();
+        let mut context = DigestProvider
+            .hmac(DigestAlgorithm::Sha256, b"Jefe")
+            .unwrap();
         context.update(b"what do ya want ");
         context.update(b"for nothing?");
-        let counted: [u8; 32] = context.finish().unwrap().try_into().unwrap();
+        let computed: [u8; 32] = context.finish().unwrap().try_into().unwrap();
         let expected = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
-        assert_eq!(Digest(counted).hex(), expected);
+        assert_eq!(Digest(computed).hex(), expected);
     }
 }

@@ -10,16 +10,18 @@ use object_store::Error;
 use object_store::client::{HttpError, HttpErrorKind};
 use sizegate_ticket::Class;
 
+use crate::code::StoreCode;
 use crate::transport::{Attempt, ErrorResponse};
 
-/// A request that the store did not do.
+/// A failed store operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// What follows from it.
+    /// The kind of failure, which decides how it is handled.
     pub class: Class,
-    /// The store's own code where it gave one, else what happened: a short word for logs and people.
+    /// The store's error code or, if it sent none, a short name for the cause. Branch on [`StoreCode`], not on this
+    /// text.
     pub code: String,
-    /// All that is known, for the log; never with a secret.
+    /// The details, for the log. They never contain a secret.
     pub text: String,
 }
 
@@ -31,16 +33,16 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The longest text that is kept: a body may be a page of HTML.
-const MOST_TEXT_CHARS: usize = 400;
+/// The maximum length of [`Failure::text`]. A response body may be a whole HTML page.
+const MAX_TEXT_CHARS: usize = 400;
 
 impl Failure {
-    /// Its class, code and text, for the log.
+    /// Returns the class, code and text, for the log.
     pub fn told(&self) -> (&str, &str, &str) {
         (self.class.label(), &self.code, &self.text)
     }
 
-    /// A failure of our own finding.
+    /// Creates a failure that sizegate detected itself.
     pub fn new(class: Class, code: &str, text: impl fmt::Display) -> Self {
         Self {
             class,
@@ -49,7 +51,7 @@ impl Failure {
         }
     }
 
-    /// Whoever worked on it has ended.
+    /// Creates the failure for an operation whose task has stopped.
     pub fn stopped(why: &str) -> Self {
         Self::new(Class::Transient, "Stopped", why)
     }
@@ -71,13 +73,14 @@ impl Failure {
         let text = text.split_inclusive("</Message>").next();
         Self {
             class: class(error, &details),
-            code: details.word(error),
+            code: details.code_name(error),
             text: one_line(text.unwrap_or_default()),
         }
     }
 
-    /// The store says that the object is there already; S3's 409 says only that somebody writes it just now.
-    pub(crate) fn is_already_there(&self, error: &Error) -> bool {
+    /// Returns whether the store reports that the object already exists. S3's 409 does not count: it only means that
+    /// another write is in progress.
+    pub(crate) fn is_already_stored(&self, error: &Error) -> bool {
         matches!(
             error,
             Error::AlreadyExists { .. } | Error::Precondition { .. }
@@ -122,7 +125,7 @@ impl ErrorDetails {
         self.status == Some(404) && self.code.is_none()
     }
 
-    fn word(&self, error: &Error) -> String {
+    fn code_name(&self, error: &Error) -> String {
         if let Some(code) = &self.code {
             return code.clone();
         }
@@ -142,7 +145,7 @@ impl ErrorDetails {
     }
 }
 
-/// The connection's own error, if that is what is at the bottom.
+/// Returns the kind of the transport error among the causes of `error`, if there is one.
 fn http_error(error: &Error) -> Option<HttpErrorKind> {
     let mut source = error.source();
     while let Some(error) = source {
@@ -154,63 +157,26 @@ fn http_error(error: &Error) -> Option<HttpErrorKind> {
     None
 }
 
-fn class(error: &Error, said: &ErrorDetails) -> Class {
-    if let Some(class) = said.code.as_deref().and_then(class_of_code) {
+fn class(error: &Error, details: &ErrorDetails) -> Class {
+    let code = details.code.as_deref().and_then(StoreCode::parse);
+    if let Some(class) = code.and_then(StoreCode::class) {
         return class;
     }
-    match (said.status, error) {
+    match (details.status, error) {
         (Some(408 | 429 | 500..), _) => Class::Transient,
         // No HTTP response is involved: the file system reports it.
         (None, Error::NotFound { .. }) => Class::Missing,
-        // A 409 that does not say what conflicts.
+        // A 409 without a known error code.
         (Some(409), _) => Class::Transient,
         (Some(_), _) => Class::Config,
-        (None, _) if said.connection.is_some() => Class::Transient,
+        (None, _) if details.connection.is_some() => Class::Transient,
         (None, Error::Generic { source, .. }) => class_of_io(source.as_ref()),
         (None, Error::JoinError { .. }) => Class::Transient,
         (None, _) => Class::Config,
     }
 }
 
-/// S3's and Azure's codes, and Google's reasons, that mean something else than their status.
-fn class_of_code(code: &str) -> Option<Class> {
-    Some(match code {
-        "SlowDown"
-        | "ServiceUnavailable"
-        | "InternalError"
-        | "RequestTimeout"
-        | "Busy"
-        | "ServerBusy"
-        | "OperationTimedOut"
-        | "ThrottlingException"
-        | "Throttling"
-        | "RequestLimitExceeded"
-        | "rateLimitExceeded"
-        | "backendError" => Class::Transient,
-        // Somebody writes or deletes it at this moment: S3 says "again".
-        "ConditionalRequestConflict" | "OperationAborted" => Class::Transient,
-        // Credentials are fetched again.
-        "ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired" | "RequestExpired" => {
-            Class::Transient
-        }
-        "NoSuchKey" | "BlobNotFound" => Class::Missing,
-        "BadDigest" | "XAmzContentSHA256Mismatch" | "Md5Mismatch" => Class::Transient,
-        "BlobAlreadyExists" | "PreconditionFailed" | "conditionNotMet" => Class::Config,
-        "NoSuchBucket"
-        | "ContainerNotFound"
-        | "AccessDenied"
-        | "InvalidAccessKeyId"
-        | "SignatureDoesNotMatch"
-        | "InvalidObjectState"
-        | "BlobArchived"
-        | "RequestTimeTooSkewed"
-        | "AuthenticationFailed" => Class::Config,
-        code if code.starts_with("KMS.") => Class::Config,
-        _ => return None,
-    })
-}
-
-/// A folder's errors: what is full or busy may be otherwise in a moment.
+/// Classifies a file system error. A full or busy disk may recover, so such errors are transient.
 fn class_of_io(source: &(dyn std::error::Error + Send + Sync + 'static)) -> Class {
     use std::io::ErrorKind as Kind;
     let mut source: Option<&dyn std::error::Error> = Some(source);
@@ -227,10 +193,10 @@ fn class_of_io(source: &(dyn std::error::Error + Send + Sync + 'static)) -> Clas
     Class::Transient
 }
 
-/// Without line breaks, and not longer than a log line bears.
+/// Collapses whitespace and truncates the text to fit a log line.
 fn one_line(text: &str) -> String {
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    match words.char_indices().nth(MOST_TEXT_CHARS) {
+    match words.char_indices().nth(MAX_TEXT_CHARS) {
         Some((at, _)) => format!("{}…", words.get(..at).unwrap_or_default()),
         None => words,
     }

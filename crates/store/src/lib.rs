@@ -1,4 +1,16 @@
-//! Reads and writes the claim check's objects. This is the only crate that uses `object_store`.
+//! Reads and writes the claim check's objects in S3, Google Cloud Storage, Azure Blob Storage or a local directory.
+//! This is the only crate that uses `object_store`.
+//!
+//! The crate has two layers:
+//!
+//! * [`Store`] performs single operations: put, get, list, delete, and moves to and from the trash. It retries
+//!   transient errors as [`Patience`] allows and classifies all errors as a [`Failure`]. The `sizegate claim` commands
+//!   use it directly.
+//! * [`Service`] runs the proxy's store traffic on a thread of its own. Through its [`Handle`], connections upload
+//!   values, read them back through a shared cache with bounded memory ([`Values`]), and find out which topics hold
+//!   tickets.
+//!
+//! The ticket format, signatures and object keys are defined in `sizegate-ticket`, which does no I/O.
 
 #![cfg_attr(
     test,
@@ -15,23 +27,25 @@
     )
 )]
 
+mod code;
 mod connect;
 mod digests;
 mod failure;
 mod markers;
 mod original;
-mod patience;
+mod retry;
 mod service;
 mod store;
 mod ticket_topics;
 mod transport;
 mod trash;
-mod trial;
 mod values;
+mod versions;
 
+pub use code::StoreCode;
 pub use connect::has_option;
 pub use failure::Failure;
-pub use patience::Patience;
+pub use retry::Patience;
 pub use service::{Handle, NewObject, Offloaded, Service, Upload, Uploaded};
 pub use store::{Listed, Put, Store};
 pub use ticket_topics::TopicListing;

@@ -1,7 +1,7 @@
-//! Reads from an object the value that a ticket promises.
+//! Reads the original value of a ticket and verifies it.
 //!
-//! The digest and the size are the ticket's, and signed; whatever the store says of an object is checked against them. A
-//! value comes out whole and right, or not at all.
+//! The object is checked against the ticket's signed digest and size, whatever the store reports about it. A value is
+//! returned complete and correct, or not at all.
 
 use std::ops::ControlFlow;
 
@@ -15,17 +15,17 @@ use sizegate_ticket::ticket::{Digest, ObjectForm, Ticket};
 use crate::failure::Failure;
 use crate::store::Store;
 
-/// Room made for a value before any of it is there.
-const MOST_AT_ONCE: usize = 16 * 1024 * 1024;
+/// The maximum that is allocated for a value before it is decompressed.
+const MAX_PREALLOCATED_BYTES: usize = 16 * 1024 * 1024;
 
 impl Store {
-    /// The value of a ticket that was found sound.
+    /// Reads the value of a verified ticket.
     ///
     /// # Errors
-    /// [`Class::Corrupt`] is certain: it was read once and is not what was promised.
-    pub async fn value(&self, ticket: &Ticket, place: &ObjectKey) -> Result<Bytes, Failure> {
+    /// [`Class::Corrupt`] is final: the object was read and does not match the ticket.
+    pub async fn value(&self, ticket: &Ticket, key: &ObjectKey) -> Result<Bytes, Failure> {
         let object_bytes = ticket.object_bytes.unwrap_or(ticket.size);
-        // No object is larger than its value: such a ticket would only have us read more than its size.
+        // An object is never larger than its value. Such a ticket would make us read more than its stated size.
         if object_bytes > ticket.size {
             return Err(corrupt(
                 "SizeMismatch",
@@ -34,7 +34,7 @@ impl Store {
         }
         let (form, size, digest) = (ticket.form, ticket.size, ticket.sha256);
         let restored = move |object| restore(object, form, size, &digest);
-        self.object_made(place, object_bytes, restored).await?
+        self.object_and_map(key, object_bytes, restored).await?
     }
 }
 
@@ -42,11 +42,11 @@ fn corrupt(code: &str, text: &str) -> Failure {
     Failure::new(Class::Corrupt, code, text)
 }
 
-/// The value of an object, checked.
+/// Decodes an object and verifies the value's size and digest.
 fn restore(object: Bytes, form: ObjectForm, size: u64, digest: &Digest) -> Result<Bytes, Failure> {
     let value = match form {
         ObjectForm::Plain => object,
-        ObjectForm::Zstd => decompressed(&object, size)?,
+        ObjectForm::Zstd => decompress(&object, size)?,
     };
     if value.len() as u64 != size {
         return Err(corrupt("SizeMismatch", "not as long as the ticket says"));
@@ -60,19 +60,21 @@ fn restore(object: Bytes, form: ObjectForm, size: u64, digest: &Digest) -> Resul
     Ok(value)
 }
 
-fn decompressed(object: &[u8], size: u64) -> Result<Bytes, Failure> {
-    struct Whole(Vec<u8>);
+fn decompress(object: &[u8], size: u64) -> Result<Bytes, Failure> {
+    struct Collector(Vec<u8>);
 
-    impl Output for Whole {
+    impl Output for Collector {
         fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
             self.0.extend_from_slice(bytes);
             ControlFlow::Continue(())
         }
     }
 
-    // A ticket's size is signed, and still nothing is allocated by a number alone.
-    let room = usize::try_from(size).unwrap_or(0).min(MOST_AT_ONCE);
-    let mut value = Whole(Vec::with_capacity(room));
+    // The size is signed, but a declared size alone must not cause a large allocation.
+    let capacity = usize::try_from(size)
+        .unwrap_or(0)
+        .min(MAX_PREALLOCATED_BYTES);
+    let mut value = Collector(Vec::with_capacity(capacity));
     let decoded = Decoders::new()
         .decoder(Codec::Zstd, size)
         .decode(object, &mut value);

@@ -1,7 +1,10 @@
-//! Asks the object store what the claim check needs, and asks again where that may help.
+//! Provides the store operations that the claim check needs, with retries for transient failures.
 //!
-//! Invariants: an object that is said to be there *is* there, whole, and young enough to outlive its ticket; a value
-//! that comes back is the one that the ticket promises; a request that makes no progress ends.
+//! Invariants:
+//!
+//! * An object that is reported as stored exists, is complete, and is recent enough to outlive its ticket.
+//! * A value that is returned matches its ticket.
+//! * A request that makes no progress times out.
 
 mod download;
 mod listing;
@@ -19,15 +22,15 @@ use sizegate_ticket::Class;
 use sizegate_ticket::object_key::ObjectKey;
 
 use crate::failure::{ErrorDetails, Failure};
-use crate::patience::Patience;
+use crate::retry::Patience;
 
-/// An object store, and the folder in it that is ours.
+/// An object store and sizegate's folder within it.
 #[derive(Clone)]
 pub struct Store {
     backend: Arc<ArcSwap<Backend>>,
     folder: Path,
     is_local: bool,
-    pub(crate) patience: Patience,
+    pub(crate) retry_policy: Patience,
 }
 
 /// The part of a store that a reload replaces.
@@ -46,19 +49,19 @@ impl fmt::Debug for Store {
     }
 }
 
-/// How an object came to be there.
+/// The outcome of [`Store::put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Put {
-    /// It was written.
+    /// The object was written.
     Created,
-    /// It was there, young enough.
+    /// The object already existed and was recent enough.
     There,
-    /// It was there, too old or of another size, and was written again.
+    /// The object existed but was too old or had another size, so it was written again.
     Renewed,
 }
 
 impl Put {
-    /// The metric label.
+    /// Returns the metric label.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -68,14 +71,14 @@ impl Put {
     }
 }
 
-/// An object as the store lists it.
+/// The metadata of a stored object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its key below our folder.
+    /// The object's key, relative to the store's folder.
     pub key: String,
-    /// Its bytes.
+    /// The object's size.
     pub bytes: u64,
-    /// When it was last written.
+    /// The time of the last write.
     pub written: SystemTime,
 }
 
@@ -89,7 +92,7 @@ impl Store {
             backend: Arc::new(ArcSwap::from_pointee(backend)),
             folder,
             is_local: false,
-            patience: Patience::default(),
+            retry_policy: Patience::default(),
         }
     }
 
@@ -114,9 +117,9 @@ impl Store {
         self.backend.store(reopened.backend.load_full());
     }
 
-    /// With another patience.
+    /// Returns the store with a different retry policy.
     pub fn with_patience(mut self, patience: Patience) -> Self {
-        self.patience = patience;
+        self.retry_policy = patience;
         self
     }
 
@@ -127,12 +130,12 @@ impl Store {
     /// Returns the size and age of an object, or `None` if the store says that it does not exist.
     ///
     /// # Errors
-    /// It could not be found out.
-    pub async fn head(&self, place: &ObjectKey) -> Result<Option<Listed>, Failure> {
-        let (client, path) = (self.client(), self.path(place.key()));
-        let looked = self
-            .patience
-            .attempt(0, || async {
+    /// The store could not be queried.
+    pub async fn head(&self, key: &ObjectKey) -> Result<Option<Listed>, Failure> {
+        let (client, path) = (self.client(), self.path(key.key()));
+        let result = self
+            .retry_policy
+            .run(0, || async {
                 let found = match client.head(&path).await {
                     // Only the response to a GET has a body that says what was not found.
                     Err(error) if ErrorDetails::of(&error).is_bare_not_found() => {
@@ -143,18 +146,18 @@ impl Store {
                 found.map_err(|error| Failure::of(&error))
             })
             .await;
-        Ok(unless_missing(looked)?.map(|there| self.listed(&there)))
+        Ok(unless_missing(result)?.map(|object| self.listed(&object)))
     }
 
-    /// Removes an object; that there was none is no failure.
+    /// Deletes an object. Deleting a missing object succeeds.
     ///
     /// # Errors
-    /// It may still be there.
-    pub async fn delete(&self, place: &ObjectKey) -> Result<(), Failure> {
-        let path = self.path(place.key());
+    /// The object may still exist.
+    pub async fn delete(&self, key: &ObjectKey) -> Result<(), Failure> {
+        let path = self.path(key.key());
         let deleted = self
-            .patience
-            .attempt(0, || async {
+            .retry_policy
+            .run(0, || async {
                 let deleted = self.client().delete(&path).await;
                 deleted.map_err(|error| Failure::of(&error))
             })
@@ -163,9 +166,9 @@ impl Store {
     }
 
     fn listed(&self, object: &ObjectMeta) -> Listed {
-        let below = object.location.prefix_match(&self.folder);
+        let relative = object.location.prefix_match(&self.folder);
         Listed {
-            key: below.map_or_else(
+            key: relative.map_or_else(
                 || object.location.to_string(),
                 |parts| Path::from_iter(parts).to_string(),
             ),

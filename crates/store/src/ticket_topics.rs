@@ -46,7 +46,7 @@ const REMOTE: Timing = Timing {
 const DENIED_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How long listings are not trusted after a ticket without a trace in the store. A held read is retried more often.
-const SUSPICION: Duration = Duration::from_secs(60);
+const DISTRUST_PERIOD: Duration = Duration::from_secs(60);
 
 /// The result of a successful listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,14 +157,14 @@ impl TicketTopics {
             }
         }
         for folder in folders.iter().filter(|name| !Namespace::is_reserved(name)) {
-            self.saw(state.topics.entry(format!("{root}{folder}/")).or_default());
+            self.record_visible(state.topics.entry(format!("{root}{folder}/")).or_default());
         }
         if folders.is_empty() && !may_be_empty {
             return Ok(TopicListing::Empty);
         }
         if state
             .suspected_at
-            .is_some_and(|at| at.elapsed() < SUSPICION)
+            .is_some_and(|at| at.elapsed() < DISTRUST_PERIOD)
         {
             return Ok(TopicListing::Suspect);
         }
@@ -177,7 +177,7 @@ impl TicketTopics {
     }
 
     /// Records that a topic's prefix is in the store, and returns since when that is known.
-    fn saw(&self, topic: &Topic) -> Instant {
+    fn record_visible(&self, topic: &Topic) -> Instant {
         self.record(topic);
         *locked(&topic.visible_since).get_or_insert_with(Instant::now)
     }
@@ -223,13 +223,13 @@ impl TicketTopics {
     }
 
     async fn mark(&self, prefix: &str, is_for_upload: bool) -> Result<(), Failure> {
-        let (topic, asked_at) = (self.topic(prefix), Instant::now());
+        let (topic, requested_at) = (self.topic(prefix), Instant::now());
         let mut marked = topic.marked.lock().await;
         if let Some((at, result)) = &*marked {
             let is_reusable = match result {
                 Ok(()) => at.elapsed() < TOPIC_RENEWAL && locked(&topic.visible_since).is_some(),
                 // Callers that were waiting for the failed attempt share its result.
-                Err(failure) if failure.class == Class::Transient => *at > asked_at,
+                Err(failure) if failure.class == Class::Transient => *at > requested_at,
                 Err(_) => at.elapsed() < DENIED_BACKOFF,
             };
             if is_reusable {
@@ -266,7 +266,7 @@ impl TicketTopics {
             *locked(&topic.visible_since) = None;
         }
         topic.had_marker.store(true, Ordering::Relaxed);
-        self.saw(topic);
+        self.record_visible(topic);
         Ok(())
     }
 
@@ -289,7 +289,7 @@ impl TicketTopics {
     /// Waits until every replica knows the topic or is inspecting all topics. Call it after the topic's object has been
     /// written.
     pub(crate) async fn wait_until_known(&self, prefix: &str) {
-        let since = self.saw(&self.topic(prefix));
+        let since = self.record_visible(&self.topic(prefix));
         let remaining = self.timing.lease.saturating_sub(since.elapsed());
         if !remaining.is_zero() {
             tokio::time::sleep(remaining).await;
@@ -319,10 +319,10 @@ impl TicketTopics {
     /// The store shows no trace of the topic from the time of the ticket, or it could not be read.
     pub(crate) async fn confirm_store(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         ticket_at_ms: Option<u64>,
     ) -> Result<(), Failure> {
-        let prefix = prefix_of(place.key());
+        let prefix = prefix_of(key.key());
         let history = self.history(prefix, &self.topic(prefix)).await?;
         if history.is_some_and(|marker| marker.since <= ticket_at_ms.unwrap_or(0)) {
             return Ok(());

@@ -1,9 +1,15 @@
-//! Moves objects into the trash and out of it: those that nothing names any more lie there for a while before they are
-//! gone.
+//! Moves objects to and from the trash, where unreferenced objects stay for a while before they are deleted.
 //!
-//! Invariants: an object leaves its place only when a copy of it has been seen in the trash, and stays if somebody has
-//! written it since it was listed; what lies in the trash is still found by whoever looks for it in its place, so that a
-//! ticket which was on its way meanwhile loses nothing; the copy is as young as its move, whatever the store makes of it.
+//! `claim gc` runs while producers write. An object may get a new ticket between the last check and its removal, and no
+//! store can close that gap: a conditional delete compares content, which is unchanged. Reads therefore fall back to
+//! the trash, and `gc` restores such objects.
+//!
+//! Invariants:
+//!
+//! * An object is deleted from its key only after its copy has been seen in the trash, and not if it has been written
+//!   again since it was listed.
+//! * A read of an object's key also finds the object in the trash, so a ticket that was in flight loses nothing.
+//! * The copy's modification time is the time of the move, on every kind of store.
 
 use std::time::Duration;
 
@@ -15,53 +21,50 @@ use sizegate_ticket::object_key::ObjectKey;
 use crate::failure::Failure;
 use crate::store::{Listed, Store};
 
-/// What became of an object that was to be moved.
+/// The outcome of moving an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moved {
-    /// It was.
+    /// The object was moved.
     Moved,
-    /// Somebody has written it again: it stays.
+    /// The object has been written again, so it stays.
     Written,
-    /// It is not there any more.
+    /// The object does not exist.
     Gone,
 }
 
-/// Stores tell an object's time to the second when it is looked at, and more exactly when it is listed. Whatever is moved
-/// is older than a second, so that a later writing is told from this one.
-const EXACT_TO: Duration = Duration::from_secs(1);
+/// HEAD reports modification times to the second, and listings more precisely. Every object that is moved is older than
+/// a second, so a later write can be distinguished from the listed one.
+const TIMESTAMP_PRECISION: Duration = Duration::from_secs(1);
 
-fn is_same_writing(there: &Listed, listed: &Listed) -> bool {
-    let apart = there
+fn is_same_write(current: &Listed, listed: &Listed) -> bool {
+    let difference = current
         .written
         .duration_since(listed.written)
         .unwrap_or_else(|before| before.duration());
-    there.bytes == listed.bytes && apart < EXACT_TO
+    current.bytes == listed.bytes && difference < TIMESTAMP_PRECISION
 }
 
 impl Store {
-    /// The object in its place, or else in the trash.
+    /// Reads an object from its key or, if it is missing there, from the trash.
     ///
     /// # Errors
-    /// As [`Store::get`]. [`Class::Missing`]: it is in neither.
-    pub async fn object(&self, place: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
-        self.object_made(place, bytes, |object| object).await
+    /// As for [`Store::get`]. [`Class::Missing`] means that it is in neither location.
+    pub async fn object(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
+        self.object_and_map(key, bytes, |object| object).await
     }
 
-    /// The same, and what `make` makes of it ([`Store::get_made`]).
-    ///
-    /// # Errors
-    /// As [`Store::object`].
-    pub(crate) async fn object_made<T: Send + 'static>(
+    /// Like [`Store::object`], and runs `make` on the object in a blocking thread.
+    pub(crate) async fn object_and_map<T: Send + 'static>(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         bytes: u64,
-        make: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
+        map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
     ) -> Result<T, Failure> {
-        let missing = match self.get_made(place, bytes, make.clone()).await {
+        let missing = match self.get_and_map(key, bytes, map_object.clone()).await {
             Err(failure) if failure.class == Class::Missing => failure,
             found => return found,
         };
-        match self.get_made(&place.in_trash(), bytes, make).await {
+        match self.get_and_map(&key.in_trash(), bytes, map_object).await {
             Ok(object) => Ok(object),
             Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
                 Err(missing)
@@ -71,81 +74,78 @@ impl Store {
         }
     }
 
-    /// Bytes and age of the object in its place, or else in the trash; `None`: it is in neither.
+    /// Returns the size and age of an object at its key or in the trash, or `None` if it is in neither.
     ///
     /// # Errors
-    /// It could not be found out.
-    pub async fn look(&self, place: &ObjectKey) -> Result<Option<Listed>, Failure> {
-        match self.head(place).await? {
-            Some(there) => Ok(Some(there)),
-            None => self.head(&place.in_trash()).await,
+    /// The store could not be queried.
+    pub async fn look(&self, key: &ObjectKey) -> Result<Option<Listed>, Failure> {
+        match self.head(key).await? {
+            Some(current) => Ok(Some(current)),
+            None => self.head(&key.in_trash()).await,
         }
     }
 
-    /// Moves an object into the trash, if it is still the one that was listed.
+    /// Moves an object to the trash, unless it has been written since it was listed.
     ///
     /// # Errors
-    /// It may be in its place, in the trash, or in both.
-    pub async fn put_into_trash(
-        &self,
-        place: &ObjectKey,
-        listed: &Listed,
-    ) -> Result<Moved, Failure> {
-        let is_same = |there: &Listed| is_same_writing(there, listed);
-        match self.head(place).await? {
+    /// The object may be at its key, in the trash, or in both.
+    pub async fn put_into_trash(&self, key: &ObjectKey, listed: &Listed) -> Result<Moved, Failure> {
+        let is_same = |current: &Listed| is_same_write(current, listed);
+        match self.head(key).await? {
             None => return Ok(Moved::Gone),
-            Some(there) if !is_same(&there) => return Ok(Moved::Written),
+            Some(current) if !is_same(&current) => return Ok(Moved::Written),
             Some(_) => {}
         }
-        if !self.copy(place, &place.in_trash()).await? {
+        if !self.copy(key, &key.in_trash()).await? {
             return Ok(Moved::Gone);
         }
-        // Copying takes a while, and what was written meanwhile has been named meanwhile.
-        match self.head(place).await? {
+        // Copying takes time, and an object that was written meanwhile has a new ticket.
+        match self.head(key).await? {
             None => Ok(Moved::Gone),
-            Some(there) if !is_same(&there) => Ok(Moved::Written),
-            Some(_) => self.delete(place).await.map(|()| Moved::Moved),
+            Some(current) if !is_same(&current) => Ok(Moved::Written),
+            Some(_) => self.delete(key).await.map(|()| Moved::Moved),
         }
     }
 
-    /// Moves an object out of the trash, into its place.
+    /// Moves an object from the trash back to its key.
     ///
     /// # Errors
-    /// It may be in its place, in the trash, or in both.
-    pub async fn restore(&self, place: &ObjectKey) -> Result<Moved, Failure> {
-        let trash = place.in_trash();
-        let moved = match self.head(place).await? {
+    /// The object may be at its key, in the trash, or in both.
+    pub async fn restore(&self, key: &ObjectKey) -> Result<Moved, Failure> {
+        let trash = key.in_trash();
+        let moved = match self.head(key).await? {
             Some(_) => Moved::Written,
-            None if self.copy(&trash, place).await? => Moved::Moved,
+            None if self.copy(&trash, key).await? => Moved::Moved,
             None => return Ok(Moved::Gone),
         };
         self.delete(&trash).await?;
         Ok(moved)
     }
 
-    /// Removes an object from the trash, if it is still the one that was listed there.
+    /// Deletes an object from the trash, unless it has been written since it was listed there.
     ///
     /// # Errors
-    /// It may still be there.
+    /// The object may still exist.
     pub async fn remove_from_trash(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         listed: &Listed,
     ) -> Result<Moved, Failure> {
-        let trash = place.in_trash();
+        let trash = key.in_trash();
         match self.head(&trash).await? {
             None => Ok(Moved::Gone),
-            Some(there) if !is_same_writing(&there, listed) => Ok(Moved::Written),
+            Some(current) if !is_same_write(&current, listed) => Ok(Moved::Written),
             Some(_) => self.delete(&trash).await.map(|()| Moved::Moved),
         }
     }
 
-    /// Copies an object; the copy is as young as any that is written now. `false`: there is nothing to copy.
+    /// Copies an object, and gives the copy the current time as its modification time. Returns `false` if the source
+    /// does not exist.
     pub async fn copy(&self, from: &ObjectKey, to: &ObjectKey) -> Result<bool, Failure> {
         let (source, target) = (self.path(from.key()), self.path(to.key()));
         let copied = self
-            .patience
-            .attempt(0, || async {
+            .retry_policy
+            .run(0, || async {
                 let copied = self.client().copy(&source, &target).await;
                 copied.map_err(|error| Failure::of(&error))
             })
@@ -157,14 +157,14 @@ impl Store {
         let (Some(original), Some(copy)) = (self.head(from).await?, self.head(to).await?) else {
             return Ok(false);
         };
-        let is_whole = copy.bytes == original.bytes;
-        // A folder's copy is the same file under another name, and as old.
-        if is_whole && !is_same_writing(&copy, &original) {
+        let is_complete = copy.bytes == original.bytes;
+        // In a local directory, the copy is a hard link that keeps the old modification time, so it must be rewritten.
+        if is_complete && !is_same_write(&copy, &original) {
             return Ok(true);
         }
         let object = self.get(from, original.bytes).await?;
-        self.patience
-            .attempt(object.len(), || async {
+        self.retry_policy
+            .run(object.len(), || async {
                 let written = self
                     .write(&target, &object, object_store::PutMode::Overwrite)
                     .await;

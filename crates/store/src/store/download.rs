@@ -22,22 +22,22 @@ impl Store {
     ///
     /// # Errors
     /// [`Class::Corrupt`] is certain at the first attempt; [`Class::Missing`] is the result of one request.
-    pub async fn get(&self, place: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
-        self.get_made(place, bytes, |object| object).await
+    pub async fn get(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
+        self.get_and_map(key, bytes, |object| object).await
     }
 
     /// Like [`Store::get`], and runs `make` on the object in a blocking thread.
-    pub(crate) async fn get_made<T: Send + 'static>(
+    pub(crate) async fn get_and_map<T: Send + 'static>(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         bytes: u64,
-        make: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
+        map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
     ) -> Result<T, Failure> {
-        let path = self.path(place.key());
+        let path = self.path(key.key());
         let expected = usize::try_from(bytes)
             .map_err(|_| Failure::new(Class::Corrupt, "SizeMismatch", "larger than memory"))?;
-        self.patience
-            .attempt(0, || self.get_once(&path, expected, make.clone()))
+        self.retry_policy
+            .run(0, || self.get_once(&path, expected, map_object.clone()))
             .await
     }
 
@@ -45,7 +45,7 @@ impl Store {
         &self,
         path: &Path,
         expected: usize,
-        make: impl FnOnce(Bytes) -> T + Send + 'static,
+        map_object: impl FnOnce(Bytes) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let object = self.start_get(path).await?;
         if object.meta.size != expected as u64 {
@@ -54,10 +54,11 @@ impl Store {
         let attempt = Attempt::current();
         if let GetResultPayload::File(file, _) = object.payload {
             // As a stream, a file would be read in pieces of 8 KiB, each on another thread.
-            return run_blocking(move || read_file(&file, expected, &attempt).map(make)).await?;
+            return run_blocking(move || read_file(&file, expected, &attempt).map(map_object))
+                .await?;
         }
-        let whole = read_body(object, expected, &attempt).await?;
-        run_blocking(move || make(whole)).await
+        let content = read_body(object, expected, &attempt).await?;
+        run_blocking(move || map_object(content)).await
     }
 
     async fn start_get(&self, path: &Path) -> Result<GetResult, Failure> {
@@ -92,11 +93,11 @@ impl Store {
     /// Reads an object of up to `max_bytes`, or returns `None` if the store says that it does not exist.
     pub(crate) async fn get_small(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         max_bytes: u64,
     ) -> Result<Option<Bytes>, Failure> {
-        let path = self.path(place.key());
-        let read = self.patience.attempt(0, || async {
+        let path = self.path(key.key());
+        let read = self.retry_policy.run(0, || async {
             let object = self.start_get(&path).await?;
             let size = usize::try_from(object.meta.size.min(max_bytes)).unwrap_or(0);
             read_body(object, size, &Attempt::current()).await
@@ -115,16 +116,16 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 fn read_file(file: &File, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
-    let mut whole = Vec::with_capacity(expected);
+    let mut content = Vec::with_capacity(expected);
     let mut file = file.take(expected as u64);
-    while whole.len() < expected {
-        let read = (&mut file).take(FILE_CHUNK_BYTES).read_to_end(&mut whole);
+    while content.len() < expected {
+        let read = (&mut file).take(FILE_CHUNK_BYTES).read_to_end(&mut content);
         if read.map_err(|error| Failure::new(Class::Transient, "FileNotRead", error))? == 0 {
             break;
         }
         attempt.record_progress();
     }
-    complete(whole, expected, attempt)
+    complete(content, expected, attempt)
 }
 
 async fn read_body(
@@ -133,8 +134,8 @@ async fn read_body(
     attempt: &Attempt,
 ) -> Result<Bytes, Failure> {
     let mut chunks = object.into_stream();
-    let mut whole = Vec::with_capacity(expected);
-    while whole.len() < expected
+    let mut content = Vec::with_capacity(expected);
+    while content.len() < expected
         && let Some(chunk) = chunks.next().await
     {
         let chunk = chunk.map_err(|error| Failure {
@@ -142,17 +143,17 @@ async fn read_body(
             ..Failure::of(&error)
         })?;
         attempt.record_progress();
-        let wanted = expected.saturating_sub(whole.len());
-        whole.extend_from_slice(chunk.get(..wanted).unwrap_or(&chunk));
+        let wanted = expected.saturating_sub(content.len());
+        content.extend_from_slice(chunk.get(..wanted).unwrap_or(&chunk));
     }
-    complete(whole, expected, attempt)
+    complete(content, expected, attempt)
 }
 
-fn complete(whole: Vec<u8>, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
-    if whole.len() != expected {
-        let text = format!("{} of {expected} bytes", whole.len());
+fn complete(content: Vec<u8>, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
+    if content.len() != expected {
+        let text = format!("{} of {expected} bytes", content.len());
         return Err(Failure::new(Class::Transient, "ShortBody", text));
     }
     attempt.finish_transfer();
-    Ok(whole.into())
+    Ok(content.into())
 }

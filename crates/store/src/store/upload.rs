@@ -44,12 +44,12 @@ impl Store {
     /// The object may or may not exist.
     pub async fn put(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         object: &Bytes,
         renew_after: Duration,
     ) -> Result<Put, Failure> {
         let put = PendingPut {
-            path: self.path(place.key()),
+            path: self.path(key.key()),
             object,
             renew_after,
             checks_first: AtomicBool::new(object.len() > MAX_BLIND_PUT_BYTES),
@@ -58,8 +58,8 @@ impl Store {
             true => object.len(),
             false => object.len().min(SOCKET_BUFFER_BYTES),
         };
-        self.patience
-            .attempt(unobserved_bytes, || self.put_once(&put))
+        self.retry_policy
+            .run(unobserved_bytes, || self.put_once(&put))
             .await
     }
 
@@ -79,7 +79,7 @@ impl Store {
         };
         let (failure, details) = (Failure::of(&error), ErrorDetails::of(&error));
         let is_unsupported = details.is_not_implemented(&error);
-        if !is_unsupported && !failure.is_already_there(&error) {
+        if !is_unsupported && !failure.is_already_stored(&error) {
             // MinIO answers a conditional write of an existing object by closing the connection mid-request.
             put.checks_first
                 .fetch_or(details.is_connection_lost(), Relaxed);

@@ -1,4 +1,4 @@
-//! Bounds a request to the store: how long it may take, how often it is tried, and how long to wait in between.
+//! Retries store operations with backoff, and times out attempts that stall.
 
 use std::future::Future;
 use std::time::Duration;
@@ -8,15 +8,15 @@ use sizegate_ticket::Class;
 use crate::failure::Failure;
 use crate::transport::Attempt;
 
-/// Bounds of one operation.
+/// The retry policy and timeouts of a store operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// Times that it is tried in all, one at least.
+    /// The maximum number of attempts. At least one is always made.
     pub attempts: u32,
-    /// The most that is waited after the first attempt; twice as much after each further one. What is waited is drawn
-    /// from all of it (full jitter): a store that comes back is not met by everybody at once.
+    /// The maximum delay after the first attempt, which doubles after each further one. The actual delay is drawn
+    /// uniformly from zero to that maximum (full jitter), so that a recovering store is not hit by all clients at once.
     pub first_pause: Duration,
-    /// The most that is ever waited.
+    /// The upper bound for any delay.
     pub longest_pause: Duration,
     /// An attempt times out when it makes no progress for this long.
     pub attempt: Duration,
@@ -49,10 +49,10 @@ impl Patience {
 
     /// Runs an operation and retries transient failures with backoff. `bytes` is the amount of data whose progress
     /// cannot be observed.
-    pub(crate) async fn attempt<T, F>(
+    pub(crate) async fn run<T, F>(
         &self,
         bytes: usize,
-        mut once: impl FnMut() -> F,
+        mut operation: impl FnMut() -> F,
     ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -61,7 +61,7 @@ impl Patience {
         let mut left = self.attempts.max(1);
         loop {
             left = left.saturating_sub(1);
-            let failure = match Attempt::run(self.stall_timeout(bytes), once()).await {
+            let failure = match Attempt::run(self.stall_timeout(bytes), operation()).await {
                 Some(Ok(done)) => return Ok(done),
                 Some(Err(failure)) => failure,
                 None => Failure::timeout(),

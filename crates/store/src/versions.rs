@@ -1,4 +1,4 @@
-//! Tries the store operations that only `gc` depends on, for `claim doctor`.
+//! Queries object versions, so that `claim doctor` can tell whether a deleted object is really removed.
 
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _};
 use sizegate_ticket::Class;
@@ -9,9 +9,9 @@ use crate::store::Store;
 
 impl Store {
     /// Returns the id of an object's current version, if the store has such ids.
-    pub async fn version(&self, place: &ObjectKey) -> Result<Option<String>, Failure> {
-        let path = self.path(place.key());
-        let head = self.patience.attempt(0, || async {
+    pub async fn version(&self, key: &ObjectKey) -> Result<Option<String>, Failure> {
+        let path = self.path(key.key());
+        let head = self.retry_policy.run(0, || async {
             let head = self.client().head(&path).await;
             head.map_err(|error| Failure::of(&error))
         });
@@ -20,9 +20,9 @@ impl Store {
     }
 
     /// Returns whether this version of an object can still be read.
-    pub async fn has_version(&self, place: &ObjectKey, version: &str) -> Result<bool, Failure> {
-        let path = self.path(place.key());
-        let read = self.patience.attempt(0, || async {
+    pub async fn has_version(&self, key: &ObjectKey, version: &str) -> Result<bool, Failure> {
+        let path = self.path(key.key());
+        let read = self.retry_policy.run(0, || async {
             let options = GetOptions {
                 version: Some(version.to_owned()),
                 ..GetOptions::default()

@@ -1,0 +1,145 @@
+//! Publishes the progress of one value's read to the responses that wait for it.
+
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use sizegate_ticket::ticket::Ticket;
+use tokio::sync::watch;
+
+use crate::failure::Failure;
+
+/// A read is abandoned when no consumer has requested its value for this long.
+const ABANDON_AFTER: Duration = Duration::from_secs(60);
+
+/// The state of a read.
+#[derive(Debug, Clone)]
+pub enum Progress {
+    /// The first attempt is running.
+    Begun,
+    /// The last attempt failed, and the read will be retried.
+    Again(Failure),
+    /// The value has been read.
+    Here(Bytes),
+    /// The value is permanently missing or corrupt.
+    Lost(Failure),
+}
+
+/// A subscription to the read of one value.
+#[derive(Debug, Clone)]
+pub struct Waiting {
+    pub(super) progress: watch::Receiver<Progress>,
+    is_collected: Arc<AtomicBool>,
+    pins: Weak<()>,
+}
+
+/// Keeps a value cached for a consumer's next request, unless other reads cannot proceed without its memory.
+#[derive(Debug)]
+pub struct ValuePin {
+    _counted: Arc<()>,
+}
+
+impl Waiting {
+    /// Pins the value, unless it has already been evicted.
+    pub fn pin(&self) -> Option<ValuePin> {
+        self.pins.upgrade().map(|_counted| ValuePin { _counted })
+    }
+
+    /// Returns the current state of the read.
+    pub fn progress(&self) -> Progress {
+        self.progress.borrow().clone()
+    }
+
+    /// Returns the last failure if the read is being retried.
+    pub fn failing(&self) -> Option<Failure> {
+        match &*self.progress.borrow() {
+            Progress::Again(failure) => Some(failure.clone()),
+            _ => None,
+        }
+    }
+
+    /// Waits for the value, without a timeout.
+    ///
+    /// # Errors
+    /// The value is lost, or the read was abandoned.
+    pub async fn outcome(&mut self) -> Result<Bytes, Failure> {
+        let is_over =
+            |progress: &Progress| matches!(progress, Progress::Here(_) | Progress::Lost(_));
+        match self.progress.wait_for(is_over).await.as_deref() {
+            Ok(Progress::Here(value)) => {
+                self.is_collected.store(true, Ordering::Relaxed);
+                Ok(value.clone())
+            }
+            Ok(Progress::Lost(failure)) => Err(failure.clone()),
+            _ => Err(Failure::stopped("nobody asks any more")),
+        }
+    }
+}
+
+/// The state of one value's read, shared by its task, the cache and its subscribers.
+#[derive(Debug)]
+pub(super) struct ReadState {
+    pub(super) progress: watch::Sender<Progress>,
+    requested_at: Mutex<Instant>,
+    /// A response has taken the value.
+    pub(super) is_collected: Arc<AtomicBool>,
+    /// The timestamp of the newest ticket that waits for the value. A value can be uploaded again after it was lost, so
+    /// only this ticket's grace period counts.
+    newest_ticket_ms: AtomicU64,
+    /// The strong count is one more than the number of pins.
+    pub(super) pins: Arc<()>,
+}
+
+impl ReadState {
+    pub(super) fn new(ticket: &Ticket) -> Self {
+        Self {
+            progress: watch::Sender::new(Progress::Begun),
+            requested_at: Mutex::new(Instant::now()),
+            is_collected: Arc::default(),
+            pins: Arc::default(),
+            newest_ticket_ms: AtomicU64::new(ticket.at_ms.unwrap_or(0)),
+        }
+    }
+
+    /// Adds a ticket to those that wait. Returns `false` if the value was declared lost for older tickets only.
+    pub(super) fn admits(&self, ticket: &Ticket) -> bool {
+        let at_ms = ticket.at_ms.unwrap_or(0);
+        let is_newer = at_ms > self.newest_ticket_ms.fetch_max(at_ms, Ordering::Relaxed);
+        !(is_newer && matches!(&*self.progress.borrow(), Progress::Lost(_)))
+    }
+
+    /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if that is absent or in
+    /// the future, from `missed_at`.
+    pub(super) fn is_past_grace(&self, grace: Duration, missed_at: Instant) -> bool {
+        let age = NonZeroU64::new(self.newest_ticket_ms.load(Ordering::Relaxed))
+            .and_then(|at_ms| UNIX_EPOCH.checked_add(Duration::from_millis(at_ms.get())))
+            .and_then(|at| SystemTime::now().duration_since(at).ok());
+        age.unwrap_or_default().max(missed_at.elapsed()) >= grace
+    }
+
+    fn touch(&self) {
+        *self
+            .requested_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        let requested_at = *self
+            .requested_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        requested_at.elapsed() >= ABANDON_AFTER
+    }
+
+    pub(super) fn subscribe(&self) -> Waiting {
+        self.touch();
+        Waiting {
+            progress: self.progress.subscribe(),
+            is_collected: Arc::clone(&self.is_collected),
+            pins: Arc::downgrade(&self.pins),
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! Runs the read of one value: reserves its memory, retries with backoff, and decides when the value is lost.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sizegate_telemetry::ClaimMetrics;
+use sizegate_ticket::Class;
+use sizegate_ticket::keys::Refuted;
+use sizegate_ticket::object_key::ObjectKey;
+use sizegate_ticket::open::held;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::cache::{Cache, Pinned};
+use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
+use super::progress::{Progress, ReadState};
+use super::wanted::{ValueKey, WantedValue};
+use crate::failure::Failure;
+use crate::retry::random_share;
+use crate::store::Store;
+use crate::ticket_topics::TicketTopics;
+
+/// The maximum number of concurrent reads. More would only queue at the store.
+const MAX_REQUESTS: usize = 128;
+/// The size of one permit of the memory pool.
+const UNIT_BYTES: usize = 1024;
+/// Values that no response is using may occupy the pool's size divided by this.
+const CACHE_DIVISOR: usize = 2;
+/// How often the cache is emptied while a reader waits for memory.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a read waits for memory before it evicts pinned values.
+const WAIT_FOR_PINS: Duration = Duration::from_secs(2);
+
+/// The state that all reads share.
+pub(super) struct Reader {
+    store: Store,
+    topics: Arc<TicketTopics>,
+    pub(super) metrics: Arc<ClaimMetrics>,
+    requests: Semaphore,
+    memory: Arc<Semaphore>,
+    capacity_units: u32,
+    cache: Mutex<Cache>,
+    circuit_breaker: CircuitBreaker,
+}
+
+impl Reader {
+    pub(super) fn new(
+        store: Store,
+        topics: Arc<TicketTopics>,
+        metrics: Arc<ClaimMetrics>,
+        bytes: usize,
+    ) -> Self {
+        let units = bytes.checked_div(UNIT_BYTES).unwrap_or(0);
+        let capacity_units = u32::try_from(units).unwrap_or(u32::MAX).clamp(1, 1 << 28);
+        let max_cached_bytes = bytes.checked_div(CACHE_DIVISOR).unwrap_or(0) as u64;
+        Self {
+            store,
+            topics,
+            metrics,
+            requests: Semaphore::new(MAX_REQUESTS),
+            memory: Arc::new(Semaphore::new(capacity_units as usize)),
+            capacity_units,
+            cache: Mutex::new(Cache::new(max_cached_bytes)),
+            circuit_breaker: CircuitBreaker::default(),
+        }
+    }
+
+    pub(super) fn capacity_bytes(&self) -> u64 {
+        u64::from(self.capacity_units).saturating_mul(UNIT_BYTES as u64)
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn units(&self, bytes: u64) -> u32 {
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES as u64)).unwrap_or(u32::MAX);
+        units.clamp(1, self.capacity_units)
+    }
+
+    /// Reserves memory without waiting, and evicts unused values if necessary.
+    pub(super) fn try_reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        let units = self.units(bytes);
+        loop {
+            if let Ok(memory) = Arc::clone(&self.memory).try_acquire_many_owned(units) {
+                return Some(memory);
+            }
+            self.update_cache(|cache| cache.evict_oldest(Pinned::Kept))?;
+        }
+    }
+
+    /// Changes the cache and returns what was evicted, so that the caller drops it outside the lock.
+    pub(super) fn update_cache<T>(&self, change: impl FnOnce(&mut Cache) -> T) -> T {
+        let mut cache = self.lock();
+        let evicted = change(&mut cache);
+        self.metrics.cache_bytes.set(cache.bytes());
+        evicted
+    }
+
+    /// Reserves memory in FIFO order. While it waits, it evicts unused values, and eventually pinned ones.
+    pub(super) async fn reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        if let Some(memory) = self.try_reserve(bytes) {
+            return Some(memory);
+        }
+        let acquire = Arc::clone(&self.memory).acquire_many_owned(self.units(bytes));
+        let mut acquire = std::pin::pin!(acquire);
+        let started = Instant::now();
+        loop {
+            if let Ok(memory) = tokio::time::timeout(EVICTION_INTERVAL, &mut acquire).await {
+                return memory.ok();
+            }
+            // Reads that were running have finished, and their values must not stay cached.
+            while self
+                .update_cache(|cache| cache.evict_oldest(Pinned::Kept))
+                .is_some()
+            {}
+            if started.elapsed() >= WAIT_FOR_PINS {
+                self.update_cache(|cache| cache.evict_oldest(Pinned::Evicted));
+            }
+        }
+    }
+
+    /// Retries the read until the value arrives, is lost, or is no longer wanted.
+    pub(super) async fn run(
+        &self,
+        wanted: &WantedValue,
+        key: ValueKey,
+        read: &Arc<ReadState>,
+        mut memory: Option<OwnedSemaphorePermit>,
+    ) {
+        let mut pause = INITIAL_BACKOFF;
+        let mut missed = None;
+        loop {
+            while let Some(failure) = self.circuit_breaker.check(&wanted.place, Instant::now()) {
+                // Release the memory for other reads while this one waits.
+                memory = None;
+                read.progress.send_replace(Progress::Again(failure));
+                self.circuit_breaker.changed(&wanted.place).await;
+                if read.is_abandoned() {
+                    self.lock().remove_pending(&key, read);
+                    return;
+                }
+            }
+            let reservation = match memory.take() {
+                Some(memory) => Some(memory),
+                None => self.reserve(wanted.memory_bytes()).await,
+            };
+            let Some(reservation) = reservation else {
+                return;
+            };
+            let fetched = self.fetch(wanted).await;
+            self.circuit_breaker
+                .record(&wanted.place, fetched.as_ref().err(), Instant::now());
+            let failure = match fetched {
+                Ok(value) => {
+                    self.publish(wanted, &key, read, value, reservation);
+                    return;
+                }
+                Err(failure) => failure,
+            };
+            drop(reservation);
+            wanted.counts.redeem_failed(failure.class.label());
+            let is_lost = match failure.class {
+                Class::Corrupt => true,
+                Class::Missing if wanted.unverified.is_some() => true,
+                Class::Missing => {
+                    let (since, attempts) = missed.get_or_insert((Instant::now(), 0u32));
+                    *attempts = attempts.saturating_add(1);
+                    *attempts >= 2 && read.is_past_grace(wanted.grace, *since)
+                }
+                Class::Transient | Class::Config => false,
+            };
+            if is_lost {
+                self.lock().mark_lost(&key, read, wanted.lost_for);
+                read.progress.send_replace(Progress::Lost(failure));
+                return;
+            }
+            let share = match failure.class {
+                // Half jitter makes each delay longer than the previous one.
+                Class::Missing => 0.5 + random_share() / 2.0,
+                _ => random_share(),
+            };
+            read.progress.send_replace(Progress::Again(failure));
+            tokio::time::sleep(pause.mul_f64(share)).await;
+            pause = pause.saturating_mul(2).min(MAX_BACKOFF);
+            if read.is_abandoned() {
+                self.lock().remove_pending(&key, read);
+                return;
+            }
+        }
+    }
+
+    async fn fetch(&self, wanted: &WantedValue) -> Result<Bytes, Failure> {
+        let _permit = self.requests.acquire().await;
+        let started = Instant::now();
+        if let Some(reason) = wanted.unverified {
+            return Err(self.check_unverified(&wanted.place, reason).await);
+        }
+        let mut value = self.store.value(&wanted.ticket, &wanted.place).await;
+        if let Err(Failure {
+            class: Class::Missing | Class::Corrupt,
+            ..
+        }) = value
+        {
+            let confirmed = self
+                .topics
+                .confirm_store(&wanted.place, wanted.ticket.at_ms);
+            value = confirmed.await.and(value);
+        }
+        let outcome = match &value {
+            Ok(_) => "ok",
+            Err(failure) => failure.class.label(),
+        };
+        self.metrics
+            .store_request("get", outcome, started.elapsed());
+        value
+    }
+
+    async fn check_unverified(&self, place: &ObjectKey, reason: Refuted) -> Failure {
+        let (class, text) = match (self.store.look(place).await, reason) {
+            (Err(failure), _) => return failure,
+            (Ok(None), _) => (
+                Class::Missing,
+                "the ticket's signature is not valid, and its object does not exist",
+            ),
+            (Ok(Some(_)), Refuted::UnknownKey) => (
+                Class::Config,
+                "the ticket was signed with a key that is not in claim_check.keys: add that key again",
+            ),
+            (Ok(Some(_)), _) => (
+                Class::Config,
+                "the ticket's signature does not match the key of that id: if the key's secret was changed, restore \
+                 it and add the new secret under a new id",
+            ),
+        };
+        Failure::new(class, reason.label(), text)
+    }
+
+    /// Passes a value to its subscribers and caches it. The value owns its memory from here on.
+    fn publish(
+        &self,
+        wanted: &WantedValue,
+        key: &ValueKey,
+        read: &Arc<ReadState>,
+        value: Bytes,
+        mut memory: OwnedSemaphorePermit,
+    ) {
+        // Release the memory that was reserved for the compressed object.
+        let units = self.units(wanted.ticket.size) as usize;
+        if let Some(spare) = memory.num_permits().checked_sub(units) {
+            drop(memory.split(spare));
+        }
+        let value = held(value, memory);
+        let bytes = value.len() as u64;
+        read.progress.send_replace(Progress::Here(value));
+        self.update_cache(|cache| cache.insert_value(key, read, bytes));
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.memory.close();
+    }
+}
