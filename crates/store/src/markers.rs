@@ -8,7 +8,7 @@
 //! Earlier releases wrote no markers, so any object below a topic's prefix also shows that the topic holds tickets.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::Class;
 
 use crate::failure::Failure;
@@ -57,7 +58,7 @@ impl Patience {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let mut pause = self.first_pause;
+        let mut backoff = Backoff::new(self.first_pause, self.longest_pause);
         let mut left = self.attempts.max(1);
         loop {
             left = left.saturating_sub(1);
@@ -69,15 +70,7 @@ impl Patience {
             if left == 0 || failure.class != Class::Transient {
                 return Err(failure);
             }
-            tokio::time::sleep(pause.mul_f64(random_share())).await;
-            pause = pause.saturating_mul(2).min(self.longest_pause);
+            tokio::time::sleep(backoff.next_jittered(Jitter::Full)).await;
         }
     }
-}
-
-/// From 0 to 1.
-pub(crate) fn random_share() -> f64 {
-    let (high, _) = uuid::Uuid::new_v4().as_u64_pair();
-    // The upper 32 bits of a version 4 UUID are random.
-    (high >> 32) as f64 / f64::from(u32::MAX)
 }

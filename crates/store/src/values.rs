@@ -82,7 +82,7 @@ impl Values {
     }
 
     /// Starts reading a value, or joins the read that is running. If no memory is free, the read waits for it when
-    /// `must` is set; otherwise this returns `None`.
+    /// `wait_for_memory` is set; otherwise this returns `None`.
     pub fn begin(&self, wanted: &WantedValue, wait_for_memory: bool) -> Option<Waiting> {
         let key = wanted.key();
         let mut cache = self.reader.lock();

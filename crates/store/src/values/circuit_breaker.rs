@@ -11,13 +11,13 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::Class;
 use sizegate_ticket::object_key::{ObjectKey, prefix_of};
 use tokio::sync::Notify;
 
 use crate::code::StoreCode;
 use crate::failure::Failure;
-use crate::retry::random_share;
 
 /// The maximum delay after the first failure, which doubles after each further one.
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -70,7 +70,7 @@ struct OpenState {
     failure: Failure,
     /// The earliest time of the next probe.
     until: Instant,
-    pauses: u32,
+    backoff: Backoff,
     /// A probe is in flight.
     is_probing: bool,
 }
@@ -87,7 +87,7 @@ const STORE: &str = "";
 
 impl CircuitBreaker {
     /// Returns the failure that blocks a read, or `None` if the read may be made `now`. In that case the caller must
-    /// [record](HoldOff::tell) its result.
+    /// [record](CircuitBreaker::record) its result.
     pub(super) fn check(&self, key: &ObjectKey, now: Instant) -> Option<Failure> {
         let mut circuits = self.lock();
         let scopes = [STORE, prefix(key)];
@@ -196,16 +196,17 @@ impl Circuit {
         }
     }
 
+    /// Opens the circuit, or doubles its delay if it is already open.
     fn trip(&mut self, failure: &Failure, now: Instant) {
-        let pauses = self.open.as_ref().map_or(0, |open| open.pauses);
-        let longest = INITIAL_BACKOFF
-            .saturating_mul(1 << pauses.min(16))
-            .min(MAX_BACKOFF);
-        let pause = longest.mul_f64(0.5 + random_share() / 2.0);
+        let mut backoff = match self.open.take() {
+            Some(open) => open.backoff,
+            None => Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+        };
+        let delay = backoff.next_jittered(Jitter::Half);
         self.open = Some(OpenState {
             failure: failure.clone(),
-            until: now.checked_add(pause).unwrap_or(now),
-            pauses: pauses.saturating_add(1),
+            until: now.checked_add(delay).unwrap_or(now),
+            backoff,
             is_probing: false,
         });
     }
@@ -239,7 +240,7 @@ mod tests {
 
     fn key(topic: &str, n: u8) -> ObjectKey {
         let namespace = Namespace::new("s3://b", "c");
-        namespace.key(
+        namespace.place(
             topic,
             Layout::Content,
             ObjectForm::Plain,

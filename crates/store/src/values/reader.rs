@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::Class;
 use sizegate_ticket::keys::Refuted;
@@ -16,7 +17,6 @@ use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
 use super::progress::{Progress, ReadState};
 use super::wanted::{ValueKey, WantedValue};
 use crate::failure::Failure;
-use crate::retry::random_share;
 use crate::store::Store;
 use crate::ticket_topics::TicketTopics;
 
@@ -129,7 +129,7 @@ impl Reader {
         read: &Arc<ReadState>,
         mut memory: Option<OwnedSemaphorePermit>,
     ) {
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut missed = None;
         loop {
             while let Some(failure) = self.circuit_breaker.check(&wanted.place, Instant::now()) {
@@ -176,14 +176,13 @@ impl Reader {
                 read.progress.send_replace(Progress::Lost(failure));
                 return;
             }
-            let share = match failure.class {
+            let jitter = match failure.class {
                 // Half jitter makes each delay longer than the previous one.
-                Class::Missing => 0.5 + random_share() / 2.0,
-                _ => random_share(),
+                Class::Missing => Jitter::Half,
+                _ => Jitter::Full,
             };
             read.progress.send_replace(Progress::Again(failure));
-            tokio::time::sleep(pause.mul_f64(share)).await;
-            pause = pause.saturating_mul(2).min(MAX_BACKOFF);
+            tokio::time::sleep(backoff.next_jittered(jitter)).await;
             if read.is_abandoned() {
                 self.lock().remove_pending(&key, read);
                 return;
