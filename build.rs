@@ -1,6 +1,7 @@
-//! Tells the binary which commit and which rustc it was built by. Without git, or outside a repository of our
-//! own, the commit is `unknown`; `SIZEGATE_COMMIT` says it where the sources come without their repository. A development
-//! build does not look: else every commit would compile sizegate and all of its tests again.
+//! Embeds the commit and the rustc version in the binary.
+//!
+//! The commit is `unknown` without git or outside sizegate's own repository; `SIZEGATE_COMMIT` can supply it.
+//! Development builds skip the lookup, because every commit would otherwise recompile sizegate and all its tests.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +16,7 @@ fn main() {
     );
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
     let rustc = output(Command::new(rustc).arg("--version"));
-    // `rustc 1.95.0 (59807616e 2026-04-14)`: the version alone.
+    // Extract the version from `rustc 1.95.0 (59807616e 2026-04-14)`.
     let rustc = rustc
         .as_deref()
         .and_then(|text| text.split(' ').nth(1))
@@ -28,7 +29,7 @@ fn commit() -> Option<String> {
         return None;
     }
     let git = |arguments: &[&str]| output(Command::new("git").arg("rev-parse").args(arguments));
-    // Sources unpacked inside someone else's repository are not that repository's commit.
+    // If the sources were unpacked inside another repository, its commit is not ours.
     let top = git(&["--show-toplevel"])?;
     if Path::new(&top).canonicalize().ok()? != Path::new(".").canonicalize().ok()? {
         return None;

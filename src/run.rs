@@ -1,8 +1,7 @@
-//! Builds, connects and starts everything for `sizegate run`, and takes it down again.
+//! Runs the proxy as a process, for `sizegate run`.
 //!
-//! Threads: this one accepts and serves the admin HTTP; the control plane has its own, because decoding a large
-//! cluster's responses takes tens of milliseconds; each worker runs sessions on a runtime of its own, so that no
-//! session ever moves between cores.
+//! [`sizegate_proxy::Server`] is the proxy itself. This module adds signal handling, configuration reloads, the admin
+//! server and systemd notification. They run on the main thread, which also accepts client connections.
 
 mod certificates;
 mod descriptors;
@@ -14,149 +13,130 @@ mod view;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use sizegate_config::{Config, Overrides};
-use sizegate_proxy::{BoundSockets, Listeners, Shared, off_thread, start_control_plane};
+use sizegate_proxy::{Server, StartOptions};
 pub use sizegate_proxy::{StartError, build};
 use sizegate_telemetry::log::LevelHandle;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::certificates::Certificates;
 pub use self::learned::with_learned;
 use self::notify::Notify;
-use self::reload::Live;
+use self::reload::Reloader;
 pub use self::reload::content_of;
 use crate::admin;
 use crate::version::VERSION;
 
-/// How long the last log lines and responses of the admin server are waited for: with the drain's 25 s it stays within
-/// Kubernetes' 30 s.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// The time that the admin server and a running reload get to finish after the proxy has stopped. With the default drain
+/// timeout of 25 s and the proxy's final flush, shutdown stays within Kubernetes' default grace period of 30 s.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// What the command line says beside the configuration.
+/// The command-line options that are not part of the configuration.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
-    /// How long responses in flight are waited for after SIGTERM.
+    /// The time allowed for in-flight requests after SIGTERM.
     pub drain_timeout: Duration,
-    /// Worker threads; `None` is one per core.
+    /// The number of worker threads. `None` means one per core.
     pub workers: Option<usize>,
-    /// The file to read again on SIGHUP.
+    /// The configuration file to reload.
     pub config_path: Option<PathBuf>,
-    /// What it held before it was loaded: so no change is missed that comes while the process starts.
+    /// The file's content from before it was loaded, so that a change during startup is not missed.
     pub config_content: Option<Vec<u8>>,
-    /// What the command line says over the file.
+    /// The command-line settings that override the file.
     pub overrides: Overrides,
-    /// Changes the log level while the process runs.
+    /// The handle through which a reload changes the log level.
     pub log_level: Option<LevelHandle>,
 }
 
-/// Runs until SIGTERM or SIGINT.
+/// Runs the proxy until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// What kept it from starting. Kafka being down is not among it: the proxy waits for it.
+/// Returns the reason why the proxy could not start. An unreachable cluster is not an error: the proxy waits for it.
 pub fn run(config: Config, options: RunOptions) -> Result<(), StartError> {
     let open_files = descriptors::raise_limit();
-    let workers = start_workers(options.workers)?;
-    let main = Builder::new_current_thread().enable_all().build()?;
-    let ended = main.block_on(serve(config, options, workers, open_files));
-    // What still computes, a reload or a response of the admin server, has no owner left.
-    main.shutdown_background();
-    ended
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(serve(config, options, open_files));
+    // Do not wait for blocking work, such as a reload or an admin response: nothing needs its result.
+    runtime.shutdown_background();
+    result
 }
 
 async fn serve(
     config: Config,
     options: RunOptions,
-    workers: Vec<Handle>,
     open_files: Option<usize>,
 ) -> Result<(), StartError> {
-    let shutdown = CancellationToken::new();
-    let sessions = TaskTracker::new();
     let certificates = Certificates::before_loading(&config).await;
-    let shared = build(&config)?;
-    let listeners = Listeners::bind(config.listener.bind, &shared).await?;
-    let accepting = CancellationToken::new();
-    let chores = TaskTracker::new();
+    let server = Server::bind(&config, options.workers).await?;
+    let shared = server.shared();
+
+    let shutdown = CancellationToken::new();
+    let tasks = TaskTracker::new();
     let config = Arc::new(ArcSwap::from_pointee(config));
     let reloaded = Arc::new(ArcSwapOption::empty());
-    let state = view::admin_state(&config, &shared, &reloaded, accepting.clone());
-    let admin_options = view::admin_options(&config, &shared);
     let (admin_address, admin) = admin::serve_with(
         config.load().admin_bind,
-        state,
-        admin_options,
+        view::admin_state(&config, shared, &reloaded),
+        view::admin_options(&config, shared),
         shutdown.clone(),
     )
     .await?;
-    chores.spawn(admin);
+    tasks.spawn(admin);
+
     let notify = Arc::new(Notify::from_env());
-    let live = Live {
+    let reloader = Arc::new(Reloader {
         notify: Arc::clone(&notify),
         config: Arc::clone(&config),
         path: options.config_path,
         overrides: options.overrides,
-        shared: Arc::clone(&shared),
+        shared: Arc::clone(shared),
         level: options.log_level,
         reloaded,
-    };
-    // Before anybody is told that it runs: until then SIGHUP would end it.
-    let signals = Signals::caught()?;
-    let seen = options.config_content;
-    chores.spawn(Arc::new(live).follow(seen, certificates, signals.hangup, shutdown.clone()));
-    chores.spawn(summarise(Arc::clone(&shared), shutdown.clone()));
-    start_control_plane(Arc::clone(&shared), shutdown.clone())?;
-    let max_connections = descriptors::fit_connections(
+    });
+    // Install the handlers before announcing readiness: without one, SIGHUP ends the process.
+    let signals = Signals::install()?;
+    tasks.spawn(reloader.watch(
+        options.config_content,
+        certificates,
+        signals.hangup,
+        shutdown.clone(),
+    ));
+
+    let mut start = StartOptions::new(&config.load());
+    start.max_connections = descriptors::fit_connections(
         open_files,
-        config.load().listener.max_connections,
-        shared.advertised.node_ports().len().saturating_add(1),
-        workers.len(),
+        start.max_connections,
+        server.addresses().len(),
+        server.workers().len(),
     );
-    let bound = BoundSockets {
-        workers,
-        sessions: sessions.clone(),
-        shutdown: accepting.clone(),
-        max_connections,
-    };
-    listeners.serve(&shared, bound);
-    say_what_runs(&config.load(), admin_address);
+    let server = server.start(start)?;
+    log_startup(&config.load(), admin_address);
     notify.ready(&format!(
         "listening; the page is at http://{admin_address}/"
     ));
-    told_to_end(signals.terminate, signals.interrupt).await;
+
+    wait_for_termination(signals.terminate, signals.interrupt).await;
     notify.stopping();
     tracing::info!(
-        sessions = sessions.len(),
+        sessions = server.sessions().len(),
         "going down: answering what is in flight"
     );
-    shared.is_draining.store(true, Ordering::Relaxed);
-    accepting.cancel();
-    sessions.close();
-    if tokio::time::timeout(options.drain_timeout, sessions.wait())
-        .await
-        .is_err()
-    {
-        tracing::warn!(
-            sessions = sessions.len(),
-            "drain timeout is over: the rest is cut off"
-        );
-    }
-    tokio::join!(finish_uploads(&shared), finish_refusals(&shared));
+    // The admin server keeps answering while the proxy drains.
+    server.shutdown(options.drain_timeout).await;
     shutdown.cancel();
-    // What was counted since the last minute is logged now or never.
-    chores.close();
-    let _ = tokio::time::timeout(LAST_WORDS, chores.wait()).await;
+    tasks.close();
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, tasks.wait()).await;
     Ok(())
 }
 
-/// The first thing whoever starts it wants to know: does it refuse, whom does it stand before, and where to look.
-fn say_what_runs(config: &Config, admin: SocketAddr) {
+/// Logs the facts that an operator needs first: the mode, the brokers and the address of the admin page.
+fn log_startup(config: &Config, admin: SocketAddr) {
     let brokers: Vec<String> = config
         .cluster
         .bootstrap_servers
@@ -175,63 +155,7 @@ fn say_what_runs(config: &Config, admin: SocketAddr) {
     );
 }
 
-/// What was begun is an object without a ticket by now, or soon whole: it is not waited for long.
-async fn finish_uploads(shared: &Arc<Shared>) {
-    if shared.claims.is_some() {
-        let finished = off_thread(shared, |shared| {
-            if let Some(claims) = &shared.claims {
-                claims.finish();
-            }
-        });
-        let _ = tokio::time::timeout(LAST_WORDS, finished).await;
-    }
-}
-
-/// What was told is written while the control plane runs: what was only counted is told now.
-async fn finish_refusals(shared: &Shared) {
-    if let Some(topic) = &shared.refusal_topic {
-        topic.summarise();
-        let _ = tokio::time::timeout(LAST_WORDS, topic.finished()).await;
-    }
-}
-
-/// Logs as counts what came again and again: every minute until shutdown, and once more then.
-async fn summarise(shared: Arc<Shared>, shutdown: CancellationToken) {
-    let mut minute = tokio::time::interval(Duration::from_secs(60));
-    minute.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let is_over = shutdown.run_until_cancelled(minute.tick()).await.is_none();
-        shared.refusal_log.summarise();
-        if let Some(topic) = &shared.refusal_topic {
-            topic.summarise();
-        }
-        shared.close_log.summarise();
-        shared.observed.summarise();
-        shared.offload_log.summarise();
-        shared.redeem_log.summarise();
-        if is_over {
-            return;
-        }
-    }
-}
-
-fn start_workers(workers: Option<usize>) -> std::io::Result<Vec<Handle>> {
-    let count = workers
-        .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
-        .max(1);
-    (0..count)
-        .map(|n| {
-            let runtime = Builder::new_current_thread().enable_all().build()?;
-            let handle = runtime.handle().clone();
-            std::thread::Builder::new()
-                .name(format!("worker-{n}"))
-                .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-            Ok(handle)
-        })
-        .collect()
-}
-
-/// What the process is told by signals.
+/// The signals that the process handles.
 struct Signals {
     hangup: Signal,
     terminate: Signal,
@@ -239,7 +163,7 @@ struct Signals {
 }
 
 impl Signals {
-    fn caught() -> std::io::Result<Self> {
+    fn install() -> std::io::Result<Self> {
         Ok(Self {
             hangup: signal(SignalKind::hangup())?,
             terminate: signal(SignalKind::terminate())?,
@@ -248,7 +172,7 @@ impl Signals {
     }
 }
 
-async fn told_to_end(mut terminate: Signal, mut interrupt: Signal) {
+async fn wait_for_termination(mut terminate: Signal, mut interrupt: Signal) {
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

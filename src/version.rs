@@ -1,9 +1,9 @@
-//! Names what this binary was built from.
+//! The version and build information of this binary.
 
 /// The version in `Cargo.toml`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What `--version` says: the version, the commit (12 hex digits, or `unknown`) and the compiler.
+/// The output of `--version`: the version, the commit (12 hex digits, or `unknown`) and the compiler.
 pub const LINE: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     " (commit ",

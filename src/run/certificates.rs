@@ -1,29 +1,28 @@
-//! Certificates read again: on SIGHUP, or when what their files hold changes (cert-manager and kubelet swap
-//! symlinks, so the content is compared). Connections that are open keep what they were made with.
+//! Reloads certificates on SIGHUP or when their files change. The content is compared, because cert-manager and kubelet
+//! swap symlinks. Open connections keep their certificates.
 //!
-//! Invariant: what is in force is always a key that fits its certificate. Files that cannot be used change nothing.
+//! Invariant: the active key always matches its certificate. Unusable files change nothing.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 use sizegate_config::{ClientTls, Config, ServerTls};
 use sizegate_proxy::Shared;
 
-/// What the files held: keys are not kept, only their digest.
-type Content = [u8; 32];
+/// A digest of the files' content, so that no private key is kept here.
+type ContentDigest = [u8; 32];
 
-/// The certificate files of a configuration, and what they held when last loaded.
+/// A watcher of the configured certificate files.
 pub(super) struct Certificates {
-    seen: Content,
-    /// Held something new at the last look. A certificate and its key are two files: they are loaded once they
-    /// have stayed the same for a look.
-    changing: Option<Content>,
+    seen: ContentDigest,
+    /// The changed content seen at the last poll. A certificate and its key are two files, so they are loaded only
+    /// after staying the same for one polling interval.
+    changing: Option<ContentDigest>,
 }
 
 impl Certificates {
-    /// As they are now. Taken before the process loads them, it misses no change.
+    /// Records the current content. Call this before the files are first loaded, so that no change is missed.
     pub(super) async fn before_loading(config: &Config) -> Self {
         Self {
             seen: content(config).await,
@@ -31,28 +30,28 @@ impl Certificates {
         }
     }
 
-    /// Takes changed files over once they are at rest.
-    pub(super) async fn look(&mut self, config: &Config, shared: &Arc<Shared>) {
+    /// Loads changed files once they are stable.
+    pub(super) async fn poll(&mut self, config: &Config, shared: &Arc<Shared>) {
         let now = content(config).await;
         if now == self.seen {
             self.changing = None;
         } else if self.changing == Some(now) {
-            self.take_over(now, config, shared);
+            self.load(now, config, shared);
         } else {
             self.changing = Some(now);
         }
     }
 
-    /// Takes changed files over at once: somebody asked for it.
+    /// Loads changed files immediately.
     pub(super) async fn reload(&mut self, config: &Config, shared: &Arc<Shared>) {
         let now = content(config).await;
         if now != self.seen {
-            self.take_over(now, config, shared);
+            self.load(now, config, shared);
         }
     }
 
-    fn take_over(&mut self, now: Content, config: &Config, shared: &Arc<Shared>) {
-        // Also where they cannot be used: once is enough to say so.
+    fn load(&mut self, now: ContentDigest, config: &Config, shared: &Arc<Shared>) {
+        // Record unusable content too, so that the error is logged only once.
         self.seen = now;
         self.changing = None;
         let listener = shared.acceptor.reload(config.listener.tls.as_ref());
@@ -77,10 +76,10 @@ impl Certificates {
     }
 }
 
-async fn content(config: &Config) -> Content {
+async fn content(config: &Config) -> ContentDigest {
     let mut digest = Sha256::new();
     for file in files(config) {
-        // A file that is gone is a change too.
+        // A missing file counts as a change.
         let bytes = tokio::fs::read(file).await.unwrap_or_default();
         digest.update((bytes.len() as u64).to_be_bytes());
         digest.update(&bytes);

@@ -1,6 +1,7 @@
 //! Raises the limit on open files, and divides it so that clients cannot take the descriptors of the admin server.
 
-/// Kept for the admin server (64 connections), the control plane, the object store, reloads and the runtimes.
+/// The descriptors reserved for the admin server (64 connections), the control plane, the object store, reloads and the
+/// runtimes.
 const RESERVED: usize = 192;
 /// Each worker's runtime has an epoll instance, a copy of it, a waker and a signal pipe.
 const PER_WORKER: usize = 4;
@@ -11,7 +12,7 @@ const PER_PIPE: usize = 2;
 /// Pipes get one in this many of the descriptors that are not reserved. Without a pipe, bytes are copied.
 const PIPE_SHARE: usize = 8;
 
-/// How many connections and pipes fit within a limit.
+/// The number of connections and pipes that fit within a limit.
 #[derive(Debug, PartialEq, Eq)]
 struct Allowance {
     connections: usize,
@@ -56,15 +57,15 @@ pub(super) fn fit_connections(
     allowance.connections.min(max_connections)
 }
 
-/// Raises the soft limit on open files to the hard limit, and returns the limit in force; `None` is unlimited.
-#[cfg(target_os = "linux")]
+/// Raises the soft limit on open files to the hard limit. Returns the resulting limit, or `None` if it is unlimited.
 pub(super) fn raise_limit() -> Option<usize> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     let before = getrlimit(Resource::Nofile);
-    if before.current != before.maximum {
+    let target = highest_soft_limit(before.current, before.maximum);
+    if before.current != target {
         let raised = Rlimit {
-            current: before.maximum,
+            current: target,
             ..before
         };
         match setrlimit(Resource::Nofile, raised) {
@@ -79,10 +80,17 @@ pub(super) fn raise_limit() -> Option<usize> {
     usize::try_from(getrlimit(Resource::Nofile).current?).ok()
 }
 
-/// Returns `None`: the limit is read on Linux only.
-#[cfg(not(target_os = "linux"))]
-pub(super) fn raise_limit() -> Option<usize> {
-    None
+/// Returns the highest soft limit that can be requested. `None` means unlimited.
+fn highest_soft_limit(soft: Option<u64>, hard: Option<u64>) -> Option<u64> {
+    /// `OPEN_MAX` in `<sys/syslimits.h>`. macOS usually has no hard limit, but may reject a soft limit above this value.
+    const MACOS_OPEN_MAX: u64 = 10_240;
+
+    if cfg!(target_os = "macos") {
+        let allowed = hard.unwrap_or(u64::MAX).min(MACOS_OPEN_MAX);
+        soft.map(|soft| soft.max(allowed))
+    } else {
+        hard
+    }
 }
 
 #[cfg(test)]

@@ -1,27 +1,29 @@
-//! Learns what a running proxy does, without its listeners: for commands that judge as it would.
+//! Loads the cluster state that a running proxy has, without binding listeners. Commands use it to evaluate batches
+//! exactly as the proxy would.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_config::Config;
 use sizegate_net::deadline_in;
-use sizegate_proxy::{Shared, follow_families};
+use sizegate_proxy::{Shared, track_cluster};
 use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
 
 use super::build;
 
-/// How long the first reading of topics and their limits may take.
-const FIRST_READING: Duration = Duration::from_secs(60);
-/// An error that stays so long is believed.
-const BELIEVED: Duration = Duration::from_secs(10);
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(20);
+/// The timeout for the first read of the topics and their limits.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time after which a control plane error is treated as permanent.
+const ERROR_GRACE: Duration = Duration::from_secs(10);
+/// The interval between readiness checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Builds what sessions share, reads topics, limits and families, and then acts; all of it on this thread.
+/// Builds the shared state, reads the topics, limits and families, and then calls `act`. Everything runs on the calling
+/// thread.
 ///
 /// # Errors
-/// What could not be done, in words.
+/// Returns a message if the configuration is unusable, the cluster cannot be read or `act` fails.
 pub fn with_learned<T>(
     config: &Config,
     act: impl AsyncFnOnce(&Arc<Shared>) -> Result<T, String>,
@@ -31,41 +33,35 @@ pub fn with_learned<T>(
         .enable_all()
         .build()
         .map_err(|error| error.to_string())?;
-    let done = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let shutdown = CancellationToken::new();
-        let learning = async {
-            tokio::join!(
-                shared.cluster.run(shutdown.clone()),
-                follow_families(Arc::clone(&shared), shutdown.clone())
-            )
-        };
         let work = async {
-            until_learned(&shared).await?;
+            wait_until_ready(&shared).await?;
             act(&shared).await
         };
         tokio::select! {
-            done = work => done,
-            _ = learning => Err("the control plane has ended".to_owned()),
+            result = work => result,
+            () = track_cluster(&shared, &shutdown) => Err("the control plane has ended".to_owned()),
         }
     });
     if let Some(claims) = &shared.claims {
         claims.finish();
     }
-    done
+    result
 }
 
-async fn until_learned(shared: &Arc<Shared>) -> Result<(), String> {
-    let (deadline, believed) = (deadline_in(FIRST_READING), deadline_in(BELIEVED));
+async fn wait_until_ready(shared: &Arc<Shared>) -> Result<(), String> {
+    let (deadline, grace_deadline) = (deadline_in(FIRST_READ_TIMEOUT), deadline_in(ERROR_GRACE));
     loop {
-        let readiness = shared.readiness_to_judge(false);
+        let readiness = shared.readiness_to_evaluate();
         if readiness.why_not.is_empty() {
             return Ok(());
         }
         let now = tokio::time::Instant::now();
-        let is_failing = shared.cluster.status().error.is_some() && now >= believed;
+        let is_failing = shared.cluster.status().error.is_some() && now >= grace_deadline;
         if is_failing || now >= deadline {
             return Err(readiness.why_not.join("; "));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

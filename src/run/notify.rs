@@ -1,24 +1,23 @@
-//! Tells systemd how the service fares (`Type=notify`): datagrams to the socket that `NOTIFY_SOCKET` names, as sd_notify(3)
-//! has it.
+//! Reports the service's state to systemd (`Type=notify`) by sending datagrams to `NOTIFY_SOCKET`, as sd_notify(3)
+//! describes.
 //!
-//! Invariant: nothing waits for whoever reads them, and nothing fails because nobody does.
+//! Invariant: sending never blocks, and a missing receiver is not an error.
 
 use std::ffi::OsStr;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The socket, where there is one.
+/// The notification socket, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Notify(Option<(UnixDatagram, SocketAddr)>);
 
 impl Notify {
-    /// The one that the environment names.
+    /// Opens the socket that `NOTIFY_SOCKET` names.
     pub(super) fn from_env() -> Self {
         let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
             return Self::default();
         };
-        match opened(&name) {
+        match open(&name) {
             Ok(socket) => Self(Some(socket)),
             Err(error) => {
                 tracing::warn!(%error, socket = ?name, "NOTIFY_SOCKET names no socket: systemd is told nothing");
@@ -27,35 +26,36 @@ impl Notify {
         }
     }
 
-    /// Clients are accepted. Whether a broker is reached is no matter here: the service waits for Kafka by itself.
+    /// Reports that clients are accepted. This does not depend on a reachable broker, because the proxy waits for Kafka
+    /// itself.
     pub(super) fn ready(&self, status: &str) {
-        self.say(&format!("READY=1\nSTATUS={}", one_line(status)));
+        self.send(&format!("READY=1\nSTATUS={}", one_line(status)));
     }
 
-    /// The configuration is being read again; [`Notify::ready`] ends it.
+    /// Reports that a reload has started. [`Notify::ready`] reports its end.
     pub(super) fn reloading(&self) {
-        self.say("RELOADING=1");
+        self.send("RELOADING=1");
     }
 
-    /// Going down.
+    /// Reports that shutdown has started.
     pub(super) fn stopping(&self) {
-        self.say("STOPPING=1\nSTATUS=answering what is in flight");
+        self.send("STOPPING=1\nSTATUS=answering what is in flight");
     }
 
-    fn say(&self, state: &str) {
+    fn send(&self, state: &str) {
         if let Some((socket, to)) = &self.0 {
-            let told = socket.send_to_addr(state.as_bytes(), to);
-            if let Err(error) = told {
+            let sent = socket.send_to_addr(state.as_bytes(), to);
+            if let Err(error) = sent {
                 tracing::debug!(%error, "systemd was not told");
             }
         }
     }
 }
 
-/// A path, or `@` and an abstract name.
-fn opened(name: &OsStr) -> std::io::Result<(UnixDatagram, SocketAddr)> {
+/// Opens a socket for `name`, which is a path, or `@` followed by an abstract name.
+fn open(name: &OsStr) -> std::io::Result<(UnixDatagram, SocketAddr)> {
     let to = match name.as_bytes().strip_prefix(b"@") {
-        Some(rest) => SocketAddr::from_abstract_name(rest)?,
+        Some(rest) => abstract_address(rest)?,
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;
@@ -63,7 +63,20 @@ fn opened(name: &OsStr) -> std::io::Result<(UnixDatagram, SocketAddr)> {
     Ok((socket, to))
 }
 
-/// A line of its own would be another word to systemd.
+#[cfg(target_os = "linux")]
+fn abstract_address(name: &[u8]) -> std::io::Result<SocketAddr> {
+    use std::os::linux::net::SocketAddrExt as _;
+
+    SocketAddr::from_abstract_name(name)
+}
+
+/// Fails, because abstract socket names exist only on Linux.
+#[cfg(not(target_os = "linux"))]
+fn abstract_address(_name: &[u8]) -> std::io::Result<SocketAddr> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}
+
+/// Replaces line breaks, because systemd would read each line as a separate assignment.
 fn one_line(text: &str) -> String {
     text.replace(['\n', '\r'], " ")
 }

@@ -1,7 +1,7 @@
-//! Reloads the configuration: on SIGHUP, or when the content of its file or of a secret file changes (a ConfigMap
-//! swaps a symlink, so the content is compared, not the file's time).
+//! Reloads the configuration on SIGHUP, or when its file or a secret file changes. The content is compared instead of
+//! the modification time, because a ConfigMap update swaps a symlink.
 //!
-//! Invariant: what is in force is always a valid configuration. One with a mistake changes nothing.
+//! Invariant: the active configuration is always valid. An invalid one changes nothing.
 
 mod secret_files;
 
@@ -20,38 +20,37 @@ use tokio_util::sync::CancellationToken;
 use self::secret_files::SecretFiles;
 use super::certificates::Certificates;
 use super::notify::Notify;
-use super::off_thread;
 use crate::admin::ReloadView;
 
-/// How often the file is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval at which the files are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What a configuration file holds now. `None` for a pipe too: it can be read once, and that is for loading it.
+/// Reads a configuration file. Returns `None` if it is unreadable or a pipe, whose single read is needed for loading.
 pub fn content_of(path: &Path) -> Option<Vec<u8>> {
     path.is_file().then(|| std::fs::read(path).ok())?
 }
 
-/// The configuration in force, and what follows it.
-pub(super) struct Live {
-    /// In force.
+/// The active configuration and the components that a reload updates.
+pub(super) struct Reloader {
+    /// The active configuration.
     pub config: Arc<ArcSwap<Config>>,
-    /// Where it was read from.
+    /// The configuration file.
     pub path: Option<PathBuf>,
-    /// What the command line says over it.
+    /// The overrides from the command line.
     pub overrides: Overrides,
-    /// Follows `rules`, `limits`, `mode`, `near_limit` and `families`.
+    /// The proxy's state, which receives `rules`, `limits`, `mode`, `near_limit` and `families`.
     pub shared: Arc<Shared>,
-    /// Follows `telemetry.log_level`.
+    /// The handle that receives `telemetry.log_level`.
     pub level: Option<LevelHandle>,
-    /// What became of the last reload, for the admin server.
+    /// The result of the last reload, for the admin server.
     pub reloaded: Arc<ArcSwapOption<ReloadView>>,
-    /// Is told when a reload begins and ends.
+    /// The systemd socket, notified when a reload starts and ends.
     pub notify: Arc<Notify>,
 }
 
-impl Live {
-    /// Reloads until shutdown. `seen` and `certificates`: what the files held at the start; `hangup` is SIGHUP.
-    pub(super) async fn follow(
+impl Reloader {
+    /// Watches for changes and for SIGHUP until shutdown. `seen` and `certificates` hold the files' content at startup.
+    pub(super) async fn watch(
         self: Arc<Self>,
         mut seen: Option<Vec<u8>>,
         mut certificates: Certificates,
@@ -67,7 +66,7 @@ impl Live {
                     self.reload_and_watch(&mut secrets).await;
                     certificates.reload(&self.config.load_full(), &self.shared).await;
                 }
-                () = tokio::time::sleep(LOOK_INTERVAL) => {
+                () = tokio::time::sleep(POLL_INTERVAL) => {
                     let content = self.content().await;
                     // A configuration that came through a pipe cannot be read again.
                     let is_readable = content.is_some() || self.path.is_none();
@@ -75,7 +74,7 @@ impl Live {
                         seen = content;
                         self.reload_and_watch(&mut secrets).await;
                     }
-                    certificates.look(&self.config.load_full(), &self.shared).await;
+                    certificates.poll(&self.config.load_full(), &self.shared).await;
                 }
             }
         }
@@ -84,7 +83,9 @@ impl Live {
     /// Reloads, and watches the secret files of the new configuration if it was applied.
     async fn reload_and_watch(self: &Arc<Self>, secrets: &mut SecretFiles) {
         let before = self.config.load_full();
-        off_thread(self, Self::reload).await;
+        let reloader = Arc::clone(self);
+        // The only possible error is a panic, which the panic hook has already logged.
+        let _ = tokio::task::spawn_blocking(move || reloader.reload()).await;
         if !Arc::ptr_eq(&before, &self.config.load()) {
             *secrets = self.secret_files();
         }
@@ -100,7 +101,8 @@ impl Live {
         read.await.ok()?
     }
 
-    /// With ten thousand rules, or as many families, it takes a second: never on the thread that accepts clients.
+    /// Loads and applies the configuration. This takes a second with ten thousand rules or families, so it must not run
+    /// on the thread that accepts clients.
     fn reload(&self) {
         self.notify.reloading();
         let read = sizegate_config::load(
@@ -144,10 +146,10 @@ impl Live {
         }
     }
 
-    /// The keys that changed and need a restart.
+    /// Applies a configuration, and returns the changed keys that need a restart.
     fn apply(&self, new: &Config) -> Result<Vec<String>, String> {
         let reload = sizegate_config::reload(&self.config.load(), new);
-        if let Some(rule) = unserved(&reload.config) {
+        if let Some(rule) = offload_rule_without_store(&reload.config) {
             return Err(format!(
                 "rules[{rule}].action: `offload` and `redeem` need `claim_check`, which was not there when the process started: restart it"
             ));
@@ -178,8 +180,8 @@ impl Live {
     }
 }
 
-/// A rule that offloads, where the process has opened no store to offload to.
-fn unserved(config: &Config) -> Option<usize> {
+/// Returns the index of the first rule that offloads although the process has no object store.
+fn offload_rule_without_store(config: &Config) -> Option<usize> {
     if config.claim_check.is_some() {
         return None;
     }

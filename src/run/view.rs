@@ -1,4 +1,4 @@
-//! Shows a running proxy's state: to the admin server, and to Prometheus at each scrape.
+//! Exposes the running proxy's state to the admin server.
 
 use std::sync::Arc;
 
@@ -8,8 +8,7 @@ use sizegate_config::{Codecs, Config, TopicConfig};
 use sizegate_policy::explain;
 use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Question};
 use sizegate_policy::findings::Unseen;
-use sizegate_proxy::{Shared, in_force, instance};
-use tokio_util::sync::CancellationToken;
+use sizegate_proxy::{Shared, instance_name};
 
 use crate::admin::{
     Access, AdminOptions, AdminState, ControlPlaneView, LimitView, Readiness, ReloadView, Replicas,
@@ -17,12 +16,11 @@ use crate::admin::{
 };
 use crate::version::VERSION;
 
-/// `draining`: the listener accepts no longer.
+/// Builds the callbacks through which the admin server reads the proxy's state.
 pub(super) fn admin_state(
     config: &Arc<ArcSwap<Config>>,
     shared: &Arc<Shared>,
     reloaded: &Arc<ArcSwapOption<ReloadView>>,
-    draining: CancellationToken,
 ) -> AdminState {
     let for_notes = Arc::clone(shared);
     let (for_ready, for_topics, for_explain) =
@@ -34,15 +32,14 @@ pub(super) fn admin_state(
             Arc::clone(&config),
             Arc::clone(reloaded),
         );
-        let draining = draining.clone();
         move || {
-            let ready = shared.readiness(draining.is_cancelled());
+            let ready = shared.readiness();
             status_view(&shared, &config.load(), &reloaded, ready)
         }
     };
     let for_families = Arc::clone(shared);
     let (peers, telemetry) = (Arc::clone(&config), Arc::clone(&config));
-    let replicas = Replicas::new(&instance(&config.load()), move || {
+    let replicas = Replicas::new(&instance_name(&config.load()), move || {
         peers.load().admin_peers.clone()
     });
     AdminState {
@@ -50,7 +47,7 @@ pub(super) fn admin_state(
         histograms: Arc::new(move || telemetry.load().telemetry.histograms),
         refusals: Arc::clone(&shared.refusals),
         observed: Arc::clone(&shared.observed),
-        ready: Arc::new(move || for_ready.readiness(draining.is_cancelled())),
+        ready: Arc::new(move || for_ready.readiness()),
         status: Arc::new(status),
         notes: Arc::new(move || notes(&for_notes)),
         topics: Arc::new(move || topic_views(&for_topics)),
@@ -61,7 +58,7 @@ pub(super) fn admin_state(
     }
 }
 
-/// Returns the admin server's access control, which follows the configuration in force, and its warnings.
+/// Returns the admin server's warnings and its access control, which follows the active configuration.
 pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>) -> AdminOptions {
     let (config, shared) = (Arc::clone(config), Arc::clone(shared));
     AdminOptions {
@@ -111,7 +108,7 @@ fn notes(shared: &Shared) -> Vec<String> {
         .collect()
 }
 
-/// The others are served all the same.
+/// Describes a broker that has no port. Clients can still reach the other brokers.
 fn outside_text(node_id: &i32) -> String {
     format!(
         "broker {node_id} is outside listener.node_ports.node_ids: clients cannot be sent to it; add it there and restart"
@@ -136,7 +133,7 @@ fn status_view(
     let cluster = shared.cluster.status();
     StatusView {
         version: VERSION,
-        instance: instance(config),
+        instance: instance_name(config),
         mode: config.mode.label(),
         near_limit: config.near_limit,
         why_not_ready: ready.why_not,
@@ -157,7 +154,7 @@ fn status_view(
     }
 }
 
-/// From what is known now: nothing is asked for it.
+/// Answers an `explain` request from cached state, without contacting the cluster.
 fn explain(
     shared: &Shared,
     config: &Config,
@@ -167,7 +164,7 @@ fn explain(
     let facts = topic.map(|topic| shared.cluster.known_facts(&topic));
     let mut unseen: Vec<Unseen> = Vec::new();
     let status = shared.cluster.status();
-    // Where all topics are seen, one that is not there does not exist.
+    // If all topics are visible, an unknown topic does not exist.
     if facts.is_none() && status.is_up && status.missing_rights.is_none() {
         question.check()?;
         return Err(BadQuestion::UnknownTopic(question.topic.clone()));
@@ -207,7 +204,8 @@ fn topic_view(shared: &Shared, topic: &Topic) -> TopicView {
         topic: topic.name.to_string(),
         rule: rule.map(|rule| rule.name.clone()),
         action: policy.action,
-        limits: in_force(&shared.cluster, &policy, Some(topic))
+        limits: shared
+            .limits_under(&policy, Some(topic))
             .iter()
             .map(LimitView::from)
             .collect(),

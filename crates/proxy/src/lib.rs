@@ -42,12 +42,10 @@ pub use configs::governed::FamilyTurns;
 pub use handshake::advertised::Advertised;
 pub use produce::verdict::{Fate, SharedConfirmed, Trial, Tried};
 pub use refusal_topic::RefusalTopic;
-pub use server::families::follow as follow_families;
-pub use server::family_view::{FamilyView, FixView, GapView, MemberView};
-pub use server::listener::{BoundSockets, Listeners};
-pub use server::live_state::in_force;
-pub use server::readiness::Readiness;
-pub use server::{StartError, build, instance, off_thread, start_control_plane};
+pub use server::{
+    BoundSockets, FamilyView, FixView, GapView, Listeners, MemberView, Readiness, RunningServer,
+    Server, StartError, StartOptions, build, instance_name, track_cluster,
+};
 use sizegate_cluster::Cluster;
 use sizegate_config::{Decode, HostPort};
 use sizegate_net::{Acceptor, Connector};

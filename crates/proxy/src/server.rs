@@ -1,234 +1,225 @@
-//! Starts and stops a proxy, and runs its background tasks.
+//! Starts and stops a proxy in the current process.
+//!
+//! ```text
+//! Server::bind ──> Server ──start──> RunningServer ──drain──> (draining) ──shutdown──> stopped
+//! ```
+//!
+//! Dropping a [`Server`] or a [`RunningServer`] stops its threads without draining.
+//!
+//! | Thread | Work |
+//! |---|---|
+//! | the caller's runtime | accepts connections and logs the periodic summaries |
+//! | `worker-N` | runs sessions; a session stays on one worker |
+//! | `control-plane` | tracks topics, limits, families, broker health and claim margins |
+//!
+//! Signals, configuration reloads and the admin server are left to the caller. These modules may use the rest of the
+//! crate, but the rest of the crate must not use them.
 
+mod build;
 mod claim_margins;
-pub mod families;
-pub(crate) mod family_view;
-pub(crate) mod listener;
-pub(crate) mod live_state;
-pub(crate) mod readiness;
+mod control_plane;
+mod families;
+mod family_gaps;
+mod family_view;
+mod flush;
+mod listener;
+mod live_state;
+mod readiness;
+mod threads;
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
-use sizegate_cluster::Cluster;
-use sizegate_config::{Config, OwnAddresses};
-use sizegate_net::{Acceptor, Connector, Own};
-use sizegate_policy::findings::Commands;
-use sizegate_policy::{Policy, StuckWatch};
-use sizegate_telemetry::log::{CloseLog, OffloadLog, RefusalLog};
-use sizegate_telemetry::{LiveState, Metrics};
-use tokio::runtime::{Builder, Handle};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::Semaphore;
+use sizegate_config::Config;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-use crate::{Advertised, Budget, Claims, FamilyTurns, RefusalTopic, Shared};
+pub use self::build::{StartError, build, instance_name};
+pub use self::control_plane::track_cluster;
+pub use self::family_view::{FamilyView, FixView, GapView, MemberView};
+pub use self::listener::{BoundSockets, Listeners};
+pub use self::readiness::Readiness;
+use self::threads::Threads;
+use crate::Shared;
 
-/// Readings of the cluster at once for requests that set configs: each opens a connection to every broker.
-const READINGS: usize = 4;
+/// The time that shutdown waits for the threads to exit. A thread that is still busy exits on its own afterwards.
+const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Why the proxy did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The configuration names something that cannot be used: a certificate, a pattern.
-    #[error("{0}")]
-    Config(String),
-    /// A socket, a thread or a signal handler.
-    #[error("{0}")]
-    Io(#[from] std::io::Error),
-}
-
-/// Which sizegate this is, for whoever reads of several: the host's name, which in Kubernetes is the pod's, and the port.
-pub fn instance(config: &Config) -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    format!("{}:{}", host.trim(), config.admin_bind.port())
-}
-
-/// Everything sessions share, from a valid configuration; connects nowhere yet.
+/// A proxy whose sockets are bound, but which neither accepts clients nor contacts the cluster yet.
 ///
-/// # Errors
-/// The configuration names something that cannot be used.
-pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
-    let in_words = |error: &dyn std::fmt::Display| StartError::Config(error.to_string());
-    let own = Own::new(Some(OwnAddresses::new(config)));
-    let connector = Connector::new(&config.cluster)
-        .map_err(|e| in_words(&e))?
-        .with_own(own);
-    let acceptor = Acceptor::new(config.listener.tls.as_ref()).map_err(|e| in_words(&e))?;
-    let policy = Policy::compile(config).map_err(|e| in_words(&e))?;
-    let metrics = Metrics::new(config.telemetry.topics);
-    let control_plane = Connector::for_control_plane(config)
-        .map_err(|e| in_words(&e))?
-        .with_own(Arc::clone(connector.own()));
-    let cluster = Cluster::new(config, control_plane);
-    let budget_bytes = usize::try_from(config.memory_budget_bytes).unwrap_or(usize::MAX);
-    metrics
-        .memory_budget_bytes
-        .set(i64::try_from(budget_bytes).unwrap_or(i64::MAX));
-    let budget = Budget::new(budget_bytes, metrics.memory_waits.clone());
-    let held = Arc::clone(&budget);
-    metrics
-        .watch_held_bytes(move || held.held_bytes() as u64)
-        .map_err(|e| in_words(&e))?;
-    let redeem_log = Arc::default();
-    let claims = config
-        .claim_check
-        .as_ref()
-        .map(|claim| Claims::open(claim, budget_bytes, &metrics, &cluster, &redeem_log))
-        .transpose()
-        .map_err(|e| in_words(&e))?;
-    let refusal_topic = config
-        .refusals
-        .topic
-        .as_deref()
-        .map(|topic| RefusalTopic::new(topic, instance(config), &cluster, &metrics));
-    let shared = Arc::new(Shared {
-        policy: ArcSwap::from_pointee(policy),
-        advertised: Advertised::new(config.listener.advertise.clone(), cluster.clone()),
-        cluster,
-        bootstrap_servers: config.cluster.bootstrap_servers.clone(),
-        connector,
-        acceptor,
-        budget,
-        refusals: Arc::default(),
-        refusal_log: RefusalLog::default(),
-        refusal_topic,
-        record_key: config.refusals.record_key,
-        close_log: CloseLog::default(),
-        observed: Arc::default(),
-        stuck: StuckWatch::default(),
-        metrics,
-        claims,
-        offload_log: OffloadLog::default(),
-        redeem_log,
-        frame_bytes: config.listener.frame_bytes,
-        idle_timeout: config.listener.idle_timeout,
-        certificates: ArcSwap::from_pointee(sizegate_net::certificate_expiries(config)),
-        is_draining: AtomicBool::new(false),
-        is_grouped: AtomicBool::new(false),
-        commands: Commands::new(config),
-        is_control_plane_lost: AtomicBool::new(false),
-        decoding: Arc::new(Semaphore::new(decoders())),
-        governing: Semaphore::new(READINGS),
-        family_turns: FamilyTurns::default(),
-        refusal_ids: AtomicU64::new(u64::from(uuid::Uuid::new_v4().as_fields().0)),
-    });
-    let known: Arc<dyn LiveState> = shared.clone();
-    shared.metrics.ask(Arc::downgrade(&known));
-    Ok(shared)
-}
-
-/// Work that takes long, away from this thread: others wait for what else it does. `None`: it failed, which was logged
-/// by the panic itself.
-pub async fn off_thread<S, T>(
-    state: &Arc<S>,
-    work: impl FnOnce(&S) -> T + Send + 'static,
-) -> Option<T>
-where
-    S: Send + Sync + 'static,
-    T: Send + 'static,
-{
-    let state = Arc::clone(state);
-    tokio::task::spawn_blocking(move || work(&state)).await.ok()
-}
-
-/// Long decodes at once: half of the cores, so that the other half serves clients.
-fn decoders() -> usize {
-    std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
-}
-
-pub fn start_control_plane(
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sizegate_proxy::{Server, StartError, StartOptions};
+/// # async fn example(config: &sizegate_config::Config) -> Result<(), StartError> {
+/// let server = Server::bind(config, None).await?;
+/// let server = server.start(StartOptions::new(config))?;
+/// server.shutdown(Duration::from_secs(25)).await;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Server {
     shared: Arc<Shared>,
-    shutdown: CancellationToken,
-) -> std::io::Result<()> {
-    let watch = Watch {
-        shared: Arc::clone(&shared),
-        shutdown: shutdown.clone(),
-    };
-    let work = async move {
-        let (cluster, connector) = (shared.cluster.clone(), shared.connector.clone());
-        tokio::join!(
-            cluster.run(shutdown.clone()),
-            shutdown.run_until_cancelled(cluster.watch_health(&connector)),
-            claim_margins::follow(Arc::clone(&shared), shutdown.clone()),
-            families::follow(shared, shutdown.clone())
-        );
-    };
-    start_watched(watch, work)?;
-    Ok(())
+    listeners: Listeners,
+    addresses: Vec<SocketAddr>,
+    workers: Vec<Handle>,
+    threads: Threads,
 }
 
-fn start_watched(
-    watch: Watch,
-    work: impl Future<Output = ()> + Send + 'static,
-) -> std::io::Result<JoinHandle<()>> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new()
-        .name("control-plane".to_owned())
-        .spawn(move || {
-            let _watch = watch;
-            runtime.block_on(work);
+/// The settings of [`Server::start`].
+#[derive(Debug, Clone, Copy)]
+pub struct StartOptions {
+    /// The maximum number of concurrent client connections.
+    pub max_connections: usize,
+    /// Whether to track families, broker health and claim margins in addition to topics and limits. These monitors open
+    /// their own broker connections, so a test that scripts every connection can turn them off. Readiness depends on them.
+    pub monitors: bool,
+}
+
+impl StartOptions {
+    /// Returns the options for normal operation under `config`.
+    pub fn new(config: &Config) -> Self {
+        Self {
+            max_connections: config.listener.max_connections,
+            monitors: true,
+        }
+    }
+}
+
+impl Server {
+    /// Builds the shared state, binds the sockets and starts `workers` idle worker threads (by default, one per core).
+    ///
+    /// The sockets belong to the current runtime, which must keep running for as long as the server does.
+    ///
+    /// # Errors
+    /// Fails if the configuration refers to something unusable, an address cannot be bound or a thread cannot be started.
+    pub async fn bind(config: &Config, workers: Option<usize>) -> Result<Self, StartError> {
+        let threads = Threads::default();
+        let worker_count = workers
+            .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+            .max(1);
+        let workers = (0..worker_count)
+            .map(|n| threads.spawn(format!("worker-{n}"), std::future::pending()))
+            .collect::<io::Result<_>>()?;
+        let shared = build(config)?;
+        let listeners = Listeners::bind(config.listener.bind, &shared).await?;
+        Ok(Self {
+            addresses: listeners.local_addresses()?,
+            shared,
+            listeners,
+            workers,
+            threads,
         })
+    }
+
+    /// Returns the state that all sessions share.
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// Returns the bound addresses: the bootstrap address, followed by one for each broker port.
+    pub fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// Returns the runtimes on which sessions run.
+    pub fn workers(&self) -> &[Handle] {
+        &self.workers
+    }
+
+    /// Starts the control plane and begins to accept clients. Call this on the runtime that called [`Server::bind`].
+    ///
+    /// # Errors
+    /// Fails if the control plane's thread cannot be started. An unreachable cluster is not an error.
+    pub fn start(self, options: StartOptions) -> io::Result<RunningServer> {
+        let stop = self.threads.stop_token();
+        let (accepting, sessions) = (stop.child_token(), TaskTracker::new());
+        let summaries = flush::log_summaries_periodically(Arc::clone(&self.shared));
+        tokio::spawn(stop.run_until_cancelled_owned(summaries));
+        control_plane::start(&self.shared, &self.threads, options.monitors)?;
+        let bound = BoundSockets {
+            workers: self.workers.clone(),
+            sessions: sessions.clone(),
+            shutdown: accepting.clone(),
+            max_connections: options.max_connections,
+        };
+        self.listeners.serve(&self.shared, bound);
+        Ok(RunningServer {
+            shared: self.shared,
+            addresses: self.addresses,
+            workers: self.workers,
+            sessions,
+            accepting,
+            threads: self.threads,
+        })
+    }
 }
 
-/// Lives as long as the control plane does. If that ends before shutdown, by a panic, this replica is not ready any
-/// more: its limits would only age, and nobody would know.
-struct Watch {
+/// A proxy that serves clients. Dropping it closes all connections and stops its threads, without waiting for them.
+#[must_use = "dropping a server stops it"]
+pub struct RunningServer {
     shared: Arc<Shared>,
-    shutdown: CancellationToken,
+    addresses: Vec<SocketAddr>,
+    workers: Vec<Handle>,
+    sessions: TaskTracker,
+    /// Cancelled when draining starts or the threads stop.
+    accepting: CancellationToken,
+    threads: Threads,
 }
 
-impl Drop for Watch {
-    fn drop(&mut self) {
-        if !self.shutdown.is_cancelled() {
-            self.shared
-                .is_control_plane_lost
-                .store(true, Ordering::Relaxed);
-            tracing::error!(
-                "the control plane has ended, and limits are learned no more: restart this replica; the lines before this one say why"
+impl RunningServer {
+    /// Returns the state that all sessions share.
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// Returns the bound addresses: the bootstrap address, followed by one for each broker port.
+    pub fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// Returns the runtimes on which sessions run.
+    pub fn workers(&self) -> &[Handle] {
+        &self.workers
+    }
+
+    /// Returns the tracker of the running sessions.
+    pub fn sessions(&self) -> &TaskTracker {
+        &self.sessions
+    }
+
+    /// Stops accepting clients and reports the proxy as not ready. Each session ends once its in-flight requests are
+    /// answered. Returns immediately.
+    pub fn drain(&self) {
+        self.shared.is_draining.store(true, Ordering::Relaxed);
+        self.accepting.cancel();
+    }
+
+    /// Drains for up to `drain_timeout`, flushes pending uploads, refusals and log summaries, and stops the threads.
+    ///
+    /// Sessions that outlast the timeout are closed. A decode that is still running is not waited for.
+    pub async fn shutdown(self, drain_timeout: Duration) {
+        self.drain();
+        self.sessions.close();
+        if timeout(drain_timeout, self.sessions.wait()).await.is_err() {
+            tracing::warn!(
+                sessions = self.sessions.len(),
+                "drain timeout is over: the rest is cut off"
             );
         }
+        tokio::join!(
+            flush::finish_uploads(&self.shared),
+            flush::finish_refusals(&self.shared)
+        );
+        self.threads.stop();
+        flush::log_summaries(&self.shared);
+        let _ = timeout(THREAD_EXIT_TIMEOUT, self.threads.wait()).await;
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing;
-
-    fn watch(shared: &Arc<Shared>, shutdown: &CancellationToken) -> Watch {
-        Watch {
-            shared: Arc::clone(shared),
-            shutdown: shutdown.clone(),
-        }
-    }
-
-    #[test]
-    fn a_control_plane_that_panics_makes_the_replica_unready_and_says_so() {
-        let (shared, shutdown) = (testing::shared(""), CancellationToken::new());
-        let says_so = || {
-            let why_not = shared.readiness(false).why_not;
-            why_not
-                .iter()
-                .any(|why| why.starts_with("the control plane has ended"))
-        };
-        assert!(!says_so());
-        let work = async { panic!("on purpose: a control plane that panics") };
-        let thread = start_watched(watch(&shared, &shutdown), work).unwrap();
-        assert!(thread.join().is_err());
-        assert!(says_so());
-    }
-
-    #[test]
-    fn a_control_plane_that_ends_at_shutdown_is_not_missed() {
-        let (shared, shutdown) = (testing::shared(""), CancellationToken::new());
-        let stopped = shutdown.clone();
-        let work = async move { stopped.cancelled().await };
-        let thread = start_watched(watch(&shared, &shutdown), work).unwrap();
-        shutdown.cancel();
-        assert!(thread.join().is_ok());
-        assert!(!shared.is_control_plane_lost.load(Ordering::Relaxed));
-    }
-}
+mod tests;

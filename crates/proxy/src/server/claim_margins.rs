@@ -1,7 +1,7 @@
-//! Compares, while the proxy runs, how long objects are kept with how long their tickets may lie on the broker, and shows
-//! what is left over as a metric.
+//! Periodically compares the retention of stored objects with the time that their tickets can remain on the broker, and
+//! exports the margin as a metric.
 //!
-//! Invariant: a margin that is not known is not shown.
+//! Invariant: an unknown margin is not exported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Shared;
 
-/// Settings that decide it change seldom, and whoever has a day is told early enough.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
-/// The same while nothing is known of the cluster.
-const FIRST_INTERVAL: Duration = Duration::from_secs(1);
-/// Topics that are looked at: those with metrics of their own are no more by default.
-const MOST_TOPICS: usize = 1_000;
+/// The interval between updates. Retention settings rarely change, and margins are measured in days.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The retry interval while the cluster cannot be read.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of topics to check. It equals the default number of topics that get their own metrics.
+const MAX_TOPICS: usize = 1_000;
 
-/// Follows the settings of topics that may hold tickets until shutdown.
-pub async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
+/// Updates the margins of topics that may hold tickets until shutdown.
+pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     if shared.claims.is_none() {
         return;
     }
     loop {
-        let interval = match look(&shared).await {
-            Some(()) => LOOK_INTERVAL,
-            None => FIRST_INTERVAL,
+        let interval = match update(&shared).await {
+            Some(()) => CHECK_INTERVAL,
+            None => RETRY_INTERVAL,
         };
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -38,8 +38,8 @@ pub async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// `None`: no topic is known, or the cluster was not read.
-async fn look(shared: &Shared) -> Option<()> {
+/// Updates the margins once. Returns `None` if no topic is known or the cluster could not be read.
+async fn update(shared: &Shared) -> Option<()> {
     let policy = shared.policy.load_full();
     let topics = shared.cluster.topics();
     topics.first()?;
@@ -47,7 +47,7 @@ async fn look(shared: &Shared) -> Option<()> {
         .iter()
         .filter(|topic| policy.holds_tickets(&topic.name).is_some());
     let names: Vec<String> = holders
-        .take(MOST_TOPICS)
+        .take(MAX_TOPICS)
         .map(|topic| topic.name.to_string())
         .collect();
     if names.is_empty() {
@@ -60,7 +60,7 @@ async fn look(shared: &Shared) -> Option<()> {
     let margins = facts.topics.iter().filter_map(|topic| {
         let (_, objects) = policy.holds_tickets(&topic.name)?;
         let need = need(&topic.kept, Duration::ZERO, objects)?;
-        // A ticket may stay for ever.
+        // Without a margin in seconds, a ticket can remain indefinitely.
         let seconds = need
             .margin_seconds()
             .map_or(f64::NEG_INFINITY, |seconds| seconds as f64);

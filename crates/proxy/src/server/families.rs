@@ -1,7 +1,6 @@
-//! Families while the proxy runs: found again as topics come and go, their misfits told to the log, to Prometheus and
-//! to the admin server.
+//! Keeps topic families up to date as topics are created and deleted, and logs misaligned members.
 //!
-//! Invariant: the families in force are those of the configuration in force.
+//! Invariant: the active families are those of the active configuration.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,61 +8,69 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use sizegate_cluster::Topic;
-use sizegate_config::families::{Alignment, Family, Member, Membership};
-use sizegate_policy::families::{Gap, Holder, gaps};
-use sizegate_policy::{Learned, Policy};
-use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Codec, Gate, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Source};
-use sizegate_telemetry::FamilyFit;
+use sizegate_config::families::Family;
+use sizegate_policy::Policy;
 use tokio_util::sync::CancellationToken;
 
-use super::family_view::{FamilyView, FixView, GapView, MemberView};
-use super::off_thread;
+use super::family_gaps::Misalignment;
 use crate::Shared;
 
-/// New topics come in numbers: so long is waited for the rest.
+/// The delay after a topic change, because topics are often created in bursts.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// How often misfits are looked for when no topic comes or goes.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
-/// Log lines of one look; of more misfits only the number is told.
-const MOST_LINES: usize = 20;
-/// How old the limits of a new member may be.
-const FRESH: Duration = Duration::from_secs(1);
+/// The interval between checks when no topic is created or deleted.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The maximum number of members logged per check. Further members are only counted.
+const MAX_LOG_LINES: usize = 20;
+/// The maximum age of a new member's cached limits.
+const MAX_LIMITS_AGE: Duration = Duration::from_secs(1);
 
-/// Follows the topics of the cluster until shutdown. Takes a tenth of a core at most: with very many topics it looks
-/// less often.
-pub async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
-    let mut told = Logged::default();
+/// Tracks the cluster's topics until shutdown. Uses at most a tenth of a core: with very many topics, checks become
+/// less frequent.
+pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
+    let mut log = MisalignmentLog::default();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = shared.cluster.topics_changed() => tokio::time::sleep(DEBOUNCE).await,
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         let status = shared.cluster.status();
-        // Where they may not be read, no more will be known; a cluster that is down is waited for.
+        // If the cluster is reachable but the topics cannot be read, waiting will not help. If it is down, keep
+        // waiting.
         let are_topics_read =
             status.refresh_age.is_some() || (status.is_reached && status.error.is_some());
-        let begun = Instant::now();
-        off_thread(&shared, Shared::regroup).await;
-        let took = begun.elapsed();
+        let started = Instant::now();
+        run_blocking(&shared, Shared::regroup).await;
+        let elapsed = started.elapsed();
         shared.read_members().await;
-        let begun = Instant::now();
-        told.tell(
-            &off_thread(&shared, Shared::misfits)
+        let started = Instant::now();
+        log.update(
+            &run_blocking(&shared, Shared::misalignments)
                 .await
                 .unwrap_or_default(),
         );
         if are_topics_read {
             shared.is_grouped.store(true, Ordering::Relaxed);
-            tokio::time::sleep(took.saturating_add(begun.elapsed()).saturating_mul(9)).await;
+            tokio::time::sleep(elapsed.saturating_add(started.elapsed()).saturating_mul(9)).await;
         }
     }
 }
 
+/// Runs slow work on a blocking thread, so that it does not delay the control plane. Returns `None` if the work
+/// panicked, which the panic hook has already logged.
+async fn run_blocking<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    work: fn(&Shared) -> T,
+) -> Option<T> {
+    let shared = Arc::clone(shared);
+    tokio::task::spawn_blocking(move || work(&shared))
+        .await
+        .ok()
+}
+
 impl Shared {
-    /// Finds the families among the topics that exist now.
-    pub fn regroup(&self) {
+    /// Recomputes the families from the current topics.
+    fn regroup(&self) {
         if self.policy.load().looks_for_families() {
             let topics = self.topic_names();
             self.policy.rcu(|policy| match policy.among(&topics) {
@@ -73,7 +80,7 @@ impl Shared {
         }
     }
 
-    /// Puts a policy in force, with its families.
+    /// Activates a policy, after resolving its families against the current topics.
     pub fn set_policy(&self, policy: Policy) {
         let topics = if policy.looks_for_families() {
             self.topic_names()
@@ -90,7 +97,7 @@ impl Shared {
         topics.map(|topic| Arc::clone(&topic.name)).collect()
     }
 
-    /// Reads the limits of members that nobody has read yet: their main topics are waiting.
+    /// Reads the limits of members that have not been read yet, because the limits of their main topics depend on them.
     async fn read_members(&self) {
         let policy = self.policy.load_full();
         let enforced = policy.families().all().iter().flat_map(Family::enforced);
@@ -101,259 +108,45 @@ impl Shared {
         let unread: Vec<Arc<Topic>> = unread.collect();
         let reading = unread
             .iter()
-            .map(|member| self.cluster.read_limits(member, None, FRESH));
-        // What cannot be read now, the next refresh reads.
+            .map(|member| self.cluster.read_limits(member, None, MAX_LIMITS_AGE));
+        // Errors are ignored: the next refresh retries.
         futures_util::future::join_all(reading).await;
     }
-
-    fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {
-        let learned = |topic: &str| self.cluster.topic(topic)?.batch_limit().map(Learned::own);
-        gaps(policy, main, member, learned)
-    }
-
-    /// For `/api/v1/families`.
-    pub fn family_views(&self) -> Vec<FamilyView> {
-        let policy = self.policy.load();
-        let families = policy.families().all().iter();
-        let view = |family: &Family| FamilyView {
-            main: family.main.to_string(),
-            alignment: family.alignment,
-            members: family
-                .members
-                .iter()
-                .map(|member| self.member_view(&policy, family, member))
-                .collect(),
-            absent: family.absent.clone(),
-            writer_max_request_size: family.writer_max_bytes,
-        };
-        families.map(view).collect()
-    }
-
-    fn member_view(&self, policy: &Policy, family: &Family, member: &Member) -> MemberView {
-        let gaps = self.gaps(policy, &family.main, &member.topic);
-        MemberView {
-            topic: member.topic.to_string(),
-            kind: member.kind,
-            membership: member.membership,
-            aligned: is_aligned(&gaps),
-            gap_bytes: widest(&gaps),
-            gates: gaps
-                .iter()
-                .map(|gap| GapView::new(gap, self.fix(member, gap)))
-                .collect(),
-            warnings: self.compression_warnings(&family.main, &member.topic),
-        }
-    }
-
-    /// For Prometheus: the configured members first, as the number of series has a bound.
-    pub fn family_fits(&self, most: usize) -> Vec<FamilyFit> {
-        let policy = self.policy.load();
-        let mut members: Vec<(&Family, &Member)> = pairs(&policy).collect();
-        members.sort_by_key(|(_, member)| member.membership);
-        let fit = |(family, member): (&Family, &Member)| {
-            let gaps = self.gaps(&policy, &family.main, &member.topic);
-            Some(FamilyFit {
-                main: Arc::clone(&family.main),
-                member: Arc::clone(&member.topic),
-                is_aligned: is_aligned(&gaps)?,
-                gap_bytes: widest(&gaps),
-            })
-        };
-        members.into_iter().filter_map(fit).take(most).collect()
-    }
-
-    /// A dead letter that is written without its main topic's compression is larger than the original.
-    fn compression_warnings(&self, main: &str, member: &str) -> Vec<String> {
-        let stored = |topic: &str| self.cluster.topic(topic)?.learned()?.compression_type;
-        let mut warnings = Vec::new();
-        if let (Some(of_main), Some(of_member)) = (stored(main), stored(member))
-            && of_main != of_member
-        {
-            warnings.push(format!(
-                "its compression.type is {}, its main topic's is {}",
-                of_member.label(),
-                of_main.label()
-            ));
-        }
-        let [main, member] = [main, member].map(|topic| self.metrics.known_topic(topic));
-        if let (Some(main), Some(member)) = (main, member) {
-            let came = member.codec(Codec::None).batches.get();
-            if let Some(codec) = main.usual_compression().filter(|_| came > 0) {
-                warnings.push(format!(
-                    "{came} of its batches came uncompressed, and its main topic's come with {codec}"
-                ));
-            }
-        }
-        warnings
-    }
-
-    /// The change that closes a gap; `None` where there is none, or no number does.
-    fn fix(&self, member: &Member, gap: &Gap) -> Option<FixView> {
-        let missing = gap.missing_bytes.filter(|missing| *missing > 0)?;
-        let (topic, needed) = (&member.topic, gap.member_bytes.saturating_add(missing));
-        let in_words = |text: String| FixView {
-            text,
-            command: None,
-        };
-        if gap.holder == Holder::Writer {
-            return Some(in_words(format!(
-                "raise max.request.size to {needed} in the producer that writes {topic}, and \
-                 families.members[].writer_max_request_size with it (`none`: it is known to be enough)"
-            )));
-        }
-        let read = self
-            .cluster
-            .topic(topic)
-            .and_then(|known| known.batch_limit());
-        let own = read.filter(|(bytes, _)| gap.gate == Gate::Batch && *bytes == gap.member_bytes);
-        Some(match own {
-            Some((_, source)) => {
-                let key = match source {
-                    Source::Segment => SEGMENT_BYTES,
-                    _ => MAX_MESSAGE_BYTES,
-                };
-                let is_detected = member.membership == Membership::Detected;
-                FixView {
-                    text: format!("raise {topic}'s {key} to {needed}"),
-                    command: Some(self.commands.align(is_detected)),
-                }
-            }
-            None => in_words(format!(
-                "give {topic} a rule with {}: {needed}",
-                gap.gate.limit_key()
-            )),
-        })
-    }
-
-    /// The same as the end of a sentence; empty where no number closes the gap.
-    fn remedy(&self, member: &Member, gap: &Gap) -> String {
-        let Some(FixView { text, command }) = self.fix(member, gap) else {
-            return String::new();
-        };
-        let command = command.map_or_else(String::new, |command| format!(", or `{command}`"));
-        format!("; {text}{command}")
-    }
-
-    /// Every member that does not fit, with what to say of it: first those that the configuration names, as the log
-    /// has a bound.
-    fn misfits(&self) -> Vec<Misfit> {
-        let policy = self.policy.load();
-        let mut misfits = Vec::new();
-        for (family, member) in pairs(&policy) {
-            let gaps = self.gaps(&policy, &family.main, &member.topic);
-            let mut why: Vec<String> = gaps
-                .iter()
-                .filter(|gap| gap.missing_bytes != Some(0))
-                .map(|gap| in_words(gap, &self.remedy(member, gap)))
-                .collect();
-            why.extend(self.compression_warnings(&family.main, &member.topic));
-            if !why.is_empty() {
-                misfits.push(Misfit {
-                    pair: (Arc::clone(&family.main), Arc::clone(&member.topic)),
-                    membership: member.membership,
-                    alignment: family.alignment,
-                    why,
-                });
-            }
-        }
-        misfits.sort_by_key(|misfit| misfit.membership);
-        misfits
-    }
 }
 
-fn pairs(policy: &Policy) -> impl Iterator<Item = (&Family, &Member)> {
-    let families = policy.families().all().iter();
-    families.flat_map(|family| family.members.iter().map(move |member| (family, member)))
-}
-
-/// `None` while the limits at the batch gate are not known and the others fit.
-fn is_aligned(gaps: &[Gap]) -> Option<bool> {
-    if gaps.iter().any(|gap| gap.missing_bytes != Some(0)) {
-        return Some(false);
-    }
-    gaps.iter()
-        .any(|gap| gap.gate == Gate::Batch)
-        .then_some(true)
-}
-
-fn widest(gaps: &[Gap]) -> Option<u64> {
-    gaps.iter().filter_map(|gap| gap.missing_bytes).max()
-}
-
-fn in_words(gap: &Gap, remedy: &str) -> String {
-    let Gap {
-        gate,
-        holder,
-        main_bytes,
-        member_bytes,
-        headroom_bytes,
-        missing_bytes,
-    } = gap;
-    match (main_bytes, missing_bytes) {
-        (Some(main), Some(missing)) if *holder == Holder::Writer => format!(
-            "its writer takes records of {} estimated bytes, its main topic's limits let {} pass: with {} of headroom it \
-             lacks {} bytes{remedy}",
-            grouped(*member_bytes),
-            grouped(*main),
-            grouped(*headroom_bytes),
-            grouped(*missing)
-        ),
-        (Some(main), Some(missing)) => format!(
-            "its {gate} limit is {}, its main topic's {}: with {} of headroom it lacks {} bytes{remedy}",
-            grouped(*member_bytes),
-            grouped(*main),
-            grouped(*headroom_bytes),
-            grouped(*missing)
-        ),
-        _ => format!(
-            "its {gate} limit is {}, and its main topic has none",
-            grouped(*member_bytes)
-        ),
-    }
-}
-
-/// A member that does not fit its family.
-struct Misfit {
-    /// Main topic and member.
-    pair: (Arc<str>, Arc<str>),
-    membership: Membership,
-    alignment: Alignment,
-    why: Vec<String>,
-}
-
-/// What the log was told already.
+/// The misalignments that have been logged, with the number of reasons for each.
 #[derive(Default)]
-struct Logged(HashMap<(Arc<str>, Arc<str>), usize>);
+struct MisalignmentLog(HashMap<(Arc<str>, Arc<str>), usize>);
 
-impl Logged {
-    /// Says each misfit once, and again when more is wrong with it; and when it is over.
-    fn tell(&mut self, misfits: &[Misfit]) {
+impl MisalignmentLog {
+    /// Logs each misalignment when it appears, when it gains a reason, and when it is resolved.
+    fn update(&mut self, misalignments: &[Misalignment]) {
         let before = std::mem::take(&mut self.0);
-        self.0 = misfits
+        self.0 = misalignments
             .iter()
-            .map(|misfit| (misfit.pair.clone(), misfit.why.len()))
+            .map(|misalignment| (misalignment.pair.clone(), misalignment.reasons.len()))
             .collect();
-        let is_news = |misfit: &&Misfit| {
-            let told = before.get(&misfit.pair);
-            told.is_none_or(|told| *told < misfit.why.len())
+        let is_new = |misalignment: &&Misalignment| {
+            let log = before.get(&misalignment.pair);
+            log.is_none_or(|log| *log < misalignment.reasons.len())
         };
-        let news: Vec<&Misfit> = misfits.iter().filter(is_news).collect();
-        for misfit in news.iter().take(MOST_LINES) {
+        let new: Vec<&Misalignment> = misalignments.iter().filter(is_new).collect();
+        for misalignment in new.iter().take(MAX_LOG_LINES) {
             tracing::warn!(
-                main = %misfit.pair.0,
-                member = %misfit.pair.1,
-                membership = %misfit.membership,
-                alignment = %misfit.alignment,
+                main = %misalignment.pair.0,
+                member = %misalignment.pair.1,
+                membership = %misalignment.membership,
+                alignment = %misalignment.alignment,
                 "what fits the main topic may not fit this member of its family: {}",
-                misfit.why.join("; ")
+                misalignment.reasons.join("; ")
             );
         }
-        let is_over = |pair: &&(Arc<str>, Arc<str>)| !self.0.contains_key(*pair);
-        let over: Vec<_> = before.keys().filter(is_over).collect();
-        for (main, member) in over.iter().take(MOST_LINES) {
+        let is_resolved = |pair: &&(Arc<str>, Arc<str>)| !self.0.contains_key(*pair);
+        let resolved: Vec<_> = before.keys().filter(is_resolved).collect();
+        for (main, member) in resolved.iter().take(MAX_LOG_LINES) {
             tracing::info!(%main, %member, "nothing keeps this member from its family any more");
         }
-        let untold = news.len().max(over.len()).saturating_sub(MOST_LINES);
+        let untold = new.len().max(resolved.len()).saturating_sub(MAX_LOG_LINES);
         if untold > 0 {
             tracing::warn!(
                 untold,

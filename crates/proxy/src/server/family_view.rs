@@ -1,74 +1,76 @@
-//! Serves `/api/v1/families`: families, members and gaps.
+//! The response types of `/api/v1/families`: families, members and gaps.
 
 use serde::Serialize;
 use sizegate_config::families::{Alignment, MemberKind, Membership};
 use sizegate_policy::families::{Gap, Holder};
 use sizegate_protocol::vocabulary::Gate;
 
-/// One family.
+/// A topic family.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FamilyView {
     /// The main topic.
     pub main: String,
-    /// What a misfit does.
+    /// The way misaligned members are handled.
     pub alignment: Alignment,
-    /// Retry and dead-letter topics, by name.
+    /// The retry and dead-letter topics, sorted by name.
     pub members: Vec<MemberView>,
-    /// Members that the configuration names and that do not exist.
+    /// The configured members that do not exist.
     pub absent: Vec<String>,
-    /// What the producer that writes the members takes of one record, by its own estimate; `None`: known to be enough.
+    /// The `max.request.size` of the producer that writes to the members, which applies to its own estimate of a
+    /// record's size. `None` means that it is known to be large enough.
     pub writer_max_request_size: Option<u64>,
 }
 
-/// One member.
+/// A member of a family.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MemberView {
     /// The topic.
     pub topic: String,
-    /// What it is for.
+    /// The member's role.
     pub kind: MemberKind,
-    /// Configured, or detected by its name.
+    /// Whether the member is configured or was detected by its name.
     pub membership: Membership,
-    /// Its own limits take what the main topic's own limits take, with headroom; `None`: not known (yet).
+    /// Whether the member's own limits accept everything that the main topic's own limits accept, plus headroom. `None`
+    /// means unknown.
     pub aligned: Option<bool>,
-    /// What its limits lack at most, in bytes; `None`: not known, or nothing limits the main topic at that gate.
+    /// The largest shortfall at any gate. `None` if it is unknown or the main topic is unlimited at that gate.
     pub gap_bytes: Option<u64>,
-    /// The same by gate.
+    /// The comparison at each gate.
     pub gates: Vec<GapView>,
-    /// What else does not fit, each a sentence for people.
+    /// Other problems, one sentence each.
     pub warnings: Vec<String>,
 }
 
-/// One gate.
+/// The comparison of a member with its main topic at one gate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct GapView {
     /// The gate.
     pub gate: Gate,
-    /// Whose limit is compared with the main topic's.
+    /// The owner of the limit that is compared with the main topic's.
     pub holder: Holder,
     /// The main topic's own limit.
     pub main_bytes: Option<u64>,
-    /// The member's own, or its writer's.
+    /// The limit of the member or of its writer.
     pub member_bytes: u64,
-    /// What the member needs above the main topic.
+    /// The headroom that the member needs above the main topic's limit.
     pub headroom_bytes: u64,
-    /// What the member's limit lacks; 0: nothing.
+    /// The shortfall of the member's limit, or 0 if there is none.
     pub gap_bytes: Option<u64>,
-    /// What closes the gap; `None`: there is none, or no number does.
+    /// The change that closes the gap. `None` if there is no gap or no finite limit would close it.
     pub fix: Option<FixView>,
 }
 
-/// What closes a gap.
+/// A change that closes a gap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FixView {
-    /// In words.
+    /// A description of the change.
     pub text: String,
-    /// A command that does it, where one does.
+    /// A command that makes the change, if there is one.
     pub command: Option<String>,
 }
 
 impl GapView {
-    /// A gap with what closes it.
+    /// Combines a gap with its fix.
     pub fn new(gap: &Gap, fix: Option<FixView>) -> Self {
         Self {
             gate: gap.gate,

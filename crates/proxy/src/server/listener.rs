@@ -1,7 +1,7 @@
-//! Accepts clients on the listening sockets, and begins a session for each.
+//! Accepts clients on the listening sockets and starts a session for each.
 //!
-//! The bootstrap address and each broker's port are bound once, at start: a broker that joins later is reached
-//! at the port that was waiting for it. Sessions are dealt out to the workers in turn.
+//! The bootstrap address and every broker port are bound once, at startup, so a broker that joins later uses the port
+//! reserved for its id. Sessions are assigned to workers round-robin.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,20 +18,20 @@ use crate::connection::{Close, Session, close_report};
 use crate::handshake::advertised::Route;
 use crate::{ClientInfo, Shared};
 
-/// Sockets that are bound but not served yet.
+/// Sockets that are bound but do not accept connections yet.
 pub struct Listeners {
     sockets: Vec<(TcpListener, Route)>,
 }
 
-/// What serves the sockets.
+/// The resources that the listeners need to run sessions.
 pub struct BoundSockets {
-    /// Where sessions run.
+    /// The runtimes on which sessions run.
     pub workers: Vec<Handle>,
-    /// Sessions in progress.
+    /// The running sessions.
     pub sessions: TaskTracker,
-    /// Stop accepting, and end sessions when what is in flight is answered.
+    /// The token that stops the listeners and ends each session once its in-flight requests are answered.
     pub shutdown: CancellationToken,
-    /// Client connections at once.
+    /// The maximum number of concurrent client connections.
     pub max_connections: usize,
 }
 
@@ -39,7 +39,7 @@ impl Listeners {
     /// Binds the bootstrap address and every broker's port.
     ///
     /// # Errors
-    /// The first address that cannot be bound, by name.
+    /// Returns an error that names the first address that cannot be bound.
     pub async fn bind(bind: SocketAddr, shared: &Shared) -> io::Result<Self> {
         let mut sockets = vec![(listen(bind, "listener.bind").await?, Route::Bootstrap)];
         for (port, node_id) in shared.advertised.node_ports() {
@@ -50,7 +50,16 @@ impl Listeners {
         Ok(Self { sockets })
     }
 
-    /// Accepts until shutdown. Each socket has a task of its own on the current runtime.
+    /// Returns the bound addresses, starting with the bootstrap address.
+    pub(super) fn local_addresses(&self) -> io::Result<Vec<SocketAddr>> {
+        self.sockets
+            .iter()
+            .map(|(socket, _)| socket.local_addr())
+            .collect()
+    }
+
+    /// Accepts connections until shutdown, with one task per socket on the current runtime. Also starts the claim
+    /// check's background tasks.
     pub fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
         crate::claims::upkeep::start(shared);
         let bound = Arc::new(bound);
@@ -68,7 +77,7 @@ impl Listeners {
     }
 }
 
-/// The error names the address and the key that sets it.
+/// Binds `address`. The error names the address and its configuration key.
 async fn listen(address: SocketAddr, key: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await.map_err(|error| {
         let text = format!("cannot listen on {address} ({key}): {error}");
@@ -98,9 +107,9 @@ async fn accept(
                 });
             }
             Ok((stream, address)) => {
-                let turn = next.fetch_add(1, Ordering::Relaxed);
-                let turn = turn.checked_rem(bound.workers.len());
-                let Some(worker) = turn.and_then(|turn| bound.workers.get(turn)) else {
+                let index = next.fetch_add(1, Ordering::Relaxed);
+                let index = index.checked_rem(bound.workers.len());
+                let Some(worker) = index.and_then(|index| bound.workers.get(index)) else {
                     return;
                 };
                 let session = run(
@@ -113,7 +122,7 @@ async fn accept(
                 worker.spawn(bound.sessions.track_future(session));
             }
             Err(error) => {
-                // Out of file descriptors, most likely: others must close before more can come.
+                // The process has probably run out of file descriptors, so wait for connections to close.
                 tracing::warn!(%error, "accepting a connection failed");
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
@@ -121,7 +130,7 @@ async fn accept(
     }
 }
 
-/// One client, from its first byte to its last.
+/// Serves one connection and reports why it closed.
 async fn run(
     stream: TcpStream,
     address: SocketAddr,
@@ -138,8 +147,8 @@ async fn run(
         }
     };
     let open = close_report::Open::count(&shared, address);
-    let (who, close) = serve(stream, address, route, &shared, shutdown).await;
-    open.note(&who, &close);
+    let (client_info, close) = serve(stream, address, route, &shared, shutdown).await;
+    open.note(&client_info, &close);
 }
 
 async fn serve(
@@ -149,7 +158,7 @@ async fn serve(
     shared: &Arc<Shared>,
     shutdown: CancellationToken,
 ) -> (ClientInfo, Close) {
-    let who = ClientInfo {
+    let client_info = ClientInfo {
         address,
         client_id: None,
         software: None,
@@ -158,9 +167,9 @@ async fn serve(
     };
     let client = match shared.acceptor.accept(stream).await {
         Ok(client) => client,
-        Err(NotAccepted::Plaintext(protocol)) => return (who, Close::Plaintext(protocol)),
-        Err(NotAccepted::Tls(reason)) => return (who, Close::NoTls(reason)),
-        Err(NotAccepted::Io(error)) => return (who, Close::Downstream(error)),
+        Err(NotAccepted::Plaintext(protocol)) => return (client_info, Close::Plaintext(protocol)),
+        Err(NotAccepted::Tls(reason)) => return (client_info, Close::NoTls(reason)),
+        Err(NotAccepted::Io(error)) => return (client_info, Close::Downstream(error)),
     };
     let route = match route {
         Route::Node(_) => Some(route),
@@ -173,12 +182,12 @@ async fn serve(
                      name, not to an IP address"
                 .to_owned(),
         };
-        return (who, Close::NoTls(reason));
+        return (client_info, Close::NoTls(reason));
     };
     Box::pin(Session::serve(
         Arc::clone(shared),
         client,
-        who,
+        client_info,
         route,
         shutdown,
     ))

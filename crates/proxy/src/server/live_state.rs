@@ -1,10 +1,9 @@
 //! Reports the proxy's current state to the metrics at each scrape.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sizegate_cluster::{Cluster, Topic};
+use sizegate_cluster::Topic;
 use sizegate_policy::{Learned, Limit, TopicPolicy};
 use sizegate_telemetry::{FamilyFit, LiveState};
 
@@ -16,12 +15,11 @@ impl LiveState for Shared {
     }
 
     fn limits(&self, topic: &str) -> Vec<Limit> {
-        let policy = self.policy.load().for_topic(topic);
-        in_force(&self.cluster, &policy, self.cluster.topic(topic).as_deref())
+        self.limits_in_force(topic, self.cluster.topic(topic).as_ref())
     }
 
-    fn families(&self, most: usize) -> Vec<FamilyFit> {
-        self.family_fits(most)
+    fn families(&self, max: usize) -> Vec<FamilyFit> {
+        self.family_fits(max)
     }
 
     fn is_control_plane_up(&self) -> bool {
@@ -30,8 +28,7 @@ impl LiveState for Shared {
     }
 
     fn is_ready(&self) -> bool {
-        let is_draining = self.is_draining.load(Ordering::Relaxed);
-        self.readiness(is_draining).is_ready()
+        self.readiness().is_ready()
     }
 
     fn certificates(&self) -> Vec<(&'static str, u64)> {
@@ -54,24 +51,24 @@ impl LiveState for Shared {
 }
 
 impl Shared {
-    /// The limits in force on a topic, each with its source.
+    /// Returns the effective limits of a topic, each with its source.
     pub fn limits_in_force(&self, topic: &str, known: Option<&Arc<Topic>>) -> Vec<Limit> {
         let policy = self.policy.load().for_topic(topic);
-        in_force(&self.cluster, &policy, known.map(|known| &**known))
+        self.limits_under(&policy, known.map(|known| &**known))
     }
-}
 
-/// Every limit that holds for a topic, the batch gate's first.
-pub fn in_force(cluster: &Cluster, policy: &TopicPolicy, known: Option<&Topic>) -> Vec<Limit> {
-    let own = known.and_then(Topic::batch_limit).map(Learned::own);
-    let learned = policy.tightest(own, |at| {
-        let member = cluster.topic(&policy.members.get(at)?.topic)?;
-        member.batch_limit().map(|(bytes, _)| bytes)
-    });
-    policy
-        .batch_limit(learned)
-        .into_iter()
-        .chain(policy.inside_limits().iter().cloned())
-        .chain(policy.codecs.iter().map(|rule| rule.limit()))
-        .collect()
+    /// Returns the effective limits of a topic under an already resolved policy, starting with the batch limit.
+    pub fn limits_under(&self, policy: &TopicPolicy, known: Option<&Topic>) -> Vec<Limit> {
+        let own = known.and_then(Topic::batch_limit).map(Learned::own);
+        let learned = policy.tightest(own, |at| {
+            let member = self.cluster.topic(&policy.members.get(at)?.topic)?;
+            member.batch_limit().map(|(bytes, _)| bytes)
+        });
+        policy
+            .batch_limit(learned)
+            .into_iter()
+            .chain(policy.inside_limits().iter().cloned())
+            .chain(policy.codecs.iter().map(|rule| rule.limit()))
+            .collect()
+    }
 }

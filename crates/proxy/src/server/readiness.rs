@@ -1,28 +1,28 @@
-//! Says whether clients are served as the configuration says, and why not: `/readyz`, `check --ready` and the page.
+//! Decides whether the proxy is ready to serve clients, for `/readyz`, `check --ready` and the admin page.
 
 use std::sync::atomic::Ordering;
 
 use crate::Shared;
 
-/// Whether clients can be served.
+/// The result of a readiness check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readiness {
-    /// Why not, each a sentence for people; none: ready.
+    /// The reasons for not being ready, one sentence each. Empty if the proxy is ready.
     pub why_not: Vec<String>,
 }
 
 impl Readiness {
-    /// Nothing stands in the way.
+    /// Returns whether the proxy is ready.
     pub fn is_ready(&self) -> bool {
         self.why_not.is_empty()
     }
 }
 
 impl Shared {
-    /// Checks that clients can be served: a broker is usable, and what was learned of the cluster is in force. A fault
-    /// that all replicas share and that affects only some traffic, such as a store outage, does not count.
-    pub fn readiness(&self, is_draining: bool) -> Readiness {
-        // The health check connects as sessions do. A failure of the control plane alone is only a note.
+    /// Checks that clients can be served: a broker is usable, and the limits learned from the cluster are in effect. A
+    /// fault that all replicas share and that affects only some traffic, such as a store outage, does not count.
+    pub fn readiness(&self) -> Readiness {
+        // The health check connects the way sessions do. A failure of the control plane alone is only a note.
         let unreachable = match self.cluster.unusable() {
             Some(why) => Some(why.to_string()),
             None if self.cluster.is_catching_up() => {
@@ -30,24 +30,24 @@ impl Shared {
             }
             None => None,
         };
-        self.readiness_given(unreachable, is_draining)
+        self.readiness_given(unreachable)
     }
 
-    /// Checks that batches can be judged as the configuration says, which is enough for commands that serve no clients.
-    pub fn readiness_to_judge(&self, is_draining: bool) -> Readiness {
+    /// Checks that batches can be evaluated as configured, which is enough for commands that serve no clients.
+    pub fn readiness_to_evaluate(&self) -> Readiness {
         let status = self.cluster.status();
         let unreachable = (!status.is_reached).then(|| match status.error {
             Some(error) => format!("no broker is reached: {error}"),
             None => "no broker is reached".to_owned(),
         });
-        self.readiness_given(unreachable, is_draining)
+        self.readiness_given(unreachable)
     }
 
-    /// Lists the reasons for not being ready. `unreachable`: why no broker can be used, if none can.
-    fn readiness_given(&self, unreachable: Option<String>, is_draining: bool) -> Readiness {
+    /// Lists the reasons for not being ready. `unreachable` explains why no broker can be used, if that is the case.
+    fn readiness_given(&self, unreachable: Option<String>) -> Readiness {
         let status = self.cluster.status();
         let mut why_not = Vec::new();
-        if is_draining {
+        if self.is_draining.load(Ordering::Relaxed) {
             why_not.push("going down: new connections are not accepted".to_owned());
         }
         if self.is_control_plane_lost.load(Ordering::Relaxed) {
@@ -56,16 +56,16 @@ impl Shared {
                     .to_owned(),
             );
         }
-        // Whether it went well or not: where nothing can be learned, rules hold all the same.
-        let is_tried = status.refresh_age.is_some() || status.error.is_some();
-        let are_families_due = status.refresh_age.is_some()
+        // A failed attempt counts too: rules apply even if no limits can be learned.
+        let was_attempted = status.refresh_age.is_some() || status.error.is_some();
+        let are_families_pending = status.refresh_age.is_some()
             && self.policy.load().looks_for_families()
             && !self.is_grouped.load(Ordering::Relaxed);
         if let Some(why) = unreachable {
             why_not.push(why);
-        } else if !is_tried {
+        } else if !was_attempted {
             why_not.push("topics and their limits are being read for the first time".to_owned());
-        } else if are_families_due {
+        } else if are_families_pending {
             why_not.push("families are being looked for among the topics".to_owned());
         }
         why_not.extend(status.own_nodes.iter().map(ToString::to_string));

@@ -1,0 +1,133 @@
+//! Builds the state that all sessions share from a configuration.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use arc_swap::ArcSwap;
+use sizegate_cluster::Cluster;
+use sizegate_config::{Config, OwnAddresses};
+use sizegate_net::{Acceptor, Connector, Own};
+use sizegate_policy::findings::Commands;
+use sizegate_policy::{Policy, StuckWatch};
+use sizegate_telemetry::log::{CloseLog, OffloadLog, RefusalLog};
+use sizegate_telemetry::{LiveState, Metrics};
+use tokio::sync::Semaphore;
+
+use crate::{Advertised, Budget, Claims, FamilyTurns, RefusalTopic, Shared};
+
+/// The maximum number of concurrent cluster lookups for requests that set topic configs. Each lookup opens a connection
+/// to every broker.
+const MAX_CONFIG_LOOKUPS: usize = 4;
+
+/// An error that prevents the proxy from starting.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The configuration refers to something unusable, such as a certificate or a pattern.
+    #[error("{0}")]
+    Config(String),
+    /// A socket, a thread or a signal handler could not be set up.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+}
+
+/// Builds the state that all sessions share from a validated configuration. Opens no connections.
+///
+/// # Errors
+/// Returns [`StartError::Config`] if the configuration refers to something unusable.
+pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
+    let config_error = |error: &dyn std::fmt::Display| StartError::Config(error.to_string());
+    let own = Own::new(Some(OwnAddresses::new(config)));
+    let connector = Connector::new(&config.cluster)
+        .map_err(|e| config_error(&e))?
+        .with_own(own);
+    let acceptor = Acceptor::new(config.listener.tls.as_ref()).map_err(|e| config_error(&e))?;
+    let policy = Policy::compile(config).map_err(|e| config_error(&e))?;
+    let metrics = Metrics::new(config.telemetry.topics);
+    let control_plane = Connector::for_control_plane(config)
+        .map_err(|e| config_error(&e))?
+        .with_own(Arc::clone(connector.own()));
+    let cluster = Cluster::new(config, control_plane);
+    let budget_bytes = usize::try_from(config.memory_budget_bytes).unwrap_or(usize::MAX);
+    metrics
+        .memory_budget_bytes
+        .set(i64::try_from(budget_bytes).unwrap_or(i64::MAX));
+    let budget = Budget::new(budget_bytes, metrics.memory_waits.clone());
+    let held = Arc::clone(&budget);
+    metrics
+        .watch_held_bytes(move || held.held_bytes() as u64)
+        .map_err(|e| config_error(&e))?;
+    let redeem_log = Arc::default();
+    let claims = config
+        .claim_check
+        .as_ref()
+        .map(|claim| Claims::open(claim, budget_bytes, &metrics, &cluster, &redeem_log))
+        .transpose()
+        .map_err(|e| config_error(&e))?;
+    let refusal_topic = config
+        .refusals
+        .topic
+        .as_deref()
+        .map(|topic| RefusalTopic::new(topic, instance_name(config), &cluster, &metrics));
+    let shared = Arc::new(Shared {
+        policy: ArcSwap::from_pointee(policy),
+        advertised: Advertised::new(config.listener.advertise.clone(), cluster.clone()),
+        cluster,
+        bootstrap_servers: config.cluster.bootstrap_servers.clone(),
+        connector,
+        acceptor,
+        budget,
+        refusals: Arc::default(),
+        refusal_log: RefusalLog::default(),
+        refusal_topic,
+        record_key: config.refusals.record_key,
+        close_log: CloseLog::default(),
+        observed: Arc::default(),
+        stuck: StuckWatch::default(),
+        metrics,
+        claims,
+        offload_log: OffloadLog::default(),
+        redeem_log,
+        frame_bytes: config.listener.frame_bytes,
+        idle_timeout: config.listener.idle_timeout,
+        certificates: ArcSwap::from_pointee(sizegate_net::certificate_expiries(config)),
+        is_draining: AtomicBool::new(false),
+        is_grouped: AtomicBool::new(false),
+        commands: Commands::new(config),
+        is_control_plane_lost: AtomicBool::new(false),
+        decoding: Arc::new(Semaphore::new(max_concurrent_decodes())),
+        governing: Semaphore::new(MAX_CONFIG_LOOKUPS),
+        family_turns: FamilyTurns::default(),
+        refusal_ids: AtomicU64::new(u64::from(uuid::Uuid::new_v4().as_fields().0)),
+    });
+    let live_state: Arc<dyn LiveState> = shared.clone();
+    shared.metrics.ask(Arc::downgrade(&live_state));
+    Ok(shared)
+}
+
+/// Returns the number of long decodes that may run at once: half of the cores, so that the other half serves clients.
+fn max_concurrent_decodes() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
+}
+
+/// Returns the name that tells this replica from others: the host name (in Kubernetes, the pod name) and the admin port.
+pub fn instance_name(config: &Config) -> String {
+    format!("{}:{}", host_name().trim(), config.admin_bind.port())
+}
+
+#[cfg(target_os = "linux")]
+fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default()
+}
+
+/// Runs hostname(1) once, because there is no `/proc`.
+#[cfg(not(target_os = "linux"))]
+fn host_name() -> String {
+    static NAME: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+        let output = std::process::Command::new("hostname").output();
+        output.map_or_else(
+            |_| String::new(),
+            |output| String::from_utf8_lossy(&output.stdout).into_owned(),
+        )
+    });
+    NAME.clone()
+}

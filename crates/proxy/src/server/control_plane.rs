@@ -1,0 +1,106 @@
+//! Runs the control plane and its background tasks.
+//!
+//! The control plane has its own thread, because decoding a large cluster's responses takes tens of milliseconds.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio_util::sync::CancellationToken;
+
+use super::threads::Threads;
+use super::{claim_margins, families};
+use crate::Shared;
+
+/// Keeps the topics, limits and families in `shared` up to date until `shutdown` is cancelled.
+///
+/// A [`Server`](crate::Server) does this itself. Commands that evaluate batches without serving clients call it directly.
+pub async fn track_cluster(shared: &Arc<Shared>, shutdown: &CancellationToken) {
+    tokio::join!(
+        shared.cluster.run(shutdown.clone()),
+        families::follow(Arc::clone(shared), shutdown.clone())
+    );
+}
+
+/// Starts the control plane's thread. See [`StartOptions::monitors`](crate::StartOptions::monitors) for `monitors`.
+pub(super) fn start(shared: &Arc<Shared>, threads: &Threads, monitors: bool) -> io::Result<()> {
+    let (state, shutdown) = (Arc::clone(shared), threads.stop_token());
+    start_guarded(shared, threads, async move {
+        if monitors {
+            tokio::join!(
+                track_cluster(&state, &shutdown),
+                shutdown.run_until_cancelled(state.cluster.watch_health(&state.connector)),
+                claim_margins::follow(Arc::clone(&state), shutdown.clone()),
+            );
+        } else {
+            state.cluster.run(shutdown).await;
+        }
+    })
+}
+
+fn start_guarded(
+    shared: &Arc<Shared>,
+    threads: &Threads,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
+    let guard = ExitGuard {
+        shared: Arc::clone(shared),
+        shutdown: threads.stop_token(),
+    };
+    threads.spawn("control-plane".to_owned(), async move {
+        let _guard = guard;
+        work.await;
+    })?;
+    Ok(())
+}
+
+/// A guard that marks the replica as not ready if the control plane ends before shutdown, which only a panic can cause.
+/// Otherwise its limits would go stale unnoticed.
+struct ExitGuard {
+    shared: Arc<Shared>,
+    shutdown: CancellationToken,
+}
+
+impl Drop for ExitGuard {
+    fn drop(&mut self) {
+        if !self.shutdown.is_cancelled() {
+            self.shared
+                .is_control_plane_lost
+                .store(true, Ordering::Relaxed);
+            tracing::error!(
+                "the control plane has ended, and limits are learned no more: restart this replica; the lines before this one say why"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[tokio::test]
+    async fn a_control_plane_that_panics_makes_the_replica_unready_and_says_so() {
+        let (shared, threads) = (testing::shared(""), Threads::default());
+        let is_reported = || {
+            let why_not = shared.readiness().why_not;
+            why_not
+                .iter()
+                .any(|why| why.starts_with("the control plane has ended"))
+        };
+        assert!(!is_reported());
+        let work = async { panic!("on purpose: a control plane that panics") };
+        start_guarded(&shared, &threads, work).unwrap();
+        threads.wait().await;
+        assert!(is_reported());
+    }
+
+    #[tokio::test]
+    async fn a_control_plane_that_ends_at_shutdown_is_not_missed() {
+        let (shared, threads) = (testing::shared(""), Threads::default());
+        start_guarded(&shared, &threads, threads.stop_token().cancelled_owned()).unwrap();
+        threads.stop();
+        threads.wait().await;
+        assert!(!shared.is_control_plane_lost.load(Ordering::Relaxed));
+    }
+}

@@ -1,0 +1,232 @@
+//! Describes the gaps between the limits of a family's main topic and those of its members, for the log, the metrics and
+//! the admin API.
+
+use std::sync::Arc;
+
+use sizegate_config::families::{Alignment, Family, Member, Membership};
+use sizegate_policy::families::{Gap, Holder, gaps};
+use sizegate_policy::{Learned, Policy};
+use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::{Codec, Gate, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Source};
+use sizegate_telemetry::FamilyFit;
+
+use super::family_view::{FamilyView, FixView, GapView, MemberView};
+use crate::Shared;
+
+impl Shared {
+    fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {
+        let learned = |topic: &str| self.cluster.topic(topic)?.batch_limit().map(Learned::own);
+        gaps(policy, main, member, learned)
+    }
+
+    /// Describes all families for `/api/v1/families`.
+    pub fn family_views(&self) -> Vec<FamilyView> {
+        let policy = self.policy.load();
+        let families = policy.families().all().iter();
+        let view = |family: &Family| FamilyView {
+            main: family.main.to_string(),
+            alignment: family.alignment,
+            members: family
+                .members
+                .iter()
+                .map(|member| self.member_view(&policy, family, member))
+                .collect(),
+            absent: family.absent.clone(),
+            writer_max_request_size: family.writer_max_bytes,
+        };
+        families.map(view).collect()
+    }
+
+    fn member_view(&self, policy: &Policy, family: &Family, member: &Member) -> MemberView {
+        let gaps = self.gaps(policy, &family.main, &member.topic);
+        MemberView {
+            topic: member.topic.to_string(),
+            kind: member.kind,
+            membership: member.membership,
+            aligned: is_aligned(&gaps),
+            gap_bytes: largest_gap(&gaps),
+            gates: gaps
+                .iter()
+                .map(|gap| GapView::new(gap, self.fix(member, gap)))
+                .collect(),
+            warnings: self.compression_warnings(&family.main, &member.topic),
+        }
+    }
+
+    /// Returns the alignment of up to `max` members for the metrics. Configured members come first, because the number
+    /// of series is bounded.
+    pub(super) fn family_fits(&self, max: usize) -> Vec<FamilyFit> {
+        let policy = self.policy.load();
+        let mut members: Vec<(&Family, &Member)> = pairs(&policy).collect();
+        members.sort_by_key(|(_, member)| member.membership);
+        let fit = |(family, member): (&Family, &Member)| {
+            let gaps = self.gaps(&policy, &family.main, &member.topic);
+            Some(FamilyFit {
+                main: Arc::clone(&family.main),
+                member: Arc::clone(&member.topic),
+                is_aligned: is_aligned(&gaps)?,
+                gap_bytes: largest_gap(&gaps),
+            })
+        };
+        members.into_iter().filter_map(fit).take(max).collect()
+    }
+
+    /// Warns if a member is compressed differently from its main topic: an uncompressed dead letter is larger than the
+    /// original.
+    fn compression_warnings(&self, main: &str, member: &str) -> Vec<String> {
+        let stored = |topic: &str| self.cluster.topic(topic)?.learned()?.compression_type;
+        let mut warnings = Vec::new();
+        if let (Some(of_main), Some(of_member)) = (stored(main), stored(member))
+            && of_main != of_member
+        {
+            warnings.push(format!(
+                "its compression.type is {}, its main topic's is {}",
+                of_member.label(),
+                of_main.label()
+            ));
+        }
+        let [main, member] = [main, member].map(|topic| self.metrics.known_topic(topic));
+        if let (Some(main), Some(member)) = (main, member) {
+            let uncompressed = member.codec(Codec::None).batches.get();
+            if let Some(codec) = main.usual_compression().filter(|_| uncompressed > 0) {
+                warnings.push(format!(
+                    "{uncompressed} of its batches came uncompressed, and its main topic's come with {codec}"
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// Returns the change that closes a gap, or `None` if there is no gap or no finite limit would close it.
+    fn fix(&self, member: &Member, gap: &Gap) -> Option<FixView> {
+        let missing = gap.missing_bytes.filter(|missing| *missing > 0)?;
+        let (topic, needed) = (&member.topic, gap.member_bytes.saturating_add(missing));
+        let without_command = |text: String| FixView {
+            text,
+            command: None,
+        };
+        if gap.holder == Holder::Writer {
+            return Some(without_command(format!(
+                "raise max.request.size to {needed} in the producer that writes {topic}, and \
+                 families.members[].writer_max_request_size with it (`none`: it is known to be enough)"
+            )));
+        }
+        let read = self
+            .cluster
+            .topic(topic)
+            .and_then(|known| known.batch_limit());
+        let own = read.filter(|(bytes, _)| gap.gate == Gate::Batch && *bytes == gap.member_bytes);
+        Some(match own {
+            Some((_, source)) => {
+                let key = match source {
+                    Source::Segment => SEGMENT_BYTES,
+                    _ => MAX_MESSAGE_BYTES,
+                };
+                let is_detected = member.membership == Membership::Detected;
+                FixView {
+                    text: format!("raise {topic}'s {key} to {needed}"),
+                    command: Some(self.commands.align(is_detected)),
+                }
+            }
+            None => without_command(format!(
+                "give {topic} a rule with {}: {needed}",
+                gap.gate.limit_key()
+            )),
+        })
+    }
+
+    /// Formats [`Self::fix`] as the end of a sentence. The result is empty if there is no fix.
+    fn fix_suffix(&self, member: &Member, gap: &Gap) -> String {
+        let Some(FixView { text, command }) = self.fix(member, gap) else {
+            return String::new();
+        };
+        let command = command.map_or_else(String::new, |command| format!(", or `{command}`"));
+        format!("; {text}{command}")
+    }
+
+    /// Lists the misaligned members with their reasons. Configured members come first, because the number of log lines
+    /// is bounded.
+    pub(super) fn misalignments(&self) -> Vec<Misalignment> {
+        let policy = self.policy.load();
+        let mut misalignments = Vec::new();
+        for (family, member) in pairs(&policy) {
+            let gaps = self.gaps(&policy, &family.main, &member.topic);
+            let mut reasons: Vec<String> = gaps
+                .iter()
+                .filter(|gap| gap.missing_bytes != Some(0))
+                .map(|gap| describe_gap(gap, &self.fix_suffix(member, gap)))
+                .collect();
+            reasons.extend(self.compression_warnings(&family.main, &member.topic));
+            if !reasons.is_empty() {
+                misalignments.push(Misalignment {
+                    pair: (Arc::clone(&family.main), Arc::clone(&member.topic)),
+                    membership: member.membership,
+                    alignment: family.alignment,
+                    reasons,
+                });
+            }
+        }
+        misalignments.sort_by_key(|misalignment| misalignment.membership);
+        misalignments
+    }
+}
+
+fn pairs(policy: &Policy) -> impl Iterator<Item = (&Family, &Member)> {
+    let families = policy.families().all().iter();
+    families.flat_map(|family| family.members.iter().map(move |member| (family, member)))
+}
+
+/// Returns whether a member is aligned, or `None` if the batch limits are unknown and all other gates are aligned.
+fn is_aligned(gaps: &[Gap]) -> Option<bool> {
+    if gaps.iter().any(|gap| gap.missing_bytes != Some(0)) {
+        return Some(false);
+    }
+    gaps.iter()
+        .any(|gap| gap.gate == Gate::Batch)
+        .then_some(true)
+}
+
+fn largest_gap(gaps: &[Gap]) -> Option<u64> {
+    gaps.iter().filter_map(|gap| gap.missing_bytes).max()
+}
+
+fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
+    let Gap {
+        gate,
+        holder,
+        main_bytes,
+        member_bytes,
+        headroom_bytes,
+        missing_bytes,
+    } = gap;
+    match (main_bytes, missing_bytes) {
+        (Some(main), Some(missing)) if *holder == Holder::Writer => format!(
+            "its writer takes records of {} estimated bytes, its main topic's limits let {} pass: with {} of headroom it \
+             lacks {} bytes{fix_suffix}",
+            grouped(*member_bytes),
+            grouped(*main),
+            grouped(*headroom_bytes),
+            grouped(*missing)
+        ),
+        (Some(main), Some(missing)) => format!(
+            "its {gate} limit is {}, its main topic's {}: with {} of headroom it lacks {} bytes{fix_suffix}",
+            grouped(*member_bytes),
+            grouped(*main),
+            grouped(*headroom_bytes),
+            grouped(*missing)
+        ),
+        _ => format!(
+            "its {gate} limit is {}, and its main topic has none",
+            grouped(*member_bytes)
+        ),
+    }
+}
+
+/// A member that is not aligned with its main topic.
+pub(super) struct Misalignment {
+    /// The main topic and the member.
+    pub pair: (Arc<str>, Arc<str>),
+    pub membership: Membership,
+    pub alignment: Alignment,
+    pub reasons: Vec<String>,
+}

@@ -1,0 +1,93 @@
+//! Tests of a server's life cycle, in front of an unreachable cluster.
+
+use std::sync::mpsc;
+
+use tokio::net::TcpStream;
+
+use super::*;
+
+/// A bound on waits that only expires if the test hangs.
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts a server with two workers on free loopback ports.
+async fn start() -> RunningServer {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sizegate.yaml");
+    // Another process may take a port between the probe and the bind.
+    for _ in 0..10 {
+        let probes = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [bootstrap, node] = probes.map(|probe| probe.local_addr().unwrap().port());
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: [\"127.0.0.1:1\"]}}\nlistener: {{bind: \"127.0.0.1:{bootstrap}\", \
+             advertised_host: h, node_ports: {{first: {node}, node_ids: 1-1}}}}\n"
+        );
+        std::fs::write(&file, yaml).unwrap();
+        let (overrides, env) = Default::default();
+        let config =
+            sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::has_option)
+                .unwrap_or_else(|errors| panic!("{errors}"));
+        if let Ok(server) = Server::bind(&config, Some(2)).await {
+            let ports: Vec<u16> = server.addresses().iter().map(SocketAddr::port).collect();
+            assert_eq!(ports, [bootstrap, node]);
+            return server.start(StartOptions::new(&config)).unwrap();
+        }
+    }
+    panic!("no free ports");
+}
+
+/// Spawns a task that never ends on each worker. Returns a tracker that is empty once the workers have dropped them.
+fn occupy_workers(server: &RunningServer) -> TaskTracker {
+    let tasks = TaskTracker::new();
+    for worker in server.workers() {
+        tasks.spawn_on(std::future::pending::<()>(), worker);
+    }
+    tasks.close();
+    tasks
+}
+
+#[tokio::test]
+async fn draining_closes_the_listeners_and_makes_the_server_unready() {
+    let server = start().await;
+    let address = server.addresses()[0];
+    TcpStream::connect(address).await.unwrap();
+    server.drain();
+    assert!(server.shared().readiness().why_not[0].starts_with("going down"));
+    let refused = async {
+        while TcpStream::connect(address).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(HANG_TIMEOUT, refused).await.unwrap();
+}
+
+#[tokio::test]
+async fn dropping_a_server_stops_its_workers() {
+    let server = start().await;
+    let tasks = occupy_workers(&server);
+    drop(server);
+    timeout(HANG_TIMEOUT, tasks.wait()).await.unwrap();
+}
+
+#[tokio::test]
+async fn shutdown_waits_neither_for_a_stuck_session_nor_for_blocking_work() {
+    let server = start().await;
+    let shared = Arc::clone(server.shared());
+    let tasks = occupy_workers(&server);
+    let worker = &server.workers()[0];
+    server
+        .sessions()
+        .spawn_on(std::future::pending::<()>(), worker);
+    let (release, released) = mpsc::channel::<()>();
+    let (report_start, started) = tokio::sync::oneshot::channel();
+    worker.spawn_blocking(move || {
+        report_start.send(()).unwrap();
+        let _ = released.recv();
+    });
+    started.await.unwrap();
+
+    let shutdown = server.shutdown(Duration::from_millis(10));
+    timeout(HANG_TIMEOUT, shutdown).await.unwrap();
+    timeout(HANG_TIMEOUT, tasks.wait()).await.unwrap();
+    assert!(!shared.is_control_plane_lost.load(Ordering::Relaxed));
+    drop(release);
+}
