@@ -1,38 +1,41 @@
-//! Finds the rules for a client. Asked when something new is known of a client, never per request.
+//! Matches clients against the `clients` and `redeem` settings of the rules.
+//!
+//! Matching runs only if some rule names clients, and only when the proxy learns something new about a client, never
+//! per request.
 
 use regex::RegexSet;
 use sizegate_config::{Clients, NamePattern, Redeem, Rule};
 
-/// What is known of a client.
+/// The known identity of a client.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Client<'a> {
-    /// Its `client.id`.
+    /// The `client.id`.
     pub client_id: Option<&'a str>,
-    /// The user name it authenticated with.
+    /// The authenticated user name.
     pub principal: Option<&'a str>,
-    /// What it says it is: `name/version`.
+    /// The client software that it reports, as `name/version`.
     pub software: Option<&'a str>,
 }
 
-/// The rules that are for one client, as far as `clients` says: their topics are another matter.
+/// The rules whose `clients` setting matches one client. Topics are matched separately.
 ///
-/// The default is a client of which nothing is known: only rules without `clients` are for it.
+/// The default value represents an unidentified client, to which only rules without `clients` apply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClientRules {
-    /// By number of the rule; one that is missing is not for it.
+    /// Whether the rule's `clients` setting matches, by rule index. A missing entry means no match.
     speaks: Vec<bool>,
-    /// By number of the rule: it gives the client originals, where it gives them to some only.
+    /// Whether the rule's `redeem` setting lists this client, by rule index.
     redeems: Vec<bool>,
 }
 
-/// The `clients` of all rules, compiled.
+/// The compiled client patterns of all rules.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientMatchers {
-    /// By number of the rule; `None`: for everybody.
+    /// The `clients` matchers, by rule index; `None` if the rule applies to every client.
     rules: Vec<Option<Matcher>>,
-    /// By number of the rule, whom it gives originals; `None`: everybody, or nobody.
+    /// The `redeem` matchers, by rule index; `None` if the rule redeems for every client or for none.
     redeem: Vec<Option<Matcher>>,
-    /// Some rule is not for everybody: asked for every request.
+    /// Whether any rule names clients. Precomputed, because it is read for every request.
     is_any: bool,
 }
 
@@ -64,7 +67,7 @@ impl ClientMatchers {
         })
     }
 
-    /// Some rule is not for everybody.
+    /// Returns whether any rule names clients.
     pub(crate) const fn is_any(&self) -> bool {
         self.is_any
     }
@@ -81,13 +84,13 @@ impl ClientMatchers {
         }
     }
 
-    /// A rule that gives originals to some clients gives them to this one.
+    /// Returns whether the rule's `redeem` setting is a list of clients that includes this one.
     pub(crate) fn redeems(&self, rule: usize, client: &ClientRules) -> bool {
         let is_for_some = self.redeem.get(rule).is_some_and(Option::is_some);
         is_for_some && client.redeems.get(rule).copied().unwrap_or(false)
     }
 
-    /// Whether a rule may speak for a client at all.
+    /// Returns whether the rule applies to this client, regardless of the topic.
     pub(crate) fn allows(&self, rule: usize, client: &ClientRules) -> bool {
         let is_for_everybody = self.rules.get(rule).is_some_and(Option::is_none);
         is_for_everybody || client.speaks.get(rule).copied().unwrap_or(false)
@@ -109,7 +112,7 @@ impl Matcher {
         })
     }
 
-    /// Every kind of name that is asked for must match. A name that is not known matches nothing.
+    /// Returns whether every configured kind of name matches. An unknown name matches nothing.
     fn matches(&self, client: Client<'_>) -> bool {
         let fits = |set: &Option<RegexSet>, name: Option<&str>| match set {
             None => true,

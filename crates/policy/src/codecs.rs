@@ -1,8 +1,10 @@
-//! Judges gate `codec`: large batches must come in one of a rule's codecs. Whether a batch is large is proved
-//! elsewhere, by the cheapest proof there is; here is what follows, and what its producer is told.
+//! Evaluates the `codec` gate: large batches must use one of the codecs that their rule allows.
 //!
-//! Invariant: a batch in an allowed codec, or small enough, is never a violation; the remedy names a codec that is
-//! allowed.
+//! The caller determines the uncompressed size, by the cheapest available method. This module turns that size into a
+//! violation and writes the refusal message.
+//!
+//! Invariant: a batch that uses an allowed codec, or is small enough, is never a violation. The remedy always names an
+//! allowed codec.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -14,44 +16,44 @@ use sizegate_protocol::vocabulary::{Codec, Gate, Source};
 use crate::refusal::{LONGEST_NAME, LONGEST_TEXT, LONGEST_TOPIC, one_word, shortened};
 use crate::{BatchFacts, Enforcement, Limit, Refusal, Size, TopicPartition, Violation, batch_of};
 
-/// How fast codecs compress, the fastest first, each at its fastest level.
+/// Codecs by compression speed at their fastest level, fastest first.
 const BY_SPEED: [Codec; 4] = [Codec::Lz4, Codec::Snappy, Codec::Zstd, Codec::Gzip];
 
-/// How well codecs compress, the best first: what a remedy proposes.
+/// Codecs by compression ratio, best first. Remedies propose them in this order.
 const BY_GAIN: [Codec; 4] = [Codec::Zstd, Codec::Gzip, Codec::Lz4, Codec::Snappy];
 
-/// A batch that is refused for its codec.
+/// The details of a batch that is refused because of its codec.
 #[derive(Debug)]
 pub struct RefusedCodec<'a> {
-    /// The refusal's.
+    /// The refusal id.
     pub id: String,
-    /// Who refuses.
+    /// Whether the batch is refused or only observed.
     pub enforcement: Enforcement,
-    /// Where.
+    /// The batch's partition.
     pub place: TopicPartition,
-    /// What is known of it.
+    /// The batch's sizes and codec.
     pub facts: BatchFacts,
-    /// What a sample of it saved, in hundredths, and with which codec.
+    /// The codec that a sample was compressed with, and the saving in percent.
     pub gain: Option<(Codec, u64)>,
-    /// What to do.
+    /// The advice for the producer.
     pub remedy: &'a str,
 }
 
-/// What one rule says of the codecs of its topics' batches.
+/// The `codecs` setting of one rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CodecRule {
-    /// What large batches may come with.
+    /// The codecs that large batches may use.
     allow: Vec<Codec>,
-    /// Batches of at most so many uncompressed bytes come as they like.
+    /// The uncompressed size up to which a batch may use any codec.
     pub above_bytes: u64,
-    /// Batches that no allowed codec makes smaller come as they like.
+    /// Whether batches that no allowed codec can shrink are exempt.
     pub unless_incompressible: bool,
-    /// The rule.
+    /// The rule's name.
     name: Arc<str>,
 }
 
 impl CodecRule {
-    /// What `rule` says; `None`: nothing.
+    /// Returns the rule's `codecs` setting, if it has one.
     pub fn of(rule: &Rule) -> Option<Self> {
         let Codecs {
             allow,
@@ -66,32 +68,33 @@ impl CodecRule {
         })
     }
 
-    /// About the memory it takes.
+    /// Returns the approximate memory usage.
     pub fn remembered_bytes(&self) -> usize {
         size_of::<Self>()
             .saturating_add(size_of_val(&*self.allow))
             .saturating_add(self.name.len())
     }
 
-    /// A batch with this codec may have any size; `None` is an id that no codec has: the broker's to refuse.
+    /// Returns whether a batch with this codec may have any size. `None` is an unknown codec id, which is left for the
+    /// broker to refuse.
     pub fn allows(&self, codec: Option<Codec>) -> bool {
         codec.is_none_or(|codec| self.allow.contains(&codec))
     }
 
-    /// The allowed codec that a sample is compressed with; `None`: none of them compresses.
+    /// Returns the fastest allowed codec, which is used to compress samples; `None` if no allowed codec compresses.
     pub fn fastest(&self) -> Option<Codec> {
         BY_SPEED
             .into_iter()
             .find(|codec| self.allow.contains(codec))
     }
 
-    /// The codec that a remedy proposes.
+    /// Returns the codec to propose in a remedy.
     pub fn proposed(&self) -> Codec {
         let best = BY_GAIN.into_iter().find(|codec| self.allow.contains(codec));
         best.unwrap_or(Codec::None)
     }
 
-    /// A batch in a codec that is not allowed, of so many uncompressed bytes.
+    /// Checks the uncompressed size of a batch whose codec is not allowed.
     pub fn violation(&self, uncompressed: Size) -> Option<Violation> {
         (uncompressed.bytes() > self.above_bytes).then(|| Violation {
             limit: self.limit(),
@@ -101,7 +104,7 @@ impl CodecRule {
         })
     }
 
-    /// A batch in a codec that is not allowed, of which nobody can tell how large it is uncompressed.
+    /// Returns the violation for a batch whose codec is not allowed and whose uncompressed size cannot be determined.
     pub fn unreadable(&self, why: &'static str) -> Violation {
         Violation {
             limit: self.limit(),
@@ -111,7 +114,7 @@ impl CodecRule {
         }
     }
 
-    /// What sizes are compared with.
+    /// Returns the threshold as a limit of the `codec` gate.
     pub fn limit(&self) -> Limit {
         Limit {
             gate: Gate::Codec,
@@ -123,13 +126,13 @@ impl CodecRule {
         }
     }
 
-    /// `zstd, lz4`
+    /// Returns the allowed codecs as a list, such as `zstd, lz4`.
     pub fn words(&self) -> String {
         let words: Vec<&str> = self.allow.iter().map(|codec| codec.label()).collect();
         words.join(", ")
     }
 
-    /// The refusal of one partition's batch.
+    /// Builds the refusal for one partition's batch.
     pub fn refusal(&self, violation: Violation, refused: RefusedCodec<'_>) -> Refusal {
         let RefusedCodec {
             id,
@@ -216,7 +219,7 @@ impl CodecRule {
     }
 }
 
-/// The setting that makes a producer use `codec`, by what the client says it is.
+/// Returns the producer setting that selects `codec`, in the syntax of the client software.
 pub fn setting_for(software: &str, codec: Codec) -> String {
     let word = codec.label();
     let title = match codec {
@@ -290,7 +293,7 @@ mod tests {
             (Some(Codec::Snappy), true),
             (Some(Codec::Lz4), false),
             (Some(Codec::Zstd), true),
-            // The broker refuses it.
+            // An unknown codec id is left for the broker to refuse.
             (None, true),
         ] {
             assert_eq!(rule.allows(codec), allowed, "{codec:?}");

@@ -1,11 +1,18 @@
-//! Chooses the error code that a refusal bears, from the rule's `error_code`.
+//! Chooses the Kafka error code of a refusal from the rule's `error_code` setting.
 
 use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, POLICY_VIOLATION};
 use sizegate_protocol::vocabulary::{ErrorCode, Gate};
 
-/// The number for `wanted`. `auto` is 10, and 87 where a client would send the batch for ever; a codec is refused with
-/// 44, because Java splits what gets 10 and sends it again in pieces small enough to pass. What cannot be read is 87,
-/// whatever is wanted.
+/// Returns the Kafka error code for a refusal.
+///
+/// `auto` means `MESSAGE_TOO_LARGE (10)`, with two exceptions:
+///
+/// * A client that would resend the batch forever gets `INVALID_RECORD (87)`.
+/// * The `codec` gate uses `POLICY_VIOLATION (44)`. The Java producer answers `MESSAGE_TOO_LARGE` by splitting the
+///   batch and resending pieces that are small enough to pass with any codec, so the application would never see the
+///   error.
+///
+/// An unreadable batch always gets `INVALID_RECORD (87)`, whatever is configured.
 pub fn error_code(wanted: ErrorCode, gate: Gate, is_unreadable: bool, is_loop: bool) -> i16 {
     match wanted {
         _ if is_unreadable => INVALID_RECORD,

@@ -1,8 +1,13 @@
-//! Tells who would refuse a record of given sizes first, and why: the client, sizegate, the broker, or nobody but the
-//! consumer's memory. Pure: `sizegate explain` and `POST /api/v1/explain` show the same.
+//! Explains which party would refuse a record of given sizes first, and why: the client, sizegate or the broker. If
+//! none would, it reports the memory that consumers need. `sizegate explain` and `POST /api/v1/explain` both show the
+//! result.
 //!
-//! Invariant: sizes are Kafka's own arithmetic, exact for what was asked; what is not known is said to be unknown and
-//! is never a pass.
+//! `record` computes the sizes, `offloaded` recomputes them with tickets, and `limits` lists the limits in force.
+//! `checks` compares the two, using `clients` and `consumer` for the limits of client libraries. `triage` advises what
+//! to change, and `text` renders the result.
+//!
+//! Invariant: sizes are computed as Kafka computes them and are exact for the question asked. An unknown limit is
+//! reported as unknown, never as a pass.
 
 mod checks;
 mod clients;
@@ -26,47 +31,47 @@ pub use triage::{Advice, State};
 use crate::findings::{BrokerFacts, TopicFacts, Unseen};
 use crate::{Framework, Library, Policy};
 
-/// What is asked: a topic, and the sizes of a record; without sizes only the limits are explained.
+/// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the limits are explained.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Question {
     /// The topic.
     pub topic: String,
-    /// Bytes of the value; absent: null.
+    /// The size of the value. Default: a null value.
     pub value_bytes: Option<u64>,
-    /// Bytes of the key; absent: null.
+    /// The size of the key. Default: a null key.
     pub key_bytes: Option<u64>,
-    /// Bytes of all header names and values together.
+    /// The total size of all header names and values.
     pub headers_bytes: Option<u64>,
-    /// How many headers share them; absent: one.
+    /// The number of headers. Default: one, if `headers_bytes` is positive.
     pub headers: Option<u32>,
-    /// The batch as it travels after compression, its 61-byte header included; absent: it is not compressed.
+    /// The size of the compressed batch on the wire, including its 61-byte header. Default: not compressed.
     pub compressed_bytes: Option<u64>,
-    /// The producer's `max.request.size`, or its like in another library; absent: the library's default.
+    /// The producer's `max.request.size`, or the equivalent in another library. Default: the library's default.
     pub max_request_size: Option<u64>,
-    /// A Java producer's `buffer.memory`; absent: 33,554,432.
+    /// A Java producer's `buffer.memory`. Default: 33,554,432.
     pub buffer_memory: Option<u64>,
-    /// The client library, by its name here; absent: java.
+    /// The client library or framework, one of [`client_names`]. Default: `java`.
     pub client: Option<String>,
-    /// The producer's `client.id`, which travels in each request; absent: the library's default.
+    /// The producer's `client.id`, which is part of every request. Default: the library's default.
     pub client_id: Option<String>,
-    /// Records of these sizes in the batch; absent: 1.
+    /// The number of records of these sizes in the batch. Default: 1.
     pub records: Option<u32>,
 }
 
-/// Why a question cannot be answered.
+/// The reason why a [`Question`] is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadQuestion {
-    /// No topic is named.
+    /// The topic name is empty.
     #[error("topic is empty: name one")]
     NoTopic,
-    /// No record can have this size.
+    /// The named size exceeds what any record can have.
     #[error("{0} is more than {max}: no record is that large", max = i32::MAX)]
     TooLarge(&'static str),
-    /// A batch has at least one record, and its header takes 61 bytes.
+    /// The sizes are inconsistent: for example, a batch has at least one record and a 61-byte header.
     #[error("{0}")]
     Impossible(&'static str),
-    /// A library whose limits are not known here.
+    /// The limits of this client library are not known.
     #[error("client {0} is not known here: give one of {known}", known = client_names().join(", "))]
     UnknownClient(String),
     /// The cluster has no topic of this name.
@@ -74,7 +79,7 @@ pub enum BadQuestion {
     UnknownTopic(String),
 }
 
-/// The names of the libraries whose limits are known, and of frameworks, which configure Java's.
+/// Returns the names of the libraries whose limits are known, followed by the frameworks, which use the Java producer.
 pub fn client_names() -> Vec<&'static str> {
     let libraries = clients::KNOWN.iter().map(|library| library.label());
     let frameworks = Framework::ALL.iter().map(|framework| framework.label());
@@ -82,7 +87,7 @@ pub fn client_names() -> Vec<&'static str> {
 }
 
 impl Question {
-    /// The client library that is asked about.
+    /// Returns the client library that the question is about.
     pub fn library(&self) -> Library {
         self.known_library().unwrap_or(Library::Java)
     }
@@ -97,7 +102,7 @@ impl Question {
         named.or_else(|| self.framework().map(|_| Library::Java))
     }
 
-    /// The framework that is asked about, or that the client id tells: its producer is Java's.
+    /// Returns the framework that `client` names or that the client id implies. Frameworks use the Java producer.
     pub fn framework(&self) -> Option<Framework> {
         let named = self.client.as_deref().and_then(Framework::from_label);
         let by_id = self.client_id.as_deref().and_then(Framework::of);
@@ -111,10 +116,10 @@ impl Question {
         }
     }
 
-    /// Sizes that a record can have.
+    /// Validates the question.
     ///
     /// # Errors
-    /// What is impossible about them.
+    /// The topic is empty, the client is unknown, or no record can have these sizes.
     pub fn check(&self) -> Result<(), BadQuestion> {
         if self.topic.is_empty() {
             return Err(BadQuestion::NoTopic);
@@ -160,7 +165,7 @@ impl Question {
         Ok(())
     }
 
-    /// Sizes are given.
+    /// Returns whether the question gives any sizes.
     pub fn has_sizes(&self) -> bool {
         self.value_bytes.is_some()
             || self.key_bytes.is_some()
@@ -170,59 +175,59 @@ impl Question {
     }
 }
 
-/// What is known to explain with.
+/// The configuration and cluster state that an explanation is based on.
 pub struct Facts<'a> {
     /// The configuration.
     pub config: &'a Config,
-    /// Compiled from it, with its families.
+    /// The policy compiled from the configuration, including its families.
     pub policy: &'a Policy,
-    /// The topic's settings, as far as they are known.
+    /// The topic's settings, if known.
     pub topic: Option<&'a TopicFacts>,
-    /// The brokers' settings; empty where they are not known.
+    /// The brokers' settings; empty if unknown.
     pub brokers: &'a [BrokerFacts],
-    /// The largest batch that the broker takes for another topic, if it is known.
+    /// Looks up the largest batch that the broker accepts for another topic.
     pub batch_limit_of: &'a dyn Fn(&str) -> Option<u64>,
-    /// What could not be read.
+    /// The settings that could not be read.
     pub unseen: Vec<Unseen>,
 }
 
-/// What an explanation says.
+/// The answer to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Explanation {
     /// The topic.
     pub topic: String,
-    /// The rule that speaks for it.
+    /// The name of the rule that applies to the topic.
     pub rule: Option<String>,
-    /// Rules for the topic that are for some clients only: they are left out here.
+    /// The matching rules that apply only to some clients. The explanation ignores them.
     pub rules_for_some_clients: Vec<String>,
-    /// What happens above a limit; `observe` where the mode says so.
+    /// The action taken above a limit; always `observe` in observe mode.
     pub action: Action,
-    /// The limits in force, each with what it was chosen from.
+    /// The limits in force, each with its candidates.
     pub limits: Vec<GateLimit>,
-    /// The record, in all sizes that anyone compares.
+    /// The record's sizes, as each party measures them.
     pub record: Option<EstimatedRecord>,
-    /// The record as it travels with a ticket in its value's place; `None`: its value is not offloaded.
+    /// The record's sizes with a ticket in place of its value; `None` if the value is not offloaded.
     pub after_offload: Option<EstimatedRecord>,
-    /// Records of the batch whose values are offloaded; `None`: none.
+    /// The number of records in the batch whose values are offloaded; `None` if there are none.
     pub offloaded_records: Option<u32>,
-    /// Who compares what, in the order of the record's way.
+    /// The size checks, in the order in which the record meets them.
     pub checks: Vec<Check>,
-    /// Nobody refuses it; `None` without sizes.
+    /// Whether no party refuses the record; `None` if no sizes were given.
     pub passes: Option<bool>,
-    /// Who refuses it first.
+    /// The first party that refuses the record.
     pub refused_by: Option<Party>,
-    /// Who refuses it and why, in a sentence or two; empty without sizes.
+    /// A sentence or two on who refuses the record and why; empty if no sizes were given.
     pub verdict: String,
-    /// What to do, in the order of triage.
+    /// The advice, in triage order.
     pub remedy: Vec<Advice>,
-    /// What could not be read.
+    /// The settings that could not be read.
     pub unseen: Vec<Unseen>,
 }
 
-/// Explains.
+/// Answers a question.
 ///
 /// # Errors
-/// The sizes are impossible.
+/// The question is invalid; see [`Question::check`].
 pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, BadQuestion> {
     question.check()?;
     let policy = facts.policy.for_topic(&question.topic);
@@ -279,7 +284,7 @@ pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, Ba
 }
 
 impl Explanation {
-    /// For people.
+    /// Renders the explanation as human-readable text.
     pub fn text(&self) -> String {
         text::whole(self)
     }

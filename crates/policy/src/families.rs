@@ -1,4 +1,8 @@
-//! Lowers limits for the sake of families.
+//! Keeps the limits of a main topic consistent with those of its retry and dead-letter topics.
+//!
+//! A dead letter is the original record with more headers, so any record that a main topic accepts must fit each member
+//! of its family with headroom to spare. `limits` derives the limits that guarantee this, `gaps` measures how far a
+//! member falls short, and [`opening`] checks config changes for new gaps. `tickets` covers main topics that offload.
 
 mod arithmetic;
 pub mod opening;

@@ -1,10 +1,11 @@
-//! Finds settings of the cluster that contradict each other, or the configuration. Pure.
+//! Finds cluster settings that conflict with each other or with the configuration.
 //!
-//! [`facts`] is what was read of the cluster; [`find`] compares it with the configuration, rule by rule;
-//! [`plan`](align::plan) is what would align families. `check --cluster` and `align` print them.
+//! [`facts`] holds the settings read from the cluster, each with the chain of values that it overrides. [`find`] runs
+//! the checks, which have one module per subject. [`acknowledge`] filters out accepted findings, and
+//! [`plan`](align::plan) computes the changes that align families. `check --cluster` and `align` print the results.
 //!
-//! Invariant: every finding says where (topic, broker or rule), which values, where they come from, why it hurts, and
-//! what to do; what could not be read is never taken for fine.
+//! Invariant: every finding names its subject (topic, broker or rule), the values and their sources, the consequence
+//! and the fix. A setting that could not be read is never assumed to be correct.
 
 pub mod access;
 pub mod align;
@@ -39,31 +40,31 @@ use crate::families::MemberRecords;
 use crate::{Learned, Limit, Policy, TopicPolicy};
 
 labelled! {
-    /// How bad it is.
+    /// The severity of a finding.
     Severity {
-        /// Something that the limits promise to pass is refused, or blocks a partition.
+        /// A record within the limits would be refused, or would block a partition.
         Error = "error",
-        /// It works, and surprises.
+        /// The setup works, but may behave unexpectedly.
         Warning = "warning",
     }
 }
 
-/// One thing that does not go together.
+/// One conflict between settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// What was compared.
+    /// The check that produced the finding.
     pub rule: FindingRule,
-    /// The topics it is about; none where it is about brokers or a rule alone.
+    /// The affected topics; empty if the finding concerns only brokers or a rule.
     pub topics: Vec<String>,
     /// The values that were compared.
     pub values: Vec<Value>,
-    /// Why it hurts.
+    /// The consequence of the conflict.
     pub why: String,
-    /// What mends it: a command, or a change of the configuration.
+    /// The fix: a command or a configuration change.
     pub fix: String,
-    /// What does it as well, or goes with it.
+    /// An alternative or additional fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub also: Option<String>,
 }
@@ -71,13 +72,13 @@ pub struct Finding {
 /// One value that was compared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Value {
-    /// Whose: a topic, `broker 1`, `rule orders`, `sizegate`.
+    /// The owner of the value: a topic name, `broker 1`, `rule orders` or `sizegate`.
     pub of: String,
-    /// Its key.
+    /// The name of the setting.
     pub key: String,
-    /// The value: a number of bytes, or a word.
+    /// The value: a number of bytes or a string.
     pub value: serde_json::Value,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: String,
 }
 
@@ -110,21 +111,21 @@ impl Value {
     }
 }
 
-/// Everything that is compared.
+/// A configuration and the cluster state that it is compared with.
 #[derive(Debug)]
 pub struct Comparison<'a> {
     /// The configuration.
     pub config: &'a Config,
-    /// Compiled from it, with the families among the cluster's topics.
+    /// The policy compiled from the configuration, with the families among the cluster's topics.
     pub policy: Policy,
-    /// What was read.
+    /// The settings read from the cluster.
     pub facts: &'a ClusterFacts,
     commands: Commands,
     by_name: HashMap<&'a str, &'a TopicFacts>,
 }
 
 impl<'a> Comparison<'a> {
-    /// Of a configuration with a cluster.
+    /// Prepares the comparison of a configuration with a cluster.
     ///
     /// # Errors
     /// The rules cannot be compiled.
@@ -145,22 +146,22 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// What was read of a topic.
+    /// Returns a topic's settings.
     pub fn topic(&self, name: &str) -> Option<&'a TopicFacts> {
         self.by_name.get(name).copied()
     }
 
-    /// The commands for this cluster.
+    /// Returns the command builder for this cluster.
     pub const fn commands(&self) -> &Commands {
         &self.commands
     }
 
-    /// A topic's own limit at the broker.
+    /// Returns a topic's own limit at the broker.
     pub fn learned(&self, name: &str) -> Option<Learned> {
         self.topic(name)?.batch_limit().map(Learned::own)
     }
 
-    /// The batch limit in force, families included.
+    /// Returns the batch limit in force, taking families into account.
     pub fn batch_limit(&self, policy: &TopicPolicy, name: &str) -> Option<Limit> {
         let of_member = |at: usize| {
             let member = policy.members.get(at)?;
@@ -169,19 +170,19 @@ impl<'a> Comparison<'a> {
         policy.batch_limit(policy.tightest(self.learned(name), of_member))
     }
 
-    /// The batch limit of a topic before its family's members are allowed for.
+    /// Returns a topic's batch limit before it is lowered for the members of its family.
     pub fn own_batch_limit(&self, name: &str) -> Option<Limit> {
         self.policy.own(name).batch_limit(self.learned(name))
     }
 
-    /// The same, and the broker's too where the configuration leaves batches to it.
+    /// Like [`Comparison::own_batch_limit`], but includes the broker's limit even with `batch_bytes: none`.
     pub fn taken_batch_limit(&self, name: &str) -> Option<Limit> {
         let mut own = self.policy.own(name);
         own.inherits = true;
         own.batch_limit(self.learned(name))
     }
 
-    /// The largest batch that a topic's families need it to take; `None`: it is nobody's retry or dead-letter topic.
+    /// Returns the batch limit that a topic needs as a family member; `None` if it is not a retry or dead-letter topic.
     pub fn needed_by_families(&self, name: &str) -> Option<u64> {
         let families = self.policy.families();
         let needs = families
@@ -190,7 +191,8 @@ impl<'a> Comparison<'a> {
         needs.max()
     }
 
-    /// The largest batch that a member must take of its main topic; `None`: the main topic's limit is not readable.
+    /// Returns the batch limit that a member needs for its main topic's records; `None` if the main topic's limit is
+    /// unknown.
     pub fn needed_of_member(&self, main: &str, member: &str) -> Option<u64> {
         let limit = self.taken_batch_limit(main)?.value;
         let sent = match self.policy.written(main, member) {
@@ -201,7 +203,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Every finding, errors first, each kind by topic.
+/// Returns all findings, sorted by severity (errors first), check and topic.
 pub fn find(comparison: &Comparison<'_>) -> Vec<Finding> {
     find_with_access(comparison, &access::AccessFacts::default())
 }

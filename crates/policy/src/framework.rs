@@ -1,12 +1,12 @@
-//! Recognises frameworks that make producers, by the client ids that they give them: there a producer's setting has
-//! another name and stands in another file.
+//! Recognises frameworks by the client ids that they give their producers. In a framework, a producer setting has a
+//! different name and belongs in a different file.
 //!
-//! Asked when a refusal is written, never per request.
+//! This runs only when a refusal is written, never per request.
 
 use sizegate_protocol::vocabulary::labelled;
 
 labelled! {
-    /// What makes and configures a producer.
+    /// A framework that creates and configures producers.
     Framework {
         /// A connector in Kafka Connect.
         Connect = "connect",
@@ -16,7 +16,7 @@ labelled! {
         Streams = "streams",
         /// Spring for Apache Kafka, configured by Spring Boot.
         Spring = "spring",
-        /// Debezium; in Connect it is a connector as others are.
+        /// Debezium, which runs in Connect as an ordinary connector.
         Debezium = "debezium",
         /// Confluent's REST Proxy.
         RestProxy = "rest-proxy",
@@ -25,7 +25,7 @@ labelled! {
     }
 }
 
-/// Settings of a Java producer that our texts name.
+/// The Java producer settings that refusal messages mention.
 const SETTINGS: [&str; 4] = [
     "max.request.size",
     "batch.size",
@@ -72,7 +72,8 @@ impl Framework {
         }
     }
 
-    /// By a client id as the framework gives it; of Spring, Debezium and the REST proxy it is the user's own.
+    /// Recognises a framework by its client id. Spring, Debezium and the REST Proxy cannot be recognised, because the
+    /// user chooses their client ids.
     ///
     /// Connect: `connector-producer-NAME-TASK`, `connector-dlq-producer-NAME-TASK` (`Worker`, `ConnectorTaskId`).
     /// MirrorMaker 2 runs as such connectors. Streams: `…-StreamThread-N-producer` (`ClientUtils`).
@@ -92,7 +93,7 @@ impl Framework {
         }
     }
 
-    /// Where a setting of the producer goes.
+    /// Returns a sentence that says where a producer setting is configured in this framework.
     pub fn place_of(self, setting: &str) -> String {
         match self {
             Self::Connect => format!(
@@ -123,7 +124,8 @@ impl Framework {
         }
     }
 
-    /// A sentence for a text that names settings of the producer: where these go. `None` where it names none.
+    /// Returns a sentence that says where to configure the producer settings mentioned in `text`; `None` if it mentions
+    /// none.
     pub fn places(self, text: &str) -> Option<String> {
         let named: Vec<&str> = SETTINGS
             .into_iter()
@@ -139,7 +141,8 @@ impl Framework {
     }
 }
 
-/// `MirrorSourceConnector`, `MirrorHeartbeatConnector`, `MirrorCheckpointConnector`, by which MirrorMaker 2 names its own.
+/// Returns whether this is one of MirrorMaker 2's connectors: `MirrorSourceConnector`, `MirrorHeartbeatConnector` or
+/// `MirrorCheckpointConnector`.
 fn is_mirror(connector: &str) -> bool {
     ["MirrorSource", "MirrorHeartbeat", "MirrorCheckpoint"]
         .iter()

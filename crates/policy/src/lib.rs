@@ -1,7 +1,21 @@
-//! Compares sizes with limits, and writes what follows. Pure: knows no sockets and no tokio.
+//! Size policy for sizegate: compiles the rules, compares sizes with limits, and writes refusal messages and findings.
 //!
-//! [`Policy`] is compiled from the configuration; [`TopicPolicy`] is what it says of one topic;
-//! [`Violation`] is a size over a limit; [`Refusal`] is the violation told to a person.
+//! The crate is pure. It opens no sockets or files, has no async runtime and reads no clock: callers pass in the
+//! cluster's state and the time.
+//!
+//! A [`Policy`] is compiled from the configuration and resolves to a [`TopicPolicy`] for each topic and client. A size
+//! above a limit is a [`Violation`], and a [`Refusal`] adds the message that the client, the log and the admin API
+//! share.
+//!
+//! | Job | Modules |
+//! |---|---|
+//! | Resolve a topic's limits | `rules`, `clients`, `scratch`, [`families`] |
+//! | Check a batch | `rules::topic`, `codecs`, `violation` |
+//! | Check a config change | [`topic_config`], [`lifetime`], [`families::opening`] |
+//! | Report a refusal | `refusal`, `error_code`, `library`, `framework` |
+//! | Detect client problems | `loops` (endless resends), `linger` (delayed records), `stuck` (blocked consumers) |
+//! | Compare the configuration with a cluster | [`findings`] |
+//! | Predict who refuses a record | [`explain`] |
 
 #![cfg_attr(
     test,

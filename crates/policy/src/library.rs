@@ -1,12 +1,12 @@
-//! Recognises client libraries, by what they say of themselves: what they do with a refusal, and what their settings
-//! are called.
+//! Recognises client libraries by their software name or client id, and describes how each handles a refusal and what
+//! its settings are called.
 //!
-//! Asked when a refusal is written, never per request.
+//! This runs only when a refusal is written, never per request.
 
 use sizegate_protocol::vocabulary::labelled;
 
 labelled! {
-    /// A client library whose ways are known.
+    /// A client library whose behaviour is known.
     Library {
         /// `org.apache.kafka:kafka-clients`
         Java = "java",
@@ -27,8 +27,8 @@ labelled! {
     }
 }
 
-/// Names of software (KIP-511), and the client ids that a library takes unless it is told otherwise: beginnings, in lower
-/// case. kafkajs and aiokafka name no software.
+/// Lower-case prefixes of software names (KIP-511) and default client ids. kafkajs and aiokafka report no software
+/// name.
 const NAMES: &[(&str, Library)] = &[
     ("apache-kafka-java", Library::Java),
     ("confluent-kafka-", Library::Librdkafka),
@@ -49,7 +49,7 @@ impl Library {
     pub(crate) const SMALLER_REQUESTS_ANY: &str = "Lower the producer's request size limit (Java: max.request.size; \
         librdkafka: message.max.bytes; kafkajs: split the messages over more send() calls)";
 
-    /// By the software's name and version, else by the client id.
+    /// Recognises a library by its software name and version or, failing that, by the client id.
     pub fn of(software: Option<(&str, &str)>, client_id: Option<&str>) -> Option<Self> {
         let by_software = software.and_then(|(name, version)| {
             named(name).or_else(|| is_on_librdkafka(version).then_some(Self::Librdkafka))
@@ -57,25 +57,26 @@ impl Library {
         by_software.or_else(|| client_id.and_then(named))
     }
 
-    /// A text in a response does it no harm.
+    /// Returns whether it is safe to send the library an error message in a response.
     ///
-    /// librdkafka never shows one; `rd_kafka_message_produce_errstr` (C, C++, Go, .NET) then reads memory that was freed with
-    /// the response (2.16.0 and before). Without a text, as the broker leaves it, it has words of its own.
+    /// librdkafka never shows the message, and up to 2.16.0 `rd_kafka_message_produce_errstr` (C, C++, Go, .NET) then
+    /// reads memory that was freed with the response. Without a message, which is how brokers respond, it uses its own
+    /// text.
     pub const fn bears_texts(self) -> bool {
         !matches!(self, Self::Librdkafka)
     }
 
-    /// Its user reads what the response says.
+    /// Returns whether the library shows a response's error message to its user.
     pub const fn shows_texts(self) -> bool {
         matches!(self, Self::Java | Self::KafkaPython | Self::KafkaGo)
     }
 
-    /// It sends uncompressed what compression does not make smaller, whatever codec is set.
+    /// Returns whether the library sends incompressible data uncompressed, regardless of the configured codec.
     pub const fn compresses_what_shrinks(self) -> bool {
         matches!(self, Self::Librdkafka | Self::KafkaPython | Self::FranzGo)
     }
 
-    /// How its user puts fewer records into a batch.
+    /// Returns advice on putting fewer records into a batch.
     pub const fn fewer_records(self) -> &'static str {
         match self {
             Self::Java | Self::Librdkafka => "Lower the producer's batch.size",
@@ -88,7 +89,7 @@ impl Library {
         }
     }
 
-    /// How its user puts less into a request.
+    /// Returns advice on making requests smaller.
     pub const fn smaller_requests(self) -> &'static str {
         match self {
             Self::Java => "Lower the producer's max.request.size or batch.size",
@@ -112,7 +113,7 @@ impl Library {
         }
     }
 
-    /// How its user leaves compression out.
+    /// Returns advice on disabling compression.
     pub const fn no_compression(self) -> &'static str {
         match self {
             Self::Java | Self::Librdkafka => "Set compression.type=none in the producer",
@@ -130,7 +131,8 @@ fn named(name: &str) -> Option<Library> {
     known.map(|(_, library)| *library)
 }
 
-/// `rdkafka` is its usual client id; clients built on it say so in their name or version: `2.16.1-librdkafka-2.16.0`.
+/// Returns whether a name or version indicates librdkafka. Its default client id is `rdkafka`, and clients built on it
+/// mention it in their name or version, as in `2.16.1-librdkafka-2.16.0`.
 fn is_on_librdkafka(words: &str) -> bool {
     words.to_ascii_lowercase().contains("rdkafka")
 }

@@ -1,7 +1,8 @@
-//! Judges gate `config` for topics that hold tickets: a change that keeps tickets for longer than their objects. Pure.
+//! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain tickets longer than
+//! their objects.
 //!
-//! Invariant: judged is the least that is certain (what would be inherited and is not known counts as nothing), and a
-//! change that leaves it as it was, or makes it shorter, is never held up.
+//! Invariant: the check uses the shortest retention that is certain, so an unknown inherited value counts as zero. A
+//! change that keeps or shortens the retention is never refused.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -14,29 +15,29 @@ use crate::topic_config::{Fields, opening, written};
 use crate::{Change, ConfigValue, Enforcement, Manner, Op, Refusal};
 
 labelled! {
-    /// A config that says how long a topic keeps records.
+    /// A config that determines how long a topic retains records.
     LifeKey {
-        /// How long; −1 is for ever.
+        /// The retention time; −1 means forever.
         RetentionMs = "retention.ms",
-        /// How long a segment is written to, which goes when its youngest record may.
+        /// The time for which a segment is written to. A segment is deleted only when its newest record has expired.
         SegmentMs = "segment.ms",
-        /// What becomes of old records.
+        /// The policy for old records.
         CleanupPolicy = "cleanup.policy",
     }
 }
 
-/// How long a topic keeps records; `None`: not known.
+/// A topic's retention settings. A setting is `None` if it is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Life {
     /// `retention.ms`
     pub retention_ms: Option<i64>,
     /// `segment.ms`
     pub segment_ms: Option<i64>,
-    /// `cleanup.policy`: old records go; of one key the last stays.
+    /// `cleanup.policy`, as the flags `(delete, compact)`.
     pub cleanup: Option<(bool, bool)>,
 }
 
-/// Which of the topic's own settings a request that replaces all of them would take away.
+/// The retention settings that a topic overrides. A request that replaces all overrides removes them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OwnSettings {
     /// `retention.ms`
@@ -48,7 +49,7 @@ pub struct OwnSettings {
 }
 
 impl Life {
-    /// As `cleanup.policy` is written.
+    /// Parses `cleanup.policy` into the flags `(delete, compact)`.
     pub fn cleanup(text: &str) -> Option<(bool, bool)> {
         let words = || text.split(',').map(str::trim);
         let known = words().all(|word| matches!(word, "delete" | "compact" | ""));
@@ -60,21 +61,21 @@ impl Life {
         })
     }
 
-    /// The `cleanup.policy` that matters after these words were appended, whatever it was: compacted, records stay for
-    /// ever. `None`: none that keeps records for longer.
+    /// Returns the `cleanup.policy` to evaluate after an append operation, regardless of the previous value: with
+    /// `compact`, records remain forever. Returns `None` if the operation cannot extend retention.
     pub fn with_cleanup(appended: &str) -> Option<String> {
         let (_, compacts) = Self::cleanup(appended)?;
         compacts.then(|| "compact,delete".to_owned())
     }
 
-    /// The one that matters after these words were taken away: without `delete`, records stay for ever. `None`: none
-    /// that keeps records for longer.
+    /// Returns the `cleanup.policy` to evaluate after a subtract operation: without `delete`, records remain forever.
+    /// Returns `None` if the operation cannot extend retention.
     pub fn without_cleanup(subtracted: &str) -> Option<String> {
         let (deletes, _) = Self::cleanup(subtracted)?;
         deletes.then(String::new)
     }
 
-    /// At least so long; `None`: for ever.
+    /// Returns a lower bound on how long records can remain; `None` means forever.
     fn stays(&self) -> Option<Duration> {
         let is_endless = self
             .cleanup
@@ -85,7 +86,7 @@ impl Life {
         Some(Duration::from_millis(retention.saturating_add(segment)))
     }
 
-    /// What would be in force after a change.
+    /// Returns the settings that would be in force after a change.
     pub fn after(&self, manner: Manner, overrides: OwnSettings, ops: &[(LifeKey, Op)]) -> Self {
         let mut life = match manner {
             Manner::Create => Self::default(),
@@ -112,7 +113,7 @@ impl Life {
     }
 }
 
-/// What tickets would need of their objects, if that is more than they have and more than before.
+/// Returns the object retention that tickets would need, if it exceeds both `kept` and what they needed before.
 pub fn outlives(before: Option<&Life>, after: &Life, kept: Duration) -> Option<Need> {
     let need = |life: &Life| Need::new(life.stays(), Duration::ZERO, kept);
     let now = need(after);
@@ -126,7 +127,7 @@ pub fn outlives(before: Option<&Life>, after: &Life, kept: Duration) -> Option<N
     (is_longer && now.cover() == Cover::Short).then_some(now)
 }
 
-/// The refusal of such a change by the rule that offloads.
+/// Builds the refusal for such a change, on behalf of the offloading rule.
 pub fn refusal(
     id: String,
     enforcement: Enforcement,
@@ -203,7 +204,7 @@ mod tests {
         let retention = |days: i64| set(RetentionMs, days * DAY_MS);
         let segment = |days: i64| set(SegmentMs, days * DAY_MS);
         for (before, ops, is_held_up) in [
-            // 16 days: 8 and 7 and one.
+            // Objects are kept for 16 days: 8 of retention, 7 for the segment and one of margin.
             (life(7, 7), vec![retention(8)], false),
             (life(7, 7), vec![retention(9)], true),
             (life(7, 7), vec![segment(9)], true),
@@ -212,14 +213,14 @@ mod tests {
             (life(7, 7), vec![set(CleanupPolicy, "compact")], true),
             (life(7, 7), vec![set(CleanupPolicy, "compact,delete")], true),
             (life(7, 7), vec![set(CleanupPolicy, "delete")], false),
-            // What is short already may come nearer, or stay.
+            // A retention that is already too long may stay or become shorter.
             (life(30, 7), vec![retention(20)], false),
             (life(30, 7), vec![retention(30)], false),
             (life(30, 7), vec![retention(31)], true),
             (life(-1, 7), vec![retention(300)], false),
-            // Inherited and not known: the least that is certain is nothing.
+            // An unknown inherited value counts as zero.
             (life(7, 7), vec![(RetentionMs, Op::Delete)], false),
-            // What is no number the broker refuses.
+            // The broker refuses a value that is not a number.
             (life(7, 7), vec![set(RetentionMs, "long")], false),
         ] {
             let after = before.after(Manner::Change, OwnSettings::default(), &ops);

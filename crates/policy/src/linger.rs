@@ -1,116 +1,121 @@
-//! Records that linger: larger than their producer's `batch.size`, and all the same kept for the whole `linger.ms`
-//! although nothing can join them (KAFKA-21068).
+//! Detects lingering records: a record larger than its producer's `batch.size` waits for the whole `linger.ms`,
+//! although no other record can join its batch (KAFKA-21068).
 //!
-//! What is seen of it: a batch of one large record, older on arrival than the same connection's other batches by
-//! about `linger.ms`. Much else makes a record old, so a suspicion needs all of this:
+//! The symptom is a batch with one large record that arrives about `linger.ms` older than the connection's other
+//! batches. Many other things make a record old, so a record is reported only if all of these hold:
 //!
-//! * **A reference.** How old batches are when nothing keeps them, clock skew included: the least age seen on this
-//!   connection lately, seen several times. Without it there is no suspicion.
-//! * **Nothing else kept the record.** While it waited, no other batch was late, no response was slow, the client was
-//!   not throttled, had room for more requests and a line that was not busy. A queue in the producer shows as one
-//!   of these.
-//! * **Not the application's own time.** A record bears the time at which its application made it, which may be long
-//!   before it is sent. What waits in the producer leaves with the next batches for the same broker (the Java producer
-//!   drains every partition of a broker that it sends to; what does not fit leaves first the next time). So where two
-//!   requests came earlier that hold younger records, it was not there yet: it was stamped before it was sent, and the
-//!   times of this connection are not believed for a while.
-//! * **No accident.** A pause of the client looks the same once. So the wait is long, or was seen before on this
-//!   connection with about the same length; and until the record is answered, no other batch arrives late.
+//! * **There is a baseline.** The baseline is the age of undelayed batches, including clock skew: the minimum age
+//!   recently seen on this connection, confirmed by several batches.
+//! * **Nothing else explains the delay.** While the record waited, no other batch was late, no response was slow, and
+//!   the client was not throttled, not at its in-flight limit and not busy sending. A backlog in the producer shows up
+//!   as one of these.
+//! * **The timestamp was not set early.** An application may set a record's timestamp long before it sends the record.
+//!   A record that waits in the producer leaves with the next batches for the same broker: the Java producer drains
+//!   every partition of the broker that it sends to, and a batch that does not fit goes first in the next request. If
+//!   two earlier requests held newer records, the record was therefore not in the producer yet, and the connection's
+//!   timestamps are distrusted for a while.
+//! * **It is not a coincidence.** A single pause in the client looks the same. The wait must therefore be long, or
+//!   similar to an earlier one on this connection, and no other batch may arrive late before the record is
+//!   acknowledged.
 //!
-//! What is left is still a suspicion: a lone record that is stamped long before it is sent looks the same.
+//! The result is still only a suspicion: an isolated record whose timestamp was set long before it was sent looks the
+//! same.
 //!
-//! Invariant: constant memory for each connection, a few integer operations for each batch, no clock of its own.
+//! The proxy feeds the detector when it commits a Produce request, and responses confirm a pending suspicion.
+//!
+//! Invariant: the detector uses constant memory per connection and a few integer operations per batch, and never reads
+//! the clock.
 
 #[cfg(test)]
 mod tests;
 
 use std::time::{Duration, Instant};
 
-/// What is no larger than this may be waiting for others to join it: `batch.size` by default.
+/// The default `batch.size`. A batch up to this size may legitimately wait for more records.
 const BATCH_SIZE_BYTES: u64 = 16_384;
-/// An age within this of the reference is no age.
+/// The tolerance within which an age counts as equal to the baseline.
 const SLACK_MS: i64 = 50;
-/// The least wait that is reported.
+/// The shortest wait that is reported.
 const LEAST_MS: i64 = 100;
-/// A wait this long is believed at once; a shorter one when it was seen before.
+/// A wait at least this long is reported the first time. A shorter one is reported only if it repeats.
 const LONG_MS: i64 = 500;
-/// Nobody lingers longer; what is older bears the time of something else.
+/// The longest plausible `linger.ms`. An older timestamp has another cause.
 const MOST_MS: i64 = 60_000;
-/// Batches near the reference before it is one.
+/// The number of batches that must confirm the baseline.
 const REFERENCES: u32 = 3;
-/// A reference is forgotten after one to two of these: clocks drift by some ms in it.
+/// The baseline expires after one to two of these windows, during which clocks drift by a few milliseconds.
 const WINDOW_MS: i64 = 300_000;
-/// Requests in flight at which a producer may be waiting for a response: `max.in.flight.requests.per.connection` is
-/// 5 by default.
+/// The number of requests in flight at which a producer may be blocked waiting for a response.
+/// `max.in.flight.requests.per.connection` is 5 by default.
 const MANY_IN_FLIGHT: usize = 4;
-/// Waits, resends and requests remembered.
+/// The number of recent waits, CRCs and requests to remember.
 const REMEMBERED: usize = 4;
-/// So many requests with younger records went ahead: the record was not in the producer yet.
+/// The number of earlier requests with newer records which proves that a record was not in the producer yet.
 const OVERTAKEN: usize = 2;
 
-/// When a request came, and what was on the way then.
+/// The timing of a request's arrival.
 #[derive(Debug, Clone, Copy)]
 pub struct Arrival {
-    /// Its first byte.
+    /// The arrival time of the first byte.
     pub begun: Instant,
-    /// Its last.
+    /// The arrival time of the last byte.
     pub ended: Instant,
-    /// Requests of its connection that were not answered yet.
+    /// The number of unanswered requests on the connection.
     pub in_flight: usize,
 }
 
-/// What the header of a batch says.
+/// The header fields of a batch that the detector needs.
 #[derive(Debug, Clone, Copy)]
 pub struct SentBatch {
-    /// Its largest timestamp, by the producer's clock; below 0: none.
+    /// The largest timestamp, by the producer's clock; negative if there is none.
     pub max_timestamp_ms: i64,
-    /// Its records.
+    /// The number of records.
     pub records: i32,
-    /// Its wire bytes.
+    /// The size on the wire.
     pub wire_bytes: u64,
-    /// Stands for its bytes.
+    /// The CRC, which identifies the batch's content.
     pub crc: u32,
 }
 
 /// A record that most likely lingered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Suspect<T> {
-    /// What the caller wanted to know again.
+    /// The caller's context for the batch.
     pub of: T,
-    /// How long it was kept: about the producer's `linger.ms`.
+    /// The time that the record waited, which approximates the producer's `linger.ms`.
     pub lingered: Duration,
-    /// Wire bytes of its batch.
+    /// The size of the record's batch on the wire.
     pub wire_bytes: u64,
 }
 
-/// Watches one connection. Times are ms since its first request.
+/// The linger detector for one connection. Times are in milliseconds since its first request.
 #[derive(Debug)]
 pub struct LingerWatch<T> {
     epoch: Option<Instant>,
-    /// The request in hand: first byte, last byte.
+    /// The arrival times of the current request's first and last byte.
     begun_ms: i64,
     ended_ms: i64,
-    /// This window's reference and the one before.
+    /// The baselines of the current and the previous window.
     reference: [Reference; 2],
     window_since_ms: i64,
-    /// Until then something else may have kept the producer's records.
+    /// The time until which something other than lingering may have delayed the producer's records.
     kept_until_ms: i64,
-    /// The largest batch of several records: `batch.size` is not below it.
+    /// The size of the largest batch with several records, which is a lower bound for `batch.size`.
     joined_bytes: u64,
-    /// Waits seen last, believed or not.
+    /// The most recent waits, whether or not they were reported.
     waits_ms: [i64; REMEMBERED],
-    /// Lone large batches seen last: sent again, they are old for another reason.
+    /// The CRCs of the most recent large single-record batches. A resent batch is old for a different reason.
     crcs: [u32; REMEMBERED],
-    /// The youngest record of the request in hand and of those before it.
+    /// The newest timestamp in the current request and in each of the preceding ones.
     youngest_ms: [i64; REMEMBERED],
-    /// Until then the records' times are known to be the application's own.
+    /// The time until which timestamps are distrusted, because the application sets them early.
     stamped_until_ms: i64,
     turn: usize,
-    /// Believed, if nothing speaks against it until it is answered.
+    /// The suspect to report, unless contrary evidence arrives before its response.
     pending: Option<Suspect<T>>,
 }
 
-/// The least age, and how many batches were within [`SLACK_MS`] of it.
+/// The minimum batch age, and the number of batches within [`SLACK_MS`] of it.
 #[derive(Debug, Clone, Copy)]
 struct Reference {
     age_ms: i64,
@@ -143,11 +148,11 @@ impl<T> Default for LingerWatch<T> {
 }
 
 impl<T> LingerWatch<T> {
-    /// A Produce request is here; its batches follow.
+    /// Records the arrival of a Produce request. Call [`LingerWatch::batch`] for each of its batches afterwards.
     pub fn request(&mut self, arrival: &Arrival) {
         if self.epoch.is_none() {
             self.epoch = Some(arrival.begun);
-            // Whatever was produced before there was a connection had to wait for it.
+            // Records produced before the connection existed had to wait for it.
             self.kept_until_ms = self.ms(arrival.ended);
         }
         self.begun_ms = self.ms(arrival.begun);
@@ -163,7 +168,7 @@ impl<T> LingerWatch<T> {
         }
     }
 
-    /// One batch of the request in hand. A suspicion that came up earlier may be certain by now.
+    /// Records one batch of the current request. Returns an earlier suspect if this batch confirms it.
     pub fn batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<Suspect<T>> {
         let certain = self.look_at(sent, of);
         self.youngest_ms[0] = self.youngest_ms[0].max(sent.max_timestamp_ms);
@@ -188,11 +193,11 @@ impl<T> LingerWatch<T> {
         }
         let age_ms = self.begun_ms.saturating_sub(sent.max_timestamp_ms);
         let Some(wait_ms) = self.beyond_reference(age_ms) else {
-            // In time: whoever sent it was awake, so a record that came late before it was kept on purpose.
+            // This batch is on time, so the client was not paused, and the earlier late record was held deliberately.
             return self.pending.take();
         };
-        // Late: it belongs to a queue, or it is the next that lingers. What came late just before it may have been
-        // of the same queue.
+        // This batch is late, so it is part of a backlog or the next to linger. The pending suspect may have been part
+        // of the same backlog.
         self.pending = None;
         let since_ms = self
             .begun_ms
@@ -223,7 +228,8 @@ impl<T> LingerWatch<T> {
         None
     }
 
-    /// A Produce that was read at `asked` is answered; its broker asks the client to be silent for `throttled`.
+    /// Records the response to a Produce request that was read at `requested`, with the broker's throttle time. Returns
+    /// the suspect that the response confirms.
     pub fn answered(
         &mut self,
         asked: Instant,
@@ -258,7 +264,8 @@ impl<T> LingerWatch<T> {
         }
     }
 
-    /// By how much an age is beyond the reference; `None` for one that is not. Ages near it confirm it.
+    /// Returns how far an age exceeds the baseline, or `None` if it is within the tolerance. Ages near the baseline
+    /// confirm it.
     fn beyond_reference(&mut self, age_ms: i64) -> Option<i64> {
         let [now, before] = &mut self.reference;
         if age_ms < now.age_ms.saturating_sub(SLACK_MS) {
@@ -271,7 +278,7 @@ impl<T> LingerWatch<T> {
         Some(age_ms.saturating_sub(least_ms)).filter(|wait_ms| *wait_ms > SLACK_MS)
     }
 
-    /// The reference was seen often enough to be one.
+    /// Returns whether enough batches have confirmed the baseline.
     fn is_referenced(&self) -> bool {
         let [now, before] = &self.reference;
         let least_ms = now.age_ms.min(before.age_ms);
@@ -284,7 +291,7 @@ impl<T> LingerWatch<T> {
         counts.fold(0, u32::saturating_add) >= REFERENCES
     }
 
-    /// Requests with younger records came before this one.
+    /// Returns whether enough earlier requests held newer records.
     fn is_overtaken(&self, timestamp_ms: i64) -> bool {
         let before = self.youngest_ms.iter().skip(1);
         let younger = before.filter(|ms| ms.saturating_sub(timestamp_ms) > SLACK_MS);

@@ -1,38 +1,38 @@
-//! Clients that send a refused batch again and again, unchanged.
+//! Detects clients that keep resending a refused batch unchanged.
 //!
-//! Java producers up to 4.1 answer code 10 by splitting a batch that is larger than their `batch.size` into
-//! itself (KAFKA-8350) and resend it until `delivery.timeout.ms`; producers from 4.2 on resend once
-//! unchanged before they halve it. So the third identical refusal is a loop, and for an old Java producer the
-//! second.
+//! Java producers up to 4.1 respond to `MESSAGE_TOO_LARGE (10)` by splitting a batch that is larger than their
+//! `batch.size` into an identical batch (KAFKA-8350), and resend it until `delivery.timeout.ms`. From 4.2 on, they
+//! resend it unchanged once and then halve it. The third identical refusal therefore indicates a loop, or the second
+//! for an old Java producer.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// What makes two batches the same one, sent again.
+/// The identity of a batch, used to recognise a resend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResendKey {
-    /// The topic's name, or its id in hexadecimal where it has no name.
+    /// The topic's name, or its id in hexadecimal if the name is unknown.
     pub topic: String,
-    /// Its partition.
+    /// The partition index.
     pub partition: i32,
-    /// Producer id, epoch, base sequence and CRC. The CRC stands for the bytes: an idempotent producer gives the
-    /// number of a refused batch to the next one, and three different batches are no loop.
+    /// The producer id, epoch, base sequence and CRC. The CRC is needed because an idempotent producer reuses the
+    /// sequence number of a refused batch for the next one, and three different batches are not a loop.
     pub identity: (i64, i16, i32, u32),
 }
 
 /// Refusals further apart than this are not a loop.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Refused batches remembered by one session: a producer has five in flight per broker.
+/// The maximum number of refused batches remembered per session. A producer has five requests in flight per broker.
 const REMEMBERED: usize = 64;
 
-/// The refusals of one session.
+/// The recent refusals of one session.
 #[derive(Debug, Default)]
 pub struct LoopDetector {
     seen: VecDeque<(ResendKey, Instant, u32)>,
 }
 
 impl LoopDetector {
-    /// Counts a refusal and tells whether it is the last one the loop may have.
+    /// Records a refusal and returns whether the batch has been refused often enough to be a loop.
     pub fn is_loop(&mut self, key: ResendKey, now: Instant, is_old_java_batch: bool) -> bool {
         self.seen
             .retain(|(_, first, _)| now.saturating_duration_since(*first) < WINDOW);
@@ -48,7 +48,7 @@ impl LoopDetector {
         false
     }
 
-    /// A Java client (`apache-kafka-java`) that splits a batch into itself: before 4.2.
+    /// Returns whether the client is a Java client older than 4.2, which splits a batch into an identical one.
     pub fn is_old_java(software_name: &str, software_version: &str) -> bool {
         let mut parts = software_version
             .split('.')
@@ -57,13 +57,13 @@ impl LoopDetector {
         software_name == JAVA && version < (4, 2)
     }
 
-    /// A Java client of whatever version.
+    /// Returns whether the client is a Java client of any version.
     pub fn is_java(software_name: &str) -> bool {
         software_name == JAVA
     }
 }
 
-/// What Java clients call themselves (KIP-511).
+/// The software name of the Java client (KIP-511).
 const JAVA: &str = "apache-kafka-java";
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
-//! Writes the text of a refusal: one sentence that names gate, numbers, source and record; a remedy; then one greppable
-//! tail. At most [`LONGEST_TEXT`] bytes.
+//! Builds the refusal message that the client, the log and the admin API share.
+//!
+//! A message has three parts and at most [`LONGEST_TEXT`] bytes. The `sentence` names the gate, the sizes, the limit's
+//! source and the record. The `remedy` says what to change. The `tail` repeats the facts as `key=value` fields for
+//! searching, and is never truncated.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -12,40 +15,40 @@ use crate::{
     BatchFacts, Framework, LIMITS, Library, Limit, MemberLimit, RecordAt, Size, Violation,
 };
 
-/// The longest `error_message`.
+/// The maximum length of an `error_message`.
 pub(crate) const LONGEST_TEXT: usize = 1024;
 
-/// A topic's name in a text: as long as Kafka allows. What a client sends as one may be longer.
+/// The maximum length of a topic name in a message, which is Kafka's limit. A client may send a longer name.
 pub(crate) const LONGEST_TOPIC: usize = 249;
-/// A rule's or family member's name in a text.
+/// The maximum length of a rule or family member name in a message.
 pub(crate) const LONGEST_NAME: usize = 100;
 
-/// Which partition was refused.
+/// The partition that a refusal applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicPartition {
-    /// The topic's name, or its id where it has none.
+    /// The topic's name, or its id if the name is unknown.
     pub topic: Arc<str>,
-    /// `index`
+    /// The partition index.
     pub partition: i32,
 }
 
-/// Whether a violation is refused, or only observed.
+/// The way in which a violation is enforced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Enforcement {
-    /// This product refuses.
+    /// The batch is refused.
     Refused,
-    /// This product would refuse, but only observes.
+    /// The batch would be refused, but the violation is only observed.
     Observed,
-    /// Likewise, and something else of the same batch was told of before.
+    /// Like `Observed`, for a batch that already has a reported violation.
     AlsoObserved,
-    /// This product would offload values, but only observes.
+    /// Values would be offloaded, but the violation is only observed.
     WouldOffload,
-    /// Likewise, and something else of the same batch was told of before.
+    /// Like `WouldOffload`, for a batch that already has a reported violation.
     AlsoWouldOffload,
 }
 
 impl Enforcement {
-    /// What it does.
+    /// Returns the verb that opens the message.
     pub(crate) const fn verb(self) -> &'static str {
         match self {
             Self::Refused => "refused",
@@ -57,27 +60,28 @@ impl Enforcement {
     }
 }
 
-/// What ends the text where values would be offloaded.
+/// The text that replaces the remedy if values would be offloaded.
 const WOULD_OFFLOAD: &str =
     "Enforced, its large values go to the object store and tickets travel in their place.";
 
 /// One partition's refusal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Stands in the text, in the log and in `/api/v1/refusals`.
+    /// The id that identifies the refusal in the message, the log and `/api/v1/refusals`.
     pub id: String,
-    /// Where.
+    /// The partition.
     pub place: TopicPartition,
-    /// What.
+    /// The violation.
     pub violation: Violation,
-    /// What is known of the batch; `None` for the frame gate, which keeps none of it.
+    /// The batch's sizes and codec; `None` for the frame gate, which discards the request's content.
     pub facts: Option<BatchFacts>,
-    /// Sentence, remedy and tail.
+    /// The message: sentence, remedy and tail.
     pub text: String,
 }
 
 impl Refusal {
-    /// Writes the text. `remedy`: a rule's own; `library` and `framework`: what the client is, where it is known.
+    /// Builds a refusal and its message. `remedy` is the rule's own remedy, if it has one. `library` and `framework`
+    /// identify the client, if it was recognised.
     pub fn new(
         id: String,
         enforcement: Enforcement,
@@ -115,7 +119,7 @@ impl Refusal {
     }
 }
 
-/// With a sentence on where the settings go that it names.
+/// Appends a sentence that says where the framework configures the settings that the remedy mentions.
 fn placed(remedy: String, framework: Option<Framework>) -> String {
     match framework.and_then(|framework| framework.places(&remedy)) {
         Some(places) => format!("{remedy} {places}"),
@@ -123,7 +127,7 @@ fn placed(remedy: String, framework: Option<Framework>) -> String {
     }
 }
 
-/// Cuts at a character's end and says so.
+/// Truncates text to `max_bytes` at a character boundary, and marks the cut with an ellipsis.
 pub(crate) fn shortened(mut text: String, room: usize) -> String {
     if text.len() > room {
         text.truncate(first_bytes(&text, room.saturating_sub("…".len())).len());
@@ -183,7 +187,7 @@ fn sentence(
             "the headers of {} are {size} bytes",
             record(violation, facts)
         ),
-        // These write texts of their own (`codecs.rs`, `topic_config.rs`).
+        // These gates build their own messages in `codecs` and `topic_config`.
         Gate::Codec | Gate::Config => write!(s, "what was sent is {size} bytes"),
     };
     let over = match violation.size {
@@ -205,20 +209,20 @@ fn sentence(
     s
 }
 
-/// Where the blame lies in a batch that is too large.
+/// The reason why a batch is too large.
 enum Blamed {
-    /// This record alone is too large.
+    /// This record is too large on its own.
     Record(RecordAt),
-    /// No record is: the batch has too many of them.
+    /// The batch has too many records, none of which is too large. Holds the largest.
     Batch(RecordAt),
-    /// Not all of its records were measured: unknown is not small.
+    /// Not all records were measured, and an unmeasured record cannot be assumed to be small.
     Unknown,
-    /// One record, which was not looked into.
+    /// The batch has a single record, which was not inspected.
     TheOne,
 }
 
 fn blamed(facts: &BatchFacts, limit: &Limit) -> Blamed {
-    // Alone, it would travel in a batch of its own.
+    // A record that is sent alone still needs a batch header.
     let is_too_large = |record: &RecordAt| {
         record
             .record_bytes
@@ -236,7 +240,7 @@ fn blamed(facts: &BatchFacts, limit: &Limit) -> Blamed {
     }
 }
 
-/// What is inside the batch, so that nobody hunts for a large record where there is none.
+/// Describes the batch's content, so that nobody searches for a large record that does not exist.
 fn inside(facts: &BatchFacts, violation: &Violation, library: Option<Library>) -> String {
     let limit = &violation.limit;
     let mut s = compression(facts, limit, library);
@@ -272,7 +276,7 @@ fn inside(facts: &BatchFacts, violation: &Violation, library: Option<Library>) -
     s
 }
 
-/// What its codec has to do with it.
+/// Describes the effect of compression on the violation.
 fn compression(facts: &BatchFacts, limit: &Limit, library: Option<Library>) -> String {
     match (facts.codec, facts.uncompressed) {
         (Some(Codec::None), _) => match library.filter(|library| library.compresses_what_shrinks())
@@ -297,14 +301,14 @@ fn compression(facts: &BatchFacts, limit: &Limit, library: Option<Library>) -> S
     }
 }
 
-/// It would be within the limit on the wire if it were not compressed: noise grows.
+/// Returns whether the batch would fit without compression, which makes incompressible data larger.
 fn is_grown(facts: &BatchFacts, limit: &Limit) -> bool {
     limit.gate == Gate::Batch
         && facts.codec.is_some_and(|codec| codec != Codec::None)
         && matches!(facts.uncompressed, Some(Size::Exact(bytes)) if bytes <= limit.value)
 }
 
-/// Headers are named where they are a part worth knowing, or where it would fit without them.
+/// Mentions the record's headers if they exceed 2 % of it, or if it would fit without them.
 fn headers(record: Option<RecordAt>, violation: &Violation) -> String {
     let Some(record) = record.filter(|record| record.headers_bytes > 0) else {
         return String::new();
@@ -320,7 +324,8 @@ fn headers(record: Option<RecordAt>, violation: &Violation) -> String {
     }
 }
 
-/// The size less this record's headers is within the limit. Of a compressed batch nobody knows what they take on the wire.
+/// Returns whether the size minus this record's headers is within the limit. For a compressed batch, the headers' share
+/// of the wire size is unknown.
 fn fits_without_headers(record: RecordAt, violation: &Violation) -> bool {
     let bytes = violation.size.bytes();
     record.headers_bytes > 0
@@ -332,7 +337,7 @@ fn batch(facts: Option<&BatchFacts>) -> String {
     batch_of(facts.map_or(0, |facts| facts.records))
 }
 
-/// "the batch of 3 records", as declared; "the batch" where the number is none.
+/// Returns "the batch of 3 records" for the declared record count, or "the batch" if the count is not positive.
 pub fn batch_of(records: i32) -> String {
     match records {
         n if n > 0 => format!(
@@ -405,7 +410,7 @@ fn set_by(limit: &Limit) -> String {
     }
 }
 
-/// Which rule keeps a family's member small.
+/// Names the setting that limits a family member.
 fn by_rule(limit: &Limit) -> String {
     match &limit.member_limit {
         Some(MemberLimit::Rule(rule)) if **rule == *LIMITS => {
@@ -419,7 +424,7 @@ fn by_rule(limit: &Limit) -> String {
     }
 }
 
-/// What raises a family's limit that no broker sets.
+/// Returns the remedy for a family limit that comes from the configuration rather than from the broker.
 fn raise_member(limit: &Limit) -> Option<String> {
     match limit.member_limit.as_ref()? {
         MemberLimit::Writer => Some(
@@ -439,7 +444,7 @@ fn raise_member(limit: &Limit) -> Option<String> {
     }
 }
 
-/// What a person can do who has no rule's remedy to follow.
+/// Returns the remedy to use if the rule has none.
 fn default_remedy(
     violation: &Violation,
     facts: Option<&BatchFacts>,
@@ -453,7 +458,7 @@ fn default_remedy(
         return remedy;
     }
     let less = || match violation.record {
-        // Headers are no part of a value.
+        // Headers do not count towards the value's size.
         Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
             "Send fewer or shorter headers, or less in one record"
         }
@@ -473,7 +478,7 @@ fn default_remedy(
             less(),
             save_small_records(limit, facts, library).unwrap_or_default()
         ),
-        // These have remedies of their own.
+        // These gates build their own remedies.
         Gate::Codec | Gate::Config => String::new(),
     }
 }
@@ -507,7 +512,7 @@ fn frame_remedy(source: Source, library: Option<Library>) -> String {
     format!("{smaller} so that one request stays below it, or send less in one record{larger}.")
 }
 
-/// Of the gates that compare a whole batch.
+/// Returns the remedy for the gates that limit a whole batch.
 fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Library>) -> String {
     let limit = &violation.limit;
     let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
@@ -519,7 +524,7 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
         );
         return format!("{plain}: it fits without, or {larger}.");
     }
-    // On the wire only: what is compared uncompressed gains nothing by it.
+    // Compression helps only with a limit on the wire size.
     let compress = match (limit.gate, facts.codec) {
         (Gate::Batch, Some(Codec::None)) => ", compress it",
         _ => "",
@@ -538,7 +543,7 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
     }
 }
 
-/// Whose number must become larger.
+/// Returns advice on which limit to raise.
 const fn larger_limit(limit: &Limit) -> &'static str {
     match (limit.gate, limit.source) {
         (Gate::Uncompressed, _) => "ask for a larger uncompressed_bytes",
@@ -553,7 +558,7 @@ const fn larger_limit(limit: &Limit) -> &'static str {
 }
 
 impl BatchFacts {
-    /// Without what says nothing: that it is uncompressed at least as large as something below its size on the wire.
+    /// Drops a lower bound on the uncompressed size that is below the wire size, because it is uninformative.
     fn without_idle_bounds(mut self) -> Self {
         let is_idle = |size: Size| matches!(size, Size::AtLeast(bytes) if bytes < self.wire_bytes);
         self.uncompressed = self.uncompressed.filter(|size| !is_idle(*size));
@@ -635,7 +640,7 @@ fn size_field(violation: &Violation) -> String {
     }
 }
 
-/// A name that may hold spaces, as one field of the tail.
+/// Formats a name as a single field value of the tail, quoting it if necessary.
 pub(crate) fn one_word(name: &str, longest: usize) -> String {
     if name.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '"' | ']' | '='))
     {

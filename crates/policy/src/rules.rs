@@ -1,4 +1,8 @@
-//! Compiles the rules: which of them speaks for a topic, and which limits are in force there.
+//! Compiles the rules and resolves the limits in force for a topic.
+//!
+//! The first rule that matches the topic and the client applies, and `limits` supplies the values that it omits. In
+//! observe mode, every action becomes `observe`. `matcher` matches topic names, `claims` resolves the claim check's
+//! settings, and `topic` holds the result and checks batches against it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,48 +24,48 @@ use crate::codecs::CodecRule;
 use crate::scratch::policy_name;
 use crate::{BatchFacts, Limit, Size, Violation};
 
-/// The configuration's rules, ready to be asked. Asked once per session and topic, never per request.
+/// The compiled rules of a configuration. Each session resolves a topic once, not per request.
 #[derive(Debug, Clone)]
 pub struct Policy {
     mode: Mode,
     decode: Decode,
     defaults: Limits,
     rules: Vec<Rule>,
-    /// The rules that name a topic exactly, in their order.
+    /// The indices of the rules that name a topic exactly, in ascending order.
     exact: HashMap<String, Vec<usize>>,
     globs: GlobSet,
-    /// The rule each glob belongs to.
+    /// The rule index of each glob.
     glob_rules: Vec<usize>,
     regexes: RegexSet,
-    /// The rule each regex belongs to.
+    /// The rule index of each regex.
     regex_rules: Vec<usize>,
     clients: ClientMatchers,
     near_limit: f64,
-    /// What the configuration says of families.
+    /// The configuration's `families` section.
     family_config: sizegate_config::Families,
-    /// As of the topics last seen.
+    /// The families among the most recently seen topics.
     families: Families,
     claims: Option<Arc<ClaimRules>>,
 }
 
-/// What all rules that offload have in common.
+/// The claim check settings that all offloading rules share.
 #[derive(Debug)]
 pub struct ClaimRules {
-    /// Who signs.
+    /// The keys that sign and verify tickets.
     pub keys: Arc<Keys>,
-    /// How objects are named.
+    /// The naming scheme of objects.
     pub layout: Layout,
-    /// An object above this age is written again for a new ticket.
+    /// The age above which an object is rewritten before a new ticket refers to it.
     pub renew_after: Duration,
-    /// How long an object is kept at least.
+    /// The minimum time for which an object is retained.
     retention: Duration,
-    /// How long a missing object may still turn up.
+    /// The time for which a missing object may still appear.
     pub grace: Duration,
-    /// What becomes of a ticket whose object is missing.
+    /// The handling of a ticket whose object is missing.
     pub on_missing: Unredeemed,
-    /// What becomes of a ticket whose object is another.
+    /// The handling of a ticket whose object does not match it.
     pub on_corrupt: Unredeemed,
-    /// The fallback topic's name as configured.
+    /// The configured name template of the fallback topic.
     fallback_topic: String,
 }
 
@@ -80,7 +84,7 @@ impl ClaimRules {
         })
     }
 
-    /// Returns what becomes of a ticket whose value could not be read.
+    /// Returns the handling of a ticket whose value could not be read.
     pub const fn on_loss(&self, class: Class) -> Unredeemed {
         match class {
             Class::Missing => self.on_missing,
@@ -89,17 +93,18 @@ impl ClaimRules {
         }
     }
 
-    /// Returns how long objects are kept at least.
+    /// Returns the minimum time for which objects are retained.
     pub const fn retention(&self) -> Duration {
         self.retention
     }
 
-    /// Where a topic's record goes whose ticket cannot be redeemed.
+    /// Returns the name of the topic that receives a topic's unredeemable records.
     pub fn fallback_topic(&self, topic: &str) -> String {
         self.fallback_topic.replace("{topic}", topic)
     }
 
-    /// Kafka's own topics and those for lost tickets: nobody there knows what to do with a ticket, or it is one already.
+    /// Returns whether a topic is exempt from offloading. The readers of Kafka's internal topics cannot handle tickets,
+    /// and fallback topics already hold tickets.
     fn leaves(&self, topic: &str) -> bool {
         topic.starts_with("__") || self.is_fallback(topic)
     }
@@ -112,14 +117,14 @@ impl ClaimRules {
     }
 }
 
-/// How a topic's tickets are treated, whether or not a rule still offloads it.
+/// The handling of a topic's tickets, whether or not a rule still offloads it.
 #[derive(Debug, Clone)]
 pub struct TicketPolicy {
     /// The claim check's settings.
     pub claims: Arc<ClaimRules>,
     /// The effect of the first rule with `action: offload` or `action: redeem`.
     pub rule: TicketRule,
-    /// The configuration has `mode: observe`.
+    /// Whether the configuration has `mode: observe`.
     pub is_observe_mode: bool,
 }
 
@@ -134,53 +139,53 @@ pub enum TicketRule {
     RedeemsForNobody,
 }
 
-/// How a topic's values are offloaded.
+/// The offload settings of a topic.
 #[derive(Debug, Clone)]
 pub struct Offloading {
-    /// Values larger than this go to the store.
+    /// The size above which values go to the store.
     pub above_bytes: u64,
-    /// When the store is down.
+    /// The behaviour when the store is unavailable.
     pub on_store_failure: StoreFailure,
-    /// The rule that says so.
+    /// The name of the offloading rule.
     pub rule: Arc<str>,
-    /// The rest.
+    /// The settings that all offloading rules share.
     pub claims: Arc<ClaimRules>,
 }
 
-/// What the policy says of one topic.
+/// The resolved policy of one topic.
 #[derive(Debug, Clone)]
 pub struct TopicPolicy {
-    /// What happens above a limit; `observe` where the mode says so.
+    /// The action taken above a limit; always `observe` in observe mode.
     pub action: Action,
-    /// There if, and only if, values are offloaded, or would be: the rule's action is [`Action::Offload`], and the topic is
-    /// none that is left alone. Where [`TopicPolicy::action`] is to observe, nothing is offloaded.
+    /// The offload settings. Present if, and only if, the rule's action is [`Action::Offload`] and the topic is not
+    /// exempt. If [`TopicPolicy::action`] is `observe`, they are present but nothing is offloaded.
     pub offload: Option<Offloading>,
-    /// Present if a rule redeems its tickets for the client, in any mode.
+    /// The claim check settings, if a rule redeems the topic's tickets for this client, in any mode.
     pub redeem: Option<Arc<ClaimRules>>,
-    /// Present if a claim check is configured and the topic is not internal to Kafka.
+    /// The handling of tickets, if a claim check is configured and the topic is not internal to Kafka.
     pub tickets: Option<TicketPolicy>,
     /// The Kafka error code of refusals.
     pub error_code: ErrorCode,
     /// The rule's remedy.
     pub remedy: Option<Arc<str>>,
-    /// The topic's own limit is looked at.
+    /// Whether the topic's own limit at the broker applies to the batch gate.
     pub inherits: bool,
-    /// The number for the batch gate, if the configuration has one.
+    /// The configured limit of the batch gate, if there is one.
     pub batch: Option<Limit>,
-    /// The limits inside the batch, as numbers.
+    /// The limits on the batch's content, as plain numbers.
     pub inside: DeepLimits,
-    /// The same, each with its source.
+    /// The limits on the batch's content, each with its source.
     deep: Vec<Limit>,
-    /// Sizes above this share of a limit are near it.
+    /// The fraction of a limit above which a size counts as near it.
     pub near_limit: f64,
-    /// The family members whose own limits, as learned, this main topic must allow for.
+    /// The family members whose learned limits constrain this main topic.
     pub members: Vec<MemberBound>,
-    /// What large batches must come with.
+    /// The codecs that large batches must use.
     pub codecs: Option<Arc<CodecRule>>,
 }
 
 impl TopicPolicy {
-    /// About the memory it takes beyond its own size.
+    /// Returns the approximate heap memory usage.
     pub fn remembered_bytes(&self) -> usize {
         let names = self.deep.iter().chain(&self.batch);
         let names = names.map(|limit| limit.name.as_ref().map_or(0, |name| name.len()));
@@ -199,28 +204,28 @@ impl TopicPolicy {
     }
 }
 
-/// A family member whose own limit counts for its main topic.
+/// A family member whose own limit constrains its main topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberBound {
-    /// The member.
+    /// The member topic.
     pub topic: Arc<str>,
-    /// Taken off its own limit.
+    /// The margin to subtract from the member's limit.
     pub headroom_bytes: u64,
 }
 
-/// What the control plane knows of a limit: a topic's own, or what a member of its family leaves.
+/// A batch limit learned from the cluster: a topic's own, or one derived from a member of its family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Learned {
-    /// Bytes; of a member, its own less its headroom.
+    /// The limit in bytes. For a member, this is its own limit minus its headroom.
     pub value: u64,
-    /// `topic`, `broker` or `segment`; `family` where it is a member's.
+    /// The source: `topic`, `broker` or `segment`, or `family` for a member's limit.
     pub source: Source,
-    /// Whose it is, in [`TopicPolicy::members`]; `None`: the topic's own.
+    /// The member's index in [`TopicPolicy::members`]; `None` for the topic's own limit.
     pub member: Option<usize>,
 }
 
 impl Learned {
-    /// A topic's own limit.
+    /// Wraps a topic's own limit.
     pub const fn own((value, source): (u64, Source)) -> Self {
         Self {
             value,
@@ -234,7 +239,7 @@ impl Policy {
     /// Compiles the rules of a valid configuration.
     ///
     /// # Errors
-    /// A glob or regex too large to compile; what is merely misspelt was refused with the configuration.
+    /// A glob or regex is too large to compile. Syntax errors are caught when the configuration is loaded.
     pub fn compile(config: &Config) -> Result<Self, String> {
         let mut exact: HashMap<String, Vec<usize>> = HashMap::new();
         let (mut globs, mut glob_rules) = (GlobSetBuilder::new(), Vec::new());
@@ -278,8 +283,11 @@ impl Policy {
         })
     }
 
-    /// The same rules with the families among these topics; `None` if they are the same as before. Give no internal
-    /// topics.
+    /// Returns a copy of the policy with the families among these topics, or `None` if the families are unchanged.
+    /// `topics` must not include internal topics.
+    ///
+    /// The proxy installs the copy as a new policy when topics are created or deleted. Sessions then resolve their
+    /// topics again, so a request never has to look up a family.
     pub fn among<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) -> Option<Self> {
         if !self.looks_for_families() {
             return None;
@@ -291,17 +299,18 @@ impl Policy {
         })
     }
 
-    /// There may be families: configured ones, or detected ones.
+    /// Returns whether families are configured or detection is enabled.
     pub const fn looks_for_families(&self) -> bool {
         self.family_config.detect || !self.family_config.members.is_empty()
     }
 
-    /// The families in force.
+    /// Returns the current families.
     pub const fn families(&self) -> &Families {
         &self.families
     }
 
-    /// There are limits beyond the topics' own: a batch for a topic that nobody can name may not pass.
+    /// Returns whether any limit exists in addition to the topics' own. If so, a batch for an unidentified topic must
+    /// not pass.
     pub fn is_governed(&self) -> bool {
         let inherit_only = Limits {
             batch_bytes: Some(BatchLimit::Inherit),
@@ -312,48 +321,48 @@ impl Policy {
             || (self.defaults != inherit_only && self.defaults != Limits::default())
     }
 
-    /// Every rule, in its order.
+    /// Returns all rules in configuration order.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
 
-    /// The configuration names families: changes of their topics' configs are looked at.
+    /// Returns whether the configuration declares families, in which case config changes to their topics are checked.
     pub const fn names_families(&self) -> bool {
         !self.family_config.members.is_empty()
     }
 
-    /// What requests set configs to is looked at.
+    /// Returns whether requests that set configs must be checked.
     pub fn governs_configs(&self) -> bool {
         let governs = |rule: &Rule| rule.topic_config.is_some() || rule.offloading().is_some();
         self.names_families() || self.rules.iter().any(governs)
     }
 
-    /// Nothing is refused whatever a rule says.
+    /// Returns whether the policy is in observe mode, in which nothing is refused.
     pub const fn observes(&self) -> bool {
         matches!(self.mode, Mode::Observe)
     }
 
-    /// When batches are decoded.
+    /// Returns the setting that decides when batches are decoded.
     pub const fn decode(&self) -> Decode {
         self.decode
     }
 
-    /// Some rule is for some clients only: who the client is must be known.
+    /// Returns whether any rule depends on the client's identity.
     pub const fn asks_for_clients(&self) -> bool {
         self.clients.is_any()
     }
 
-    /// The rules that are for a client, as far as their `clients` say.
+    /// Matches a client against the `clients` settings of all rules.
     pub fn client_rules(&self, client: Client<'_>) -> ClientRules {
         self.clients.rules_for(client)
     }
 
-    /// The first rule that matches, for a client of which nothing is known.
+    /// Returns the first rule that matches a topic, for an unidentified client.
     pub fn rule_for(&self, topic: &str) -> Option<&Rule> {
         self.rule_for_client(topic, &ClientRules::default())
     }
 
-    /// The first rule that speaks for a topic to a client.
+    /// Returns the first rule that matches both the topic and the client.
     pub fn rule_for_client(&self, topic: &str, client: &ClientRules) -> Option<&Rule> {
         let matching = self.matching(topic).into_iter();
         matching
@@ -362,7 +371,7 @@ impl Policy {
             .and_then(|index| self.rules.get(index))
     }
 
-    /// The rules whose topics match, whoever they are for, in no order.
+    /// Returns the indices of the rules that match a topic, regardless of the client, in no particular order.
     fn matching(&self, topic: &str) -> Vec<usize> {
         let topic = policy_name(topic);
         let exact = self.exact.get(topic).into_iter().flatten().copied();
@@ -377,7 +386,7 @@ impl Policy {
         exact.chain(glob).chain(regex).collect()
     }
 
-    /// The rules that would match a topic for some clients only.
+    /// Returns the rules that match a topic but apply only to some clients.
     pub fn rules_for_some_clients(&self, topic: &str) -> impl Iterator<Item = &Rule> {
         let mut of_some: Vec<usize> = self.matching(topic);
         of_some.sort_unstable();
@@ -388,23 +397,23 @@ impl Policy {
         rules.filter(|rule| rule.clients.is_some())
     }
 
-    /// What holds for a topic, its families included, whoever produces to it: rules for some clients only are left out.
+    /// Resolves a topic's policy, including its families. Rules that apply only to some clients are ignored.
     pub fn for_topic(&self, topic: &str) -> TopicPolicy {
         self.for_client(topic, &ClientRules::default())
     }
 
-    /// What holds for a topic and a client, the topic's families included.
+    /// Resolves a topic's policy for a client, including the topic's families.
     pub fn for_client(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         let topic = policy_name(topic);
         let mut policy = self.own_for(topic, client);
         self.allow_for_members(topic, &mut policy);
-        // Not inherited by members of a family: who writes dead letters is another producer.
+        // Family members do not inherit `codecs`, because dead letters come from a different producer.
         let rule = self.rule_for_client(topic, client);
         policy.codecs = rule.and_then(CodecRule::of).map(Arc::new);
         policy
     }
 
-    /// What the rules alone say of a topic to a client: the first that matches, and `limits` for what it leaves out.
+    /// Resolves a topic's policy without families: the first matching rule, with defaults from `limits`.
     pub(crate) fn by_rules(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         let rule = self.rule_for_client(topic, client);
         let action = match rule {
@@ -463,8 +472,8 @@ impl Policy {
 }
 
 impl Policy {
-    /// What the rule that may offload a topic's values says of it, whoever it is for and in whatever mode; `None`:
-    /// no rule does, or the topic is left alone.
+    /// Returns the offload settings of the first rule that offloads a topic, for any client and in any mode. Returns
+    /// `None` if there is no such rule or the topic is exempt.
     pub fn may_offload(&self, topic: &str) -> Option<&sizegate_config::Offload> {
         self.offloading_rule(topic)?.offload.as_ref()
     }
@@ -479,8 +488,8 @@ impl Policy {
         rules.find(|rule| rule.offloading().is_some())
     }
 
-    /// The rule whose tickets a topic may hold: it is offloaded itself, a fallback topic, or a retry or dead-letter topic
-    /// whose writer may have been given tickets. With how long objects are kept.
+    /// Returns the rule whose tickets a topic may hold, and the retention of their objects. A topic may hold tickets if
+    /// it is offloaded, is a fallback topic, or is a retry or dead-letter topic whose producer may receive tickets.
     pub fn holds_tickets(&self, topic: &str) -> Option<(&Rule, Duration)> {
         let claims = self.claims.as_ref()?;
         let own = self.offloading_rule(topic);
@@ -590,7 +599,7 @@ fn numbers(deep: &[Limit]) -> DeepLimits {
 }
 
 impl TopicPolicy {
-    /// A size inside the batch that is over its limit.
+    /// Converts an exceeded limit on the batch's content into a violation.
     pub fn violation(&self, over: &Over) -> Option<Violation> {
         let set = self.deep.iter().find(|limit| limit.gate == over.gate)?;
         let limit = Limit {
@@ -605,7 +614,8 @@ impl TopicPolicy {
         })
     }
 
-    /// The limits inside a batch of which nothing was offloaded yet: a value above the threshold is over, too.
+    /// Returns the content limits for a batch that has not been offloaded yet, with the offload threshold as a value
+    /// limit.
     pub fn inside_before_offload(&self) -> DeepLimits {
         let Some(offload) = &self.offload else {
             return self.inside;
@@ -618,7 +628,8 @@ impl TopicPolicy {
         }
     }
 
-    /// A value above the threshold, where no limit is set for values: no violation in the end, but reason to offload.
+    /// Describes a value above the offload threshold on a topic without a value limit. Such a value triggers offloading
+    /// and is not refused for its size.
     pub fn above_threshold(&self, over: &Over) -> Option<Violation> {
         let offload = self.offload.as_ref();
         let offload = offload.filter(|_| over.gate == Gate::Value)?;
@@ -637,7 +648,7 @@ impl TopicPolicy {
         })
     }
 
-    /// A batch that a limit inside it needs decoded, and that cannot be.
+    /// Returns the violation for a batch that cannot be decoded although a content limit requires it.
     pub fn unreadable(&self, why: &'static str) -> Option<Violation> {
         let limit = self.deep.first()?.clone();
         Some(Violation {
@@ -648,17 +659,17 @@ impl TopicPolicy {
         })
     }
 
-    /// The limits inside the batch, each with its source.
+    /// Returns the limits on the batch's content, each with its source.
     pub fn inside_limits(&self) -> &[Limit] {
         &self.deep
     }
 
-    /// All numbers of the configuration, the batch gate's first.
+    /// Returns all configured limits, starting with the batch gate's.
     pub(crate) fn configured(&self) -> impl Iterator<Item = &Limit> {
         self.batch.iter().chain(&self.deep)
     }
 
-    /// Takes other numbers, at most one for each gate, and leaves the gate `ratio` alone.
+    /// Replaces the configured limits, except for the `ratio` gate's. `limits` must have at most one entry per gate.
     pub(crate) fn set_configured(&mut self, limits: Vec<Limit>) {
         self.batch = None;
         self.deep.retain(|limit| limit.gate == Gate::Ratio);
@@ -676,8 +687,8 @@ impl TopicPolicy {
         };
     }
 
-    /// The smallest limit that was learned: the topic's own, or what a member leaves. `of_member` is a member's own,
-    /// by its position in [`TopicPolicy::members`].
+    /// Returns the smallest learned limit: the topic's own, or a member's minus headroom. `member_limit` returns a
+    /// member's own limit by its index in [`TopicPolicy::members`].
     pub fn tightest(
         &self,
         own: Option<Learned>,
@@ -697,12 +708,12 @@ impl TopicPolicy {
             .min_by_key(|learned| learned.value)
     }
 
-    /// Whether a learned number counts at all.
+    /// Returns whether a learned limit applies to this topic.
     const fn counts(&self, learned: &Learned) -> bool {
         self.inherits || learned.member.is_some()
     }
 
-    /// The batch gate's limit in force: the smallest number wins and keeps its source.
+    /// Returns the batch gate's limit in force. The smallest limit wins and keeps its source.
     pub fn batch_limit(&self, learned: Option<Learned>) -> Option<Limit> {
         let learned = learned
             .filter(|learned| self.counts(learned))
@@ -724,7 +735,7 @@ impl TopicPolicy {
         }
     }
 
-    /// The number of [`TopicPolicy::batch_limit`] alone: no allocation, for the hot path.
+    /// Returns only the value of [`TopicPolicy::batch_limit`]. It does not allocate, so it suits the hot path.
     pub fn batch_limit_bytes(&self, learned: Option<Learned>) -> Option<u64> {
         let learned = learned
             .filter(|learned| self.counts(learned))
@@ -733,7 +744,7 @@ impl TopicPolicy {
         set.into_iter().chain(learned).min()
     }
 
-    /// The number is the configuration's, not learned: it needs no confirmation.
+    /// Returns whether a limit is configured rather than learned, and so needs no confirmation from the broker.
     pub fn is_configured(&self, limit: &Limit) -> bool {
         match limit.source {
             Source::Rule => true,
@@ -742,7 +753,7 @@ impl TopicPolicy {
         }
     }
 
-    /// The batch gate: strictly more than the limit is a violation, as in the broker.
+    /// Checks the batch gate. As in the broker, only a size strictly above the limit is a violation.
     pub fn judge_batch(&self, facts: &BatchFacts, learned: Option<Learned>) -> Option<Violation> {
         if self
             .batch_limit_bytes(learned)
@@ -759,7 +770,7 @@ impl TopicPolicy {
         })
     }
 
-    /// A size that is within the limit, but above the share of it that counts as near.
+    /// Returns whether a size is within the limit but above the `near_limit` fraction of it.
     pub fn is_near(&self, size: u64, limit: u64) -> bool {
         is_near(size, limit, self.near_limit)
     }

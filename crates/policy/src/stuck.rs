@@ -1,21 +1,21 @@
-//! Consumers that do not get past a large batch: they come back to the same offset again and again, on one connection
-//! (a handler that fails and seeks back) or on one after the other (out of memory, a record that cannot be
-//! deserialised, a task that fails and is restarted).
+//! Detects consumers that cannot get past a large batch and keep returning to the same offset.
 //!
-//! What a consumer asks for beyond the batch says little: clients fetch ahead of their application. So what is counted
-//! is the *return*. A Fetch names no group, and many consumers may share a client id and an address, so a connection is
-//! compared with itself, and a new one with what an *ended* one left behind ([`LeftBehind`]): groups that start
-//! together are never taken for one. Two things look like a return and are none:
+//! A consumer may return on the same connection (a handler fails and seeks back) or on successive connections (the
+//! process runs out of memory, a record cannot be deserialised, or a failed task is restarted).
 //!
-//! * **a rebalance** ([`Groups`]): with the eager protocol every member goes back to what is committed, with any other
-//!   one whoever gets a partition;
-//! * **reading again on purpose** (`seekToBeginning`, a tool that starts from the beginning): the client asks the broker
-//!   for an offset by time first (ListOffsets), and an application that goes back to its record does not. Where the
-//!   last reader never asked for anything beyond the batch, or it is the same group that begins again, it counts all
-//!   the same.
+//! Clients fetch ahead of their application, so requests beyond the batch prove little. The detector counts *returns*
+//! instead. A Fetch request names no group, and many consumers may share a client id and an address. A connection is
+//! therefore compared only with itself, and a new connection only with the history of a *closed* one ([`LeftBehind`]),
+//! so groups that start together are never mistaken for one consumer. Two events look like a return but do not count:
 //!
-//! Invariant: pure, and without a lock but in [`LeftBehind`], which is asked when a connection is first served a large
-//! batch of a partition, and when it ends.
+//! * **A rebalance** ([`Groups`]). With the eager protocol, every member goes back to its committed offset. With the
+//!   other protocols, the member that receives a partition does.
+//! * **A deliberate reread**, such as `seekToBeginning` or a tool that starts from the beginning. The client first
+//!   sends ListOffsets, which an application that seeks back to its record does not. The return counts anyway if the
+//!   previous reader never requested anything beyond the batch, or if the same group starts again.
+//!
+//! Invariant: only [`LeftBehind`] takes a lock. It is used when a connection is first served a large batch of a
+//! partition, and when the connection closes.
 
 mod groups;
 mod left;
@@ -27,45 +27,46 @@ use std::time::{Duration, Instant};
 pub(crate) use groups::{Groups, Joins};
 pub(crate) use left::LeftBehind;
 
-/// A batch this large is remembered: smaller ones are nobody's trouble because of their size.
+/// The size from which a batch is tracked. Smaller batches cause no size-related problems.
 pub const LARGE_BYTES: u64 = 64 * 1024;
-/// Served so often, a consumer is stuck. Twice may be chance, or a lost connection.
+/// The number of deliveries at which a consumer counts as stuck. Two may be chance or a lost connection.
 const OFTEN: u32 = 3;
-/// Longer between two, and it is no loop: a restarting container waits five minutes at most.
+/// The longest interval between two deliveries of one loop. A restarting container backs off for at most five minutes.
 const WINDOW: Duration = Duration::from_secs(600);
-/// Visits remembered of a partition: where the consumer came back to, and where it is now.
+/// The maximum number of visits remembered per partition. They cover where the consumer returned to and where it is
+/// now.
 const VISITS: usize = 4;
 
-/// A client id at an address without its port: a restarted consumer has another. Stands for both.
+/// A hash of a client id and an IP address. The port is excluded, because it changes when a consumer restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerId(u64);
 
-/// A consumer at a partition.
+/// A hash of a consumer and a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerPartition(u64);
 
-/// A group that a consumer was last seen to be of.
+/// A hash of the group that a consumer was last seen in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupId(u32);
 
-/// All that is known across connections.
+/// The detector's state that all connections share.
 #[derive(Debug, Default)]
 pub struct StuckWatch {
-    /// Nobody outside can choose names that collide.
+    /// A randomly keyed hasher, so that clients cannot choose names that collide.
     names: RandomState,
-    /// What consumers did in their groups.
+    /// The consumers' group activity.
     pub groups: Groups,
-    /// What ended connections left.
+    /// The histories of closed connections.
     pub left: LeftBehind,
 }
 
 impl StuckWatch {
-    /// Who it is: found once for a connection.
+    /// Returns a consumer's id. Call this once per connection.
     pub fn consumer(&self, client_id: &str, address: IpAddr) -> ConsumerId {
         ConsumerId(self.names.hash_one((client_id, address)))
     }
 
-    /// The same, at a partition.
+    /// Returns the id of a consumer at a partition.
     pub fn consumer_partition(
         &self,
         consumer: ConsumerId,
@@ -75,38 +76,40 @@ impl StuckWatch {
         ConsumerPartition(self.names.hash_one((consumer.0, topic, partition)))
     }
 
-    /// A group's name, shortened.
+    /// Returns the id of a group.
     pub fn group(&self, name: &[u8]) -> GroupId {
-        // 0 is for none.
+        // Zero is reserved for "no group".
         let [a, b, c, d, ..] = self.names.hash_one(name).to_ne_bytes();
         GroupId(u32::from_ne_bytes([a, b, c, d]).max(1))
     }
 
-    /// A member of a group, by its id.
+    /// Returns the hash of a group member's id.
     pub fn member(&self, member_id: &[u8]) -> u64 {
         self.names.hash_one(member_id)
     }
 
-    /// A topic's partition, whoever reads it.
+    /// Returns the hash of a partition, independent of the consumer.
     pub fn partition(&self, topic: &[u8], partition: i32) -> u64 {
         self.names.hash_one((topic, partition))
     }
 }
 
-/// How a connection got to where it reads a partition.
+/// A connection's current pass over a partition, and how that pass began.
 #[derive(Debug, Default)]
 pub struct Pass {
     served_at: Option<i64>,
     joins: Joins,
     is_deliberate: bool,
     is_rebalanced: bool,
-    /// It came back to a large batch: those behind it come again for the same reason.
+    /// Whether this pass has counted a return. Later large batches are delivered again for the same reason and do not
+    /// count.
     is_counted: bool,
 }
 
 impl Pass {
-    /// The partition is served from `offset`. `joins`: how often the consumer joined its group; `is_reset`: it asked for
-    /// an offset by time since it was served last. `true`: it begins here, or has come back.
+    /// Records that the partition is served from `offset`, and returns whether a new pass begins: the consumer starts
+    /// here or has returned. `joins` counts the consumer's group joins. `is_reset` returns whether it sent ListOffsets
+    /// since it was last served.
     pub fn served(&mut self, offset: i64, joins: Joins, is_reset: impl FnOnce() -> bool) -> bool {
         let before = self.served_at.replace(offset);
         let joined = std::mem::replace(&mut self.joins, joins);
@@ -114,7 +117,7 @@ impl Pass {
         if begins {
             let is_back = before.is_some();
             self.is_rebalanced = is_back && joins.rebalances != joined.rebalances;
-            // Thrown out of a group that has committed nothing, it asks for the beginning too.
+            // A consumer that was evicted from a group without committed offsets also sends ListOffsets.
             let is_thrown_out = is_back && joins.starts != joined.starts;
             self.is_deliberate = is_reset() && !is_thrown_out;
             self.is_counted = false;
@@ -123,47 +126,48 @@ impl Pass {
     }
 }
 
-/// A large batch that is served.
+/// A large batch that is served to a consumer.
 #[derive(Debug, Clone, Copy)]
 pub struct LargeServed {
-    /// The offset asked for.
+    /// The requested offset.
     pub offset: i64,
-    /// The batch's own, where it comes behind smaller ones.
+    /// The batch's base offset, if it follows smaller batches in the response.
     pub behind: Option<i64>,
-    /// The consumer begins there, or has come back.
+    /// Whether the consumer starts at this offset or has returned to it.
     pub begins: bool,
-    /// When.
+    /// The time of the delivery.
     pub now: Instant,
 }
 
-/// The large batches that one connection was served of one partition.
+/// The large batches of one partition that were served on one connection.
 #[derive(Debug)]
 pub struct Visits {
     who: ConsumerPartition,
     group: Option<GroupId>,
-    /// At most [`VISITS`].
+    /// At most [`VISITS`] entries.
     visits: Vec<Visit>,
-    /// They were left by the group that reads now.
+    /// Whether the inherited visits come from the group that is reading now.
     is_same_group: bool,
 }
 
-/// Where a consumer was served a large batch.
+/// An offset at which a consumer was served a large batch.
 #[derive(Debug, Clone, Copy)]
 struct Visit {
     offset: i64,
     behind: Option<i64>,
     times: u32,
     last: Instant,
-    /// It began there, or came back to it.
+    /// Whether the consumer started at this offset or returned to it.
     is_begin: bool,
-    /// Something behind the batch was asked for since.
+    /// Whether the consumer has since requested an offset beyond the batch.
     is_past: bool,
-    /// By an earlier connection.
+    /// Whether the visit was inherited from a closed connection.
     is_left: bool,
 }
 
 impl Visits {
-    /// Of a connection that is served a large batch of this partition for the first time.
+    /// Starts tracking when a connection is first served a large batch of a partition. Takes over the history of a
+    /// closed connection of the same consumer, if there is one.
     pub fn new(
         watch: &StuckWatch,
         who: ConsumerPartition,
@@ -187,14 +191,14 @@ impl Visits {
         }
     }
 
-    /// The consumer asks for this offset.
+    /// Records that the consumer requested this offset.
     pub fn asked(&mut self, offset: i64) {
         for visit in &mut self.visits {
             visit.is_past |= offset > visit.behind.unwrap_or(visit.offset);
         }
     }
 
-    /// It is served a large batch. `Some`: so often by now that it is stuck.
+    /// Records the delivery of a large batch. Returns the number of deliveries if the consumer is stuck.
     pub fn served(&mut self, batch: &LargeServed, pass: &mut Pass) -> Option<u64> {
         let LargeServed { offset, now, .. } = *batch;
         let is_same_group = self.is_same_group;
@@ -205,7 +209,8 @@ impl Visits {
         };
         let is_lapsed = now.saturating_duration_since(visit.last) > WINDOW;
         let is_reread = pass.is_deliberate && visit.is_past && !(visit.is_left && is_same_group);
-        // A smaller batch is first: of a large one behind it only what was handed on tells.
+        // A large batch behind smaller ones counts only if the consumer showed that it received it, by requesting a
+        // later offset.
         let is_unread = batch.behind.is_some() && !visit.is_past && !visit.is_left;
         let is_rebalanced = pass.is_rebalanced && !visit.is_left;
         let is_from_start = is_lapsed || is_reread;
@@ -225,7 +230,7 @@ impl Visits {
 
     fn remember(&mut self, batch: &LargeServed) {
         if self.visits.len() >= VISITS {
-            // What was merely passed goes first, then what was met least often, then what is longest ago.
+            // Evict the least visited entry. On a tie, prefer one that was merely passed through, then the oldest.
             let least = self.visits.iter().enumerate();
             let least = least.min_by_key(|(_, visit)| (visit.times, visit.is_begin, visit.last));
             if let Some(at) = least.map(|(at, _)| at) {
@@ -243,7 +248,7 @@ impl Visits {
         });
     }
 
-    /// The connection has ended: the next one of this consumer may come back.
+    /// Saves the history when the connection closes, because the consumer may return on a new one.
     pub fn leave(self, watch: &StuckWatch, now: Instant) {
         watch.left.leave(self.who, self.group, self.visits, now);
     }

@@ -1,8 +1,12 @@
-//! Judges gate `config`: what a request may set the configs of topics (and, where a rule says so, of brokers) to. Pure:
-//! what the cluster says comes in as [`KnownConfigs`].
+//! Evaluates the `config` gate: the values to which a request may set the configs of topics and, if a rule says so, of
+//! brokers. The caller supplies the cluster's state as [`KnownConfigs`].
 //!
-//! Invariant: judged is what would be in force afterwards, the inherited value of a deleted override included; what
-//! that is and cannot be read is a breach, not a pass.
+//! `change` models a request and its effect, `breach` compares that effect with a rule, and `message` builds the
+//! refusal.
+//!
+//! Invariant: the check applies to the value that would be in force afterwards, including the value inherited when an
+//! override is deleted. If that value cannot be read, the change is a breach, not a pass. The message then asks for an
+//! explicit value, which can be checked without reading the cluster.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -17,17 +21,17 @@ use crate::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
 labelled! {
     /// A config that a rule may govern.
     GovernedKey {
-        /// The largest batch.
+        /// The maximum batch size.
         MaxMessageBytes = "max.message.bytes",
-        /// The largest segment, which bounds batches too.
+        /// The maximum segment size, which also bounds batches.
         SegmentBytes = "segment.bytes",
-        /// What batches are stored with.
+        /// The codec with which batches are stored.
         CompressionType = "compression.type",
     }
 }
 
 impl GovernedKey {
-    /// What brokers call their own, which topics inherit.
+    /// Returns the name of the broker config from which topics inherit this one.
     pub const fn of_broker(self) -> &'static str {
         match self {
             Self::MaxMessageBytes => "message.max.bytes",
@@ -37,45 +41,45 @@ impl GovernedKey {
     }
 }
 
-/// What a request does to one config, in the order of the request.
+/// An operation on one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// It gets this value, spelt like this.
+    /// Sets the config to this unparsed value.
     Set(String),
-    /// Its override goes away.
+    /// Removes the override.
     Delete,
 }
 
-/// How a request treats what it does not name.
+/// The kind of request, which determines what happens to the configs that it does not mention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Manner {
-    /// The topic comes into being: it is inherited.
+    /// The topic is created and inherits them.
     Create,
-    /// All overrides are replaced: it is inherited again.
+    /// All overrides are replaced, so they revert to their inherited values.
     Replace,
-    /// It stays.
+    /// They keep their values.
     Change,
 }
 
-/// One topic's, or broker's, part of a request.
+/// The part of a request that concerns one topic or broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The topic's name; the broker's id, empty for the default of all.
+    /// The topic's name or the broker's id. The id is empty for the cluster-wide default.
     pub name: Arc<str>,
-    /// A broker's configs.
+    /// Whether the target is a broker.
     pub is_broker: bool,
-    /// How it treats what it does not name.
+    /// The kind of request.
     pub manner: Manner,
-    /// What it does to configs that can be governed.
+    /// The operations on governable configs, in request order.
     pub ops: Vec<(GovernedKey, Op)>,
 }
 
 /// A config's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigValue {
-    /// A number of bytes, as the broker reads it.
+    /// A size in bytes, as the broker parses it.
     Bytes(u64),
-    /// A word, or what is no number.
+    /// A string value, or a value that is not a valid size.
     Word(String),
 }
 
@@ -88,7 +92,8 @@ impl ConfigValue {
         }
         match trimmed.parse::<i32>().map(u64::try_from) {
             Ok(Ok(bytes)) => Self::Bytes(bytes),
-            // The broker does not check the range of `internal.segment.bytes`; such a segment takes no batch.
+            // The broker does not check the range of `internal.segment.bytes`, and a segment of negative size accepts
+            // no batch.
             Ok(Err(_)) if key == GovernedKey::SegmentBytes => Self::Bytes(0),
             Ok(Err(_)) | Err(_) => Self::Word(text.to_owned()),
         }
@@ -102,7 +107,7 @@ impl ConfigValue {
     }
 }
 
-/// Trims as Java's `String.trim` does: control characters too, but no space outside ASCII.
+/// Trims like Java's `String.trim`, which removes control characters but no whitespace outside ASCII.
 fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
@@ -121,21 +126,21 @@ fn ascii_digit(c: char) -> char {
     ('0'..='9').nth(before.count()).unwrap_or(c)
 }
 
-/// What is known of one config before the change.
+/// The state of one config before a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KnownValue {
-    /// In force now; `None`: not known, or the topic does not exist.
+    /// The current value; `None` if it is unknown or the topic does not exist.
     pub now: Option<ConfigValue>,
-    /// It is an override, which a deletion takes away.
+    /// Whether the value is an override, which a deletion would remove.
     pub is_override: bool,
-    /// What is in force without an override: by broker, as brokers may differ. Empty: not known.
+    /// The values that apply without an override, one per broker because brokers may differ; empty if unknown.
     pub inherited: Vec<ConfigValue>,
 }
 
-/// What is known of a topic's or broker's configs before the change.
+/// The state of a topic's or broker's configs before a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KnownConfigs {
-    /// By [`GovernedKey`].
+    /// The configs, indexed by [`GovernedKey`].
     pub held: [KnownValue; GovernedKey::ALL.len()],
 }
 
@@ -145,18 +150,18 @@ impl KnownConfigs {
     }
 }
 
-/// What would be in force after a change.
+/// The value of a config after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum After {
-    /// What the request sets.
+    /// The value that the request sets.
     Set(ConfigValue),
-    /// What is inherited then, by broker; empty: not known.
+    /// The inherited values, one per broker; empty if unknown.
     Inherited(Vec<ConfigValue>),
-    /// What was before: the request has nothing to do with it.
+    /// The request does not affect the config.
     Kept,
 }
 
-/// What would be in force of `key` after `change`; of a config named twice the last counts.
+/// Returns the value of `key` after `change`. If the request mentions a config twice, the last operation wins.
 pub fn after(change: &Change, key: GovernedKey, known: Option<&KnownConfigs>) -> After {
     let held = known.and_then(|known| known.of(key));
     let inherited =
@@ -165,20 +170,20 @@ pub fn after(change: &Change, key: GovernedKey, known: Option<&KnownConfigs>) ->
     match (last, change.manner) {
         (Some((_, Op::Set(text))), _) => After::Set(ConfigValue::read(key, text)),
         (Some((_, Op::Delete)), _) | (None, Manner::Create) => inherited(),
-        // Not known: it may well be one.
+        // An unknown value may be an override.
         (None, Manner::Replace) if held.is_none_or(|held| held.is_override) => inherited(),
         (None, Manner::Replace | Manner::Change) => After::Kept,
     }
 }
 
-/// What must be read of the cluster before `change` can be judged by `governed`.
+/// Returns whether the cluster's configs must be read before `change` can be checked against `governed`.
 pub fn needs_known(change: &Change, governed: &TopicConfig) -> bool {
     let is_bound = |key: &&GovernedKey| bound_of(governed, **key).is_some();
     let mut bound = GovernedKey::ALL.iter().filter(is_bound);
     bound.any(|key| matches!(after(change, *key, None), After::Inherited(_)))
 }
 
-/// What a rule says of one config.
+/// A rule's constraint on one config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bound<'a> {
     Size(Bounds),
@@ -194,35 +199,35 @@ fn bound_of(governed: &TopicConfig, key: GovernedKey) -> Option<Bound<'_>> {
     }
 }
 
-/// What is wrong with a value.
+/// The way in which a value violates its rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// Less than the least.
+    /// The value is below this minimum.
     Below(u64),
-    /// More than the most.
+    /// The value is above this maximum.
     Above(u64),
-    /// Not one of these words.
+    /// The value is not in this comma-separated list.
     NotAmong(String),
-    /// What then is inherited could not be read.
+    /// The inherited value could not be read.
     Unread,
-    /// The value may be a number that the broker can read and nobody else.
+    /// The value may be a number that only the broker can parse.
     Illegible,
 }
 
-/// A config that a change would set to what its rule forbids.
+/// A config that a change would set to a forbidden value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Breach {
     /// The config.
     pub key: GovernedKey,
-    /// What would be in force; `None`: not read.
+    /// The value that would be in force; `None` if it could not be read.
     pub value: Option<ConfigValue>,
-    /// It would be inherited.
+    /// Whether the value would be inherited.
     pub is_inherited: bool,
-    /// What is wrong with it.
+    /// The way in which the value violates the rule.
     pub fault: Fault,
 }
 
-/// Every config of `change` that breaks `governed`.
+/// Returns every config for which `change` violates `governed`.
 pub fn breaches(
     change: &Change,
     governed: &TopicConfig,
@@ -264,8 +269,8 @@ fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<Fault> {
         (Bound::Size(Bounds { max: Some(max), .. }), ConfigValue::Bytes(bytes)) if *bytes > max => {
             Some(Fault::Above(max))
         }
-        // Java reads the digits of every script, and a config provider replaces `${…}`. What is no number at all is the
-        // broker's to refuse.
+        // Java parses the digits of every script, and a config provider substitutes `${…}`. Any other non-numeric value
+        // is left for the broker to refuse.
         (Bound::Size(_), ConfigValue::Word(word)) => {
             let is_foreign = |c: char| !c.is_ascii() && c.is_numeric();
             (word.chars().any(is_foreign) || word.contains("${")).then_some(Fault::Illegible)
@@ -280,7 +285,7 @@ fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<Fault> {
     }
 }
 
-/// The refusal of a change that breaks `rule`; `None` where there is no breach.
+/// Builds the refusal for a change that violates `rule`. Returns `None` if `breaches` is empty.
 pub fn refusal(
     id: String,
     enforcement: Enforcement,
@@ -331,7 +336,7 @@ pub fn refusal(
     ))
 }
 
-/// The fields of a text's tail.
+/// The fields of a config refusal's tail.
 pub(crate) struct Fields<'a> {
     pub(crate) key: &'static str,
     pub(crate) value: Option<&'a ConfigValue>,
@@ -340,7 +345,7 @@ pub(crate) struct Fields<'a> {
     pub(crate) more: String,
 }
 
-/// `sizegate refused the configs of orders: `
+/// Returns the start of the message, such as `sizegate refused the configs of orders: `.
 pub(crate) fn opening(enforcement: Enforcement, change: &Change) -> String {
     let verb = enforcement.verb();
     let whose = match (change.is_broker, change.manner, &*change.name) {
@@ -352,7 +357,7 @@ pub(crate) fn opening(enforcement: Enforcement, change: &Change) -> String {
     format!("sizegate {verb} {whose}: ")
 }
 
-/// The whole refusal: the text with its tail, and the numbers for log and API.
+/// Appends the tail to `text` and builds the refusal, including the numbers for the log and the admin API.
 pub(crate) fn written(
     id: String,
     change: &Change,
@@ -399,7 +404,7 @@ pub(crate) fn written(
             } else {
                 Arc::clone(&change.name)
             },
-            // No partition.
+            // A config change has no partition.
             partition: -1,
         },
         violation: Violation {
@@ -423,7 +428,7 @@ pub(crate) fn written(
     }
 }
 
-/// The name that the request has for it.
+/// Returns the name that the request uses for a config, which differs between topics and brokers.
 pub(crate) const fn key_name(change: &Change, key: GovernedKey) -> &'static str {
     if change.is_broker {
         key.of_broker()
@@ -474,7 +479,7 @@ fn excess(value: &Option<ConfigValue>, bound: u64) -> u64 {
     }
 }
 
-/// What a person can do who has no rule's remedy to follow.
+/// Returns the remedy to use if the rule has none.
 fn default_remedy(change: &Change, breach: &Breach) -> String {
     let key = key_name(change, breach.key);
     match &breach.fault {
@@ -568,12 +573,12 @@ mod tests {
             ("+10485761", Some(Fault::Above(10_485_760))),
             ("00010485761", Some(Fault::Above(10_485_760))),
             ("0", Some(Fault::Below(65_536))),
-            // Java's Integer.parseInt reads these.
+            // Java's `Integer.parseInt` accepts these digits.
             (
                 "\u{661}\u{660}\u{664}\u{668}\u{665}\u{667}\u{666}\u{661}",
                 Some(Fault::Illegible),
             ),
-            // The broker refuses these, in its own words.
+            // The broker refuses these values with its own message.
             ("-1", None),
             ("99999999999", None),
             ("1MiB", None),
@@ -658,7 +663,7 @@ mod tests {
         assert_eq!(faults(&change(Manner::Create, &[]), Some(&known)), wrong);
         assert_eq!(faults(&change(Manner::Change, &[]), Some(&known)), []);
         assert!(!needs_known(&change(Manner::Change, &[]), &governed()));
-        // What is given is not inherited.
+        // A value in the request replaces the inherited one.
         let given = [
             (MaxMessageBytes, Some("1000000")),
             (CompressionType, Some("zstd")),

@@ -1,35 +1,35 @@
-//! Holds a size over a limit, and what is known of the batch it was found in.
+//! Data types for an exceeded limit and for the batch that exceeded it.
 
 use sizegate_protocol::inspect::RecordAt;
 use sizegate_protocol::vocabulary::{Codec, Limit, Size};
 
-/// What is known of a batch.
+/// The known sizes and properties of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchFacts {
-    /// As it travels, its header included.
+    /// The size on the wire, including the batch header.
     pub wire_bytes: u64,
-    /// 61 + records after decompression, where it was measured.
+    /// The 61-byte header plus the decompressed records, if they were measured.
     pub uncompressed: Option<Size>,
-    /// `None` for an id that no codec has.
+    /// The codec; `None` for an unknown codec id.
     pub codec: Option<Codec>,
-    /// As declared.
+    /// The declared number of records.
     pub records: i32,
-    /// The largest record, where all were measured.
+    /// The largest record, if all records were measured.
     pub largest: Option<RecordAt>,
-    /// The largest record of those that were looked at; where not all were, there may be larger ones. Of the last of them the
-    /// size may be the declared one.
+    /// The largest of the inspected records. If the inspection stopped early, there may be larger ones, and the size of
+    /// the last inspected record may be its declared size.
     pub seen: Option<RecordAt>,
 }
 
-/// A size over a limit.
+/// A size that exceeds a limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The limit.
     pub limit: Limit,
     /// The size.
     pub size: Size,
-    /// The record at fault, where one is.
+    /// The offending record, if a single record is at fault.
     pub record: Option<RecordAt>,
-    /// Why the size could not be measured: nothing passes a limit because it cannot be read.
+    /// The reason why the size could not be measured. An unreadable batch never passes a limit.
     pub unreadable: Option<&'static str>,
 }

@@ -1,4 +1,4 @@
-//! Compares a record's sizes with every limit on its way: whose it is, where it comes from, and the outcome.
+//! Compares a record's sizes with every limit between the producer and the consumer.
 
 use serde::Serialize;
 use sizegate_config::Redeem;
@@ -16,59 +16,60 @@ use crate::findings::{Setting, TopicFacts};
 use crate::{Framework, Library, TopicPolicy};
 
 labelled! {
-    /// Who compares.
+    /// The party that enforces a limit.
     Party {
         /// The producer, before anything is sent.
         Client = "client",
-        /// This product.
+        /// The proxy.
         Sizegate = "sizegate",
-        /// Kafka.
+        /// The Kafka broker.
         Broker = "broker",
-        /// Whoever reads it.
+        /// The consumer.
         Consumer = "consumer",
     }
 }
 
 labelled! {
-    /// What comes of a comparison.
+    /// The result of a size check.
     CheckOutcome {
-        /// Within the limit.
+        /// The size is within the limit.
         Passes = "passes",
-        /// Over it.
+        /// The size exceeds the limit.
         Refuses = "refuses",
-        /// Over it, but only counted and logged.
+        /// The size exceeds the limit, but the violation is only counted and logged.
         Observes = "observes",
-        /// Over it: the value goes to the object store, and a ticket travels.
+        /// The size exceeds the limit, so the value goes to the object store and a ticket replaces it.
         Offloads = "offloads",
-        /// It depends on what is not known before it is tried.
+        /// The result depends on details that are unknown until the record is sent.
         MayRefuse = "may refuse",
         /// The limit is not known.
         Unknown = "unknown",
-        /// Nothing is refused; the reader needs the memory.
+        /// The record is accepted, but the consumer needs enough memory for it.
         Memory = "needs memory",
     }
 }
 
-/// One comparison.
+/// One comparison of a size with a limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// Who compares.
+    /// The party that enforces the limit.
     pub by: Party,
-    /// With what: a gate of ours, or the name of a setting.
+    /// The name of the gate or setting.
     pub what: String,
-    /// Which size is compared.
+    /// The size that is compared.
     pub size_bytes: u64,
-    /// With which limit; `None`: not known, or none.
+    /// The limit; `None` if it is unknown or there is none.
     pub limit_bytes: Option<u64>,
-    /// Where the limit comes from.
+    /// The source of the limit.
     pub source: String,
-    /// What comes of it.
+    /// The result.
     pub outcome: CheckOutcome,
-    /// What there is to say of it.
+    /// An explanatory note.
     pub note: String,
 }
 
-/// Every comparison on the record's way, in order.
+/// Returns every check in the order in which the record meets them. `after_offload` describes the record with its
+/// ticket.
 pub(super) fn on_the_way(
     question: &Question,
     facts: &Facts<'_>,
@@ -80,7 +81,7 @@ pub(super) fn on_the_way(
     let mut checks = client(question, record);
     for limit in limits {
         let came = ours(question, limit, policy, record);
-        // With a ticket in the value's place every gate is asked again; only what came is compared with the frame's.
+        // After offloading, every gate is checked again. Only the frame gate applies to the original request alone.
         let goes = after
             .filter(|_| limit.gate != Gate::Frame)
             .and_then(|(question, record)| ours(question, limit, policy, record));
@@ -112,7 +113,7 @@ pub(super) fn on_the_way(
     checks
 }
 
-/// What the producer compares before anything is sent.
+/// Returns the checks that the producer makes before it sends anything.
 fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
     let check = |what: &str, size, limit, source: &str, outcome, note: &str| Check {
         by: Party::Client,
@@ -159,7 +160,7 @@ fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
     checks
 }
 
-/// `unsure`: the size may be smaller by so much.
+/// Compares a size with a limit. The real size may be smaller by up to `uncertainty_bytes`.
 fn over(size: u64, limit: u64, unsure: u64) -> CheckOutcome {
     if size <= limit {
         CheckOutcome::Passes
@@ -170,10 +171,11 @@ fn over(size: u64, limit: u64, unsure: u64) -> CheckOutcome {
     }
 }
 
-/// A request has more in it than this batch: another client id, a transactional id, batches of other partitions.
+/// The allowance for the rest of a request: a different client id, a transactional id, or batches of other partitions.
 const AROUND_BYTES: u64 = 1024;
 
-/// Of what is compared with the whole request. Where the client id is given, this batch alone is exact.
+/// Compares the whole request with a limit. If the client id is given, the size of a request with only this batch is
+/// exact.
 fn over_with_request(question: &Question, record: &EstimatedRecord, limit: u64) -> CheckOutcome {
     let spread = record.spread_bytes.saturating_mul(record.records.into());
     match over(record.request_bytes, limit, spread) {
@@ -186,7 +188,7 @@ fn over_with_request(question: &Question, record: &EstimatedRecord, limit: u64) 
     }
 }
 
-/// A gate of ours; none where there is nothing to compare.
+/// Checks one of sizegate's gates. Returns `None` if there is nothing to compare.
 fn ours(
     question: &Question,
     gate: &GateLimit,
@@ -250,7 +252,8 @@ fn ours(
                 _ => over(size, limit, unsure),
             };
             match (outcome, policy.action) {
-                // The frame gate knows no topic's rule; in observe mode it passes what may be held.
+                // The frame gate does not depend on a topic's rule. In observe mode it passes any request that can be
+                // buffered.
                 (CheckOutcome::Refuses, Action::Observe) => CheckOutcome::Observes,
                 (CheckOutcome::Refuses, Action::Offload) if gate.gate.is_mended_by_a_ticket() => {
                     CheckOutcome::Offloads
@@ -272,7 +275,8 @@ fn ours(
     })
 }
 
-/// Which codec a compressed batch has is not asked; an uncompressed one may be of what does not shrink.
+/// Checks the `codec` gate. The result may be uncertain: the question does not name the codec of a compressed batch,
+/// and an uncompressed batch may be incompressible.
 fn codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Option<Check> {
     let rule = policy.codecs.as_deref()?;
     let of_batch = record.spread_bytes.saturating_mul(record.records.into());
@@ -390,7 +394,7 @@ fn broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> V
     checks
 }
 
-/// A topic that rewrites batches judges them again as it stores them.
+/// Checks the batch as stored. If a topic recompresses batches, the broker checks their size again afterwards.
 fn stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Option<Check> {
     let codec = topic.stored_codec()?;
     let (size, outcome, note) = if codec == Codec::None {
@@ -400,7 +404,7 @@ fn stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Option<Ch
             "stored uncompressed, whatever it travelled as: code 10, no error message",
         )
     } else {
-        // What does not compress grows a little: of 1 MiB of noise gzip makes some 300 bytes more.
+        // Incompressible data grows slightly: gzip adds about 300 bytes to 1 MiB of random data.
         let most = record
             .uncompressed_bytes
             .saturating_add(record.uncompressed_bytes / 1000)

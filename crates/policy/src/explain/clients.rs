@@ -1,12 +1,11 @@
-//! Tells what each client library compares by itself before it sends, by its own arithmetic, and the words that it
-//! shows.
+//! Models the size check that each client library makes before it sends, and the error messages that it shows.
 //!
-//! Each was tried with the library at its limit and one byte above (`tests/explain_clients.rs`).
+//! Each model is tested against the real library, at its limit and one byte above (the `explain_clients` tests).
 
 use super::EstimatedRecord;
 use crate::Library;
 
-/// The libraries whose limits are known here.
+/// The libraries whose limits are modelled.
 pub(super) const KNOWN: [Library; 7] = [
     Library::Java,
     Library::Librdkafka,
@@ -17,27 +16,28 @@ pub(super) const KNOWN: [Library; 7] = [
     Library::Sarama,
 ];
 
-/// What a producer compares before anything is sent.
+/// The size check that a producer makes before it sends anything.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OwnLimit {
-    /// Its setting.
+    /// The name of the setting.
     pub setting: &'static str,
-    /// Unless it is set.
+    /// The default of the setting.
     pub default_bytes: u64,
-    /// What it takes the record for.
+    /// The record's size as the library computes it.
     pub size_bytes: u64,
-    /// Whose default, for people.
+    /// The origin of the default, for display.
     pub default_of: &'static str,
-    /// What it compares.
+    /// A description of the size that is compared.
     pub note: &'static str,
-    /// Its size may be smaller by so much: it depends on what the library knows at that moment.
+    /// The amount by which the size may be smaller, depending on the library's state.
     pub unsure_bytes: u64,
 }
 
-/// librdkafka's and sarama's bound of what format 2 adds to a record: five varints of 32 bits, one of 64 and the attributes.
+/// The upper bound that librdkafka and sarama assume for a record's overhead in message format 2: five 32-bit varints,
+/// one 64-bit varint and the attributes.
 const MOST_RECORD_OVERHEAD: u64 = 5 * 5 + 10 + 1;
 
-/// `None`: it leaves sizes to the broker.
+/// Returns the library's own size check, or `None` if it leaves size checks to the broker.
 pub(super) fn own_limit(library: Library, record: &EstimatedRecord) -> Option<OwnLimit> {
     let of = |setting, default_bytes, size_bytes, default_of, note| OwnLimit {
         setting,
@@ -86,7 +86,8 @@ pub(super) fn own_limit(library: Library, record: &EstimatedRecord) -> Option<Ow
             "key, value and 36 bytes of one record, 10 bytes for each header, before compression",
         ),
         Library::FranzGo => OwnLimit {
-            // The length in front of the batch: four bytes, or one once it knows the broker's version.
+            // The batch's length prefix takes four bytes, or as little as one once the library knows the broker's
+            // version.
             unsure_bytes: 3,
             ..of(
                 "ProducerBatchMaxBytes",
@@ -100,7 +101,7 @@ pub(super) fn own_limit(library: Library, record: &EstimatedRecord) -> Option<Ow
     })
 }
 
-/// The words of its own refusal.
+/// Returns the error message with which the library itself rejects the record.
 pub(super) fn own_words(library: Library, record: &EstimatedRecord, limit: u64) -> String {
     let size = own_limit(library, record).map_or(0, |own| own.size_bytes);
     match library {
@@ -132,23 +133,23 @@ pub(super) fn own_words(library: Library, record: &EstimatedRecord, limit: u64) 
     }
 }
 
-/// Java's other limit, which is compared after the first: the whole memory for records that wait.
+/// The Java producer's second limit, checked after `max.request.size`: the total memory for pending records.
 pub(super) const BUFFER_MEMORY: &str = "buffer.memory";
-/// Unless it is set.
+/// The default of [`BUFFER_MEMORY`].
 pub(super) const DEFAULT_BUFFER_MEMORY: u64 = 33_554_432;
 
-/// What came of a record that was sent.
+/// The way in which sending a record fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SendError {
-    /// MESSAGE_TOO_LARGE
+    /// `MESSAGE_TOO_LARGE (10)`
     TooLarge,
-    /// RECORD_LIST_TOO_LARGE
+    /// `RECORD_LIST_TOO_LARGE (18)`
     AboveSegment,
-    /// POLICY_VIOLATION
+    /// `POLICY_VIOLATION (44)`
     Policy,
-    /// INVALID_RECORD
+    /// `INVALID_RECORD (87)`
     Invalid,
-    /// The connection was closed without a response, again and again.
+    /// The connection is closed without a response on every attempt.
     Closed,
 }
 
@@ -164,7 +165,7 @@ impl SendError {
     }
 }
 
-/// What the user of a library reads where the response has no text, or where the library shows none.
+/// Returns the message that a library shows if the response has no error message, or if the library ignores it.
 pub(super) const fn words(library: Library, fate: SendError) -> &'static str {
     match (library, fate) {
         (Library::Librdkafka, SendError::TooLarge) => "Broker: Message size too large",
@@ -245,8 +246,8 @@ pub(super) const fn words(library: Library, fate: SendError) -> &'static str {
     }
 }
 
-/// [`words`] for a connection that was closed, quoted. Two libraries pass on the system's words where they were still
-/// writing, as they are when a request is larger than the sockets' buffers.
+/// Returns the quoted [`words`] for a closed connection. Two libraries report the operating system's error instead if
+/// they were still writing, which happens when a request is larger than the socket buffers.
 pub(super) fn quoted_for_closed(library: Library) -> String {
     let while_writing = match library {
         Library::Kafkajs => " (while it still writes: “EPIPE” or “ECONNRESET”)",
@@ -256,7 +257,7 @@ pub(super) fn quoted_for_closed(library: Library) -> String {
     format!("“{}”{while_writing}", words(library, SendError::Closed))
 }
 
-/// The Produce version that a library speaks with a recent broker, and its client id unless one is set.
+/// Returns the Produce version that a library uses with a recent broker, and its default client id.
 const fn speaks(library: Library) -> (i16, &'static str) {
     match library {
         Library::Java => (13, "producer-1"),
@@ -270,8 +271,8 @@ const fn speaks(library: Library) -> (i16, &'static str) {
     }
 }
 
-/// What a Produce request with one batch has around it, its length prefix left out: that is what `frame_bytes` and
-/// `socket.request.max.bytes` are compared with (`ProduceRequest.json`, `RequestHeader.json`).
+/// Returns the overhead of a Produce request with one batch (`ProduceRequest.json`, `RequestHeader.json`). The length
+/// prefix is excluded, because `frame_bytes` and `socket.request.max.bytes` exclude it.
 pub(super) fn around_the_batch(
     library: Library,
     client_id: Option<&str>,
@@ -281,13 +282,13 @@ pub(super) fn around_the_batch(
     let (version, usual_id) = speaks(library);
     let is_flexible = version >= 9;
     let topic_bytes = topic.len() as u64;
-    // Key, version, correlation id, client id.
+    // API key, API version, correlation id and the length of the client id.
     let header = if is_flexible {
         2 + 2 + 4 + 2 + 1
     } else {
         2 + 2 + 4 + 2
     };
-    // Transactional id (null), acks, timeout, topics' count.
+    // Transactional id (null), acks, timeout and topic count.
     let (before, name) = match version {
         13.. => (1 + 2 + 4 + 1, 16),
         9.. => (
@@ -296,7 +297,7 @@ pub(super) fn around_the_batch(
         ),
         _ => (2 + 2 + 4 + 4, topic_bytes.saturating_add(2)),
     };
-    // Partitions' count, index, the batch's length, tags of partition, topic and request.
+    // Partition count, partition index, batch length, and the tagged fields of the partition, topic and request.
     let after = if is_flexible {
         unsigned_varint_bytes(batch_bytes.saturating_add(1)).saturating_add(1 + 4 + 3)
     } else {

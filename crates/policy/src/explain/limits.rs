@@ -1,4 +1,4 @@
-//! Lists the limits of ours that are in force for a topic, each with every number that it was chosen from.
+//! Lists sizegate's limits for a topic, each with the candidates that it was chosen from.
 
 use serde::Serialize;
 use sizegate_config::InsideLimit;
@@ -13,38 +13,38 @@ use crate::findings::{Setting, SettingSource, TopicFacts};
 use crate::{CodecRule, Learned, Limit, MemberLimit, TopicPolicy};
 
 labelled! {
-    /// What part a number plays for a limit.
+    /// The role of a candidate in choosing a limit.
     Role {
-        /// The smallest: it holds.
+        /// The smallest candidate, which is in force.
         InForce = "in force",
-        /// Holds too, and is not the smallest.
+        /// A candidate that applies but is not the smallest.
         Larger = "larger",
-        /// Would hold if nothing stood over it.
+        /// A value that another setting overrides.
         Overridden = "overridden",
-        /// `batch_bytes: none`: only the broker compares it.
+        /// A value that only the broker enforces, because of `batch_bytes: none`.
         BrokerOnly = "broker only",
-        /// Set in `limits`, and the rule says `none`.
+        /// A value from `limits` that the rule lifts with `none`.
         Lifted = "lifted",
     }
 }
 
-/// A gate of ours with its limit in force.
+/// A gate and its limit in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct GateLimit {
     /// The gate.
     pub gate: Gate,
-    /// Bytes (of the gate `ratio` the ratio); `None`: no limit, or none that is known.
+    /// The limit in bytes, or the ratio for the `ratio` gate; `None` if there is no limit or it is unknown.
     pub limit_bytes: Option<u64>,
-    /// Where it comes from.
+    /// The source of the limit.
     pub source: Option<Source>,
-    /// The rule or the family member.
+    /// The name of the rule or family member.
     pub name: Option<String>,
-    /// Every number that it was chosen from.
+    /// The candidates that the limit was chosen from.
     pub chain: Vec<Candidate>,
 }
 
 impl GateLimit {
-    /// Where it comes from, in a word or two.
+    /// Returns a short description of the limit's source.
     pub fn source_text(&self) -> String {
         match (&self.source, &self.name) {
             (Some(Source::Broker), _) if self.gate == Gate::Frame => {
@@ -59,18 +59,18 @@ impl GateLimit {
     }
 }
 
-/// A number that a limit was chosen from.
+/// A value that a limit was chosen from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Candidate {
-    /// What sets it.
+    /// The setting that provides the value.
     pub what: String,
-    /// Bytes.
+    /// The value.
     pub bytes: u64,
-    /// What part it plays.
+    /// The value's role in the choice.
     pub role: Role,
 }
 
-/// The limits in force: the batch gate's always, the others' where they are set.
+/// Returns the limits in force. The batch and frame gates are always listed, the others only if they are configured.
 pub(super) fn in_force(
     question: &Question,
     facts: &Facts<'_>,
@@ -105,7 +105,7 @@ pub(super) fn in_force(
     limits
 }
 
-/// The batch gate's limit.
+/// Returns the batch gate's limit in force.
 pub(super) fn batch_in_force(facts: &Facts<'_>, policy: &TopicPolicy) -> Option<Limit> {
     let learned = facts
         .topic
@@ -137,7 +137,7 @@ fn socket_limit(facts: &Facts<'_>) -> Option<u64> {
         .min()
 }
 
-/// The frame gate: the configuration's number, or the smallest that a broker takes.
+/// Describes the frame gate: the smaller of `listener.frame_bytes` and the brokers' socket limit.
 fn frame(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
     let own = u64::from(facts.config.listener.frame_bytes);
     let of_broker = socket.filter(|bytes| *bytes < own);
@@ -167,7 +167,7 @@ fn frame(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
     }
 }
 
-/// The gate `codec`.
+/// Describes the `codec` gate.
 fn codec(rule: &CodecRule) -> GateLimit {
     let limit = rule.limit();
     let name = limit.name.as_deref().unwrap_or_default();
@@ -184,7 +184,7 @@ fn codec(rule: &CodecRule) -> GateLimit {
     }
 }
 
-/// The gate `config`: what the topic's own limits may be set to.
+/// Describes the `config` gate: the bounds on the topic's own size settings.
 fn config(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
     let rule = facts.policy.rule_for(&question.topic)?;
     let governed = rule.topic_config.as_ref()?;
@@ -212,7 +212,7 @@ fn config(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
     })
 }
 
-/// The gates at which `limits` sets a number and the topic's rule says that there is none.
+/// Lists the gates for which `limits` sets a value and the topic's rule says `none`.
 fn lifted(question: &Question, facts: &Facts<'_>) -> Vec<GateLimit> {
     let Some(rule) = facts.policy.rule_for(&question.topic) else {
         return Vec::new();
@@ -267,7 +267,8 @@ fn set_by(limit: &Limit) -> String {
     }
 }
 
-/// The batch gate: the smallest of the configuration's number, the topic's own, and what its family leaves.
+/// Describes the batch gate: the smallest of the configured limit, the topic's own limit and the limits derived from
+/// its family.
 fn batch(
     question: &Question,
     facts: &Facts<'_>,

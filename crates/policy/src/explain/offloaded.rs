@@ -1,5 +1,7 @@
-//! Estimates a batch as it travels after values were offloaded: a ticket in a value's place, and one more header. Of
-//! records that are alike as few as it takes: all where a record by itself is too large, else until the batch fits.
+//! Estimates a batch after offloading, which replaces a value with a ticket and adds one header.
+//!
+//! The records of the batch are identical, and as few as possible are offloaded: all of them if a single record is too
+//! large, otherwise just enough for the batch to fit.
 
 use std::sync::Arc;
 
@@ -10,19 +12,19 @@ use super::limits::GateLimit;
 use super::{EstimatedRecord, Facts, Question};
 use crate::TopicPolicy;
 
-/// A cluster's id is a UUID in base64: as long as every other.
+/// A placeholder cluster id. Cluster ids are UUIDs in base64, so they all have this length.
 const ANY_CLUSTER: &str = "0123456789012345678901";
 
-/// What travels then.
+/// A batch after offloading.
 pub(super) struct Travels {
-    /// The same question of that.
+    /// The question, restated for the offloaded batch.
     pub question: Question,
     pub record: EstimatedRecord,
-    /// Records of the batch whose values are offloaded.
+    /// The number of records whose values are offloaded.
     pub offloaded: u32,
 }
 
-/// `None`: nothing is offloaded.
+/// Estimates the batch after offloading. Returns `None` if nothing is offloaded.
 pub(super) fn travels(
     question: &Question,
     facts: &Facts<'_>,
@@ -39,7 +41,7 @@ pub(super) fn travels(
     });
     let is_of_the_batch = |gate: Gate| matches!(gate, Gate::Batch | Gate::Uncompressed);
     let is_any = record.value_bytes.is_some_and(|bytes| bytes > above_bytes)
-        // What a batch is compressed to with some tickets in it is not known.
+        // The compressed size of a partly offloaded batch cannot be predicted.
         || record.is_compressed
         || over.clone().any(|limit| !is_of_the_batch(limit.gate));
     let most = over.filter_map(|limit| limit.limit_bytes).min();
@@ -60,7 +62,7 @@ pub(super) fn travels(
     })
 }
 
-/// The same question with tickets in the place of all values; `None`: nothing is offloaded.
+/// Restates the question with every value replaced by a ticket. Returns `None` if nothing is offloaded.
 fn with_ticket(
     question: &Question,
     facts: &Facts<'_>,
@@ -102,7 +104,7 @@ fn with_ticket(
                 .saturating_add(MARK_HEADER.len() as u64)
                 .saturating_add(mark),
         ),
-        // What it compresses to is not known; tickets hardly do.
+        // The compressed size is unknown, but tickets hardly compress.
         compressed_bytes: None,
         ..question.clone()
     })

@@ -1,4 +1,4 @@
-//! Computes the sizes of a record that nobody has sent yet, by Kafka's own arithmetic (message format 2).
+//! Computes the sizes of a hypothetical record as Kafka does for message format 2.
 
 use serde::Serialize;
 use sizegate_protocol::batch::{estimate, varint_bytes};
@@ -7,52 +7,54 @@ use sizegate_protocol::vocabulary::Gate;
 use super::Question;
 use super::clients::around_the_batch;
 
-/// A record batch's header.
+/// The size of a record batch's header.
 pub(super) const BATCH_HEADER_BYTES: u64 = sizegate_protocol::batch::BATCH_HEADER_BYTES as u64;
 
-/// A record, or a batch of records alike, in every size that someone compares. Bytes.
+/// The sizes of a record, or of a batch of identical records, in every form that some party compares with a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct EstimatedRecord {
-    /// `None`: null.
+    /// The size of the value; `None` for a null value.
     pub value_bytes: Option<u64>,
-    /// `None`: null.
+    /// The size of the key; `None` for a null key.
     pub key_bytes: Option<u64>,
-    /// Header names and values.
+    /// The total size of the header names and values.
     pub headers_bytes: u64,
-    /// Headers.
+    /// The number of headers.
     pub headers: u32,
-    /// Records in the batch.
+    /// The number of records in the batch.
     pub records: u32,
-    /// What the Java producer compares with `max.request.size`: uncompressed, one record.
+    /// The Java producer's estimate for one uncompressed record, which it compares with `max.request.size`.
     pub estimate_bytes: u64,
-    /// One record as encoded.
+    /// The encoded size of one record.
     pub record_bytes: u64,
-    /// The same without its length in front: what `max.decompressed.message.bytes` is compared with.
+    /// The encoded size without the length prefix, which the broker compares with `max.decompressed.message.bytes`.
     pub body_bytes: u64,
-    /// The batch without compression.
+    /// The uncompressed size of the batch.
     pub uncompressed_bytes: u64,
-    /// The batch as it travels.
+    /// The size of the batch on the wire.
     pub batch_bytes: u64,
-    /// The request with this batch alone, as the client in question makes it; its length prefix is left out, as brokers do.
+    /// The size of the client's request with only this batch. Brokers do not count the length prefix, so it is
+    /// excluded.
     pub request_bytes: u64,
-    /// It travels compressed.
+    /// Whether the batch is compressed.
     pub is_compressed: bool,
-    /// One such record alone in a batch, not compressed.
+    /// The size of an uncompressed batch with only one such record.
     #[serde(skip)]
     pub(super) alone_bytes: u64,
-    /// The request as small as a client can make it.
+    /// The size of the smallest request that a client can build for the batch.
     #[serde(skip)]
     pub(super) least_request_bytes: u64,
-    /// Headers as encoded, without their count.
+    /// The encoded size of the headers, excluding their count.
     #[serde(skip)]
     pub(super) encoded_headers_bytes: u64,
-    /// One record may be smaller by so much: how its headers' bytes are spread over names and values is not known.
+    /// The amount by which one record may be smaller, because the split of the header bytes between names and values is
+    /// unknown.
     #[serde(skip)]
     pub(super) spread_bytes: u64,
 }
 
 impl EstimatedRecord {
-    /// The size that a gate compares; of the gate `ratio` the uncompressed one.
+    /// Returns the size that a gate compares. For the `ratio` gate, that is the uncompressed size.
     pub(super) fn at(&self, gate: Gate) -> u64 {
         match gate {
             Gate::Batch | Gate::Frame => self.batch_bytes,
@@ -62,12 +64,12 @@ impl EstimatedRecord {
             Gate::Key => self.key_bytes.unwrap_or(0),
             Gate::Value => self.value_bytes.unwrap_or(0),
             Gate::Headers => self.headers_bytes,
-            // Of no record.
+            // This gate does not apply to records.
             Gate::Config => 0,
         }
     }
 
-    /// The sizes of what a question describes; its timestamps are alike, its headers of one size.
+    /// Computes the sizes for a question, assuming equal timestamps and headers of equal size.
     pub(super) fn of(question: &Question) -> Self {
         let records = question.records.unwrap_or(1);
         let headers_bytes = question.headers_bytes.unwrap_or(0);
@@ -112,8 +114,8 @@ impl EstimatedRecord {
 }
 
 impl EstimatedRecord {
-    /// The fewest records of this batch that bear tickets instead of values so that it has at most so many bytes, and the
-    /// batch with them; `None`: all of them are too few, or it is not larger.
+    /// Returns the smallest number of records that must be offloaded for the batch to fit `limit_bytes`, and the
+    /// resulting batch. Returns `None` if the batch already fits, or if offloading every record is not enough.
     pub(super) fn fitting(&self, ticket: &Self, most: u64) -> Option<(u32, Self)> {
         let records = u64::from(self.records);
         let saved = self
@@ -138,7 +140,7 @@ impl EstimatedRecord {
     }
 }
 
-/// Σ over the offset deltas 0 … records − 1, by the ranges in which their varints are as long.
+/// Sums the record sizes over the offset deltas `0..records`, in ranges whose varints have the same length.
 fn all(records: u32, record: impl Fn(u64) -> (u64, u64)) -> u64 {
     let mut sum = 0u64;
     let mut from = 0u64;
@@ -155,8 +157,8 @@ fn nullable(bytes: Option<u64>) -> u64 {
     bytes.map_or(1, |bytes| varint(bytes).saturating_add(bytes))
 }
 
-/// Headers that share these bytes evenly, each with a name of at most 63: the lengths of name and value, and both. And by how
-/// much less it may be, because the names' share is not known.
+/// Returns the encoded size of headers that share `bytes` evenly, including the length fields, and the amount by which
+/// it may be smaller because the names' share is unknown. Each name is assumed to have at most 63 bytes.
 fn encoded_headers(headers: u32, bytes: u64) -> (u64, u64) {
     let Some(share) = bytes.checked_div(headers.into()) else {
         return (0, 0);
@@ -173,7 +175,7 @@ fn encoded_headers(headers: u32, bytes: u64) -> (u64, u64) {
     (bytes.saturating_add(of_all(&lengths)), of_all(&spread))
 }
 
-/// A name whose length takes one byte.
+/// The longest header name whose length fits into one byte.
 const LONGEST_NAME: u64 = 63;
 
 fn varint(n: u64) -> u64 {
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn sizes_are_those_that_kafka_itself_has() {
-        // Measured on a real producer and broker: key, value, estimate, batch.
+        // Key, value, estimate and batch sizes, measured with a real producer and broker.
         for (key, value, estimate, batch) in [
             (Some(7), 65_536, 65_630, 65_615),
             (Some(9), 1_048_576, 1_048_673, 1_048_659),

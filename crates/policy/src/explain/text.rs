@@ -1,4 +1,4 @@
-//! Writes an explanation for people.
+//! Renders an explanation as human-readable text.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::checks::{Check, CheckOutcome, Party};
 use super::consumer::is_unreadable;
 use super::{EstimatedRecord, Explanation, Question};
 
-/// The response in a sentence or two.
+/// Summarises the result in a sentence or two.
 pub(super) fn verdict(
     question: &Question,
     record: &EstimatedRecord,
@@ -100,7 +100,7 @@ const fn who(party: Party) -> &'static str {
     }
 }
 
-/// What a comparison says that refuses nothing, or nothing for sure.
+/// Returns a remark on a check that neither passes nor certainly refuses.
 fn aside(check: &Check, record: &EstimatedRecord) -> Option<String> {
     Some(match check.outcome {
         CheckOutcome::Observes => format!(
@@ -133,7 +133,7 @@ fn aside(check: &Check, record: &EstimatedRecord) -> Option<String> {
     })
 }
 
-/// A limit of the whole batch (or request), in which one such record alone would fit.
+/// Returns whether the check limits the whole batch or request, and a single record would be within that limit.
 pub(super) fn is_of_many(record: &EstimatedRecord, check: &Check) -> bool {
     let compares_batch = [
         record.batch_bytes,
@@ -150,7 +150,7 @@ pub(super) fn is_of_many(record: &EstimatedRecord, check: &Check) -> bool {
             .is_some_and(|limit| record.alone_bytes.saturating_add(around) <= limit)
 }
 
-/// What mends a batch in which no record is too large.
+/// Returns the advice for a batch that is too large although none of its records is.
 pub(super) fn fewer_records(question: &Question) -> String {
     let mut words = question.library().fewer_records().to_owned();
     if let Some(first) = words.get_mut(..1) {

@@ -20,13 +20,13 @@ use crate::findings::{Commands, side_kind};
 use crate::{Framework, Library, Limit, TopicPolicy, setting_for};
 
 labelled! {
-    /// What a step asks for.
+    /// The action that a triage step calls for.
     State {
-        /// Change this.
+        /// A change is required.
         Change = "change",
-        /// Nothing to do here.
+        /// No change is required.
         Fine = "fine",
-        /// Look: it depends.
+        /// The result depends on details that the user should check.
         Look = "look",
     }
 }
@@ -34,13 +34,13 @@ labelled! {
 /// One step of the triage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Advice {
-    /// Which step.
+    /// The name of the step.
     pub step: &'static str,
-    /// What it asks for.
+    /// The action that the step calls for.
     pub state: State,
-    /// What to do, or why there is nothing to do.
+    /// The advice, or the reason why no change is required.
     pub text: String,
-    /// The command, where there is one.
+    /// The command or setting that applies the advice, if there is one.
     pub command: Option<String>,
 }
 
@@ -51,11 +51,11 @@ struct Triage<'a> {
     limits: &'a [GateLimit],
     /// The record as the user sends it.
     record: &'a EstimatedRecord,
-    /// The same with a ticket in place of its value, if that is offloaded.
+    /// The record with a ticket in place of its value, if the value is offloaded.
     with_ticket: Option<&'a EstimatedRecord>,
     checks: &'a [Check],
     commands: Commands,
-    /// The batch limit in force, where a member of the family keeps it down.
+    /// The batch limit in force, if a family member determines it.
     family_batch: Option<Limit>,
 }
 
@@ -112,7 +112,7 @@ impl Triage<'_> {
             .filter(move |check| check.by == by && check.outcome == CheckOutcome::Refuses)
     }
 
-    /// Whose words they are.
+    /// Explains which party the client's error message comes from.
     fn client(&self) -> Advice {
         const STEP: &str = "the client's error message";
         let library = self.question.library();
@@ -187,7 +187,7 @@ impl Triage<'_> {
         advice(STEP, state, text, None)
     }
 
-    /// The producer refuses by itself: its words, and its setting.
+    /// Advises on a record that the producer itself rejects: quotes its message and names the setting to raise.
     fn own_refusal(&self, step: &'static str, library: Library, check: &Check) -> Advice {
         let (size, limit) = (check.size_bytes, check.limit_bytes.unwrap_or_default());
         let settings = self.refusals(Party::Client);
@@ -263,7 +263,7 @@ impl Triage<'_> {
         )
     }
 
-    /// The topic's own settings, and the rule that speaks for it.
+    /// Advises on the topic's own settings and on its rule.
     fn topic(&self) -> Advice {
         const STEP: &str = "the topic's limits";
         let topic = &self.question.topic;
@@ -329,7 +329,8 @@ impl Triage<'_> {
         )
     }
 
-    /// The batch is too large and no record is: the producer mends that, not the topic.
+    /// Advises on a batch that is too large although none of its records is. The fix belongs in the producer, not the
+    /// topic.
     fn of_many(&self) -> Option<String> {
         let first = self
             .checks
@@ -355,7 +356,7 @@ impl Triage<'_> {
         })
     }
 
-    /// A refusal by a number of the configuration: no setting of the broker mends it.
+    /// Advises on a violation of a configured limit, which no broker setting can fix.
     fn rules_part(&self) -> Option<Advice> {
         const STEP: &str = "the topic's limits";
         let over = self.limits.iter().filter(|limit| {
@@ -406,7 +407,7 @@ impl Triage<'_> {
                     .push_str(" Send less in one record, or ask those who keep the rule for more."),
             }
         }
-        // Last: whether it ends with a full stop is its author's choice.
+        // The rule's remedy comes last, because it may not end with a full stop.
         if let Some(remedy) = &self.policy.remedy {
             text.push_str(" Its remedy: ");
             text.push_str(remedy);
@@ -519,7 +520,7 @@ impl Triage<'_> {
         advice(STEP, state, text, None)
     }
 
-    /// Where the record goes next: retry, dead letter, changelog.
+    /// Advises on the topics that the record goes to next: retry, dead-letter and changelog topics.
     fn side_topics(&self) -> Advice {
         const STEP: &str = "side topics";
         let families = self.facts.policy.families();

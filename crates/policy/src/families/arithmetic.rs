@@ -13,39 +13,39 @@ use super::tickets::MemberRecords;
 use crate::clients::ClientRules;
 use crate::{Learned, Limit, MemberBound, MemberLimit, Policy, TopicPolicy};
 
-/// A record's attributes and its two deltas, each of one byte: the least that a record has beside its content.
+/// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset delta.
 const LEAST_OVERHEAD_BYTES: u64 = 3;
 
 labelled! {
-    /// Whose number it is that a main topic is compared with.
+    /// The owner of the limit that a main topic's limit is compared with.
     Holder {
-        /// The member's: its broker's, or a rule's.
+        /// The member topic, whose limit comes from the broker or from a rule.
         Member = "member",
-        /// The `max.request.size` of the producer that writes the member.
+        /// The producer that writes to the member, whose limit is its `max.request.size`.
         Writer = "writer",
     }
 }
 
-/// How a member's own limit compares with its main topic's, at one gate.
+/// The comparison of a member's own limit with its main topic's limit at one gate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
     /// The gate.
     pub gate: Gate,
-    /// Whose limit the main topic's is compared with.
+    /// The owner of the limit that the main topic's limit is compared with.
     pub holder: Holder,
-    /// The main topic's own limit; `None`: it has none. Compared with a writer: the largest estimate that its limits
-    /// let pass, uncompressed where only its batches are limited.
+    /// The main topic's own limit, if it has one. For [`Holder::Writer`], this is the largest estimate that its limits
+    /// allow, assuming no compression if only its batches are limited.
     pub main_bytes: Option<u64>,
-    /// The member's own, or its writer's.
+    /// The limit of the member or of its writer.
     pub member_bytes: u64,
-    /// What the member needs above its main topic at this gate.
+    /// The margin that the member needs above its main topic at this gate.
     pub headroom_bytes: u64,
-    /// What the member's limit lacks; 0: it is large enough. `None`: nothing limits the main topic.
+    /// The amount by which the member's limit is too small, or 0 if it suffices; `None` if the main topic is unlimited.
     pub missing_bytes: Option<u64>,
 }
 
-/// Compares the own limits of a main topic and of a member, gate by gate; a gate at which nothing limits the member,
-/// or where a limit is not known, is left out. `learned`: a topic's own limit at the broker.
+/// Compares the own limits of a main topic and a member, gate by gate. Skips gates at which the member is unlimited or
+/// a limit is unknown. `learned` returns a topic's own limit at the broker.
 pub fn gaps(
     policy: &Policy,
     main: &str,
@@ -55,7 +55,7 @@ pub fn gaps(
     let headroom = policy.families().headroom_bytes();
     let limits_of = |topic: &str| {
         let mut own = policy.own(topic);
-        // Whatever is configured, the broker applies it.
+        // The broker enforces the topic's limit regardless of the configuration.
         own.inherits = true;
         let batch = own.batch_limit(learned(topic));
         let deep = own.inside_limits().iter().cloned();
@@ -83,7 +83,7 @@ pub fn gaps(
     };
     let of_member = |limit: Limit| {
         let main = of_main.iter().find(|main| main.gate == limit.gate);
-        // Something always limits a batch; here it is not known.
+        // Every topic has a batch limit, so a missing one is merely unknown.
         if limit.gate == Gate::Ratio || (limit.gate == Gate::Batch && main.is_none()) {
             return None;
         }
@@ -99,8 +99,8 @@ pub fn gaps(
     own.chain(of_writer).collect()
 }
 
-/// The largest estimate of one record that limits let pass. A batch limit alone says nothing of what is compressed;
-/// then it is that of an uncompressed record.
+/// Returns the largest estimate of one record that the limits allow. A batch limit does not bound compressed records,
+/// so if there is no other limit, the record is assumed to be uncompressed.
 fn largest_estimate(limits: &[Limit]) -> Option<u64> {
     let of = |limit: &Limit| match limit.gate {
         Gate::Estimate => Some(limit.value),
@@ -116,7 +116,7 @@ fn largest_estimate(limits: &[Limit]) -> Option<u64> {
     limits.iter().filter_map(of).min().or(batch)
 }
 
-/// The largest estimate that a record of this size can have.
+/// Returns the largest estimate that a record of this encoded size can have.
 fn estimate_of(record_bytes: u64) -> u64 {
     let length_of = |body: u64| varint_bytes(u32::try_from(body).unwrap_or(u32::MAX));
     let fits = |length: &u64| length_of(record_bytes.saturating_sub(*length)) <= *length;
@@ -127,30 +127,31 @@ fn estimate_of(record_bytes: u64) -> u64 {
     estimate(content)
 }
 
-/// A topic that a record of a main topic goes to next, or after that.
+/// A topic that a main topic's records can reach, directly or through other members.
 #[derive(Debug, Clone, Copy)]
 pub struct Reach<'a> {
-    /// The family that it is a member of.
+    /// The family that the topic belongs to.
     pub family: &'a Family,
     /// The topic.
     pub member: &'a Member,
-    /// What a record may have gathered by then.
+    /// The total size of the headers that a record may have gained on the way.
     pub headroom_bytes: u64,
 }
 
 impl Policy {
-    /// What holds for a topic before its own members are allowed for. A member that no rule of its own names has the
-    /// rule limits of its main topic, with headroom; where it serves several, the largest.
+    /// Returns a topic's policy before it is lowered for the topic's own members. A member without a rule of its own
+    /// inherits its main topic's rule limits plus headroom, or the largest such limits if it has several main topics.
     pub fn own(&self, topic: &str) -> TopicPolicy {
         self.own_for(topic, &ClientRules::default())
     }
 
-    /// [`Policy::own`], as it is for a client.
+    /// Like [`Policy::own`], for a specific client.
     pub(crate) fn own_for(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         self.own_within(topic, client, &mut Vec::new())
     }
 
-    /// `path`: the topics that are being resolved; families of different entries may form a circle.
+    /// Implements [`Policy::own_for`]. `path` holds the topics being resolved, because families from different
+    /// configuration entries may form a cycle.
     fn own_within<'a>(
         &'a self,
         topic: &'a str,
@@ -179,7 +180,8 @@ impl Policy {
         widened.unwrap_or(by_rules)
     }
 
-    /// A rule that names the main topic too speaks of records before they gather headers.
+    /// Returns whether a member's rule differs from those of its main topics. A shared rule does not count, because its
+    /// limits are meant for records that have not gained headers yet.
     fn has_rule_of_its_own(&self, topic: &str, client: &ClientRules, mains: &[&Family]) -> bool {
         let Some(own) = self.rule_for_client(topic, client) else {
             return false;
@@ -190,7 +192,7 @@ impl Policy {
         })
     }
 
-    /// Lowers the limits of a main topic to what its members leave.
+    /// Lowers a main topic's limits so that its records fit every enforced member.
     pub(crate) fn allow_for_members(&self, topic: &str, policy: &mut TopicPolicy) {
         let enforced = |family: &Family, member: &Member| family.enforces(member);
         let reached = self.reached(topic, enforced);
@@ -206,7 +208,7 @@ impl Policy {
         } in reached
         {
             let own = self.own(&member.topic);
-            // What a member only observes, or offloads, it does not refuse.
+            // A member that only observes or offloads does not refuse, so its rule does not constrain the main topic.
             if self.observes() || own.action == Action::Reject {
                 for limit in own.configured() {
                     let rule = limit.name.clone().unwrap_or_else(|| LIMITS.into());
@@ -219,7 +221,7 @@ impl Policy {
                     );
                 }
             }
-            // Whoever writes it refuses by itself, whatever the topic takes.
+            // The member's producer enforces its own limit, regardless of what the topic accepts.
             if let Some(bytes) = family.writer_max_bytes {
                 let limit = (Gate::Estimate, bytes);
                 lower(
@@ -230,7 +232,7 @@ impl Policy {
                     headroom_bytes,
                 );
             }
-            // Whatever is configured for a member, its broker applies the topic's own limit.
+            // The broker enforces the member's own limit regardless of the configuration.
             bounds.push(MemberBound {
                 topic: Arc::clone(&member.topic),
                 headroom_bytes,
@@ -240,8 +242,8 @@ impl Policy {
         policy.members = bounds;
     }
 
-    /// Where a record of a main topic may go, each topic with the headroom of so many hops: a member may be the main
-    /// topic of another family, and then takes no more than that leaves it. `counts`: which members to follow.
+    /// Returns the topics that a main topic's records can reach, with one headroom per hop. A member may be the main
+    /// topic of another family, whose members then constrain it too. `follow` selects the members to include.
     pub fn reached(&self, main: &str, counts: impl Fn(&Family, &Member) -> bool) -> Vec<Reach<'_>> {
         let mut reached = Vec::new();
         if let Some(family) = self.families().of_main(main) {
@@ -260,7 +262,7 @@ impl Policy {
     ) {
         let headroom_bytes = self.families().headroom_bytes().saturating_mul(hops);
         for member in &family.members {
-            // Families of different entries may form a circle.
+            // Families from different configuration entries may form a cycle.
             if !counts(family, member) || path.iter().any(|topic| **topic == *member.topic) {
                 continue;
             }
@@ -279,7 +281,7 @@ impl Policy {
     }
 }
 
-/// Lowers the limit at a gate to what a member's own leaves.
+/// Lowers the limit at a gate to a member's own limit minus headroom.
 fn lower(
     limits: &mut Vec<Limit>,
     (gate, bytes): (Gate, u64),
@@ -310,7 +312,7 @@ fn lower(
     }
 }
 
-/// The limits of a main topic for what has gathered headers.
+/// Adds headroom to a main topic's limits, to allow for the headers that its records gain.
 fn widened(mut main: TopicPolicy, headroom: u64) -> TopicPolicy {
     let widen = |limit: &Limit| {
         let headroom = if limit.gate.grows() { headroom } else { 0 };
@@ -325,7 +327,7 @@ fn widened(mut main: TopicPolicy, headroom: u64) -> TopicPolicy {
     main
 }
 
-/// Of two, what allows more at each gate; else as the first.
+/// Merges two policies, keeping the more permissive limit at each gate. All other settings come from the first.
 fn larger(mut first: TopicPolicy, second: TopicPolicy) -> TopicPolicy {
     let larger = |limit: &Limit| {
         let other = second.configured().find(|other| other.gate == limit.gate)?;
@@ -348,14 +350,15 @@ fn larger(mut first: TopicPolicy, second: TopicPolicy) -> TopicPolicy {
 mod tests {
     use super::estimate_of;
 
-    /// With a null key and without headers: a value's estimate and its record, by Kafka's own arithmetic.
+    /// The expected values use Kafka's arithmetic for a record with a null key and no headers.
     #[test]
     fn a_records_largest_estimate_follows_from_its_size() {
-        // The largest value under the broker's default: its batch is 1,048,588, its estimate 1,048,603.
+        // The largest value under the broker's default limit has a batch of 1,048,588 bytes and an estimate of
+        // 1,048,603.
         assert_eq!(estimate_of(1_048_588 - 61), 1_048_603);
-        // 2,097,078 bytes of value under 2,097,152: the length takes four bytes by then.
+        // A limit of 2,097,152 allows a value of 2,097,078 bytes, whose length takes four bytes.
         assert_eq!(estimate_of(2_097_152 - 61), 2_097_078 + 88);
-        // Null, null, no headers: seven bytes, of which three are content.
+        // A record with a null key, a null value and no headers has seven bytes, three of which are content.
         assert_eq!(estimate_of(7), 82 + 3);
     }
 }

@@ -1,8 +1,7 @@
-//! Changes of topics' configs that would open a gap in a family: what a main topic takes would not fit a member any
-//! more. Pure; the texts say what must be changed first.
+//! Detects topic config changes that would open a gap in a family, so that a record accepted by a main topic would not
+//! fit one of its members. The refusal messages say which topic to change first.
 //!
-//! Invariant: a change that leaves every gap as it was, or makes it smaller, is never held up: what raises members
-//! always passes.
+//! Invariant: a change that keeps or narrows every gap is never refused, so raising a member's limit always passes.
 
 #[cfg(test)]
 mod tests;
@@ -19,25 +18,25 @@ use super::gaps;
 use crate::topic_config::{Fields, key_name, opening, written};
 use crate::{Change, ConfigValue, Enforcement, GovernedKey, Learned, Manner, Policy, Refusal};
 
-/// What is in force for a topic's batches, as far as it is known.
+/// The effective batch settings of a topic, as far as they are known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InForce {
-    /// The largest batch that the broker takes.
+    /// The largest batch that the broker accepts.
     pub batch_bytes: Option<u64>,
-    /// `segment.bytes` says so, not `max.message.bytes`.
+    /// Whether that limit comes from `segment.bytes` rather than `max.message.bytes`.
     pub by_segment: bool,
     /// `compression.type`
     pub compression: Option<String>,
 }
 
-/// A topic of a request: before and after.
+/// A topic's settings before and after a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicChange {
     /// The topic.
     pub topic: Arc<str>,
-    /// `None`: it comes into being.
+    /// The current settings; `None` if the request creates the topic.
     pub before: Option<InForce>,
-    /// With the request.
+    /// The settings after the request.
     pub after: InForce,
 }
 
@@ -46,44 +45,44 @@ pub struct TopicChange {
 pub struct OpenedGap {
     /// The main topic.
     pub main: Arc<str>,
-    /// The member that it would no longer fit.
+    /// The member that the main topic's records would not fit.
     pub member: Arc<str>,
-    /// What opens.
+    /// The kind of gap.
     pub kind: Opening,
 }
 
-/// What opens.
+/// The kind of gap that a change would open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Opening {
-    /// The member would take less than it needs.
+    /// The member's limit would be too small.
     Size {
-        /// What the main topic would take.
+        /// The main topic's limit after the change.
         main_bytes: u64,
-        /// What the member would take.
+        /// The member's limit after the change.
         member_bytes: u64,
-        /// What it needs: the main topic's, with headroom.
+        /// The limit that the member needs: the main topic's limit plus headroom.
         needed_bytes: u64,
     },
-    /// The member would store with another codec than its main topic.
+    /// The member's `compression.type` would differ from its main topic's.
     Codec {
-        /// The main topic's.
+        /// The main topic's `compression.type`.
         main: String,
-        /// The member's.
+        /// The member's `compression.type`.
         member: String,
     },
 }
 
-/// What a request would do to families.
+/// The effect of a request on families.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FamilyVerdict {
-    /// Steps that are to be refused, by their number, each with what it would open.
+    /// The steps to refuse, by index, each with the gaps that it would open.
     pub refused: BTreeMap<usize, Vec<OpenedGap>>,
-    /// Steps that pass and are worth a word.
+    /// The steps that pass with a warning, by index.
     pub warned: BTreeMap<usize, Vec<OpenedGap>>,
 }
 
-/// Judges the steps of one request together: what one would open another may close. `policy` has the families with all
-/// topics that would come into being; `known` is what is in force for every other topic.
+/// Evaluates all steps of a request together, because one step may close a gap that another opens. `policy` must
+/// include the topics that the request would create. `known` returns the effective settings of every other topic.
 pub fn judge(
     policy: &Policy,
     steps: &[TopicChange],
@@ -93,7 +92,7 @@ pub fn judge(
     let mut active: BTreeSet<usize> = (0..steps.len()).collect();
     let topics = steps.iter().enumerate();
     let by_topic: HashMap<&str, usize> = topics.map(|(at, step)| (&*step.topic, at)).collect();
-    // Each round takes at least one step away.
+    // The loop ends because each round removes at least one step.
     loop {
         let world = World {
             policy,
@@ -114,7 +113,7 @@ pub fn judge(
     }
 }
 
-/// The topics as they would be with the steps that are still active.
+/// The state of the topics if the steps that have not been refused were applied.
 struct World<'a> {
     policy: &'a Policy,
     steps: &'a [TopicChange],
@@ -126,7 +125,7 @@ struct World<'a> {
 type ByStep = BTreeMap<usize, Vec<OpenedGap>>;
 
 impl World<'_> {
-    /// What the active steps open: in families that enforce, and in others.
+    /// Returns the gaps that the active steps open: first those to refuse, then those to warn about.
     fn opened(&self) -> (ByStep, ByStep) {
         let (mut enforced, mut warned) = (ByStep::new(), ByStep::new());
         let families = self.policy.families();
@@ -156,7 +155,7 @@ impl World<'_> {
                 place.entry(at).or_default().push(opened);
             }
             if let Some((at, opened)) = self.codec(family, member) {
-                // A main topic is changed first: its members follow it.
+                // The main topic has to be changed before its members, so only a member's change is refused.
                 let is_members = self.step(&member.topic) == Some(at);
                 let place = if enforces && is_members {
                     &mut enforced
@@ -169,7 +168,7 @@ impl World<'_> {
         (enforced, warned)
     }
 
-    /// The active step of a topic.
+    /// Returns the index of a topic's step, if that step is active.
     fn step(&self, topic: &str) -> Option<usize> {
         let at = self.by_topic.get(topic).copied();
         at.filter(|at| self.active.contains(at))
@@ -188,7 +187,7 @@ impl World<'_> {
         }
     }
 
-    /// What the member lacks at the batch gate, what the main topic takes and what the member does.
+    /// Returns the member's shortfall at the batch gate, the main topic's limit and the member's limit.
     fn lack(
         &self,
         family: &Family,
@@ -225,7 +224,8 @@ impl World<'_> {
         Some((at, opened))
     }
 
-    /// The step that opens the gap: the member's where it is created or takes less than before, else the main topic's.
+    /// Returns the step that opens the gap: the member's if it creates the member or lowers its limit, otherwise the
+    /// main topic's.
     fn blamed(&self, family: &Family, member: &Member) -> Option<usize> {
         let of_member = self.step(&member.topic);
         let of_main = self.step(&family.main);
@@ -261,7 +261,7 @@ impl World<'_> {
     }
 }
 
-/// The refusal of a change that would open gaps; `None` where it opens none.
+/// Builds the refusal for a change that would open gaps. Returns `None` if `opened` is empty.
 pub fn refusal(
     id: String,
     enforcement: Enforcement,

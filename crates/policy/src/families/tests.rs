@@ -1,4 +1,4 @@
-//! Families as users write and name them.
+//! Tests how families are resolved from the configuration and topic names, and how they affect limits.
 
 use std::sync::Arc;
 
@@ -36,7 +36,8 @@ fn policy(text: &str, names: &str) -> Policy {
     policy.among(&topics(names)).unwrap_or(policy)
 }
 
-/// `main: member member…` for each family, detected members in parentheses; dead letters with a cross.
+/// Renders each family as `main: member member…`. Detected members are in parentheses, and dead-letter topics end in
+/// `+`.
 fn drawn(text: &str, names: &str) -> Vec<String> {
     let policy = policy(text, names);
     let member = |member: &Member| {
@@ -93,7 +94,7 @@ fn a_main_that_is_a_pattern_takes_no_member_for_a_main() {
         drawn(shared, "in.a in.b in.parking"),
         ["in.a: in.parking+", "in.b: in.parking+"]
     );
-    // Everybody is everybody's retry: nobody is a main topic.
+    // Each topic is a retry topic of the other, so neither is a main topic.
     let circle = "families: {detect: false, members: [{main: 'o*', retry: ['o?*']}]}";
     assert_eq!(drawn(circle, "oa ob"), [""; 0]);
 }
@@ -276,13 +277,13 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
         "refused as its rule says"
     );
 
-    // What a member only observes, it does not refuse.
+    // A member that only observes does not constrain its main topic.
     let main = policy(&text("observe"), names).for_topic("orders");
     assert_eq!(
         limit(&main, Gate::Record),
         Some((512 * KIB, Source::Rule, Some("orders")))
     );
-    // But where nothing is refused, what would be is said.
+    // In observe mode nothing is refused, so the member's limit is reported anyway.
     let observing = policy(&format!("mode: observe\n{}", text("observe")), names);
     let main = observing.for_topic("orders");
     assert_eq!(limit(&main, Gate::Record), family(36 * KIB, "orders-again"));
@@ -311,7 +312,7 @@ families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]
         limit.map(|limit| (limit.value, limit.source, limit.name, limit.headroom_bytes))
     };
     let family = |value, member: &str| Some((value, Source::Family, Some(Arc::from(member)), 1000));
-    // `orders` looks at no limit of its own, but its members count.
+    // `orders` ignores its own learned limit, but those of its members apply.
     assert_eq!(of("orders", [None, None]), None);
     assert_eq!(of("orders", [Some(7000), None]), None.or(family(6000, "a")));
     assert_eq!(of("orders", [Some(7000), Some(6500)]), family(5500, "b"));
@@ -421,7 +422,7 @@ families: {{members: [{{main: orders, dead_letter: [orders-dlt], alignment: {ali
     }
 }
 
-/// Whoever writes a dead letter refuses by itself what its `max.request.size` does not take.
+/// The producer of dead letters rejects records above its own `max.request.size`.
 #[test]
 fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more() {
     let with = |more: &str| {
@@ -467,14 +468,14 @@ fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more()
         None,
         "the member itself is free"
     );
-    // But that is said: whatever the topics take, the writer takes less.
+    // The gap is still reported: the writer's limit is smaller than what the topics accept.
     let large = |_: &str| Some(Learned::own((10_000_000, Source::Topic)));
     let missing = |policy: &Policy, main: &str, member: &str| {
         let gaps = gaps(policy, main, member, large);
         let of_writer = gaps.iter().find(|gap| gap.holder == Holder::Writer);
         of_writer.map(|gap| gap.missing_bytes)
     };
-    // 10,000,000 - 61 of record; its body of 9,999,935 bytes has a length of four.
+    // The record has 10,000,000 - 61 bytes, and the length of its 9,999,935-byte body takes four.
     let most = 10_000_000 - 61 - 4 - 3 + 82;
     let lacks = Some(Some(most + 65_536 - 1_048_576));
     assert_eq!(missing(&detected, "payments", "payments-dlt"), lacks);
@@ -483,7 +484,7 @@ fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more()
     assert_eq!(missing(&known, "orders", "orders-dlt"), None);
     let enough = with(&format!(", writer_max_request_size: {}", most + 65_536));
     assert_eq!(missing(&enough, "orders", "orders-dlt"), Some(Some(0)));
-    // A smaller limit of the main topic's own is what counts.
+    // A smaller limit on the main topic takes precedence.
     let small = policy(
         "limits: {record_bytes: 64KiB}
 families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
@@ -493,7 +494,7 @@ families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
 }
 
 proptest::proptest! {
-    /// Detection goes by what is left of a name, so it can close no circle that the configuration has not.
+    /// Detection strips suffixes from names, so it cannot create a cycle that the configuration does not have.
     #[test]
     fn what_is_detected_closes_no_circle(
         main in "(a|b)(-dlt|-retry)?(-dlt|-retry-1)?",
@@ -509,7 +510,7 @@ proptest::proptest! {
 
 #[test]
 fn a_writer_is_compared_with_the_largest_estimate_that_any_gate_of_the_main_topic_leaves() {
-    // A value of 10,000 bytes: its record has 10,011, its batch 10,072, its estimate 10,087.
+    // A 10,000-byte value has a record size of 10,011, a batch size of 10,072 and an estimate of 10,087.
     for limits in [
         "estimate_bytes: 10087",
         "record_bytes: 10011",
@@ -524,7 +525,7 @@ fn a_writer_is_compared_with_the_largest_estimate_that_any_gate_of_the_main_topi
     }
 }
 
-/// `orders` with the dead-letter topic `dlt`, and a rule that offloads above 1 KiB.
+/// Returns a policy in which `orders` has the dead-letter topic `dlt`, and a rule offloads values above 1 KiB.
 fn offloading(rule: &str, redeem: bool, fallback: &str) -> Policy {
     let text = format!(
         "claim_check:
@@ -542,7 +543,7 @@ fn a_member_is_written_originals_only_where_they_are_redeemed_and_not_offloaded_
     let written = |rule, redeem| offloading(rule, redeem, "lost").written("orders", "dlt");
     assert_eq!(written("topics: [other]", true), MemberRecords::AsStored);
     assert_eq!(written("topics: [orders]", true), MemberRecords::Originals);
-    // Beside value, key and headers a record has 36 bytes at most, and its batch 61 more.
+    // A record adds at most 36 bytes to its key, value and headers, and its batch adds another 61.
     for (rule, redeem, record_bytes) in [
         ("topics: [orders, dlt]", true, KIB + 4 * KIB + 36),
         ("topics: [orders]", false, KIB + 4 * KIB + 36),
@@ -628,13 +629,13 @@ fn sorting_topics_into_families_takes_time_in_proportion() {
         );
         took
     };
-    // The best of several, and as many topics on both sides: the machine has other things to do, and interrupts what is
-    // long more often.
+    // Take the best of several runs, with the same total number of topics on both sides, because a busy machine
+    // interrupts long runs more often.
     let best = |times: usize, mains: usize| {
         let all = || (0..times).map(|_| took(mains)).sum::<std::time::Duration>();
         (0..5).map(|_| all()).min().expect("five")
     };
     let (few, many) = (best(10, 400) / 10, best(1, 4000));
-    // Ten times the topics; a hundred times the time would be out of proportion.
+    // Ten times as many topics must not take a hundred times as long.
     assert!(many < few * 60, "{few:?} {many:?}");
 }

@@ -1,5 +1,4 @@
-//! Tells what comes from a main topic that offloads into a retry or dead-letter topic: tickets, or the originals that
-//! its writer was given.
+//! Determines whether the retry and dead-letter topics of an offloading main topic receive tickets or original values.
 
 use sizegate_config::{Offload, Redeem};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
@@ -7,26 +6,25 @@ use sizegate_protocol::vocabulary::Gate;
 
 use crate::Policy;
 
-/// Of a record beside key, value and headers: its length, attributes, deltas, and the lengths of these three.
+/// The maximum overhead of a record: its length, attributes and deltas, and the lengths of its key, value and headers.
 const AROUND_BYTES: u64 = 5 + 1 + 10 + 5 + 5 + 5 + 5;
 
-/// What a member of a family is written.
+/// The kind of records that a family member receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberRecords {
-    /// What its main topic has: it is not offloaded.
+    /// The records that the main topic stores, because it does not offload.
     AsStored,
-    /// A ticket, or a value that is small enough without: a batch with one such record has at most so many bytes, before
-    /// it gathers headers.
+    /// Tickets, or values that are too small to be offloaded.
     Tickets {
-        /// Wire bytes, uncompressed.
+        /// The maximum size of an uncompressed batch with one such record, before it gains headers.
         batch_bytes: u64,
     },
-    /// The original, of any size: whoever writes it got that, and the member is not offloaded.
+    /// Original values of any size: the member's producer received redeemed records, and the member does not offload.
     Originals,
 }
 
 impl Policy {
-    /// What `member` is written of what fails in `main`.
+    /// Returns the kind of records that `member` receives when records of `main` fail.
     pub fn written(&self, main: &str, member: &str) -> MemberRecords {
         let Some(offload) = self.may_offload(main) else {
             return MemberRecords::AsStored;
@@ -39,7 +37,7 @@ impl Policy {
         MemberRecords::Originals
     }
 
-    /// A batch with the largest record that an offloading topic stores.
+    /// Returns the size of a batch that holds the largest record an offloading topic stores.
     fn largest_stored(&self, main: &str, offload: &Offload) -> u64 {
         let own = self.own(main);
         let of = |gate: Gate| {
@@ -48,7 +46,7 @@ impl Policy {
                 .find(|limit| limit.gate == gate)
                 .map(|limit| limit.value)
         };
-        // What nobody limits is taken to be as large as what gathers later.
+        // Unless both the key and the headers are limited, assume that they fit into the headroom.
         let rest = match (of(Gate::Key), of(Gate::Headers)) {
             (Some(key), Some(headers)) => key.saturating_add(headers),
             _ => self.families().headroom_bytes(),

@@ -1,4 +1,4 @@
-//! Finds what keeps clients from reaching the right brokers with the right permissions.
+//! Finds problems that keep clients from reaching the right brokers with the right permissions.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use sizegate_protocol::text::{counted, printable};
 
 use super::{Comparison, Finding, FindingRule, Severity, Value};
 
-/// ACLs that one finding lists; the rest are counted.
+/// The maximum number of ACLs that a finding lists. The rest are only counted.
 const MAX_LISTED_ACLS: usize = 10;
 
 /// Facts about the bootstrap servers and the ACLs.
@@ -17,7 +17,7 @@ pub struct AccessFacts {
     pub cluster_ids: Vec<(HostPort, String)>,
     /// The ACLs that apply to one client address.
     pub host_acls: Vec<HostAcl>,
-    /// Why no broker answers with the TLS settings of clients' connections.
+    /// The error with which every broker rejects the TLS settings used for client connections.
     pub client_connection_error: Option<String>,
 }
 

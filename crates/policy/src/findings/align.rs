@@ -1,7 +1,7 @@
-//! Plans the changes at the broker that align families: what `sizegate align` plans and makes.
+//! Plans the topic config changes that `sizegate align` makes so that family members accept their main topics' records.
 //!
-//! Invariant: a change only ever raises, and never above the ceiling; what a limit of our own keeps small is not the
-//! broker's to change.
+//! Invariant: a change only raises a value, and never above the ceiling. A limit in sizegate's own configuration cannot
+//! be raised at the broker, so it is left alone.
 
 use std::collections::BTreeMap;
 
@@ -15,43 +15,43 @@ use super::{
 };
 use crate::families::MemberRecords;
 
-/// One config to be raised.
+/// A topic config to raise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Raise {
     /// The topic.
     pub topic: String,
-    /// Its config.
+    /// The name of the config.
     pub key: &'static str,
-    /// In force now.
+    /// The current value.
     pub from: u64,
-    /// What it needs.
+    /// The required value.
     pub to: u64,
-    /// Why.
+    /// The reason for the change.
     pub reason: String,
 }
 
-/// What is to be done, and what is not.
+/// The changes to make, and the members that are skipped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct AlignPlan {
-    /// By topic; of one topic, `segment.bytes` before `max.message.bytes`.
+    /// The changes, sorted by topic. Within a topic, `segment.bytes` precedes `max.message.bytes`.
     pub changes: Vec<Raise>,
-    /// Needed, and above the ceiling.
+    /// The required changes that exceed the ceiling.
     pub above_ceiling: Vec<Raise>,
-    /// Members that get originals of any size from a main topic that offloads, and do not offload themselves: no limit
-    /// would be enough.
+    /// The members that receive originals of any size from an offloading main topic and do not offload themselves. No
+    /// limit would be large enough for them.
     pub inline: Vec<String>,
-    /// Members that a limit could not be read of: nothing is planned for them.
+    /// The members that are skipped because a limit could not be read.
     pub unread: Vec<String>,
-    /// Members known by their names alone that lack something: planned only on request.
+    /// The detected members whose limits are too small. They are included only on request.
     pub detected: Vec<String>,
 }
 
-/// Plans for every configured family; for detected ones too with `detected`. What is planned for a member that is a
-/// main topic itself is planned for: made as it is, nothing is left to do.
+/// Plans the changes for all configured families and, if `detected` is set, for detected ones. Raising a member that is
+/// itself a main topic affects its own members, so the plan covers those too and a second run has nothing to do.
 pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = once(comparison, ceiling, detected);
     let mut facts = comparison.facts.clone();
-    // Along a chain of families; those in a circle would go on without end.
+    // Follow chains of families. The number of rounds is bounded, because a cycle would never converge.
     for _ in 0..comparison.policy.families().all().len() {
         for change in &plan.changes {
             make(&mut facts, change);
@@ -69,7 +69,7 @@ pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -
     plan
 }
 
-/// As if a change were made.
+/// Applies a change to the local copy of the cluster's settings.
 fn make(facts: &mut ClusterFacts, change: &Raise) {
     let mut topics = facts.topics.iter_mut();
     let Some(topic) = topics.find(|topic| *topic.name == *change.topic) else {
@@ -84,7 +84,7 @@ fn make(facts: &mut ClusterFacts, change: &Raise) {
 }
 
 impl AlignPlan {
-    /// Goes on with what is to be done once this plan is made.
+    /// Merges in the plan of the next round, which assumes that this plan has been applied.
     fn add(&mut self, next: Self) {
         let from_now = |mut change: Raise, made: &[Raise]| {
             let same = |known: &&Raise| known.topic == change.topic && known.key == change.key;
@@ -112,7 +112,7 @@ impl AlignPlan {
     }
 }
 
-/// One round of [`plan`]: what the limits as they are now ask for.
+/// Runs one round of [`plan`], based on the current limits.
 fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = AlignPlan::default();
     let mut wanted: BTreeMap<(String, Option<usize>), Raise> = BTreeMap::new();
@@ -135,7 +135,7 @@ fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> Al
                 continue;
             }
             for change in changes {
-                // A dead-letter topic of several families needs what the largest needs.
+                // A dead-letter topic shared by several families needs the largest of their requirements.
                 let place = wanted.entry((change.topic.clone(), place_of(change.key)));
                 let known = place.or_insert_with(|| change.clone());
                 if change.to > known.to {
@@ -158,7 +158,7 @@ fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> Al
     plan
 }
 
-/// In which order the configs of one topic are set.
+/// Returns the position of a config in the order in which a topic's configs are set.
 fn place_of(key: &str) -> Option<usize> {
     [
         SEGMENT_BYTES,
@@ -169,7 +169,7 @@ fn place_of(key: &str) -> Option<usize> {
     .position(|known| *known == key)
 }
 
-/// What a member needs; `None` where a limit is not readable.
+/// Returns the changes that a member needs; `None` if a limit could not be read.
 fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<Raise>> {
     let limit = comparison.taken_batch_limit(main)?;
     let facts = comparison.topic(member)?;
@@ -237,7 +237,7 @@ fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<
     Some(changes)
 }
 
-/// The default of `max.decompressed.message.bytes` (Kafka 4.4): nobody needs more.
+/// The default of `max.decompressed.message.bytes` (Kafka 4.4). No larger value is ever needed.
 const MOST_DECOMPRESSED_BYTES: u64 = 2_147_483_639;
 
 fn change(

@@ -1,4 +1,4 @@
-//! Compares brokers' settings, and our own frame limit, with the limits that topics have.
+//! Compares the brokers' settings and `listener.frame_bytes` with the topics' limits.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,12 @@ use super::{
 };
 use crate::Limit;
 
-/// What a Produce request has beside its one batch: header, names, counts. A topic's name is at most 249 bytes, a
-/// client id seldom more.
+/// The allowance for a Produce request's header, names and counts. A topic name has at most 249 bytes, and a client id
+/// is rarely longer.
 const REQUEST_OVERHEAD_BYTES: u64 = 1024;
 
-/// By so much Kafka's own defaults differ: `message.max.bytes` is 1 MiB + 12, `replica.fetch.max.bytes` 1 MiB.
+/// The difference between Kafka's own defaults: `message.max.bytes` is 1 MiB + 12, and `replica.fetch.max.bytes` is 1
+/// MiB.
 const DEFAULTS_DIFFER_BYTES: u64 = 12;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -29,7 +30,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     frame(comparison, least, found);
 }
 
-/// The largest batch that a topic's own setting, or the default of topics to come, allows.
+/// The largest batch allowed by any topic's setting or by the default for new topics.
 struct Largest {
     bytes: u64,
     value: Value,
@@ -53,7 +54,7 @@ fn largest(comparison: &Comparison<'_>) -> Option<Largest> {
             value: Value::setting(name(broker), MESSAGE_MAX_BYTES, setting),
         })
     });
-    // The first of equals: a broker's default before the topics that inherit it.
+    // On a tie, keep the first: a broker's default rather than a topic that inherits it.
     of_brokers
         .chain(of_topics)
         .reduce(|a, b| if b.bytes > a.bytes { b } else { a })
@@ -63,14 +64,14 @@ fn name(broker: &BrokerFacts) -> String {
     format!("broker {}", broker.node_id)
 }
 
-/// The request around a batch.
+/// Returns the size of a request that carries a batch of this size.
 const fn needs(batch_bytes: u64) -> u64 {
     batch_bytes.saturating_add(REQUEST_OVERHEAD_BYTES)
 }
 
 type Of = fn(&BrokerFacts) -> Option<&Setting<u64>>;
 
-/// Brokers by the value they have, where it is below what is needed.
+/// Groups the brokers whose setting is below `needed` by the value of that setting.
 fn below<'a>(
     comparison: &'a Comparison<'_>,
     of: Of,
@@ -211,8 +212,8 @@ fn fetch_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mut
     }
 }
 
-/// `listener.frame_bytes` against what it must let pass, and against what the brokers take.
-/// `least`: what the brokers' sockets are to take, by what is found of them.
+/// Compares `listener.frame_bytes` with the largest batch that it must admit and with the brokers' socket limit.
+/// `min_socket_bytes` is the socket limit that the other findings require.
 fn frame(comparison: &Comparison<'_>, least: u64, found: &mut Vec<Finding>) {
     const KEY: &str = "listener.frame_bytes";
     let frame = u64::from(comparison.config.listener.frame_bytes);

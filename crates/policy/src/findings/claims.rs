@@ -1,5 +1,5 @@
-//! Topics whose values are offloaded, and the topics that their tickets come into: how long each keeps a ticket, and
-//! what does not go together. Pure.
+//! Checks the topics that hold tickets: offloading topics, their fallback topics and their family members. The checks
+//! cover how long each topic retains a ticket and which settings conflict with the claim check.
 
 pub mod keys;
 
@@ -15,19 +15,19 @@ use super::{
     CLEANUP_POLICY, Comparison, Finding, FindingRule, Kept, RETENTION_MS, Severity, Stay, Value,
 };
 
-/// What a topic that holds tickets is to the topic whose values they stand for.
+/// The relation of a topic that holds tickets to the topic whose values were offloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The topic itself.
+    /// The offloading topic itself.
     Own,
-    /// Its fallback topic.
+    /// The offloading topic's fallback topic.
     Fallback,
-    /// A retry or dead-letter topic, whose writer reads tickets.
+    /// A retry or dead-letter topic whose producer receives tickets.
     Member(MemberKind),
 }
 
 impl Role {
-    /// For tables and JSON.
+    /// Returns the label used in tables and JSON.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Own => "own",
@@ -40,20 +40,20 @@ impl Role {
 /// A topic that holds tickets.
 #[derive(Debug, Clone)]
 pub struct Holder<'a> {
-    /// The topic whose values they stand for.
+    /// The topic whose values the tickets refer to.
     pub topic: &'a str,
-    /// Where they lie.
+    /// The topic that stores the tickets.
     pub holder: Arc<str>,
-    /// What it is to the other.
+    /// The relation of `holder` to `topic`.
     pub role: Role,
-    /// How long it keeps records.
+    /// The retention settings of `holder`.
     pub kept: &'a Kept,
-    /// What that asks of objects; `None`: its settings could not be read.
+    /// The object retention that those settings require; `None` if they could not be read.
     pub need: Option<Need>,
 }
 
 impl Holder<'_> {
-    /// Of one key the last record stays: a ticket may lie there for ever.
+    /// Returns whether the topic is compacted, in which case a ticket may remain in it forever.
     pub fn is_compacted(&self) -> bool {
         let cleanup = self.kept.cleanup.as_ref();
         cleanup.is_some_and(|cleanup| cleanup.value().compacts)
@@ -63,7 +63,7 @@ impl Holder<'_> {
 /// The default of `claim_check.fallback.topic`, without the topic's name.
 pub const DEFAULT_FALLBACK_SUFFIX: &str = ".claim.missing";
 
-/// Returns the names that a topic's fallback topic has now or had by default.
+/// Returns the configured name and the default name of a topic's fallback topic.
 pub fn fallback_names(claim: &ClaimCheck, topic: &str) -> BTreeSet<String> {
     [
         claim.fallback_of(topic),
@@ -99,7 +99,7 @@ fn stop_offloading(topic: &str) -> String {
     )
 }
 
-/// Every topic that may hold tickets, with a consumer that is `lag` late at most.
+/// Returns every topic that may hold tickets. `lag` is the maximum consumer lag to allow for.
 pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<'a>> {
     let Some(claim) = &comparison.config.claim_check else {
         return Vec::new();
@@ -132,7 +132,8 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<
     holders
 }
 
-/// What a topic asks of the objects of its tickets, which are kept for `objects`; `None`: its settings could not be read.
+/// Compares a topic's retention with `objects`, the retention of its tickets' objects. Returns `None` if the topic's
+/// settings could not be read.
 pub fn need(kept: &Kept, lag: Duration, objects: Duration) -> Option<Need> {
     let stays = match kept.longest()? {
         Stay::AtMost(time) => Some(time),
@@ -141,7 +142,7 @@ pub fn need(kept: &Kept, lag: Duration, objects: Duration) -> Option<Need> {
     Some(Need::new(stays, lag, objects))
 }
 
-/// Some consumers get tickets, those that write retries and dead letters perhaps among them.
+/// Returns whether some consumers receive tickets. They may include the ones that write retries and dead letters.
 fn gets_tickets(offload: &Offload) -> bool {
     offload.redeem != Redeem::All
 }
@@ -170,7 +171,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     dead_letters(comparison, found);
 }
 
-/// What a lost record becomes, by the keys of `claim_check.fallback`.
+/// Returns the `claim_check.fallback` settings that decide what happens to a record whose object is lost.
 fn unredeemed(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
     let fallback = &claim.fallback;
     [
@@ -179,14 +180,14 @@ fn unredeemed(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
     ]
 }
 
-/// Keys of `claim_check.fallback` that let records fall.
+/// Returns the `claim_check.fallback` settings that send records to the fallback topic.
 fn falls(claim: &ClaimCheck) -> Vec<&'static str> {
     let all = unredeemed(claim).into_iter();
     let falling = all.filter(|(_, then)| *then == Unredeemed::Fallback);
     falling.map(|(key, _)| key).collect()
 }
 
-/// Leaving a record out of a compacted topic changes what its key means, and nobody hears of it.
+/// Finds a compacted topic whose lost records would be skipped, which silently changes the latest value of their keys.
 fn left_out(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
     let falls = falls(claim);
     if holder.role != Role::Own || falls.is_empty() {
@@ -218,7 +219,7 @@ fn left_out(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
     })
 }
 
-/// Topics that are redeemed, and whose fallback topic does not exist: a lost record keeps its consumers waiting.
+/// Finds redeemed topics whose fallback topic does not exist. A lost record would block their consumers.
 fn fallbacks(comparison: &Comparison<'_>, claim: &ClaimCheck, held: &[Holder<'_>]) -> Vec<Finding> {
     let falls = falls(claim);
     let own = held.iter().filter(|holder| holder.role == Role::Own);
@@ -343,12 +344,12 @@ fn short(claim: &ClaimCheck, holder: &Holder<'_>, need: &Need) -> Finding {
     }
 }
 
-/// Whole days, rounded up.
+/// Formats a duration as whole days, rounded up.
 pub fn days(time: Duration) -> String {
     format!("{}d", time.as_secs().div_ceil(86_400))
 }
 
-/// Members of a family whose main topic offloads, and that do not.
+/// Finds family members that do not offload although their main topic does.
 fn dead_letters(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for family in comparison.policy.families().all() {
         let Some(main) = comparison.policy.may_offload(&family.main) else {

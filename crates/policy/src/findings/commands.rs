@@ -1,28 +1,29 @@
-//! Writes the commands of Kafka's own tools that mend what was found, ready to be pasted.
+//! Builds ready-to-paste shell commands that fix findings, mostly with Kafka's own tools.
 
 use sizegate_config::Config;
 
-/// Writes commands for one cluster.
+/// A builder of commands for one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Commands {
-    /// `--bootstrap-server …`, and where credentials are needed `--command-config …`.
+    /// The connection arguments of Kafka's tools: `--bootstrap-server …`, plus `--command-config …` if credentials are
+    /// needed.
     to: String,
     principal: String,
-    /// How sizegate itself is told of this cluster: `--config …`.
+    /// The arguments that point sizegate at this cluster, such as `--config …`.
     ours: String,
 }
 
-/// What a right is held on.
+/// The resource that an ACL applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AclResource<'a> {
-    /// One topic, or all of them: `*`.
+    /// One topic, or `*` for all topics.
     Topic(&'a str),
-    /// The cluster: its brokers' configs.
+    /// The cluster, which covers the brokers' configs.
     Cluster,
 }
 
 impl Commands {
-    /// For the cluster of a configuration.
+    /// Creates a builder for the configured cluster.
     pub fn new(config: &Config) -> Self {
         let cluster = &config.cluster;
         let servers: Vec<String> = cluster
@@ -49,13 +50,13 @@ impl Commands {
         }
     }
 
-    /// Aligns families.
+    /// Returns the command that aligns families.
     pub fn align(&self, detected: bool) -> String {
         let detected = if detected { " --detected" } else { "" };
         format!("sizegate align{}{detected} --apply", self.ours)
     }
 
-    /// Sets configs of a topic.
+    /// Returns the command that sets configs of a topic.
     pub fn set_topic(&self, topic: &str, configs: &[(&str, u64)]) -> String {
         let configs: Vec<String> = configs
             .iter()
@@ -64,17 +65,17 @@ impl Commands {
         self.alter_topic(topic, &format!("--add-config {}", configs.join(",")))
     }
 
-    /// Takes a topic's override back.
+    /// Returns the command that removes a topic's override.
     pub fn unset_topic(&self, topic: &str, key: &str) -> String {
         self.alter_topic(topic, &format!("--delete-config {key}"))
     }
 
-    /// Sets a topic's `compression.type`.
+    /// Returns the command that sets a topic's `compression.type`.
     pub fn set_compression(&self, topic: &str, value: &str) -> String {
         self.alter_topic(topic, &format!("--add-config compression.type={value}"))
     }
 
-    /// Creates a topic.
+    /// Returns the command that creates a topic.
     pub fn create_topic(&self, topic: &str, configs: &[(&str, &str)]) -> String {
         let configs: Vec<String> = configs
             .iter()
@@ -88,12 +89,12 @@ impl Commands {
         )
     }
 
-    /// Sets a topic's `cleanup.policy`.
+    /// Returns the command that sets a topic's `cleanup.policy`.
     pub fn set_cleanup(&self, topic: &str, value: &str) -> String {
         self.alter_topic(topic, &format!("--add-config cleanup.policy={value}"))
     }
 
-    /// Sets the dynamic default of all brokers.
+    /// Returns the command that sets a dynamic default for all brokers.
     pub fn set_brokers(&self, key: &str, value: u64) -> String {
         format!(
             "kafka-configs.sh {} --alter --entity-type brokers --entity-default --add-config {key}={value}",
@@ -101,7 +102,7 @@ impl Commands {
         )
     }
 
-    /// Grants the control plane's principal what it lacks.
+    /// Returns the command that grants operations to the control plane's principal.
     pub fn allow(&self, operations: &[&str], on: AclResource<'_>) -> String {
         let operations: Vec<String> = operations
             .iter()
@@ -128,7 +129,7 @@ impl Commands {
     }
 }
 
-/// A cluster that only the command line or the environment names is named again.
+/// Builds sizegate's own arguments. Bootstrap servers that came from the command line or the environment are repeated.
 fn ours(config: &Config, servers: &[String]) -> String {
     let mut arguments = String::new();
     if let Some(file) = &config.origin.file {
@@ -142,7 +143,7 @@ fn ours(config: &Config, servers: &[String]) -> String {
     arguments
 }
 
-/// One word for a shell.
+/// Quotes a word for a shell, if necessary.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,@%+=".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

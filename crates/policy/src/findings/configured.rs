@@ -53,7 +53,7 @@ fn idle_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         .topics
         .iter()
         .map(|topic| Arc::clone(&topic.name));
-    // A topic that we may not see may be the one.
+    // A topic that is hidden from sizegate may match.
     let hidden = comparison
         .facts
         .hidden
@@ -107,7 +107,7 @@ fn small_limits(of: &str, limits: &Limits, found: &mut Vec<Finding>) {
     });
 }
 
-/// Rules that speak for no topic: none matches, or an earlier rule takes all that do.
+/// Finds rules that apply to no topic, because none matches or because earlier rules take all that do.
 fn reached(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let rules = &comparison.config.rules;
     if rules.is_empty() {
@@ -139,7 +139,7 @@ fn reached(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             patterns.join(" "),
             "config",
         )];
-        // A topic that we may not see may be the one.
+        // A topic that is hidden from sizegate may match.
         let hidden = comparison.facts.hidden.iter();
         if matching.is_empty() && hidden.clone().any(|topic| speaks_for(&alone, topic)) {
             continue;
@@ -159,7 +159,7 @@ fn reached(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             });
             continue;
         }
-        // It governs some clients of these topics, and nobody knows from here which there are.
+        // The rule applies to some clients of these topics, and this check cannot know which clients exist.
         if rule.clients.is_some() {
             continue;
         }
@@ -189,7 +189,7 @@ fn speaks_for(alone: &Config, topic: &str) -> bool {
     Policy::compile(alone).is_ok_and(|policy| policy.rule_for(topic).is_some())
 }
 
-/// The topics that the one rule of a configuration governs.
+/// Returns the topics that match a configuration with a single rule.
 fn matching(comparison: &Comparison<'_>, alone: &Config) -> Vec<String> {
     let Ok(policy) = Policy::compile(alone) else {
         return Vec::new();
@@ -201,10 +201,10 @@ fn matching(comparison: &Comparison<'_>, alone: &Config) -> Vec<String> {
         .collect()
 }
 
-/// A topic and the limits in force that refuse what it takes.
+/// A topic, and the limits in force that are below what its broker accepts.
 type Over<'a> = (&'a TopicFacts, Vec<Limit>);
 
-/// Topics that others keep for themselves, and that take more than the limits in force, whatever sets these.
+/// Finds internal topics for which a limit in force, from any source, is below what the broker accepts.
 fn internal(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let mut hit: BTreeMap<(String, Owner), Vec<Over<'_>>> = BTreeMap::new();
     for topic in &comparison.facts.topics {
@@ -253,7 +253,7 @@ fn internal(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     }
 }
 
-/// The limits in force that refuse what the topic's broker takes. What is not known is taken for larger.
+/// Returns the limits in force that are below what the broker accepts. An unknown broker limit is assumed to be larger.
 fn refused(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
     if policy.action == Action::Observe {
         return Vec::new();
@@ -265,7 +265,7 @@ fn refused(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
     configured.filter(is_below).cloned().collect()
 }
 
-/// The same for rules that are for some clients only: whoever keeps the topic may be among them.
+/// Like [`refused`], for rules that apply only to some clients. The topic's owner may be one of those clients.
 fn for_some_clients<'a>(config: &'a Config, topic: &TopicFacts) -> Vec<(&'a Rule, Vec<Limit>)> {
     let matches = |rule: &&Rule| {
         rule.topics
@@ -273,7 +273,7 @@ fn for_some_clients<'a>(config: &'a Config, topic: &TopicFacts) -> Vec<(&'a Rule
             .any(|pattern| pattern.matches(&topic.name))
     };
     let matching = config.rules.iter().filter(matches);
-    // The first that is for everybody leaves nobody to those behind it.
+    // The first rule for all clients shadows every later rule.
     let of_some = matching.take_while(|rule| rule.clients.is_some());
     let alone = of_some.filter_map(|rule| {
         let config = Config {
@@ -289,7 +289,7 @@ fn for_some_clients<'a>(config: &'a Config, topic: &TopicFacts) -> Vec<(&'a Rule
     alone.filter(|(_, over)| !over.is_empty()).collect()
 }
 
-/// A rule for these topics that comes first and sets nothing: what it says `none` to, `limits` no longer sets either.
+/// Proposes a first rule that exempts these topics. Its `none` values also override the defaults in `limits`.
 fn lifted(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) -> String {
     let by_default = config.limits.inside().map(|(gate, _)| gate);
     let gates: BTreeSet<Gate> = by_default.chain(gates.iter().copied()).collect();
@@ -307,7 +307,7 @@ fn lifted(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) -> String 
     )
 }
 
-/// Who keeps a topic for itself.
+/// The system that owns an internal topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
     /// Kafka.
@@ -325,7 +325,7 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// Its name.
+    /// Returns the owner's name in the possessive form.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Kafka => "Kafka's own",
@@ -361,7 +361,7 @@ impl Owner {
     }
 }
 
-/// Who keeps a topic of this name for itself; `None`: nobody known.
+/// Returns the system that owns a topic of this name; `None` if the name is not recognised.
 pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
     const KAFKA: [&str; 5] = [
         "__consumer_offsets",
@@ -370,7 +370,7 @@ pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
         "__remote_log_metadata",
         "__cluster_metadata",
     ];
-    // `__GROUP__retry` is an application's.
+    // Other names with two leading underscores, such as `__GROUP__retry`, belong to applications.
     if is_internal || KAFKA.contains(&name) {
         return Some(Owner::Kafka);
     }
@@ -394,8 +394,8 @@ pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
     is_connects(name).then_some(Owner::Connect)
 }
 
-/// `connect-configs`, `my-connect-offsets`, `connect-cluster-status`, `connect_statuses`: the last part is what is
-/// kept, and `connect` is one before it.
+/// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and `connect_statuses`:
+/// the last part names the content, and an earlier part is `connect`.
 fn is_connects(name: &str) -> bool {
     let parts: Vec<&str> = name.split(['-', '_', '.']).collect();
     let Some((last, before)) = parts.split_last() else {

@@ -1,6 +1,6 @@
-//! Holds a cluster's settings of sizes, as read by `cluster::survey` or as a running proxy knows it. Data only.
+//! Data types for a cluster's size and retention settings, as read by a cluster survey or cached by a running proxy.
 //!
-//! Invariant: a setting's chain is never empty, and its first synonym is in force.
+//! Invariant: a setting has at least one synonym, and the first one is in force.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, Source, labelled};
 
 labelled! {
-    /// Where a value of a config comes from (`DescribeConfigsResponse.ConfigSource`).
+    /// The source of a config value (`DescribeConfigsResponse.ConfigSource`).
     SettingSource {
         /// The topic's own override.
         Topic = "topic",
@@ -22,13 +22,13 @@ labelled! {
         Static = "static",
         /// Kafka's built-in default.
         Default = "default",
-        /// What the topic inherits, by whichever of the four above: a running proxy does not ask.
+        /// A value inherited from any of the four broker sources. A running proxy does not distinguish them.
         Broker = "broker",
     }
 }
 
 impl SettingSource {
-    /// The source for people.
+    /// Returns a human-readable description.
     pub const fn text(self) -> &'static str {
         match self {
             Self::Topic => "the topic's own",
@@ -40,7 +40,7 @@ impl SettingSource {
         }
     }
 
-    /// The protocol's number; `None` for what no topic or broker config bears.
+    /// Converts the protocol's source id. Returns `None` for ids that do not occur in topic or broker configs.
     pub const fn from_protocol(source: i8) -> Option<Self> {
         match source {
             1 => Some(Self::Topic),
@@ -53,17 +53,16 @@ impl SettingSource {
     }
 }
 
-/// A value and where it comes from.
+/// A config value and its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Synonym<T> {
     /// The value.
     pub value: T,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: SettingSource,
 }
 
-/// A config with all values it has at once: the first is in force, each of the others would be without those
-/// before it.
+/// A config with all of its values in order of precedence. The first is in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting<T> {
     first: Synonym<T>,
@@ -71,7 +70,7 @@ pub struct Setting<T> {
 }
 
 impl<T: Copy> Setting<T> {
-    /// A setting; `None` without a synonym.
+    /// Creates a setting from its synonyms. Returns `None` if there are none.
     pub fn new(synonyms: Vec<Synonym<T>>) -> Option<Self> {
         let mut synonyms = synonyms.into_iter();
         let first = synonyms.next()?;
@@ -81,7 +80,7 @@ impl<T: Copy> Setting<T> {
         })
     }
 
-    /// One value without anything under it.
+    /// Creates a setting with a single value.
     pub const fn of(value: T, source: SettingSource) -> Self {
         Self {
             first: Synonym { value, source },
@@ -89,27 +88,27 @@ impl<T: Copy> Setting<T> {
         }
     }
 
-    /// The value in force.
+    /// Returns the value in force.
     pub const fn value(&self) -> T {
         self.first.value
     }
 
-    /// Where the value in force comes from.
+    /// Returns the source of the value in force.
     pub const fn source(&self) -> SettingSource {
         self.first.source
     }
 
-    /// All synonyms, the one in force first.
+    /// Returns all synonyms, starting with the one in force.
     pub fn synonyms(&self) -> impl Iterator<Item = &Synonym<T>> {
         std::iter::once(&self.first).chain(&self.rest)
     }
 
-    /// The topic overrides what it would inherit.
+    /// Returns whether the topic overrides the value that it would inherit.
     pub fn is_override(&self) -> bool {
         self.first.source == SettingSource::Topic
     }
 
-    /// What holds without the topic's override, where it is known.
+    /// Returns the value that would apply without the topic's override, if known.
     pub fn inherited(&self) -> Option<&Synonym<T>> {
         self.synonyms()
             .find(|synonym| synonym.source != SettingSource::Topic)
@@ -127,47 +126,47 @@ impl<T: Copy + Serialize> Serialize for Setting<T> {
     }
 }
 
-/// A topic and its configs of sizes. `None`: not readable, or the broker has no such config.
+/// A topic's size settings. A setting is `None` if it could not be read or the broker does not have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicFacts {
-    /// Its name.
+    /// The topic's name.
     pub name: Arc<str>,
-    /// Kafka's own, by Kafka's own word.
+    /// Whether Kafka reports the topic as internal.
     pub is_internal: bool,
-    /// `max.message.bytes`, over the broker's `message.max.bytes`.
+    /// `max.message.bytes`, which overrides the broker's `message.max.bytes`.
     pub max_message_bytes: Option<Setting<u64>>,
-    /// `segment.bytes`, over the broker's `log.segment.bytes`.
+    /// `segment.bytes`, which overrides the broker's `log.segment.bytes`.
     pub segment_bytes: Option<Setting<u64>>,
-    /// `max.decompressed.message.bytes`, from Kafka 4.4.
+    /// `max.decompressed.message.bytes`, available since Kafka 4.4.
     pub max_decompressed_message_bytes: Option<Setting<u64>>,
     /// `compression.type`
     pub compression_type: Option<Setting<CompressionType>>,
-    /// How long its records are kept.
+    /// The topic's retention settings.
     pub kept: Kept,
 }
 
-/// How long a topic keeps its records. `None`: not readable, or nobody asked.
+/// A topic's retention settings. A setting is `None` if it could not be read or was not requested.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// `retention.ms`; −1 is for ever.
+    /// `retention.ms`; −1 means forever.
     pub retention_ms: Option<Setting<i64>>,
-    /// `segment.ms`: a segment goes when its youngest record may.
+    /// `segment.ms`. A segment is deleted only when its newest record has expired.
     pub segment_ms: Option<Setting<i64>>,
     /// `cleanup.policy`
     pub cleanup: Option<Setting<Cleanup>>,
 }
 
-/// What becomes of old records: any of the two, both, or (since Kafka 4.0) neither.
+/// A parsed `cleanup.policy`: either policy, both, or (since Kafka 4.0) neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cleanup {
-    /// `delete`: what is older than `retention.ms` goes.
+    /// `delete`: records older than `retention.ms` are deleted.
     pub deletes: bool,
-    /// `compact`: of one key the last record stays.
+    /// `compact`: the last record of each key is retained.
     pub compacts: bool,
 }
 
 impl Cleanup {
-    /// Reads the value of `cleanup.policy`.
+    /// Parses the value of `cleanup.policy`.
     pub fn read(value: &str) -> Option<Self> {
         let mut cleanup = Self {
             deletes: false,
@@ -189,7 +188,7 @@ impl Cleanup {
 }
 
 impl Kept {
-    /// How long a record may lie in the topic; `None`: that is not known.
+    /// Returns the maximum time for which a record can remain in the topic; `None` if unknown.
     pub fn longest(&self) -> Option<Stay> {
         let cleanup = self.cleanup.as_ref()?.value();
         let retention = self.retention_ms.as_ref()?.value();
@@ -205,17 +204,17 @@ impl Kept {
     }
 }
 
-/// How long something may stay.
+/// The maximum time for which a record is retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stay {
-    /// So long.
+    /// At most this long.
     AtMost(Duration),
-    /// Without end.
+    /// Indefinitely.
     ForEver,
 }
 
 impl TopicFacts {
-    /// A topic of which only the name is known.
+    /// Creates the facts for a topic of which only the name is known.
     pub fn unknown(name: Arc<str>, is_internal: bool) -> Self {
         Self {
             name,
@@ -228,7 +227,8 @@ impl TopicFacts {
         }
     }
 
-    /// The largest batch the broker takes, and the source that says so, as `cluster::TopicLimit::batch_limit`.
+    /// Returns the largest batch that the broker accepts, and the source of that limit. Mirrors
+    /// `TopicLimit::batch_limit` in the cluster crate.
     pub fn batch_limit(&self) -> Option<(u64, Source)> {
         let declared = self.max_message_bytes.as_ref().map(|setting| {
             let source = if setting.is_override() {
@@ -248,8 +248,8 @@ impl TopicFacts {
             .min_by_key(|(bytes, _)| *bytes)
     }
 
-    /// The codec that the topic's batches are rewritten with; `None`: they are stored as they come, or it is not
-    /// known.
+    /// Returns the codec that the broker recompresses batches with; `None` if it stores them unchanged or the setting
+    /// is unknown.
     pub fn stored_codec(&self) -> Option<Codec> {
         match self.compression_type.as_ref()?.value() {
             CompressionType::Producer => None,
@@ -258,16 +258,16 @@ impl TopicFacts {
     }
 }
 
-/// A broker and its configs of sizes. `None`: not readable.
+/// A broker's size settings. A setting is `None` if it could not be read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerFacts {
-    /// Its id.
+    /// The broker's id.
     pub node_id: i32,
     /// `message.max.bytes`: the default of a topic's `max.message.bytes`.
     pub message_max_bytes: Option<Setting<u64>>,
     /// `log.segment.bytes`: the default of a topic's `segment.bytes`.
     pub log_segment_bytes: Option<Setting<u64>>,
-    /// `compression.type`: the default of a topic's.
+    /// `compression.type`: the default for topics.
     pub compression_type: Option<Setting<CompressionType>>,
     /// `socket.request.max.bytes`
     pub socket_request_max_bytes: Option<Setting<u64>>,
@@ -275,36 +275,36 @@ pub struct BrokerFacts {
     pub replica_fetch_max_bytes: Option<Setting<u64>>,
     /// `replica.fetch.response.max.bytes`
     pub replica_fetch_response_max_bytes: Option<Setting<u64>>,
-    /// `fetch.max.bytes`: the most that the broker returns to one fetch.
+    /// `fetch.max.bytes`: the maximum that the broker returns for one Fetch request.
     pub fetch_max_bytes: Option<Setting<u64>>,
 }
 
-/// Something that could not be read, and what to do about it.
+/// Information that could not be read from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Unseen {
-    /// What, and why.
+    /// A description of the information and of the failure.
     pub what: String,
-    /// The ACL to grant, where a right is missing.
+    /// The command that grants the missing permission, if that is the cause.
     pub grant: Option<String>,
 }
 
-/// What was read of a cluster.
+/// The settings read from a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterFacts {
-    /// By id.
+    /// The brokers, sorted by id.
     pub brokers: Vec<BrokerFacts>,
-    /// By name.
+    /// The topics, sorted by name.
     pub topics: Vec<TopicFacts>,
-    /// Topics asked for by name that the cluster does not have.
+    /// The requested topics that do not exist.
     pub absent: Vec<String>,
-    /// Topics asked for by name that we may not see.
+    /// The requested topics that sizegate is not authorised to see.
     pub hidden: Vec<String>,
-    /// What could not be read.
+    /// The information that could not be read.
     pub unseen: Vec<Unseen>,
 }
 
 impl ClusterFacts {
-    /// A topic by its name.
+    /// Looks up a topic by name.
     pub fn topic(&self, name: &str) -> Option<&TopicFacts> {
         let at = self
             .topics

@@ -37,7 +37,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     }
 }
 
-/// Detected members only ever warn.
+/// Returns the severity of a finding about a member. Detected members cause only warnings.
 fn severity(member: &Member) -> Severity {
     match member.membership {
         Membership::Configured => Severity::Error,
@@ -82,7 +82,8 @@ fn too_small(
     }
 }
 
-/// Nobody knows from here what the producer of a member's records takes: its default counts until somebody says more.
+/// Reports a member whose producer's `max.request.size` is too small. That setting is not visible from here, so its
+/// default is assumed unless the configuration gives a value.
 fn writer_too_small(
     comparison: &Comparison<'_>,
     family: &Family,
@@ -151,7 +152,7 @@ fn writer_too_small(
     }
 }
 
-/// Each would have to take more than the other.
+/// Finds cycles of families, in which each topic would need a larger limit than the next.
 fn circles(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for circle in comparison.policy.families().circles() {
         let topics: Vec<String> = circle.iter().map(ToString::to_string).collect();
@@ -244,7 +245,7 @@ fn fix_too_small(
     comparison.commands().set_topic(&member.topic, &configs)
 }
 
-/// What a topic stores batches with, as a word.
+/// Returns the labels of a topic's `compression.type` and of its source.
 fn stored(comparison: &Comparison<'_>, topic: &str) -> Option<(&'static str, &'static str)> {
     let setting = comparison.topic(topic)?.compression_type.as_ref()?;
     Some((setting.value().label(), setting.source().label()))
@@ -277,8 +278,8 @@ fn codec(comparison: &Comparison<'_>, family: &Family, member: &Member, found: &
     });
 }
 
-/// The producer of dead letters is another one, and seldom compresses. What protects is a limit of the uncompressed
-/// size on the main topic.
+/// Finds members that are too small for uncompressed records. Dead letters come from a different producer, which rarely
+/// compresses. Only a limit on the main topic's uncompressed size protects against that.
 fn uncompressed(
     comparison: &Comparison<'_>,
     family: &Family,
@@ -303,7 +304,7 @@ fn uncompressed(
             Gate::Uncompressed | Gate::Record | Gate::Estimate
         ) && limit.value <= room
     });
-    // What offloads bounds what is stored, and what is written inline is found beside this.
+    // Offloading bounds the stored size, and members that receive originals have their own finding.
     let is_offloaded =
         comparison.policy.written(&family.main, &member.topic) != MemberRecords::AsStored;
     if is_uncompressed || is_bounded || is_offloaded {
@@ -334,7 +335,8 @@ fn uncompressed(
     });
 }
 
-/// `producer` for both: a codec of the topic's own is found elsewhere, and judged twice.
+/// Returns the commands that set `compression.type=producer` on both topics. Any other value would trigger the finding
+/// about recompression, because the broker then checks each batch twice.
 fn same_codec(
     comparison: &Comparison<'_>,
     family: &Family,

@@ -1,5 +1,6 @@
-//! Prepares a cluster's facts for the gate `config`: what is known of a topic's or broker's configs before a change,
-//! and what the change would make of the topic. Pure; a running proxy and `explain --set` ask the same.
+//! Adapts cluster facts for the `config` gate: the configs of a topic or broker before a change, and a topic's settings
+//! after it. A running proxy and `explain --set` both use this module. It also finds topics that already violate their
+//! rule.
 
 use sizegate_protocol::vocabulary::{Codec, CompressionType, Source};
 
@@ -11,7 +12,7 @@ use crate::families::opening::{InForce, TopicChange};
 use crate::topic_config::{After, Breach, Fault, KnownConfigs, KnownValue, Op, after, breaches};
 use crate::{Change, ConfigValue, GovernedKey, Manner};
 
-/// Topics whose configs break their rule: they were set before it, or past sizegate.
+/// Finds topics whose configs violate their rule, because they predate it or were set bypassing sizegate.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for topic in &comparison.facts.topics {
         let Some(rule) = comparison.policy.rule_for(&topic.name) else {
@@ -91,7 +92,8 @@ fn broken(
     })
 }
 
-/// What is known of the configs that a change is for. Of a topic that does not exist: what it would inherit.
+/// Returns the current configs of a change's target. For a topic that does not exist, returns the values that it would
+/// inherit.
 pub fn known(change: &Change, facts: &ClusterFacts) -> KnownConfigs {
     if change.is_broker {
         return known_broker(&change.name, &facts.brokers);
@@ -108,8 +110,8 @@ pub fn known(change: &Change, facts: &ClusterFacts) -> KnownConfigs {
     }
 }
 
-/// A topic before and after a change; `None`: nothing changes, or the broker refuses it (one that exists is not created,
-/// one that does not is not changed).
+/// Returns a topic's settings before and after a change. Returns `None` if nothing changes, or if the broker would
+/// refuse the request because it creates an existing topic or alters a missing one.
 pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
     let topic = facts.topic(&change.name);
     if (change.manner == Manner::Create) == topic.is_some() {
@@ -121,7 +123,7 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
         After::Set(value @ ConfigValue::Bytes(_)) => Some(value),
         After::Set(value) if key == GovernedKey::CompressionType => Some(value),
         After::Inherited(values) => values.into_iter().next(),
-        // What is no number the broker refuses.
+        // The broker refuses a value that is not a number.
         After::Set(_) | After::Kept => known.held.get(key as usize)?.now.clone(),
     };
     let bytes = |key| match then(key) {
@@ -147,7 +149,7 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
     })
 }
 
-/// What is in force for a topic's batches.
+/// Returns a topic's effective batch settings.
 pub fn in_force(facts: &TopicFacts) -> InForce {
     let limit = facts.batch_limit();
     InForce {
@@ -176,7 +178,7 @@ fn compression(value: CompressionType) -> ConfigValue {
     ConfigValue::Word(word(value).to_owned())
 }
 
-/// What topics inherit from each broker, by [`GovernedKey`].
+/// Returns the values that topics inherit from each broker, indexed by [`GovernedKey`].
 fn inherited(brokers: &[BrokerFacts]) -> [Vec<ConfigValue>; 3] {
     let mut values: [Vec<ConfigValue>; 3] = Default::default();
     let [max, segment, codec] = &mut values;
@@ -211,7 +213,7 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownCon
     ) -> KnownValue {
         let Some(setting) = setting else {
             return KnownValue {
-                // It may well be one.
+                // An unknown setting may be an override.
                 is_override: true,
                 inherited,
                 now: None,
@@ -235,7 +237,7 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownCon
     }
 }
 
-/// What a broker's own dynamic configs stand over; `name` is empty for the default of all.
+/// Returns the values that a broker's dynamic configs override. `name` is empty for the cluster-wide default.
 fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
     fn held<'a, T: Copy + 'a>(
         settings: impl Iterator<Item = &'a Setting<T>>,

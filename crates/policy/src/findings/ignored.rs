@@ -1,23 +1,24 @@
-//! Findings that somebody has looked at and lives with: `ignore` in the configuration, `check --ignore`.
+//! Separates the findings that the user has accepted with `ignore` in the configuration or with `check --ignore`.
 //!
-//! Invariant: nothing is left out in silence: what is acknowledged is shown as such, with its reason.
+//! Invariant: no finding is dropped silently. An acknowledged finding is shown as such, with its reason.
 
 use serde::Serialize;
 use sizegate_config::Ignore;
 
 use super::Finding;
 
-/// A finding that is accepted.
+/// A finding that the user has accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Acknowledged {
-    /// What was found; of the topics, those that the entry is about.
+    /// The finding, restricted to the topics that the entry matches.
     #[serde(flatten)]
     pub finding: Finding,
-    /// Why it is accepted.
+    /// The reason for accepting it.
     pub reason: String,
 }
 
-/// Takes out of `found` what the entries acknowledge. A finding about several topics keeps those that no entry names.
+/// Removes the acknowledged findings from `found` and returns them. A finding about several topics keeps the topics
+/// that no entry matches.
 pub fn acknowledge(found: &mut Vec<Finding>, entries: &[Ignore]) -> Vec<Acknowledged> {
     let mut acknowledged = Vec::new();
     for entry in entries {

@@ -1,4 +1,4 @@
-//! Compares a topic's settings with each other, and with our limits.
+//! Compares a topic's settings with each other and with sizegate's limits.
 
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, Source};
@@ -9,14 +9,14 @@ use super::{
 };
 use crate::TopicPolicy;
 
-/// What a topic takes that takes all that clients batch: Kafka's own default.
+/// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
 const BATCHING_LIMIT: u64 = BATCHING_BYTES + 12;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for topic in &comparison.facts.topics {
         override_above_broker(comparison, topic, found);
         segment_below_limit(comparison, topic, found);
-        // What Kafka writes itself does not pass the proxy.
+        // Kafka writes its internal topics without going through the proxy.
         if !topic.is_internal {
             let policy = comparison.policy.for_topic(&topic.name);
             recompressed(comparison, topic, found);
@@ -44,7 +44,7 @@ fn override_above_broker(
     else {
         return;
     };
-    // What families, or batching clients, need is no surprise, and taking it back would be found in its turn.
+    // An override that families or batching clients need is expected, and removing it would cause another finding.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
     let by_clients = if inherited.value < BATCHING_BYTES {
         BATCHING_LIMIT
@@ -142,7 +142,8 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
     });
 }
 
-/// Of what our limits let pass, the broker refuses compressed records above this, without a text.
+/// Finds a `max.decompressed.message.bytes` below sizegate's limits. The broker refuses compressed records above it
+/// without an error message.
 fn decompressed_below_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
@@ -152,7 +153,7 @@ fn decompressed_below_limit(
     let Some(setting) = &topic.max_decompressed_message_bytes else {
         return;
     };
-    // Each of these bounds one record; the tightest one does.
+    // Each of these gates bounds a single record, so the smallest limit applies.
     let bounds = policy.inside_limits().iter().filter(|limit| {
         matches!(
             limit.gate,
@@ -189,7 +190,8 @@ fn decompressed_below_limit(
     });
 }
 
-/// A topic's own limit under what clients batch. A rule's is found once, with the rule.
+/// Finds a topic whose own limit is below the clients' default batch size. A rule's small limit is reported once, for
+/// the rule.
 fn small_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
@@ -211,7 +213,7 @@ fn small_limit(
     } else {
         MAX_MESSAGE_BYTES
     };
-    // A retry or dead-letter topic may need more, which is found beside this.
+    // A retry or dead-letter topic may need more; the family findings report that separately.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
     let enough = by_families.max(BATCHING_LIMIT);
     found.push(Finding {

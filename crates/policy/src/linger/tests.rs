@@ -1,12 +1,12 @@
-//! Connections as producers use them, by the ms.
+//! Tests the linger detector with simulated producer connections.
 
 use super::*;
 
 const LARGE: u64 = 1_048_650;
-/// Some moment by the producer's clock.
+/// An arbitrary time on the producer's clock.
 const CLOCK_MS: i64 = 1_790_000_000_000;
 
-/// A connection, a producer's clock and what was reported.
+/// A simulated connection, with its producer's clock skew and the suspects reported so far.
 struct Line {
     watch: LingerWatch<&'static str>,
     epoch: Instant,
@@ -17,7 +17,7 @@ struct Line {
 }
 
 impl Line {
-    /// After three small batches that nothing kept.
+    /// Returns a connection on which three small batches have arrived on time.
     fn used(skew_ms: i64) -> Self {
         let mut line = Self::new(skew_ms);
         for n in 0..3 {
@@ -41,7 +41,7 @@ impl Line {
         self.epoch + Duration::from_millis(ms.unsigned_abs())
     }
 
-    /// A batch created and arrived at these ms, answered 5 ms later.
+    /// Simulates a batch that is created and arrives at the given times, and is acknowledged 5 ms later.
     fn sends(&mut self, created_ms: i64, arrived_ms: i64, records: i32, wire_bytes: u64) {
         self.arrives(created_ms, arrived_ms, records, wire_bytes);
         self.responses(arrived_ms, arrived_ms + 5, 0);
@@ -159,7 +159,7 @@ fn a_short_wait_is_believed_the_second_time_and_a_very_short_one_never() {
 #[test]
 fn a_queue_in_the_producer_is_no_linger() {
     let mut line = Line::used(0);
-    // Everything is late, a little more each time.
+    // Every batch is late, and the delay keeps growing.
     for n in 0..500 {
         let records = if n % 3 == 0 { 1 } else { 12 };
         line.sends(
@@ -170,7 +170,7 @@ fn a_queue_in_the_producer_is_no_linger() {
         );
     }
     assert!(line.found.is_empty(), "{:?}", line.found_ms());
-    // Late ones in the same request, before or after.
+    // Another late batch is in the same request, before or after the large one.
     for late_first in [true, false] {
         let mut line = Line::used(0);
         line.request(2_000, 2_001);
@@ -238,7 +238,7 @@ fn a_batch_sent_again_is_not_suspected() {
 
 #[test]
 fn times_of_events_are_no_linger() {
-    // Explicit timestamps: anything in ten minutes, large and small alike.
+    // Explicit timestamps are spread over ten minutes, for large and small batches alike.
     let mut line = Line::new(0);
     let mut noise = 0x9e37_79b9_u64;
     for n in 0..20_000 {
@@ -255,7 +255,7 @@ fn times_of_events_are_no_linger() {
         );
     }
     assert!(line.found.is_empty(), "{:?}", line.found_ms());
-    // None at all.
+    // The batch has no timestamp.
     let mut line = Line::used(0);
     line.sends(-CLOCK_MS - 1, 2_000, 1, LARGE);
     assert!(line.found.is_empty());
@@ -263,17 +263,17 @@ fn times_of_events_are_no_linger() {
 
 #[test]
 fn a_record_that_younger_ones_overtook_was_stamped_before_it_was_sent() {
-    // Made two seconds before it is sent, between small ones that are sent when they are made.
+    // The record is stamped two seconds before it is sent, between small batches that are sent immediately.
     let mut line = Line::used(0);
     line.sends(1_000, 1_000, 12, 16_000);
     line.sends(1_010, 1_010, 12, 16_000);
     line.sends(-980, 1_020, 1, LARGE);
     assert!(line.found.is_empty());
-    // Then its times are not believed where nothing speaks against them either.
+    // The connection's timestamps are then distrusted, even without further evidence.
     line.sends(4_000, 6_000, 1, LARGE);
     line.sends(8_000, 10_000, 1, LARGE);
     assert!(line.found.is_empty());
-    // Not for ever: it may be another thread's.
+    // The distrust expires, because the record may have come from another thread.
     let later = WINDOW_MS * 3;
     for n in 0..3 {
         line.sends(later + n * 10, later + n * 10, 12, 16_000);

@@ -1,41 +1,43 @@
-//! Watches what consumers do in their groups, as far as it tells a rebalance from a return, and one group's restart
-//! from another's start. Groups are coordinated over another connection than the one that fetches.
+//! Tracks the group activity of consumers, to distinguish a rebalance from a return and one group's restart from
+//! another group's start. The state is shared, because group requests and Fetch requests use different connections.
 //!
-//! Invariant: constant memory and no lock. Consumers that share a slot only hide a return from each other.
+//! Invariant: memory is constant and there are no locks. A slot collision between consumers can only hide a return.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use super::{ConsumerId, GroupId};
 
-/// Slots: joins are rare, and one counts only between two servings of the same batch.
+/// The number of slots. Collisions are harmless in practice: joins are rare, and a join matters only between two
+/// deliveries of the same batch.
 const SLOTS: usize = 32_768;
 
-/// How often a consumer joined its group.
+/// The number of times that a consumer has joined its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Joins {
-    /// As the member it was.
+    /// The joins with an existing member id.
     pub rebalances: u32,
-    /// As nobody.
+    /// The joins without a member id.
     pub starts: u32,
 }
 
-/// The groups of all consumers.
+/// The group activity of all consumers.
 pub struct Groups {
     slots: Box<[Slot]>,
 }
 
 #[derive(Default)]
 struct Slot {
-    /// Joined again without having left: a rebalance.
+    /// The joins with an existing member id, each of which is a rebalance.
     rebalances: AtomicU32,
-    /// Joined as nobody: it has just begun, or was thrown out.
+    /// The joins without a member id: the consumer has just started or was evicted.
     starts: AtomicU32,
-    /// The group last seen; 0: none.
+    /// The most recently seen group, or 0 for none.
     group: AtomicU32,
-    /// It joined as nobody, and will join once more with the id that it is given (KIP-394).
+    /// Whether the consumer joined without a member id and will join again with the one it is assigned (KIP-394).
     is_new: AtomicBool,
-    /// A member of the newer protocol (KIP-848) and its epoch: half of each.
+    /// A member of the consumer group protocol (KIP-848): its id's hash in the upper half and its epoch in the lower
+    /// half.
     member: AtomicU64,
 }
 
@@ -54,8 +56,8 @@ impl Default for Groups {
 }
 
 impl Groups {
-    /// The consumer joins a group. A member that joins again is rebalanced; one without an id has just begun, or took
-    /// so long over what it was served that it was thrown out (`max.poll.interval.ms`).
+    /// Records a JoinGroup request. A join with a member id is a rebalance. A consumer without one has just started, or
+    /// was evicted because processing exceeded `max.poll.interval.ms`.
     pub fn joins(&self, consumer: ConsumerId, has_member_id: bool) {
         let Some(slot) = self.slot(consumer) else {
             return;
@@ -68,8 +70,8 @@ impl Groups {
         }
     }
 
-    /// A member of the consumer's group (KIP-848) is in this epoch: another one than before is a rebalance. `member`
-    /// stands for its id.
+    /// Records the epoch of a group member (KIP-848). A changed epoch is a rebalance. `member` is the hash of the
+    /// member id.
     pub fn is_in(&self, consumer: ConsumerId, member: u64, epoch: i32) {
         let (Some(slot), Some(known)) = (self.slot(consumer), self.slot(ConsumerId(member))) else {
             return;
@@ -83,14 +85,14 @@ impl Groups {
         }
     }
 
-    /// The consumer asks what its group has committed.
+    /// Records the group whose committed offsets the consumer requested.
     pub fn is_of(&self, consumer: ConsumerId, group: GroupId) {
         if let Some(slot) = self.slot(consumer) {
             slot.group.store(group.0, Relaxed);
         }
     }
 
-    /// How often it joined, as far as is known.
+    /// Returns the consumer's join counts, as far as they are known.
     pub fn joins_of(&self, consumer: ConsumerId) -> Joins {
         self.slot(consumer)
             .map_or_else(Joins::default, |slot| Joins {
@@ -99,7 +101,7 @@ impl Groups {
             })
     }
 
-    /// Its group.
+    /// Returns the consumer's group, if known.
     pub fn group_of(&self, consumer: ConsumerId) -> Option<GroupId> {
         let group = self.slot(consumer)?.group.load(Relaxed);
         (group != 0).then_some(GroupId(group))

@@ -1,22 +1,23 @@
-//! Keeps what connections leave behind when they end, for the next one of the same consumer.
+//! Stores the visits of closed connections for the next connection of the same consumer.
 //!
-//! Invariant: at most [`SHARDS`] × [`BUCKETS`] × [`IN_BUCKET`] entries of bounded size. What must go is chosen among the
-//! few of one bucket: what has lapsed, then what was met least often, then what is oldest. Whatever comes and goes, a
-//! consumer that is on its way to be found stays.
+//! Invariant: there are at most [`SHARDS`] × [`BUCKETS`] × [`IN_BUCKET`] entries of bounded size. Eviction considers
+//! only one small bucket, and removes expired entries first, then the least visited, then the oldest. A consumer that
+//! is about to be detected therefore survives any amount of churn.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::{ConsumerPartition, GroupId, Visit, WINDOW};
 
-/// Locks: two connections that begin or end at once rarely want the same.
+/// The number of locks, chosen so that connections that open or close at the same time rarely contend.
 const SHARDS: usize = 64;
-/// Of one shard.
+/// The number of buckets per shard.
 const BUCKETS: usize = 128;
-/// 262,144 entries in all: a hundred thousand consumer-partitions fill a bucket to twelve on average.
+/// The capacity of a bucket, for 262,144 entries in total. With 100,000 consumer-partitions, a bucket holds twelve on
+/// average.
 const IN_BUCKET: usize = 32;
 
-/// What was left by one connection of one consumer at one partition.
+/// The history of one closed connection for one partition.
 #[derive(Debug)]
 pub(super) struct Left {
     who: ConsumerPartition,
@@ -38,7 +39,7 @@ impl Left {
 
 type Shard = Vec<Vec<Left>>;
 
-/// All of it.
+/// The histories of all recently closed connections.
 pub struct LeftBehind {
     shards: Box<[Mutex<Shard>]>,
 }
@@ -63,8 +64,8 @@ impl LeftBehind {
         }
     }
 
-    /// Keeps it. Several of one consumer are kept side by side: connections that were open at once are as many
-    /// consumers, and none is to be taken for another.
+    /// Stores a closed connection's visits. A consumer id can have several entries, because connections that were open
+    /// at the same time belong to different consumers and must not be confused.
     pub(super) fn leave(
         &self,
         who: ConsumerPartition,
@@ -92,7 +93,7 @@ impl LeftBehind {
         });
     }
 
-    /// Gives away what one connection of this consumer left, the oldest first; nothing of another group.
+    /// Removes and returns this consumer's oldest history, ignoring those of other groups.
     pub(super) fn take(
         &self,
         who: ConsumerPartition,
@@ -112,7 +113,7 @@ impl LeftBehind {
         })?
     }
 
-    /// Entries kept now.
+    /// Returns the number of entries.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         let shards = self.shards.iter();
@@ -120,13 +121,13 @@ impl LeftBehind {
         shards.map(in_shard).sum()
     }
 
-    /// Nobody else gets in while these are held.
+    /// Takes every lock.
     #[cfg(test)]
     pub(super) fn hold(&self) -> Vec<MutexGuard<'_, Shard>> {
         self.shards.iter().map(lock).collect()
     }
 
-    /// The most that can be kept.
+    /// Returns the maximum number of entries for these dimensions.
     #[cfg(test)]
     pub(super) const fn most(shards: usize, buckets: usize) -> usize {
         shards.saturating_mul(buckets).saturating_mul(IN_BUCKET)

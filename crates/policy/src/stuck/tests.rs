@@ -1,4 +1,4 @@
-//! Consumers as they ask and are served, request by request.
+//! Tests the stuck-consumer detector with simulated consumers, request by request.
 
 use super::*;
 
@@ -30,7 +30,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// ListOffsets for the beginning.
+    /// Simulates a ListOffsets request for the earliest offset.
     fn at_beginning(mut self) -> Self {
         self.is_reset = true;
         self
@@ -49,12 +49,12 @@ impl<'a> Connection<'a> {
         self
     }
 
-    /// Asks, and is served a large batch.
+    /// Fetches an offset and receives a large batch.
     fn reads(&mut self, offset: i64) -> &mut Self {
         self.is_served(offset, None)
     }
 
-    /// Asks, and is served a small batch and a large one behind it.
+    /// Fetches an offset and receives a small batch followed by a large one.
     fn reads_behind(&mut self, offset: i64, base_offset: i64) -> &mut Self {
         self.is_served(offset, Some(base_offset))
     }
@@ -97,7 +97,7 @@ fn watch() -> (StuckWatch, Instant) {
 
 #[test]
 fn a_handler_that_seeks_back_is_found_at_the_third_time_whatever_was_fetched_ahead() {
-    // Nothing, one batch, or as much as librdkafka's queue holds.
+    // The client prefetches nothing, one batch, or as much as librdkafka's queue holds.
     for ahead in [0, 1, 3, 64, 1_000] {
         let (watch, now) = watch();
         let mut connection = Connection::open(&watch, now);
@@ -110,7 +110,7 @@ fn a_handler_that_seeks_back_is_found_at_the_third_time_whatever_was_fetched_ahe
         }
         assert_eq!(connection.found, [3, 4, 5, 6], "{ahead} ahead");
     }
-    // In the middle of what it read before.
+    // The consumer returns to the middle of what it has read.
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
     connection.reads(0);
@@ -166,13 +166,13 @@ fn what_is_committed_may_be_a_small_batch_before_the_large_one() {
         })
         .collect();
     assert_eq!(found, [vec![], vec![], vec![3]]);
-    // A handler of batches goes back to the first of them.
+    // A batch listener seeks back to the first record of its batch.
     let mut connection = Connection::of(&watch, "batches", now);
     for _ in 0..3 {
         connection.reads_behind(4, 5).asks(6);
     }
     assert_eq!(connection.found, [3]);
-    // What was not handed on is asked for again for another reason.
+    // A consumer that never moves past the large batch refetches for a different reason.
     let mut connection = Connection::of(&watch, "other", now);
     for _ in 0..9 {
         connection.reads_behind(4, 5);
@@ -219,18 +219,18 @@ fn a_tool_that_reads_from_the_beginning_again_and_again_is_no_loop_and_a_group_t
         let mut console = Connection::open(&watch, now).in_group(&name).at_beginning();
         console.reads(0).reads(10).asks(20);
         assert!(console.ends().is_empty());
-        // Without a group.
+        // A tool without a group.
         let mut kcat = Connection::of(&watch, "rdkafka", now).at_beginning();
         kcat.reads(0).reads(10).asks(20);
         assert!(kcat.ends().is_empty());
     }
-    // A group that has committed nothing yet and fails at its first batch.
+    // A group that has no committed offsets and fails at its first batch.
     let found = (0..3).flat_map(|_| {
         let first = Connection::of(&watch, "fresh", now).in_group("fresh");
         first.at_beginning().reads(0).asks(10).ends()
     });
     assert_eq!(found.collect::<Vec<_>>(), [3]);
-    // Without a group, and it never gets any further.
+    // A consumer without a group that never gets any further.
     let found = (0..3).flat_map(|_| {
         let first = Connection::of(&watch, "heap", now);
         first.at_beginning().reads(0).ends()
@@ -253,7 +253,7 @@ fn seek_to_beginning_is_no_return() {
 fn a_rebalance_is_no_return_and_being_thrown_out_is() {
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
-    // A member that begins joins twice.
+    // A new member joins twice.
     let begin = || {
         watch.groups.joins(connection.consumer, false);
         watch.groups.joins(connection.consumer, true);
@@ -264,7 +264,7 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
         connection.reads(5).asks(10);
     }
     assert!(connection.found.is_empty());
-    // With the newer protocol, a member whose partition went away and came back is in another epoch.
+    // With KIP-848, a member that lost and regained its partition has a different epoch.
     let mut connection = Connection::of(&watch, "newer", now);
     let member = watch.member(b"a member");
     for epoch in 0..9 {
@@ -274,7 +274,7 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
         connection.reads(5).asks(10);
     }
     assert!(connection.found.is_empty());
-    // Heartbeats in one epoch say nothing, also where another group is in another.
+    // Heartbeats with an unchanged epoch are not rebalances, even if another group has a different epoch.
     let other = watch.member(b"a member of another group");
     for _ in 0..2 {
         watch.groups.is_in(connection.consumer, member, 8);
@@ -282,7 +282,7 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
         connection.reads(5).asks(10);
     }
     assert_eq!(connection.found, [3]);
-    // It took so long over what it was served that it has to begin again.
+    // Processing takes so long that the consumer is evicted and has to rejoin.
     for asks_for_beginning in [false, true] {
         let client_id = format!("slow {asks_for_beginning}");
         let mut connection = Connection::of(&watch, &client_id, now);
@@ -329,7 +329,7 @@ fn a_hundred_thousand_consumer_partitions_are_told_apart_in_bounded_memory() {
         connection.reads(5).asks(10);
         connection.ends()
     };
-    // All of them start twice, one after the other; of the third time, as many as it takes to be sure.
+    // Every consumer starts twice in sequence. A sample is enough for the third start.
     assert_eq!((0..CONSUMERS).flat_map(one).count(), 0);
     assert_eq!((0..CONSUMERS).flat_map(one).count(), 0);
     let third = CONSUMERS / 20;

@@ -1,7 +1,6 @@
-//! Looks at a record as its own retry or dead letter: what of its family does not take it, and what raises what keeps
-//! it out.
+//! Advises on families: which retry or dead-letter topics would refuse the record, and which setting to raise.
 //!
-//! Invariant: who refuses here is who the limits in force are kept for.
+//! Invariant: the members reported as refusing the record are those that the limits in force are derived from.
 
 use sizegate_config::Redeem;
 use sizegate_config::families::Membership;
@@ -13,13 +12,14 @@ use crate::families::{MemberRecords, Reach};
 use crate::{Limit, MemberLimit};
 
 impl Triage<'_> {
-    /// The limit of ours that is in force at a gate.
+    /// Returns the limit in force at a gate, if it is derived from a family member.
     pub(super) fn in_force(&self, gate: Gate) -> Option<&Limit> {
         let mut all = self.policy.inside_limits().iter().chain(&self.family_batch);
         all.find(|limit| limit.gate == gate && limit.source == Source::Family)
     }
 
-    /// For whom a family's limit is kept, and what raises it.
+    /// Describes the member that a family limit is derived from and how to raise it. Also returns a command, if there
+    /// is one.
     pub(super) fn kept_for(&self, limit: &Limit) -> (String, Option<String>) {
         let member = limit.name.as_deref().unwrap_or_default();
         let needed = self
@@ -55,7 +55,7 @@ impl Triage<'_> {
         }
     }
 
-    /// How a record of these sizes fares as a retry or dead letter.
+    /// Checks whether a family member accepts the record as a retry or dead letter.
     pub(super) fn fit(&self, reach: &Reach<'_>) -> Excess {
         let (policy, member) = (self.facts.policy, &reach.member.topic);
         let topic = &self.question.topic;
@@ -127,15 +127,15 @@ impl Triage<'_> {
     }
 }
 
-/// What of a record does not fit one retry or dead-letter topic.
+/// The ways in which a record does not fit one retry or dead-letter topic.
 pub(super) struct Excess {
-    /// Known by its name alone.
+    /// Whether the member was detected by its name rather than configured.
     pub(super) is_detected: bool,
-    /// Its topic's limit at the broker.
+    /// The member and its limit at the broker, if that limit is too small.
     pub(super) is_small: Option<String>,
-    /// Limits of ours.
+    /// A description of the configured limits that are too small.
     pub(super) by_rule: Option<String>,
-    /// On how it is written.
+    /// A description of the problems that depend on how the member's producer is configured.
     pub(super) depends: Option<String>,
 }
 

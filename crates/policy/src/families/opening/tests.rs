@@ -1,15 +1,15 @@
-//! Requests of one, two and three topics of a family, judged step by step.
+//! Tests requests that change one, two or three topics of a family.
 
 use sizegate_config::Overrides;
 
 use super::*;
 
-/// Topics take up to 1 MiB each unless a test says otherwise, and the headroom is 64 KiB.
+/// The main topic's limit, unless a test says otherwise.
 const MAIN: u64 = 1_000_000;
 const HEADROOM: u64 = 65_536;
 const NEEDED: u64 = MAIN + HEADROOM;
 
-/// `orders` with a retry and a dead-letter topic.
+/// Returns a policy in which `orders` has a retry topic and a dead-letter topic.
 fn policy(alignment: &str) -> Policy {
     let dir = tempfile::TempDir::new().unwrap();
     let file = dir.path().join("sizegate.yaml");
@@ -62,7 +62,7 @@ fn created(topic: &str, after: InForce) -> TopicChange {
     }
 }
 
-/// What is in force for topics that no step names: the main topic's, and enough for its members.
+/// Returns the settings of topics that no step changes: the main topic's limit, and just enough for its members.
 fn aligned(topic: &str) -> Option<InForce> {
     match topic {
         "orders" => Some(takes(MAIN)),
@@ -71,7 +71,7 @@ fn aligned(topic: &str) -> Option<InForce> {
     }
 }
 
-/// The steps refused, and those warned of, each with the members that would not fit.
+/// Returns the refused steps and the steps with warnings, each with the members that would be too small.
 fn judged(alignment: &str, steps: &[TopicChange]) -> [Vec<(usize, Vec<String>)>; 2] {
     let verdict = judge(&policy(alignment), steps, &aligned);
     [verdict.refused, verdict.warned].map(|by_step| {
@@ -163,14 +163,14 @@ fn what_one_step_opens_another_of_the_same_request_closes() {
         up("orders-retry", NEEDED, 2 * MAIN + HEADROOM),
     ];
     assert_eq!(judged("enforce", &all), [vec![], vec![]]);
-    // One member short: the main topic's step goes, and what raises members passes all the same.
+    // If one member is left out, the main topic's step is refused, but the step that raises a member still passes.
     let [refused, _] = judged("enforce", &all[..2]);
     assert_eq!(refused, [(0, names(&["orders-retry"]))]);
 }
 
 #[test]
 fn a_step_that_rested_on_a_refused_one_is_judged_again_without_it() {
-    // The member goes down with its main topic, whose own step cannot be: it raises the other member's need.
+    // The member's limit is too small even for the lowered main topic, so only the member's step is refused.
     let steps = [
         created("orders-dlt", takes(10)),
         changed("orders", takes(MAIN), takes(MAIN - 1)),
@@ -241,7 +241,7 @@ fn the_text_has_every_number_and_the_order_that_works() {
         ),
         "{text}"
     );
-    // Nothing is left for the main topic: it cannot be lowered so far.
+    // The member leaves no room beyond the headroom, so lowering the main topic is not an option.
     let tiny = changed("orders-dlt", takes(NEEDED), takes(HEADROOM));
     let text = told(&tiny, Manner::Change).unwrap();
     assert!(

@@ -1,5 +1,4 @@
-//! Finds tickets that the configuration can no longer redeem because `claim_check` or a key was removed, or because a
-//! key's secret changed. Pure.
+//! Finds tickets that cannot be redeemed because `claim_check` or a key was removed, or because a key's secret changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -10,7 +9,7 @@ use sizegate_ticket::{Keys, Refuted, UsedKey};
 use super::{Holder, holders};
 use crate::findings::{Comparison, Finding, FindingRule, Severity, Stay, Value};
 
-/// A key may have signed this much later than its marker says.
+/// The maximum time for which a key may have kept signing after the time in its marker.
 const MARKER_LAG: Duration = Duration::from_secs(2 * 3_600);
 
 /// A ticket that was found in a topic.
