@@ -23,7 +23,7 @@ pub struct Client<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClientRules {
     /// Whether the rule's `clients` setting matches, by rule index. A missing entry means no match.
-    speaks: Vec<bool>,
+    applies: Vec<bool>,
     /// Whether the rule's `redeem` setting lists this client, by rule index.
     redeems: Vec<bool>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct ClientMatchers {
     /// The `redeem` matchers, by rule index; `None` if the rule redeems for every client or for none.
     redeem: Vec<Option<Matcher>>,
     /// Whether any rule names clients. Precomputed, because it is read for every request.
-    is_any: bool,
+    names_clients: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -51,49 +51,51 @@ impl ClientMatchers {
         let compiled = rules
             .iter()
             .map(|rule| rule.clients.as_ref().map(Matcher::compile).transpose());
-        let of_redeem = |rule: &Rule| match rule.offload.as_ref().map(|offload| &offload.redeem) {
-            Some(Redeem::Clients(clients)) => Matcher::compile(clients).map(Some),
-            _ => Ok(None),
-        };
+        let redeem_matcher =
+            |rule: &Rule| match rule.offload.as_ref().map(|offload| &offload.redeem) {
+                Some(Redeem::Clients(clients)) => Matcher::compile(clients).map(Some),
+                _ => Ok(None),
+            };
         let redeem = rules
             .iter()
-            .map(of_redeem)
+            .map(redeem_matcher)
             .collect::<Result<Vec<_>, String>>()?;
         let rules = compiled.collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
-            is_any: rules.iter().chain(&redeem).any(Option::is_some),
+            names_clients: rules.iter().chain(&redeem).any(Option::is_some),
             rules,
             redeem,
         })
     }
 
     /// Returns whether any rule names clients.
-    pub(crate) const fn is_any(&self) -> bool {
-        self.is_any
+    #[inline]
+    pub(crate) const fn names_clients(&self) -> bool {
+        self.names_clients
     }
 
     pub(crate) fn rules_for(&self, client: Client<'_>) -> ClientRules {
-        let is_for = |matcher: &Option<Matcher>| {
+        let is_match = |matcher: &Option<Matcher>| {
             matcher
                 .as_ref()
                 .is_some_and(|matcher| matcher.matches(client))
         };
         ClientRules {
-            speaks: self.rules.iter().map(is_for).collect(),
-            redeems: self.redeem.iter().map(is_for).collect(),
+            applies: self.rules.iter().map(is_match).collect(),
+            redeems: self.redeem.iter().map(is_match).collect(),
         }
     }
 
     /// Returns whether the rule's `redeem` setting is a list of clients that includes this one.
     pub(crate) fn redeems(&self, rule: usize, client: &ClientRules) -> bool {
-        let is_for_some = self.redeem.get(rule).is_some_and(Option::is_some);
-        is_for_some && client.redeems.get(rule).copied().unwrap_or(false)
+        let has_client_list = self.redeem.get(rule).is_some_and(Option::is_some);
+        has_client_list && client.redeems.get(rule).copied().unwrap_or(false)
     }
 
     /// Returns whether the rule applies to this client, regardless of the topic.
-    pub(crate) fn allows(&self, rule: usize, client: &ClientRules) -> bool {
-        let is_for_everybody = self.rules.get(rule).is_some_and(Option::is_none);
-        is_for_everybody || client.speaks.get(rule).copied().unwrap_or(false)
+    pub(crate) fn applies_to(&self, rule: usize, client: &ClientRules) -> bool {
+        let applies_to_all = self.rules.get(rule).is_some_and(Option::is_none);
+        applies_to_all || client.applies.get(rule).copied().unwrap_or(false)
     }
 }
 
@@ -114,35 +116,23 @@ impl Matcher {
 
     /// Returns whether every configured kind of name matches. An unknown name matches nothing.
     fn matches(&self, client: Client<'_>) -> bool {
-        let fits = |set: &Option<RegexSet>, name: Option<&str>| match set {
+        let matches_name = |set: &Option<RegexSet>, name: Option<&str>| match set {
             None => true,
             Some(set) => name.is_some_and(|name| set.is_match(name)),
         };
-        fits(&self.client_ids, client.client_id)
-            && fits(&self.principals, client.principal)
-            && fits(&self.software, client.software)
+        matches_name(&self.client_ids, client.client_id)
+            && matches_name(&self.principals, client.principal)
+            && matches_name(&self.software, client.software)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use sizegate_config::Overrides;
-
     use super::*;
-    use crate::Policy;
+    use crate::{Policy, testing};
 
     fn policy(rules: &str) -> Policy {
-        let dir = tempfile::TempDir::new().expect("a folder");
-        let file = dir.path().join("sizegate.yaml");
-        let text = format!("cluster: {{bootstrap_servers: [b:9092]}}\nrules:\n{rules}");
-        std::fs::write(&file, text).expect("a file");
-        let config = sizegate_config::load(
-            Some(&file),
-            &Overrides::default(),
-            &sizegate_config::Env::default(),
-            |_, _| true,
-        );
-        Policy::compile(&config.expect("a valid config")).expect("a policy")
+        testing::policy(&format!("rules:\n{rules}"))
     }
 
     #[test]

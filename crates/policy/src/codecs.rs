@@ -13,14 +13,14 @@ use sizegate_config::{Codecs, Rule};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Codec, Gate, Source};
 
-use crate::refusal::{LONGEST_NAME, LONGEST_TEXT, LONGEST_TOPIC, one_word, shortened};
+use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, field_value, truncated, with_tail};
 use crate::{BatchFacts, Enforcement, Limit, Refusal, Size, TopicPartition, Violation, batch_of};
 
 /// Codecs by compression speed at their fastest level, fastest first.
 const BY_SPEED: [Codec; 4] = [Codec::Lz4, Codec::Snappy, Codec::Zstd, Codec::Gzip];
 
 /// Codecs by compression ratio, best first. Remedies propose them in this order.
-const BY_GAIN: [Codec; 4] = [Codec::Zstd, Codec::Gzip, Codec::Lz4, Codec::Snappy];
+const BY_RATIO: [Codec; 4] = [Codec::Zstd, Codec::Gzip, Codec::Lz4, Codec::Snappy];
 
 /// The details of a batch that is refused because of its codec.
 #[derive(Debug)]
@@ -77,6 +77,7 @@ impl CodecRule {
 
     /// Returns whether a batch with this codec may have any size. `None` is an unknown codec id, which is left for the
     /// broker to refuse.
+    #[inline]
     pub fn allows(&self, codec: Option<Codec>) -> bool {
         codec.is_none_or(|codec| self.allow.contains(&codec))
     }
@@ -90,7 +91,9 @@ impl CodecRule {
 
     /// Returns the codec to propose in a remedy.
     pub fn proposed(&self) -> Codec {
-        let best = BY_GAIN.into_iter().find(|codec| self.allow.contains(codec));
+        let best = BY_RATIO
+            .into_iter()
+            .find(|codec| self.allow.contains(codec));
         best.unwrap_or(Codec::None)
     }
 
@@ -144,7 +147,7 @@ impl CodecRule {
         } = refused;
         let verb = enforcement.verb();
         let codec = facts.codec.map_or("unknown", Codec::label);
-        let topic = shortened(place.topic.to_string(), LONGEST_TOPIC);
+        let topic = truncated(place.topic.to_string(), MAX_TOPIC_NAME_BYTES);
         let mut text = format!("sizegate {verb} {topic}-{}: ", place.partition);
         let batch = batch_of(facts.records);
         let above = grouped(self.above_bytes);
@@ -170,16 +173,18 @@ impl CodecRule {
                 )
             }
         };
-        if let Some((with, percent)) = gain {
+        if let Some((sample_codec, percent)) = gain {
             let _ = match percent {
-                0 => write!(text, " A sample of it does not shrink with {with}."),
-                _ => write!(text, " A sample of it shrinks by {percent} % with {with}."),
+                0 => write!(text, " A sample of it does not shrink with {sample_codec}."),
+                _ => write!(
+                    text,
+                    " A sample of it shrinks by {percent} % with {sample_codec}."
+                ),
             };
         }
         let _ = write!(text, " {remedy}");
         let tail = self.tail(&id, &place, &violation, &facts);
-        let room = LONGEST_TEXT.saturating_sub(tail.len()).saturating_sub(1);
-        let text = format!("{} {tail}", shortened(text, room));
+        let text = with_tail(text, &tail);
         Refusal {
             id,
             place,
@@ -208,9 +213,9 @@ impl CodecRule {
             Gate::Codec,
             self.above_bytes,
             Source::Rule,
-            one_word(&self.name, LONGEST_NAME),
+            field_value(&self.name, MAX_NAME_BYTES),
             allow.join(","),
-            one_word(&place.topic, LONGEST_TOPIC),
+            field_value(&place.topic, MAX_TOPIC_NAME_BYTES),
             place.partition,
             facts.wire_bytes,
             facts.codec.map_or("unknown", Codec::label),
@@ -221,7 +226,7 @@ impl CodecRule {
 
 /// Returns the producer setting that selects `codec`, in the syntax of the client software.
 pub fn setting_for(software: &str, codec: Codec) -> String {
-    let word = codec.label();
+    let label = codec.label();
     let title = match codec {
         Codec::None => "None",
         Codec::Gzip => "Gzip",
@@ -229,21 +234,21 @@ pub fn setting_for(software: &str, codec: Codec) -> String {
         Codec::Lz4 => "Lz4",
         Codec::Zstd => "Zstd",
     };
-    let upper = word.to_ascii_uppercase();
+    let upper = label.to_ascii_uppercase();
     let name = software.to_ascii_lowercase();
     let is = |part: &str| name.contains(part);
     if is("platformatic") {
-        format!("compression: '{word}'")
+        format!("compression: '{label}'")
     } else if is("kafkajs") && !is("confluent") {
         format!("compression: CompressionTypes.{upper}")
     } else if is("kafka-python") && !is("confluent") || is("aiokafka") {
         match codec {
             Codec::None => "compression_type=None".to_owned(),
-            _ => format!("compression_type='{word}'"),
+            _ => format!("compression_type='{label}'"),
         }
     } else if is("kgo") || is("franz") {
-        let made = if codec == Codec::None { "No" } else { title };
-        format!("kgo.ProducerBatchCompression(kgo.{made}Compression())")
+        let prefix = if codec == Codec::None { "No" } else { title };
+        format!("kgo.ProducerBatchCompression(kgo.{prefix}Compression())")
     } else if is("sarama") {
         format!(
             "Producer.Compression = sarama.Compression{}",
@@ -259,7 +264,7 @@ pub fn setting_for(software: &str, codec: Codec) -> String {
         format!("Compression::{title}")
     } else {
         // Java, and librdkafka with everything built on it.
-        format!("compression.type={word}")
+        format!("compression.type={label}")
     }
 }
 

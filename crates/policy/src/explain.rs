@@ -233,27 +233,32 @@ pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, Ba
     let policy = facts.policy.for_topic(&question.topic);
     let mut limits = limits::in_force(question, facts, &policy);
     let record = question.has_sizes().then(|| EstimatedRecord::of(question));
-    let then = record
+    let offloaded = record
         .as_ref()
-        .and_then(|record| offloaded::travels(question, facts, &policy, &limits, record));
-    if let Some(then) = &then {
-        limits::lift_socket_limit(&mut limits, facts, then.record.request_bytes);
+        .and_then(|record| offloaded::estimate(question, facts, &policy, &limits, record));
+    if let Some(offloaded) = &offloaded {
+        limits::lift_socket_limit(&mut limits, facts, offloaded.record.request_bytes);
     }
-    let after = then.as_ref().map(|then| (&then.question, &then.record));
+    let after_offload = offloaded
+        .as_ref()
+        .map(|offloaded| (&offloaded.question, &offloaded.record));
     let checks = record
         .as_ref()
-        .map(|record| checks::on_the_way(question, facts, &policy, &limits, record, after))
+        .map(|record| checks::run_all(question, facts, &policy, &limits, record, after_offload))
         .unwrap_or_default();
     let first = checks
         .iter()
         .find(|check| check.outcome == CheckOutcome::Refuses);
     let verdict = match &record {
-        Some(record) => text::verdict(question, record, &checks, then.is_some()),
+        Some(record) => text::verdict(question, record, &checks, offloaded.is_some()),
         None => String::new(),
     };
     let remedy = match &record {
         Some(record) => {
-            let records = (record, then.as_ref().map(|then| &then.record));
+            let records = (
+                record,
+                offloaded.as_ref().map(|offloaded| &offloaded.record),
+            );
             triage::steps(question, facts, &policy, &limits, records, &checks)
         }
         None => Vec::new(),
@@ -274,8 +279,8 @@ pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, Ba
         refused_by: first.map(|check| check.by),
         limits,
         record,
-        after_offload: then.as_ref().map(|then| then.record),
-        offloaded_records: then.map(|then| then.offloaded),
+        after_offload: offloaded.as_ref().map(|offloaded| offloaded.record),
+        offloaded_records: offloaded.map(|offloaded| offloaded.offloaded),
         checks,
         verdict,
         remedy,
@@ -286,6 +291,6 @@ pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, Ba
 impl Explanation {
     /// Renders the explanation as human-readable text.
     pub fn text(&self) -> String {
-        text::whole(self)
+        text::render(self)
     }
 }

@@ -4,11 +4,13 @@
 //! of its family with headroom to spare. `limits` derives the limits that guarantee this, `gaps` measures how far a
 //! member falls short, and [`opening`] checks config changes for new gaps. `tickets` covers main topics that offload.
 
-mod arithmetic;
+mod gaps;
+mod limits;
 pub mod opening;
 #[cfg(test)]
 mod tests;
 mod tickets;
 
-pub use arithmetic::{Gap, Holder, Reach, gaps};
+pub use gaps::{Gap, Holder, gaps};
+pub use limits::Reach;
 pub use tickets::MemberRecords;

@@ -8,6 +8,7 @@
 //! and the fix. A setting that could not be read is never assumed to be correct.
 
 pub mod access;
+mod acknowledged;
 pub mod align;
 mod brokers;
 pub mod claims;
@@ -16,18 +17,18 @@ mod configured;
 pub mod facts;
 mod families;
 pub mod governed;
-mod ignored;
+mod internal_topics;
 mod topics;
 
 use std::collections::HashMap;
 
+pub use acknowledged::{Acknowledged, acknowledge};
 pub use commands::{AclResource, Commands};
-pub use configured::{Owner, side_kind};
 pub use facts::{
     BrokerFacts, Cleanup, ClusterFacts, Kept, Setting, SettingSource, Stay, Synonym, TopicFacts,
     Unseen,
 };
-pub use ignored::{Acknowledged, acknowledge};
+pub use internal_topics::{Owner, side_kind};
 use serde::Serialize;
 use sizegate_config::Config;
 use sizegate_protocol::vocabulary::{
@@ -163,8 +164,8 @@ impl<'a> Comparison<'a> {
 
     /// Returns the batch limit in force, taking families into account.
     pub fn batch_limit(&self, policy: &TopicPolicy, name: &str) -> Option<Limit> {
-        let of_member = |at: usize| {
-            let member = policy.members.get(at)?;
+        let of_member = |index: usize| {
+            let member = policy.members.get(index)?;
             Some(self.topic(&member.topic)?.batch_limit()?.0)
         };
         policy.batch_limit(policy.tightest(self.learned(name), of_member))
@@ -216,6 +217,7 @@ pub fn find_with_access(comparison: &Comparison<'_>, facts: &access::AccessFacts
     topics::find(comparison, &mut found);
     brokers::find(comparison, &mut found);
     configured::find(comparison, &mut found);
+    internal_topics::find(comparison, &mut found);
     governed::find(comparison, &mut found);
     claims::find(comparison, &mut found);
     found.sort_by(|a, b| {

@@ -81,7 +81,7 @@ impl Framework {
     pub fn of(client_id: &str) -> Option<Self> {
         let in_connect = ["connector-producer-", "connector-dlq-producer-"]
             .iter()
-            .find_map(|made| client_id.split_once(made));
+            .find_map(|prefix| client_id.split_once(prefix));
         match in_connect {
             Some((_, connector)) if is_mirror(connector) => Some(Self::MirrorMaker),
             Some(_) => Some(Self::Connect),

@@ -47,6 +47,8 @@ mod refusal;
 mod rules;
 mod scratch;
 mod stuck;
+#[cfg(test)]
+mod testing;
 pub mod topic_config;
 mod violation;
 
@@ -61,7 +63,6 @@ pub use refusal::{Enforcement, Refusal, TopicPartition, batch_of};
 pub use rules::{ClaimRules, Learned, MemberBound, Offloading, Policy, TicketRule, TopicPolicy};
 pub use scratch::scratch_topic;
 pub use sizegate_protocol::inspect::RecordAt;
-use sizegate_protocol::vocabulary::LIMITS;
 pub use sizegate_protocol::vocabulary::{Limit, MemberLimit, Size};
 pub use stuck::{ConsumerId, LARGE_BYTES, LargeServed, Pass, StuckWatch, Visits};
 pub use topic_config::{Change, ConfigValue, GovernedKey, Manner, Op};

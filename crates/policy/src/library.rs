@@ -52,9 +52,9 @@ impl Library {
     /// Recognises a library by its software name and version or, failing that, by the client id.
     pub fn of(software: Option<(&str, &str)>, client_id: Option<&str>) -> Option<Self> {
         let by_software = software.and_then(|(name, version)| {
-            named(name).or_else(|| is_on_librdkafka(version).then_some(Self::Librdkafka))
+            by_name(name).or_else(|| is_on_librdkafka(version).then_some(Self::Librdkafka))
         });
-        by_software.or_else(|| client_id.and_then(named))
+        by_software.or_else(|| client_id.and_then(by_name))
     }
 
     /// Returns whether it is safe to send the library an error message in a response.
@@ -122,7 +122,7 @@ impl Library {
     }
 }
 
-fn named(name: &str) -> Option<Library> {
+fn by_name(name: &str) -> Option<Library> {
     let name = name.to_ascii_lowercase();
     if is_on_librdkafka(&name) {
         return Some(Library::Librdkafka);
@@ -133,8 +133,8 @@ fn named(name: &str) -> Option<Library> {
 
 /// Returns whether a name or version indicates librdkafka. Its default client id is `rdkafka`, and clients built on it
 /// mention it in their name or version, as in `2.16.1-librdkafka-2.16.0`.
-fn is_on_librdkafka(words: &str) -> bool {
-    words.to_ascii_lowercase().contains("rdkafka")
+fn is_on_librdkafka(text: &str) -> bool {
+    text.to_ascii_lowercase().contains("rdkafka")
 }
 
 #[cfg(test)]

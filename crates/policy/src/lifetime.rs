@@ -10,8 +10,8 @@ use std::time::Duration;
 use sizegate_protocol::vocabulary::{Source, labelled};
 use sizegate_ticket::{Cover, Need};
 
-use crate::refusal::{LONGEST_NAME, one_word};
-use crate::topic_config::{Fields, opening, written};
+use crate::refusal::{MAX_NAME_BYTES, field_value};
+use crate::topic_config::{TailFields, finish_refusal, message_prefix};
 use crate::{Change, ConfigValue, Enforcement, Manner, Op, Refusal};
 
 labelled! {
@@ -76,12 +76,12 @@ impl Life {
     }
 
     /// Returns a lower bound on how long records can remain; `None` means forever.
-    fn stays(&self) -> Option<Duration> {
-        let is_endless = self
+    fn min_age(&self) -> Option<Duration> {
+        let is_unbounded = self
             .cleanup
             .is_some_and(|(deletes, compacts)| !deletes || compacts);
         let retention = self.retention_ms.unwrap_or(0);
-        let retention = u64::try_from(retention).ok().filter(|_| !is_endless)?;
+        let retention = u64::try_from(retention).ok().filter(|_| !is_unbounded)?;
         let segment = u64::try_from(self.segment_ms.unwrap_or(0)).unwrap_or(0);
         Some(Duration::from_millis(retention.saturating_add(segment)))
     }
@@ -115,7 +115,7 @@ impl Life {
 
 /// Returns the object retention that tickets would need, if it exceeds both `kept` and what they needed before.
 pub fn outlives(before: Option<&Life>, after: &Life, kept: Duration) -> Option<Need> {
-    let need = |life: &Life| Need::new(life.stays(), Duration::ZERO, kept);
+    let need = |life: &Life| Need::new(life.min_age(), Duration::ZERO, kept);
     let now = need(after);
     let is_longer = before
         .map(need)
@@ -141,7 +141,7 @@ pub fn refusal(
         Op::Set(text) => ConfigValue::Word(text.clone()),
         Op::Delete => ConfigValue::Word("inherited".to_owned()),
     };
-    let mut text = opening(enforcement, change);
+    let mut text = message_prefix(enforcement, change);
     let days = |time: Duration| format!("{}d", time.as_secs().div_ceil(86_400));
     let kept = days(need.kept);
     let needed = match need.needed {
@@ -166,17 +166,17 @@ pub fn refusal(
             "forever".to_owned()
         }
     };
-    let fields = Fields {
+    let fields = TailFields {
         key: key.label(),
         value: Some(&value),
         limit_bytes: None,
         source: Source::Rule,
-        more: format!(
+        extra: format!(
             "needed={needed} kept={kept} rule={}",
-            one_word(rule, LONGEST_NAME)
+            field_value(rule, MAX_NAME_BYTES)
         ),
     };
-    Some(written(id, change, text, &fields, rule.into()))
+    Some(finish_refusal(id, change, text, &fields, rule.into()))
 }
 
 #[cfg(test)]
@@ -203,7 +203,7 @@ mod tests {
         use LifeKey::{CleanupPolicy, RetentionMs, SegmentMs};
         let retention = |days: i64| set(RetentionMs, days * DAY_MS);
         let segment = |days: i64| set(SegmentMs, days * DAY_MS);
-        for (before, ops, is_held_up) in [
+        for (before, ops, is_refused) in [
             // Objects are kept for 16 days: 8 of retention, 7 for the segment and one of margin.
             (life(7, 7), vec![retention(8)], false),
             (life(7, 7), vec![retention(9)], true),
@@ -225,7 +225,7 @@ mod tests {
         ] {
             let after = before.after(Manner::Change, OwnSettings::default(), &ops);
             let found = outlives(Some(&before), &after, KEPT);
-            assert_eq!(found.is_some(), is_held_up, "{before:?} {ops:?}");
+            assert_eq!(found.is_some(), is_refused, "{before:?} {ops:?}");
         }
     }
 
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_new_topic_is_judged_by_what_its_request_says() {
-        for (ops, is_held_up) in [
+        for (ops, is_refused) in [
             (vec![set(LifeKey::RetentionMs, 15 * DAY_MS)], false),
             (vec![set(LifeKey::RetentionMs, 16 * DAY_MS)], true),
             (vec![set(LifeKey::CleanupPolicy, "compact")], true),
@@ -252,7 +252,7 @@ mod tests {
             let after = Life::default().after(Manner::Create, OwnSettings::default(), &ops);
             assert_eq!(
                 outlives(None, &after, KEPT).is_some(),
-                is_held_up,
+                is_refused,
                 "{ops:?}"
             );
         }

@@ -32,26 +32,26 @@ mod tests;
 use std::time::{Duration, Instant};
 
 /// The default `batch.size`. A batch up to this size may legitimately wait for more records.
-const BATCH_SIZE_BYTES: u64 = 16_384;
+const DEFAULT_BATCH_SIZE_BYTES: u64 = 16_384;
 /// The tolerance within which an age counts as equal to the baseline.
-const SLACK_MS: i64 = 50;
+const TOLERANCE_MS: i64 = 50;
 /// The shortest wait that is reported.
-const LEAST_MS: i64 = 100;
+const MIN_WAIT_MS: i64 = 100;
 /// A wait at least this long is reported the first time. A shorter one is reported only if it repeats.
-const LONG_MS: i64 = 500;
+const LONG_WAIT_MS: i64 = 500;
 /// The longest plausible `linger.ms`. An older timestamp has another cause.
-const MOST_MS: i64 = 60_000;
+const MAX_WAIT_MS: i64 = 60_000;
 /// The number of batches that must confirm the baseline.
-const REFERENCES: u32 = 3;
+const MIN_BASELINE_SAMPLES: u32 = 3;
 /// The baseline expires after one to two of these windows, during which clocks drift by a few milliseconds.
 const WINDOW_MS: i64 = 300_000;
 /// The number of requests in flight at which a producer may be blocked waiting for a response.
 /// `max.in.flight.requests.per.connection` is 5 by default.
 const MANY_IN_FLIGHT: usize = 4;
 /// The number of recent waits, CRCs and requests to remember.
-const REMEMBERED: usize = 4;
+const HISTORY_LEN: usize = 4;
 /// The number of earlier requests with newer records which proves that a record was not in the producer yet.
-const OVERTAKEN: usize = 2;
+const MIN_OVERTAKING_REQUESTS: usize = 2;
 
 /// The timing of a request's arrival.
 #[derive(Debug, Clone, Copy)]
@@ -93,36 +93,36 @@ pub struct Suspect<T> {
 pub struct LingerWatch<T> {
     epoch: Option<Instant>,
     /// The arrival times of the current request's first and last byte.
-    begun_ms: i64,
-    ended_ms: i64,
+    start_ms: i64,
+    end_ms: i64,
     /// The baselines of the current and the previous window.
-    reference: [Reference; 2],
-    window_since_ms: i64,
+    baseline: [Baseline; 2],
+    window_start_ms: i64,
     /// The time until which something other than lingering may have delayed the producer's records.
-    kept_until_ms: i64,
+    blocked_until_ms: i64,
     /// The size of the largest batch with several records, which is a lower bound for `batch.size`.
-    joined_bytes: u64,
+    min_batch_size_bytes: u64,
     /// The most recent waits, whether or not they were reported.
-    waits_ms: [i64; REMEMBERED],
+    waits_ms: [i64; HISTORY_LEN],
     /// The CRCs of the most recent large single-record batches. A resent batch is old for a different reason.
-    crcs: [u32; REMEMBERED],
+    crcs: [u32; HISTORY_LEN],
     /// The newest timestamp in the current request and in each of the preceding ones.
-    youngest_ms: [i64; REMEMBERED],
+    newest_ms: [i64; HISTORY_LEN],
     /// The time until which timestamps are distrusted, because the application sets them early.
-    stamped_until_ms: i64,
-    turn: usize,
+    distrust_until_ms: i64,
+    wait_index: usize,
     /// The suspect to report, unless contrary evidence arrives before its response.
     pending: Option<Suspect<T>>,
 }
 
-/// The minimum batch age, and the number of batches within [`SLACK_MS`] of it.
+/// The minimum batch age, and the number of batches within [`TOLERANCE_MS`] of it.
 #[derive(Debug, Clone, Copy)]
-struct Reference {
+struct Baseline {
     age_ms: i64,
     count: u32,
 }
 
-const NO_REFERENCE: Reference = Reference {
+const NO_BASELINE: Baseline = Baseline {
     age_ms: i64::MAX,
     count: 0,
 };
@@ -131,17 +131,17 @@ impl<T> Default for LingerWatch<T> {
     fn default() -> Self {
         Self {
             epoch: None,
-            begun_ms: 0,
-            ended_ms: 0,
-            reference: [NO_REFERENCE; 2],
-            window_since_ms: 0,
-            kept_until_ms: 0,
-            joined_bytes: BATCH_SIZE_BYTES,
-            waits_ms: [i64::MIN; REMEMBERED],
-            crcs: [0; REMEMBERED],
-            youngest_ms: [i64::MIN; REMEMBERED],
-            stamped_until_ms: i64::MIN,
-            turn: 0,
+            start_ms: 0,
+            end_ms: 0,
+            baseline: [NO_BASELINE; 2],
+            window_start_ms: 0,
+            blocked_until_ms: 0,
+            min_batch_size_bytes: DEFAULT_BATCH_SIZE_BYTES,
+            waits_ms: [i64::MIN; HISTORY_LEN],
+            crcs: [0; HISTORY_LEN],
+            newest_ms: [i64::MIN; HISTORY_LEN],
+            distrust_until_ms: i64::MIN,
+            wait_index: 0,
             pending: None,
         }
     }
@@ -149,50 +149,52 @@ impl<T> Default for LingerWatch<T> {
 
 impl<T> LingerWatch<T> {
     /// Records the arrival of a Produce request. Call [`LingerWatch::batch`] for each of its batches afterwards.
+    #[inline]
     pub fn request(&mut self, arrival: &Arrival) {
         if self.epoch.is_none() {
             self.epoch = Some(arrival.begun);
             // Records produced before the connection existed had to wait for it.
-            self.kept_until_ms = self.ms(arrival.ended);
+            self.blocked_until_ms = self.ms(arrival.ended);
         }
-        self.begun_ms = self.ms(arrival.begun);
-        self.ended_ms = self.ms(arrival.ended);
-        self.turn_window();
-        if self.youngest_ms[0] > i64::MIN {
-            self.youngest_ms.rotate_right(1);
-            self.youngest_ms[0] = i64::MIN;
+        self.start_ms = self.ms(arrival.begun);
+        self.end_ms = self.ms(arrival.ended);
+        self.rotate_window();
+        if self.newest_ms[0] > i64::MIN {
+            self.newest_ms.rotate_right(1);
+            self.newest_ms[0] = i64::MIN;
         }
         if arrival.in_flight >= MANY_IN_FLIGHT {
-            self.kept_until_ms = self.ended_ms;
+            self.blocked_until_ms = self.end_ms;
             self.pending = None;
         }
     }
 
     /// Records one batch of the current request. Returns an earlier suspect if this batch confirms it.
+    #[inline]
     pub fn batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<Suspect<T>> {
-        let certain = self.look_at(sent, of);
-        self.youngest_ms[0] = self.youngest_ms[0].max(sent.max_timestamp_ms);
-        let took_ms = self.ended_ms.saturating_sub(self.begun_ms);
-        if took_ms > SLACK_MS {
-            self.kept_until_ms = self.ended_ms;
+        let confirmed = self.evaluate_batch(sent, of);
+        self.newest_ms[0] = self.newest_ms[0].max(sent.max_timestamp_ms);
+        let took_ms = self.end_ms.saturating_sub(self.start_ms);
+        if took_ms > TOLERANCE_MS {
+            self.blocked_until_ms = self.end_ms;
         }
-        certain
+        confirmed
     }
 
-    fn look_at(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<Suspect<T>> {
+    fn evaluate_batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<Suspect<T>> {
         if sent.records > 1 {
-            self.joined_bytes = self.joined_bytes.max(sent.wire_bytes);
+            self.min_batch_size_bytes = self.min_batch_size_bytes.max(sent.wire_bytes);
         }
         if sent.max_timestamp_ms < 0 {
             return None;
         }
-        let is_lone = sent.records == 1 && sent.wire_bytes > self.joined_bytes;
+        let is_lone = sent.records == 1 && sent.wire_bytes > self.min_batch_size_bytes;
         let is_resent = is_lone && self.crcs.contains(&sent.crc);
         if is_lone && !is_resent {
             self.remember_crc(sent.crc);
         }
-        let age_ms = self.begun_ms.saturating_sub(sent.max_timestamp_ms);
-        let Some(wait_ms) = self.beyond_reference(age_ms) else {
+        let age_ms = self.start_ms.saturating_sub(sent.max_timestamp_ms);
+        let Some(wait_ms) = self.excess_over_baseline(age_ms) else {
             // This batch is on time, so the client was not paused, and the earlier late record was held deliberately.
             return self.pending.take();
         };
@@ -200,23 +202,23 @@ impl<T> LingerWatch<T> {
         // of the same backlog.
         self.pending = None;
         let since_ms = self
-            .begun_ms
+            .start_ms
             .saturating_sub(wait_ms)
-            .max(self.kept_until_ms);
-        let unexplained_ms = self.begun_ms.saturating_sub(since_ms);
-        self.kept_until_ms = self.ended_ms;
+            .max(self.blocked_until_ms);
+        let unexplained_ms = self.start_ms.saturating_sub(since_ms);
+        self.blocked_until_ms = self.end_ms;
         let is_overtaken = is_lone && self.is_overtaken(sent.max_timestamp_ms);
         if is_overtaken && !is_resent {
-            self.stamped_until_ms = self.begun_ms.saturating_add(WINDOW_MS);
+            self.distrust_until_ms = self.start_ms.saturating_add(WINDOW_MS);
         }
         let is_candidate = is_lone
-            && self.begun_ms > self.stamped_until_ms
+            && self.start_ms > self.distrust_until_ms
             && !is_resent
-            && (LEAST_MS..=MOST_MS).contains(&wait_ms)
+            && (MIN_WAIT_MS..=MAX_WAIT_MS).contains(&wait_ms)
             && unexplained_ms >= wait_ms.saturating_sub(wait_ms.wrapping_div(5))
-            && self.is_referenced();
+            && self.has_baseline();
         if is_candidate {
-            if wait_ms >= LONG_MS || self.was_seen_before(wait_ms) {
+            if wait_ms >= LONG_WAIT_MS || self.was_seen_before(wait_ms) {
                 self.pending = Some(Suspect {
                     of: of(),
                     lingered: Duration::from_millis(wait_ms.unsigned_abs()),
@@ -230,72 +232,78 @@ impl<T> LingerWatch<T> {
 
     /// Records the response to a Produce request that was read at `requested`, with the broker's throttle time. Returns
     /// the suspect that the response confirms.
+    #[inline]
     pub fn answered(
         &mut self,
-        asked: Instant,
+        requested: Instant,
         now: Instant,
         throttled: Duration,
     ) -> Option<Suspect<T>> {
         self.epoch?;
-        let (asked_ms, now_ms) = (self.ms(asked), self.ms(now));
-        let is_slow = now_ms.saturating_sub(asked_ms) > SLACK_MS;
+        let (requested_ms, now_ms) = (self.ms(requested), self.ms(now));
+        let is_slow = now_ms.saturating_sub(requested_ms) > TOLERANCE_MS;
         if is_slow || !throttled.is_zero() {
             let throttled_ms = i64::try_from(throttled.as_millis()).unwrap_or(i64::MAX);
-            self.kept_until_ms = self.kept_until_ms.max(now_ms.saturating_add(throttled_ms));
+            self.blocked_until_ms = self
+                .blocked_until_ms
+                .max(now_ms.saturating_add(throttled_ms));
         }
         // The response to an earlier request says nothing about the one that is pending.
-        if asked_ms < self.begun_ms {
+        if requested_ms < self.start_ms {
             return None;
         }
         self.pending.take()
     }
 
-    fn turn_window(&mut self) {
-        let passed_ms = self.begun_ms.saturating_sub(self.window_since_ms);
+    #[inline]
+    fn rotate_window(&mut self) {
+        let passed_ms = self.start_ms.saturating_sub(self.window_start_ms);
         if passed_ms > WINDOW_MS {
-            self.window_since_ms = self.begun_ms;
+            self.window_start_ms = self.start_ms;
             let is_stale = passed_ms > WINDOW_MS.saturating_mul(2);
             let before = if is_stale {
-                NO_REFERENCE
+                NO_BASELINE
             } else {
-                self.reference[0]
+                self.baseline[0]
             };
-            self.reference = [NO_REFERENCE, before];
+            self.baseline = [NO_BASELINE, before];
         }
     }
 
     /// Returns how far an age exceeds the baseline, or `None` if it is within the tolerance. Ages near the baseline
     /// confirm it.
-    fn beyond_reference(&mut self, age_ms: i64) -> Option<i64> {
-        let [now, before] = &mut self.reference;
-        if age_ms < now.age_ms.saturating_sub(SLACK_MS) {
-            *now = Reference { age_ms, count: 1 };
-        } else if age_ms <= now.age_ms.saturating_add(SLACK_MS) {
+    #[inline]
+    fn excess_over_baseline(&mut self, age_ms: i64) -> Option<i64> {
+        let [now, before] = &mut self.baseline;
+        if age_ms < now.age_ms.saturating_sub(TOLERANCE_MS) {
+            *now = Baseline { age_ms, count: 1 };
+        } else if age_ms <= now.age_ms.saturating_add(TOLERANCE_MS) {
             now.age_ms = now.age_ms.min(age_ms);
             now.count = now.count.saturating_add(1);
         }
-        let least_ms = now.age_ms.min(before.age_ms);
-        Some(age_ms.saturating_sub(least_ms)).filter(|wait_ms| *wait_ms > SLACK_MS)
+        let min_age_ms = now.age_ms.min(before.age_ms);
+        Some(age_ms.saturating_sub(min_age_ms)).filter(|wait_ms| *wait_ms > TOLERANCE_MS)
     }
 
     /// Returns whether enough batches have confirmed the baseline.
-    fn is_referenced(&self) -> bool {
-        let [now, before] = &self.reference;
-        let least_ms = now.age_ms.min(before.age_ms);
-        let near = |reference: &&Reference| reference.age_ms.saturating_sub(least_ms) <= SLACK_MS;
+    fn has_baseline(&self) -> bool {
+        let [now, before] = &self.baseline;
+        let min_age_ms = now.age_ms.min(before.age_ms);
+        let near =
+            |baseline: &&Baseline| baseline.age_ms.saturating_sub(min_age_ms) <= TOLERANCE_MS;
         let counts = self
-            .reference
+            .baseline
             .iter()
             .filter(near)
-            .map(|reference| reference.count);
-        counts.fold(0, u32::saturating_add) >= REFERENCES
+            .map(|baseline| baseline.count);
+        counts.fold(0, u32::saturating_add) >= MIN_BASELINE_SAMPLES
     }
 
     /// Returns whether enough earlier requests held newer records.
     fn is_overtaken(&self, timestamp_ms: i64) -> bool {
-        let before = self.youngest_ms.iter().skip(1);
-        let younger = before.filter(|ms| ms.saturating_sub(timestamp_ms) > SLACK_MS);
-        younger.count() >= OVERTAKEN
+        let before = self.newest_ms.iter().skip(1);
+        let newer = before.filter(|ms| ms.saturating_sub(timestamp_ms) > TOLERANCE_MS);
+        newer.count() >= MIN_OVERTAKING_REQUESTS
     }
 
     fn was_seen_before(&self, wait_ms: i64) -> bool {
@@ -306,9 +314,12 @@ impl<T> LingerWatch<T> {
     }
 
     fn remember_wait(&mut self, wait_ms: i64) {
-        self.turn = self.turn.wrapping_add(1);
-        if let Some(place) = self.waits_ms.get_mut(self.turn.wrapping_rem(REMEMBERED)) {
-            *place = wait_ms;
+        self.wait_index = self.wait_index.wrapping_add(1);
+        if let Some(slot) = self
+            .waits_ms
+            .get_mut(self.wait_index.wrapping_rem(HISTORY_LEN))
+        {
+            *slot = wait_ms;
         }
     }
 
@@ -317,6 +328,7 @@ impl<T> LingerWatch<T> {
         self.crcs[0] = crc;
     }
 
+    #[inline]
     fn ms(&self, at: Instant) -> i64 {
         let since = self
             .epoch

@@ -23,7 +23,7 @@ pub struct ResendKey {
 /// Refusals further apart than this are not a loop.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of refused batches remembered per session. A producer has five requests in flight per broker.
-const REMEMBERED: usize = 64;
+const MAX_REMEMBERED: usize = 64;
 
 /// The recent refusals of one session.
 #[derive(Debug, Default)]
@@ -37,11 +37,11 @@ impl LoopDetector {
         self.seen
             .retain(|(_, first, _)| now.saturating_duration_since(*first) < WINDOW);
         let threshold = if is_old_java_batch { 2 } else { 3 };
-        if let Some((_, _, times)) = self.seen.iter_mut().find(|(known, ..)| *known == key) {
-            *times = times.saturating_add(1);
-            return *times >= threshold;
+        if let Some((_, _, count)) = self.seen.iter_mut().find(|(known, ..)| *known == key) {
+            *count = count.saturating_add(1);
+            return *count >= threshold;
         }
-        if self.seen.len() >= REMEMBERED {
+        if self.seen.len() >= MAX_REMEMBERED {
             self.seen.pop_front();
         }
         self.seen.push_back((key, now, 1));

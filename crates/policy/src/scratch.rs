@@ -1,7 +1,8 @@
 //! Names the scratch topics of `sizegate probe`.
 //!
-//! `probe --like TOPIC` needs the running proxy to treat its scratch topic like `TOPIC`, even where a rule names that topic
-//! exactly. The scratch topic therefore carries the other name in its own: `sizegate-probe-1a2b3c4d-like-orders.eu`.
+//! `probe --like TOPIC` needs the running proxy to treat its scratch topic like `TOPIC`, even where a rule names that
+//! topic exactly. The scratch topic therefore carries the other name in its own:
+//! `sizegate-probe-1a2b3c4d-like-orders.eu`.
 
 const PREFIX: &str = "sizegate-probe-";
 const LIKE: &str = "-like-";

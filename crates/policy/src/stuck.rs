@@ -5,37 +5,38 @@
 //!
 //! Clients fetch ahead of their application, so requests beyond the batch prove little. The detector counts *returns*
 //! instead. A Fetch request names no group, and many consumers may share a client id and an address. A connection is
-//! therefore compared only with itself, and a new connection only with the history of a *closed* one ([`LeftBehind`]),
-//! so groups that start together are never mistaken for one consumer. Two events look like a return but do not count:
+//! therefore compared only with itself, and a new connection only with the history of a *closed* one
+//! ([`ClosedHistories`]), so groups that start together are never mistaken for one consumer. Two events look like a
+//! return but do not count:
 //!
-//! * **A rebalance** ([`Groups`]). With the eager protocol, every member goes back to its committed offset. With the
-//!   other protocols, the member that receives a partition does.
+//! * **A rebalance** ([`GroupActivity`]). With the eager protocol, every member goes back to its committed offset. With
+//!   the other protocols, the member that receives a partition does.
 //! * **A deliberate reread**, such as `seekToBeginning` or a tool that starts from the beginning. The client first
 //!   sends ListOffsets, which an application that seeks back to its record does not. The return counts anyway if the
 //!   previous reader never requested anything beyond the batch, or if the same group starts again.
 //!
-//! Invariant: only [`LeftBehind`] takes a lock. It is used when a connection is first served a large batch of a
+//! Invariant: only [`ClosedHistories`] takes a lock. It is used when a connection is first served a large batch of a
 //! partition, and when the connection closes.
 
 mod groups;
-mod left;
+mod history;
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-pub(crate) use groups::{Groups, Joins};
-pub(crate) use left::LeftBehind;
+pub(crate) use groups::{GroupActivity, JoinCounts};
+pub(crate) use history::ClosedHistories;
 
 /// The size from which a batch is tracked. Smaller batches cause no size-related problems.
 pub const LARGE_BYTES: u64 = 64 * 1024;
 /// The number of deliveries at which a consumer counts as stuck. Two may be chance or a lost connection.
-const OFTEN: u32 = 3;
+const STUCK_DELIVERIES: u32 = 3;
 /// The longest interval between two deliveries of one loop. A restarting container backs off for at most five minutes.
 const WINDOW: Duration = Duration::from_secs(600);
 /// The maximum number of visits remembered per partition. They cover where the consumer returned to and where it is
 /// now.
-const VISITS: usize = 4;
+const MAX_VISITS: usize = 4;
 
 /// A hash of a client id and an IP address. The port is excluded, because it changes when a consumer restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,17 +54,17 @@ pub struct GroupId(u32);
 #[derive(Debug, Default)]
 pub struct StuckWatch {
     /// A randomly keyed hasher, so that clients cannot choose names that collide.
-    names: RandomState,
+    hasher: RandomState,
     /// The consumers' group activity.
-    pub groups: Groups,
+    pub groups: GroupActivity,
     /// The histories of closed connections.
-    pub left: LeftBehind,
+    pub left: ClosedHistories,
 }
 
 impl StuckWatch {
     /// Returns a consumer's id. Call this once per connection.
     pub fn consumer(&self, client_id: &str, address: IpAddr) -> ConsumerId {
-        ConsumerId(self.names.hash_one((client_id, address)))
+        ConsumerId(self.hasher.hash_one((client_id, address)))
     }
 
     /// Returns the id of a consumer at a partition.
@@ -73,24 +74,25 @@ impl StuckWatch {
         topic: &str,
         partition: i32,
     ) -> ConsumerPartition {
-        ConsumerPartition(self.names.hash_one((consumer.0, topic, partition)))
+        ConsumerPartition(self.hasher.hash_one((consumer.0, topic, partition)))
     }
 
     /// Returns the id of a group.
     pub fn group(&self, name: &[u8]) -> GroupId {
         // Zero is reserved for "no group".
-        let [a, b, c, d, ..] = self.names.hash_one(name).to_ne_bytes();
+        let [a, b, c, d, ..] = self.hasher.hash_one(name).to_ne_bytes();
         GroupId(u32::from_ne_bytes([a, b, c, d]).max(1))
     }
 
     /// Returns the hash of a group member's id.
     pub fn member(&self, member_id: &[u8]) -> u64 {
-        self.names.hash_one(member_id)
+        self.hasher.hash_one(member_id)
     }
 
     /// Returns the hash of a partition, independent of the consumer.
+    #[inline]
     pub fn partition(&self, topic: &[u8], partition: i32) -> u64 {
-        self.names.hash_one((topic, partition))
+        self.hasher.hash_one((topic, partition))
     }
 }
 
@@ -98,7 +100,7 @@ impl StuckWatch {
 #[derive(Debug, Default)]
 pub struct Pass {
     served_at: Option<i64>,
-    joins: Joins,
+    joins: JoinCounts,
     is_deliberate: bool,
     is_rebalanced: bool,
     /// Whether this pass has counted a return. Later large batches are delivered again for the same reason and do not
@@ -110,16 +112,22 @@ impl Pass {
     /// Records that the partition is served from `offset`, and returns whether a new pass begins: the consumer starts
     /// here or has returned. `joins` counts the consumer's group joins. `is_reset` returns whether it sent ListOffsets
     /// since it was last served.
-    pub fn served(&mut self, offset: i64, joins: Joins, is_reset: impl FnOnce() -> bool) -> bool {
+    #[inline]
+    pub fn served(
+        &mut self,
+        offset: i64,
+        joins: JoinCounts,
+        is_reset: impl FnOnce() -> bool,
+    ) -> bool {
         let before = self.served_at.replace(offset);
         let joined = std::mem::replace(&mut self.joins, joins);
         let begins = before.is_none_or(|before| offset <= before);
         if begins {
-            let is_back = before.is_some();
-            self.is_rebalanced = is_back && joins.rebalances != joined.rebalances;
+            let is_return = before.is_some();
+            self.is_rebalanced = is_return && joins.rebalances != joined.rebalances;
             // A consumer that was evicted from a group without committed offsets also sends ListOffsets.
-            let is_thrown_out = is_back && joins.starts != joined.starts;
-            self.is_deliberate = is_reset() && !is_thrown_out;
+            let is_evicted = is_return && joins.starts != joined.starts;
+            self.is_deliberate = is_reset() && !is_evicted;
             self.is_counted = false;
         }
         begins
@@ -142,9 +150,9 @@ pub struct LargeServed {
 /// The large batches of one partition that were served on one connection.
 #[derive(Debug)]
 pub struct Visits {
-    who: ConsumerPartition,
+    key: ConsumerPartition,
     group: Option<GroupId>,
-    /// At most [`VISITS`] entries.
+    /// At most [`MAX_VISITS`] entries.
     visits: Vec<Visit>,
     /// Whether the inherited visits come from the group that is reading now.
     is_same_group: bool,
@@ -155,14 +163,14 @@ pub struct Visits {
 struct Visit {
     offset: i64,
     behind: Option<i64>,
-    times: u32,
+    count: u32,
     last: Instant,
     /// Whether the consumer started at this offset or returned to it.
-    is_begin: bool,
+    is_start: bool,
     /// Whether the consumer has since requested an offset beyond the batch.
     is_past: bool,
     /// Whether the visit was inherited from a closed connection.
-    is_left: bool,
+    is_inherited: bool,
 }
 
 impl Visits {
@@ -170,21 +178,21 @@ impl Visits {
     /// closed connection of the same consumer, if there is one.
     pub fn new(
         watch: &StuckWatch,
-        who: ConsumerPartition,
+        key: ConsumerPartition,
         group: Option<GroupId>,
         now: Instant,
     ) -> Self {
-        let left = watch.left.take(who, group, now);
-        let is_same_group = left
+        let history = watch.left.take(key, group, now);
+        let is_same_group = history
             .as_ref()
-            .is_some_and(|left| left.group.is_some() && left.group == group);
-        let visits = left.map(|left| left.visits).unwrap_or_default();
+            .is_some_and(|history| history.group.is_some() && history.group == group);
+        let visits = history.map(|history| history.visits).unwrap_or_default();
         let visits = visits.into_iter().map(|visit| Visit {
-            is_left: true,
+            is_inherited: true,
             ..visit
         });
         Self {
-            who,
+            key,
             group,
             visits: visits.collect(),
             is_same_group,
@@ -192,6 +200,7 @@ impl Visits {
     }
 
     /// Records that the consumer requested this offset.
+    #[inline]
     pub fn asked(&mut self, offset: i64) {
         for visit in &mut self.visits {
             visit.is_past |= offset > visit.behind.unwrap_or(visit.offset);
@@ -207,50 +216,51 @@ impl Visits {
             self.remember(batch);
             return None;
         };
-        let is_lapsed = now.saturating_duration_since(visit.last) > WINDOW;
-        let is_reread = pass.is_deliberate && visit.is_past && !(visit.is_left && is_same_group);
+        let is_expired = now.saturating_duration_since(visit.last) > WINDOW;
+        let is_reread =
+            pass.is_deliberate && visit.is_past && !(visit.is_inherited && is_same_group);
         // A large batch behind smaller ones counts only if the consumer showed that it received it, by requesting a
         // later offset.
-        let is_unread = batch.behind.is_some() && !visit.is_past && !visit.is_left;
-        let is_rebalanced = pass.is_rebalanced && !visit.is_left;
-        let is_from_start = is_lapsed || is_reread;
-        let counts = !is_from_start && !is_rebalanced && !is_unread && !pass.is_counted;
-        if is_from_start {
-            visit.times = 1;
+        let is_unread = batch.behind.is_some() && !visit.is_past && !visit.is_inherited;
+        let is_rebalanced = pass.is_rebalanced && !visit.is_inherited;
+        let restarts_count = is_expired || is_reread;
+        let counts = !restarts_count && !is_rebalanced && !is_unread && !pass.is_counted;
+        if restarts_count {
+            visit.count = 1;
         } else if counts {
-            visit.times = visit.times.saturating_add(1);
+            visit.count = visit.count.saturating_add(1);
             pass.is_counted = true;
         }
         visit.last = now;
         visit.behind = batch.behind;
-        visit.is_begin |= batch.begins;
-        (visit.is_past, visit.is_left) = (false, false);
-        (counts && visit.times >= OFTEN).then_some(u64::from(visit.times))
+        visit.is_start |= batch.begins;
+        (visit.is_past, visit.is_inherited) = (false, false);
+        (counts && visit.count >= STUCK_DELIVERIES).then_some(u64::from(visit.count))
     }
 
     fn remember(&mut self, batch: &LargeServed) {
-        if self.visits.len() >= VISITS {
+        if self.visits.len() >= MAX_VISITS {
             // Evict the least visited entry. On a tie, prefer one that was merely passed through, then the oldest.
-            let least = self.visits.iter().enumerate();
-            let least = least.min_by_key(|(_, visit)| (visit.times, visit.is_begin, visit.last));
-            if let Some(at) = least.map(|(at, _)| at) {
-                self.visits.swap_remove(at);
+            let entries = self.visits.iter().enumerate();
+            let victim = entries.min_by_key(|(_, visit)| (visit.count, visit.is_start, visit.last));
+            if let Some(index) = victim.map(|(index, _)| index) {
+                self.visits.swap_remove(index);
             }
         }
         self.visits.push(Visit {
             offset: batch.offset,
             behind: batch.behind,
-            times: 1,
+            count: 1,
             last: batch.now,
-            is_begin: batch.begins,
+            is_start: batch.begins,
             is_past: false,
-            is_left: false,
+            is_inherited: false,
         });
     }
 
     /// Saves the history when the connection closes, because the consumer may return on a new one.
     pub fn leave(self, watch: &StuckWatch, now: Instant) {
-        watch.left.leave(self.who, self.group, self.visits, now);
+        watch.left.leave(self.key, self.group, self.visits, now);
     }
 }
 

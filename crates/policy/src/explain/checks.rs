@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::{
     SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, labelled,
 };
 
-use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, own_limit};
+use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, client_limit};
 use super::limits::GateLimit;
 use super::{EstimatedRecord, Facts, Question};
 use crate::findings::{Setting, TopicFacts};
@@ -70,51 +70,51 @@ pub struct Check {
 
 /// Returns every check in the order in which the record meets them. `after_offload` describes the record with its
 /// ticket.
-pub(super) fn on_the_way(
+pub(super) fn run_all(
     question: &Question,
     facts: &Facts<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
     record: &EstimatedRecord,
-    after: Option<(&Question, &EstimatedRecord)>,
+    after_offload: Option<(&Question, &EstimatedRecord)>,
 ) -> Vec<Check> {
-    let mut checks = client(question, record);
+    let mut checks = check_client(question, record);
     for limit in limits {
-        let came = ours(question, limit, policy, record);
+        let original = check_gate(question, limit, policy, record);
         // After offloading, every gate is checked again. Only the frame gate applies to the original request alone.
-        let goes = after
+        let offloaded = after_offload
             .filter(|_| limit.gate != Gate::Frame)
-            .and_then(|(question, record)| ours(question, limit, policy, record));
+            .and_then(|(question, record)| check_gate(question, limit, policy, record));
         let is_over = |check: &Check| {
             matches!(
                 check.outcome,
                 CheckOutcome::Offloads | CheckOutcome::Refuses
             )
         };
-        match goes.filter(is_over) {
+        match offloaded.filter(is_over) {
             Some(over) => checks.push(Check {
                 outcome: CheckOutcome::Refuses,
                 ..over
             }),
-            None => checks.extend(came),
+            None => checks.extend(original),
         }
     }
-    let (stored_question, stored) = after.unwrap_or((question, record));
-    checks.extend(broker(stored_question, facts, stored));
+    let (stored_question, stored) = after_offload.unwrap_or((question, record));
+    checks.extend(check_broker(stored_question, facts, stored));
     let is_redeemed = facts
         .policy
         .may_offload(&question.topic)
         .is_some_and(|offload| offload.redeem != Redeem::Nobody);
-    checks.push(super::consumer::check(match after {
+    checks.push(super::consumer::check(match after_offload {
         // A response is cut between redeemed records, which are sent uncompressed.
-        Some(_) if is_redeemed => record.alone_bytes,
+        Some(_) if is_redeemed => record.single_batch_bytes,
         _ => stored.batch_bytes,
     }));
     checks
 }
 
 /// Returns the checks that the producer makes before it sends anything.
-fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
+fn check_client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
     let check = |what: &str, size, limit, source: &str, outcome, note: &str| Check {
         by: Party::Client,
         what: what.to_owned(),
@@ -125,25 +125,31 @@ fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
         note: note.to_owned(),
     };
     let library = question.library();
-    let Some(own) = own_limit(library, record) else {
+    let Some(own) = client_limit(library, record) else {
         return Vec::new();
     };
-    let unsure = own.unsure_bytes.saturating_add(record.spread_bytes);
+    let uncertainty_bytes = own.uncertainty_bytes.saturating_add(record.spread_bytes);
     let limit = question.max_request_size.unwrap_or(own.default_bytes);
-    let source = |is_given: bool| if is_given { "as given" } else { own.default_of };
+    let source = |is_given: bool| {
+        if is_given {
+            "as given"
+        } else {
+            own.default_origin
+        }
+    };
     let mut checks = vec![check(
         own.setting,
         own.size_bytes,
         limit,
         source(question.max_request_size.is_some()),
-        over(own.size_bytes, limit, unsure),
+        compare(own.size_bytes, limit, uncertainty_bytes),
         own.note,
     )];
     if library == Library::Java {
-        let of_framework = question
+        let framework_default = question
             .framework()
             .and_then(Framework::buffer_memory_bytes);
-        let (limit, source) = match (question.buffer_memory, of_framework) {
+        let (limit, source) = match (question.buffer_memory, framework_default) {
             (Some(given), _) => (given, source(true)),
             (None, Some(bytes)) => (bytes, "the framework's default"),
             (None, None) => (DEFAULT_BUFFER_MEMORY, source(false)),
@@ -153,7 +159,7 @@ fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
             record.estimate_bytes,
             limit,
             source,
-            over(record.estimate_bytes, limit, record.spread_bytes),
+            compare(record.estimate_bytes, limit, record.spread_bytes),
             "the same estimate against all the memory that the producer keeps records in",
         ));
     }
@@ -161,10 +167,10 @@ fn client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
 }
 
 /// Compares a size with a limit. The real size may be smaller by up to `uncertainty_bytes`.
-fn over(size: u64, limit: u64, unsure: u64) -> CheckOutcome {
+fn compare(size: u64, limit: u64, uncertainty_bytes: u64) -> CheckOutcome {
     if size <= limit {
         CheckOutcome::Passes
-    } else if size.saturating_sub(unsure) <= limit {
+    } else if size.saturating_sub(uncertainty_bytes) <= limit {
         CheckOutcome::MayRefuse
     } else {
         CheckOutcome::Refuses
@@ -172,16 +178,18 @@ fn over(size: u64, limit: u64, unsure: u64) -> CheckOutcome {
 }
 
 /// The allowance for the rest of a request: a different client id, a transactional id, or batches of other partitions.
-const AROUND_BYTES: u64 = 1024;
+const REQUEST_MARGIN_BYTES: u64 = 1024;
 
 /// Compares the whole request with a limit. If the client id is given, the size of a request with only this batch is
 /// exact.
-fn over_with_request(question: &Question, record: &EstimatedRecord, limit: u64) -> CheckOutcome {
+fn compare_request(question: &Question, record: &EstimatedRecord, limit: u64) -> CheckOutcome {
     let spread = record.spread_bytes.saturating_mul(record.records.into());
-    match over(record.request_bytes, limit, spread) {
+    match compare(record.request_bytes, limit, spread) {
         outcome if question.client_id.is_some() => outcome,
-        CheckOutcome::Refuses if record.least_request_bytes > limit => CheckOutcome::Refuses,
-        CheckOutcome::Passes if record.request_bytes.saturating_add(AROUND_BYTES) <= limit => {
+        CheckOutcome::Refuses if record.min_request_bytes > limit => CheckOutcome::Refuses,
+        CheckOutcome::Passes
+            if record.request_bytes.saturating_add(REQUEST_MARGIN_BYTES) <= limit =>
+        {
             CheckOutcome::Passes
         }
         _ => CheckOutcome::MayRefuse,
@@ -189,31 +197,35 @@ fn over_with_request(question: &Question, record: &EstimatedRecord, limit: u64) 
 }
 
 /// Checks one of sizegate's gates. Returns `None` if there is nothing to compare.
-fn ours(
+fn check_gate(
     question: &Question,
     gate: &GateLimit,
     policy: &TopicPolicy,
     record: &EstimatedRecord,
 ) -> Option<Check> {
     if gate.gate == Gate::Codec {
-        return codec(gate, policy, record);
+        return check_codec(gate, policy, record);
     }
-    let of_batch = record.spread_bytes.saturating_mul(record.records.into());
-    let on_wire = if record.is_compressed { 0 } else { of_batch };
-    let (size, unsure, note) = match gate.gate {
+    let batch_spread = record.spread_bytes.saturating_mul(record.records.into());
+    let wire_spread = if record.is_compressed {
+        0
+    } else {
+        batch_spread
+    };
+    let (size, uncertainty_bytes, note) = match gate.gate {
         Gate::Batch => (
             record.batch_bytes,
-            on_wire,
+            wire_spread,
             "the batch as it travels, its header included",
         ),
         Gate::Frame => (
             record.request_bytes,
-            on_wire,
+            wire_spread,
             "the request with this batch alone; those of other partitions come on top",
         ),
         Gate::Uncompressed => (
             record.uncompressed_bytes,
-            of_batch,
+            batch_spread,
             "the batch uncompressed",
         ),
         Gate::Record => (
@@ -230,7 +242,7 @@ fn ours(
         Gate::Value => (record.value_bytes.unwrap_or(0), 0, ""),
         Gate::Headers => (record.headers_bytes, 0, ""),
         Gate::Ratio if !record.is_compressed => return None,
-        Gate::Ratio => (record.uncompressed_bytes, of_batch, ""),
+        Gate::Ratio => (record.uncompressed_bytes, batch_spread, ""),
         Gate::Codec | Gate::Config => return None,
     };
     let limit = match (gate.gate, policy.inside.ratio) {
@@ -248,8 +260,8 @@ fn ours(
     let outcome = match limit {
         Some(limit) => {
             let outcome = match gate.gate {
-                Gate::Frame => over_with_request(question, record, limit),
-                _ => over(size, limit, unsure),
+                Gate::Frame => compare_request(question, record, limit),
+                _ => compare(size, limit, uncertainty_bytes),
             };
             match (outcome, policy.action) {
                 // The frame gate does not depend on a topic's rule. In observe mode it passes any request that can be
@@ -277,12 +289,12 @@ fn ours(
 
 /// Checks the `codec` gate. The result may be uncertain: the question does not name the codec of a compressed batch,
 /// and an uncompressed batch may be incompressible.
-fn codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Option<Check> {
+fn check_codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Option<Check> {
     let rule = policy.codecs.as_deref()?;
-    let of_batch = record.spread_bytes.saturating_mul(record.records.into());
-    let takes = rule.words();
-    let plain = format!("it is not compressed: the rule takes {takes}");
-    let size = over(record.uncompressed_bytes, rule.above_bytes, of_batch);
+    let batch_spread = record.spread_bytes.saturating_mul(record.records.into());
+    let allowed = rule.words();
+    let plain = format!("it is not compressed: the rule takes {allowed}");
+    let size = compare(record.uncompressed_bytes, rule.above_bytes, batch_spread);
     let (outcome, note) = match size {
         CheckOutcome::Passes => (
             size,
@@ -290,7 +302,7 @@ fn codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Op
         ),
         _ if record.is_compressed => (
             CheckOutcome::MayRefuse,
-            format!("refused unless its codec is of {takes}"),
+            format!("refused unless its codec is of {allowed}"),
         ),
         _ if rule.allows(Some(Codec::None)) => (CheckOutcome::Passes, plain),
         CheckOutcome::Refuses if policy.action == Action::Observe => {
@@ -299,7 +311,7 @@ fn codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Op
         CheckOutcome::Refuses if rule.unless_incompressible => (
             CheckOutcome::MayRefuse,
             format!(
-                "it is not compressed: refused unless it would not shrink; the rule takes {takes}"
+                "it is not compressed: refused unless it would not shrink; the rule takes {allowed}"
             ),
         ),
         size => (size, plain),
@@ -315,9 +327,9 @@ fn codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Op
     })
 }
 
-fn broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> Vec<Check> {
+fn check_broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> Vec<Check> {
     let mut checks = Vec::new();
-    let of_batch = match record.is_compressed {
+    let batch_spread = match record.is_compressed {
         true => 0,
         false => record.spread_bytes.saturating_mul(record.records.into()),
     };
@@ -327,7 +339,9 @@ fn broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> V
         size_bytes: size,
         limit_bytes: limit,
         source: source.to_owned(),
-        outcome: limit.map_or(CheckOutcome::Unknown, |limit| over(size, limit, of_batch)),
+        outcome: limit.map_or(CheckOutcome::Unknown, |limit| {
+            compare(size, limit, batch_spread)
+        }),
         note: note.to_owned(),
     };
     let sockets = facts
@@ -338,7 +352,7 @@ fn broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> V
         let note =
             "the whole request: above it the broker closes the connection without a response";
         checks.push(Check {
-            outcome: over_with_request(question, record, socket.value()),
+            outcome: compare_request(question, record, socket.value()),
             ..check(
                 SOCKET_REQUEST_MAX_BYTES,
                 record.request_bytes,
@@ -370,7 +384,7 @@ fn broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> V
         "the batch as it arrives, compressed: code 10, no error message",
     ));
     if let Some(limit) = limit {
-        checks.extend(stored(topic, record, limit));
+        checks.extend(check_stored(topic, record, limit));
     }
     let decompressed = topic.max_decompressed_message_bytes.as_ref();
     for (what, size, setting, note) in [
@@ -395,32 +409,32 @@ fn broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> V
 }
 
 /// Checks the batch as stored. If a topic recompresses batches, the broker checks their size again afterwards.
-fn stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Option<Check> {
+fn check_stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Option<Check> {
     let codec = topic.stored_codec()?;
     let (size, outcome, note) = if codec == Codec::None {
         (
             record.uncompressed_bytes,
-            over(record.uncompressed_bytes, limit, 0),
+            compare(record.uncompressed_bytes, limit, 0),
             "stored uncompressed, whatever it travelled as: code 10, no error message",
         )
     } else {
         // Incompressible data grows slightly: gzip adds about 300 bytes to 1 MiB of random data.
-        let most = record
+        let max_bytes = record
             .uncompressed_bytes
             .saturating_add(record.uncompressed_bytes / 1000)
             .saturating_add(64);
-        let outcome = if most > limit {
+        let outcome = if max_bytes > limit {
             CheckOutcome::MayRefuse
         } else {
             CheckOutcome::Passes
         };
         (
-            most,
+            max_bytes,
             outcome,
             "rewritten with another codec: at most about this, and judged again",
         )
     };
-    let word = match codec {
+    let label = match codec {
         Codec::None => "uncompressed",
         codec => codec.label(),
     };
@@ -429,7 +443,7 @@ fn stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Option<Ch
         what: format!("{MAX_MESSAGE_BYTES}, as stored"),
         size_bytes: size,
         limit_bytes: Some(limit),
-        source: format!("{COMPRESSION_TYPE}={word}"),
+        source: format!("{COMPRESSION_TYPE}={label}"),
         outcome,
         note: note.to_owned(),
     })

@@ -18,7 +18,7 @@ pub(super) const KNOWN: [Library; 7] = [
 
 /// The size check that a producer makes before it sends anything.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct OwnLimit {
+pub(super) struct ClientLimit {
     /// The name of the setting.
     pub setting: &'static str,
     /// The default of the setting.
@@ -26,73 +26,73 @@ pub(super) struct OwnLimit {
     /// The record's size as the library computes it.
     pub size_bytes: u64,
     /// The origin of the default, for display.
-    pub default_of: &'static str,
+    pub default_origin: &'static str,
     /// A description of the size that is compared.
     pub note: &'static str,
     /// The amount by which the size may be smaller, depending on the library's state.
-    pub unsure_bytes: u64,
+    pub uncertainty_bytes: u64,
 }
 
 /// The upper bound that librdkafka and sarama assume for a record's overhead in message format 2: five 32-bit varints,
 /// one 64-bit varint and the attributes.
-const MOST_RECORD_OVERHEAD: u64 = 5 * 5 + 10 + 1;
+const MAX_RECORD_OVERHEAD_BYTES: u64 = 5 * 5 + 10 + 1;
 
 /// Returns the library's own size check, or `None` if it leaves size checks to the broker.
-pub(super) fn own_limit(library: Library, record: &EstimatedRecord) -> Option<OwnLimit> {
-    let of = |setting, default_bytes, size_bytes, default_of, note| OwnLimit {
+pub(super) fn client_limit(library: Library, record: &EstimatedRecord) -> Option<ClientLimit> {
+    let limit = |setting, default_bytes, size_bytes, default_origin, note| ClientLimit {
         setting,
         default_bytes,
         size_bytes,
-        default_of,
+        default_origin,
         note,
-        unsure_bytes: 0,
+        uncertainty_bytes: 0,
     };
     let content = record
         .key_bytes
         .unwrap_or(0)
         .saturating_add(record.value_bytes.unwrap_or(0));
     Some(match library {
-        Library::Java => of(
+        Library::Java => limit(
             "max.request.size",
             super::DEFAULT_MAX_REQUEST_SIZE,
             record.estimate_bytes,
             "Java's default",
             "the Java producer's estimate of one record, before compression whatever the codec",
         ),
-        Library::KafkaPython | Library::Aiokafka => of(
+        Library::KafkaPython | Library::Aiokafka => limit(
             "max_request_size",
             super::DEFAULT_MAX_REQUEST_SIZE,
             record.estimate_bytes,
             "the client's default",
             "its estimate of one record, as Java's, before compression",
         ),
-        Library::Librdkafka => of(
+        Library::Librdkafka => limit(
             "message.max.bytes",
             1_000_000,
-            MOST_RECORD_OVERHEAD
+            MAX_RECORD_OVERHEAD_BYTES
                 .saturating_add(content)
                 .saturating_add(record.encoded_headers_bytes),
             "librdkafka's default",
             "key, value, headers and 36 bytes of one record, before compression",
         ),
-        Library::Sarama => of(
+        Library::Sarama => limit(
             "Producer.MaxMessageBytes",
             1_048_576,
-            MOST_RECORD_OVERHEAD
+            MAX_RECORD_OVERHEAD_BYTES
                 .saturating_add(content)
                 .saturating_add(record.headers_bytes)
                 .saturating_add(u64::from(record.headers).saturating_mul(10)),
             "sarama's default",
             "key, value and 36 bytes of one record, 10 bytes for each header, before compression",
         ),
-        Library::FranzGo => OwnLimit {
+        Library::FranzGo => ClientLimit {
             // The batch's length prefix takes four bytes, or as little as one once the library knows the broker's
             // version.
-            unsure_bytes: 3,
-            ..of(
+            uncertainty_bytes: 3,
+            ..limit(
                 "ProducerBatchMaxBytes",
                 1_000_012,
-                record.alone_bytes.saturating_add(4),
+                record.single_batch_bytes.saturating_add(4),
                 "franz-go's default",
                 "the record alone in its batch, before compression, with the batch's length",
             )
@@ -102,8 +102,8 @@ pub(super) fn own_limit(library: Library, record: &EstimatedRecord) -> Option<Ow
 }
 
 /// Returns the error message with which the library itself rejects the record.
-pub(super) fn own_words(library: Library, record: &EstimatedRecord, limit: u64) -> String {
-    let size = own_limit(library, record).map_or(0, |own| own.size_bytes);
+pub(super) fn own_error_text(library: Library, record: &EstimatedRecord, limit: u64) -> String {
+    let size = client_limit(library, record).map_or(0, |own| own.size_bytes);
     match library {
         Library::Java => format!(
             "The message is {size} bytes when serialized which is larger than {limit}, which is the value of the \
@@ -166,8 +166,8 @@ impl SendError {
 }
 
 /// Returns the message that a library shows if the response has no error message, or if the library ignores it.
-pub(super) const fn words(library: Library, fate: SendError) -> &'static str {
-    match (library, fate) {
+pub(super) const fn error_text(library: Library, error: SendError) -> &'static str {
+    match (library, error) {
         (Library::Librdkafka, SendError::TooLarge) => "Broker: Message size too large",
         (Library::Librdkafka, SendError::AboveSegment) => {
             "Broker: Message batch larger than configured server segment size"
@@ -246,19 +246,22 @@ pub(super) const fn words(library: Library, fate: SendError) -> &'static str {
     }
 }
 
-/// Returns the quoted [`words`] for a closed connection. Two libraries report the operating system's error instead if
-/// they were still writing, which happens when a request is larger than the socket buffers.
-pub(super) fn quoted_for_closed(library: Library) -> String {
+/// Returns the quoted [`error_text`] for a closed connection. Two libraries report the operating system's error instead
+/// if they were still writing, which happens when a request is larger than the socket buffers.
+pub(super) fn closed_connection_text(library: Library) -> String {
     let while_writing = match library {
         Library::Kafkajs => " (while it still writes: “EPIPE” or “ECONNRESET”)",
         Library::Sarama => " (while it still writes: “broken pipe” or “connection reset by peer”)",
         _ => "",
     };
-    format!("“{}”{while_writing}", words(library, SendError::Closed))
+    format!(
+        "“{}”{while_writing}",
+        error_text(library, SendError::Closed)
+    )
 }
 
 /// Returns the Produce version that a library uses with a recent broker, and its default client id.
-const fn speaks(library: Library) -> (i16, &'static str) {
+const fn request_defaults(library: Library) -> (i16, &'static str) {
     match library {
         Library::Java => (13, "producer-1"),
         Library::Librdkafka => (10, "rdkafka"),
@@ -273,13 +276,13 @@ const fn speaks(library: Library) -> (i16, &'static str) {
 
 /// Returns the overhead of a Produce request with one batch (`ProduceRequest.json`, `RequestHeader.json`). The length
 /// prefix is excluded, because `frame_bytes` and `socket.request.max.bytes` exclude it.
-pub(super) fn around_the_batch(
+pub(super) fn request_overhead_bytes(
     library: Library,
     client_id: Option<&str>,
     topic: &str,
     batch_bytes: u64,
 ) -> u64 {
-    let (version, usual_id) = speaks(library);
+    let (version, default_id) = request_defaults(library);
     let is_flexible = version >= 9;
     let topic_bytes = topic.len() as u64;
     // API key, API version, correlation id and the length of the client id.
@@ -289,7 +292,7 @@ pub(super) fn around_the_batch(
         2 + 2 + 4 + 2
     };
     // Transactional id (null), acks, timeout and topic count.
-    let (before, name) = match version {
+    let (request_fields, name) = match version {
         13.. => (1 + 2 + 4 + 1, 16),
         9.. => (
             1 + 2 + 4 + 1,
@@ -298,13 +301,13 @@ pub(super) fn around_the_batch(
         _ => (2 + 2 + 4 + 4, topic_bytes.saturating_add(2)),
     };
     // Partition count, partition index, batch length, and the tagged fields of the partition, topic and request.
-    let after = if is_flexible {
+    let partition_fields = if is_flexible {
         unsigned_varint_bytes(batch_bytes.saturating_add(1)).saturating_add(1 + 4 + 3)
     } else {
         4 + 4 + 4
     };
-    let client_id = client_id.unwrap_or(usual_id).len() as u64;
-    [header, client_id, before, name, after]
+    let client_id = client_id.unwrap_or(default_id).len() as u64;
+    [header, client_id, request_fields, name, partition_fields]
         .into_iter()
         .fold(0, u64::saturating_add)
 }

@@ -78,8 +78,8 @@ pub(super) fn in_force(
 ) -> Vec<GateLimit> {
     let limit = batch_in_force(facts, policy);
     let mut limits = vec![
-        batch(question, facts, policy, limit.as_ref()),
-        frame(facts, socket_limit(facts)),
+        batch_limit(question, facts, policy, limit.as_ref()),
+        frame_limit(facts, socket_limit(facts)),
     ];
     limits.extend(policy.inside_limits().iter().map(|limit| GateLimit {
         gate: limit.gate,
@@ -87,21 +87,21 @@ pub(super) fn in_force(
         source: Some(limit.source),
         name: limit.name.as_deref().map(str::to_owned),
         chain: vec![Candidate {
-            what: set_by(limit),
+            what: setting_name(limit),
             bytes: limit.value,
             role: Role::InForce,
         }],
     }));
-    limits.extend(policy.codecs.iter().map(|rule| codec(rule)));
-    limits.extend(config(question, facts));
-    let lifted = lifted(question, facts);
-    let is_left = |limit: &GateLimit| {
+    limits.extend(policy.codecs.iter().map(|rule| codec_limit(rule)));
+    limits.extend(config_limit(question, facts));
+    let lifted = lifted_limits(question, facts);
+    let is_unset = |limit: &GateLimit| {
         policy
             .inside_limits()
             .iter()
             .all(|set| set.gate != limit.gate)
     };
-    limits.extend(lifted.into_iter().filter(is_left));
+    limits.extend(lifted.into_iter().filter(is_unset));
     limits
 }
 
@@ -111,8 +111,8 @@ pub(super) fn batch_in_force(facts: &Facts<'_>, policy: &TopicPolicy) -> Option<
         .topic
         .and_then(TopicFacts::batch_limit)
         .map(Learned::own);
-    let of_member = |at: usize| (facts.batch_limit_of)(&policy.members.get(at)?.topic);
-    policy.batch_limit(policy.tightest(learned, of_member))
+    let member_limit = |index: usize| (facts.batch_limit_of)(&policy.members.get(index)?.topic);
+    policy.batch_limit(policy.tightest(learned, member_limit))
 }
 
 /// Removes the brokers' socket limit from the frame gate if the request fits it after offloading. The request that
@@ -124,7 +124,7 @@ pub(super) fn lift_socket_limit(
 ) {
     let fits = socket_limit(facts).is_some_and(|socket| offloaded_request_bytes <= socket);
     if fits && let Some(limit) = limits.iter_mut().find(|limit| limit.gate == Gate::Frame) {
-        *limit = frame(facts, None);
+        *limit = frame_limit(facts, None);
     }
 }
 
@@ -138,9 +138,9 @@ fn socket_limit(facts: &Facts<'_>) -> Option<u64> {
 }
 
 /// Describes the frame gate: the smaller of `listener.frame_bytes` and the brokers' socket limit.
-fn frame(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
+fn frame_limit(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
     let own = u64::from(facts.config.listener.frame_bytes);
-    let of_broker = socket.filter(|bytes| *bytes < own);
+    let broker_limit = socket.filter(|bytes| *bytes < own);
     let role = |is_smallest| {
         if is_smallest {
             Role::InForce
@@ -153,12 +153,16 @@ fn frame(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
         bytes,
         role: role(is_smallest),
     };
-    let mut chain = vec![candidate("listener.frame_bytes", own, of_broker.is_none())];
-    chain.extend(of_broker.map(|bytes| candidate(SOCKET_REQUEST_MAX_BYTES, bytes, true)));
+    let mut chain = vec![candidate(
+        "listener.frame_bytes",
+        own,
+        broker_limit.is_none(),
+    )];
+    chain.extend(broker_limit.map(|bytes| candidate(SOCKET_REQUEST_MAX_BYTES, bytes, true)));
     GateLimit {
         gate: Gate::Frame,
-        limit_bytes: Some(of_broker.unwrap_or(own)),
-        source: Some(match of_broker {
+        limit_bytes: Some(broker_limit.unwrap_or(own)),
+        source: Some(match broker_limit {
             Some(_) => Source::Broker,
             None => Source::Rule,
         }),
@@ -168,7 +172,7 @@ fn frame(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
 }
 
 /// Describes the `codec` gate.
-fn codec(rule: &CodecRule) -> GateLimit {
+fn codec_limit(rule: &CodecRule) -> GateLimit {
     let limit = rule.limit();
     let name = limit.name.as_deref().unwrap_or_default();
     GateLimit {
@@ -185,7 +189,7 @@ fn codec(rule: &CodecRule) -> GateLimit {
 }
 
 /// Describes the `config` gate: the bounds on the topic's own size settings.
-fn config(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
+fn config_limit(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
     let rule = facts.policy.rule_for(&question.topic)?;
     let governed = rule.topic_config.as_ref()?;
     let mut chain = Vec::new();
@@ -195,9 +199,9 @@ fn config(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
     ] {
         let bounds = bounds.into_iter();
         let both = bounds.flat_map(|bounds| [("min", bounds.min), ("max", bounds.max)]);
-        chain.extend(both.filter_map(|(word, bound)| {
+        chain.extend(both.filter_map(|(bound_name, bound)| {
             Some(Candidate {
-                what: format!("topic_config.{key}.{word} of rule \"{}\"", rule.name),
+                what: format!("topic_config.{key}.{bound_name} of rule \"{}\"", rule.name),
                 bytes: bound?,
                 role: Role::InForce,
             })
@@ -213,7 +217,7 @@ fn config(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
 }
 
 /// Lists the gates for which `limits` sets a value and the topic's rule says `none`.
-fn lifted(question: &Question, facts: &Facts<'_>) -> Vec<GateLimit> {
+fn lifted_limits(question: &Question, facts: &Facts<'_>) -> Vec<GateLimit> {
     let Some(rule) = facts.policy.rule_for(&question.topic) else {
         return Vec::new();
     };
@@ -241,7 +245,7 @@ fn lifted(question: &Question, facts: &Facts<'_>) -> Vec<GateLimit> {
         .collect()
 }
 
-fn set_by(limit: &Limit) -> String {
+fn setting_name(limit: &Limit) -> String {
     let name = limit.name.as_deref().unwrap_or_default();
     let key = match limit.gate {
         Gate::Ratio => "ratio (times the bytes on the wire, never less than 1,048,576)",
@@ -269,7 +273,7 @@ fn set_by(limit: &Limit) -> String {
 
 /// Describes the batch gate: the smallest of the configured limit, the topic's own limit and the limits derived from
 /// its family.
-fn batch(
+fn batch_limit(
     question: &Question,
     facts: &Facts<'_>,
     policy: &TopicPolicy,
@@ -277,26 +281,26 @@ fn batch(
 ) -> GateLimit {
     let in_force = limit.map(|limit| limit.value);
     let mut chain = Vec::new();
-    let holds = |bytes: u64| match in_force {
+    let role_of = |bytes: u64| match in_force {
         Some(limit) if bytes <= limit => Role::InForce,
         _ => Role::Larger,
     };
     if let Some(set) = &policy.batch {
         chain.push(Candidate {
-            what: set_by(set),
+            what: setting_name(set),
             bytes: set.value,
-            role: holds(set.value),
+            role: role_of(set.value),
         });
     }
     if let Some(topic) = facts.topic {
         let role = |bytes| {
             if policy.inherits {
-                holds(bytes)
+                role_of(bytes)
             } else {
                 Role::BrokerOnly
             }
         };
-        for (key, below, setting) in [
+        for (key, broker_key, setting) in [
             (
                 MAX_MESSAGE_BYTES,
                 MESSAGE_MAX_BYTES,
@@ -304,17 +308,17 @@ fn batch(
             ),
             (SEGMENT_BYTES, "log.segment.bytes", &topic.segment_bytes),
         ] {
-            let steps = setting.iter().flat_map(Setting::synonyms).enumerate();
-            chain.extend(steps.map(|(at, step)| {
-                let key = match step.source {
+            let synonyms = setting.iter().flat_map(Setting::synonyms).enumerate();
+            chain.extend(synonyms.map(|(index, synonym)| {
+                let key = match synonym.source {
                     SettingSource::Topic => key,
-                    _ => below,
+                    _ => broker_key,
                 };
                 Candidate {
-                    what: format!("{key} ({})", step.source.text()),
-                    bytes: step.value,
-                    role: if at == 0 {
-                        role(step.value)
+                    what: format!("{key} ({})", synonym.source.text()),
+                    bytes: synonym.value,
+                    role: if index == 0 {
+                        role(synonym.value)
                     } else {
                         Role::Overridden
                     },
@@ -334,7 +338,7 @@ fn batch(
                 grouped(member.headroom_bytes)
             ),
             bytes,
-            role: holds(bytes),
+            role: role_of(bytes),
         })
     }));
     let (source, name) = match limit {

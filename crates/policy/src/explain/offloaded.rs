@@ -13,10 +13,10 @@ use super::{EstimatedRecord, Facts, Question};
 use crate::TopicPolicy;
 
 /// A placeholder cluster id. Cluster ids are UUIDs in base64, so they all have this length.
-const ANY_CLUSTER: &str = "0123456789012345678901";
+const PLACEHOLDER_CLUSTER_ID: &str = "0123456789012345678901";
 
 /// A batch after offloading.
-pub(super) struct Travels {
+pub(super) struct OffloadedBatch {
     /// The question, restated for the offloaded batch.
     pub question: Question,
     pub record: EstimatedRecord,
@@ -25,36 +25,37 @@ pub(super) struct Travels {
 }
 
 /// Estimates the batch after offloading. Returns `None` if nothing is offloaded.
-pub(super) fn travels(
+pub(super) fn estimate(
     question: &Question,
     facts: &Facts<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
     record: &EstimatedRecord,
-) -> Option<Travels> {
-    let with_ticket = with_ticket(question, facts, policy, limits, record)?;
+) -> Option<OffloadedBatch> {
+    let with_ticket = question_with_tickets(question, facts, policy, limits, record)?;
     let ticket = EstimatedRecord::of(&with_ticket);
     let above_bytes = policy.offload.as_ref()?.above_bytes;
     let over = limits.iter().filter(|limit| {
-        let size = record.at(limit.gate);
-        limit.gate.is_mended_by_a_ticket() && limit.limit_bytes.is_some_and(|most| size > most)
+        let size = record.size_at(limit.gate);
+        limit.gate.is_mended_by_a_ticket()
+            && limit.limit_bytes.is_some_and(|max_bytes| size > max_bytes)
     });
-    let is_of_the_batch = |gate: Gate| matches!(gate, Gate::Batch | Gate::Uncompressed);
-    let is_any = record.value_bytes.is_some_and(|bytes| bytes > above_bytes)
+    let is_batch_gate = |gate: Gate| matches!(gate, Gate::Batch | Gate::Uncompressed);
+    let needs_all = record.value_bytes.is_some_and(|bytes| bytes > above_bytes)
         // The compressed size of a partly offloaded batch cannot be predicted.
         || record.is_compressed
-        || over.clone().any(|limit| !is_of_the_batch(limit.gate));
-    let most = over.filter_map(|limit| limit.limit_bytes).min();
-    let few = most
-        .filter(|_| !is_any)
-        .and_then(|most| record.fitting(&ticket, most));
-    Some(match few {
-        Some((offloaded, mixed)) if offloaded < record.records => Travels {
+        || over.clone().any(|limit| !is_batch_gate(limit.gate));
+    let max_bytes = over.filter_map(|limit| limit.limit_bytes).min();
+    let partial = max_bytes
+        .filter(|_| !needs_all)
+        .and_then(|max_bytes| record.offload_to_fit(&ticket, max_bytes));
+    Some(match partial {
+        Some((offloaded, mixed)) if offloaded < record.records => OffloadedBatch {
             question: question.clone(),
             record: mixed,
             offloaded,
         },
-        _ => Travels {
+        _ => OffloadedBatch {
             question: with_ticket,
             record: ticket,
             offloaded: record.records,
@@ -63,7 +64,7 @@ pub(super) fn travels(
 }
 
 /// Restates the question with every value replaced by a ticket. Returns `None` if nothing is offloaded.
-fn with_ticket(
+fn question_with_tickets(
     question: &Question,
     facts: &Facts<'_>,
     policy: &TopicPolicy,
@@ -76,8 +77,9 @@ fn with_ticket(
         .filter(|_| policy.action == Action::Offload)?;
     let value_bytes = record.value_bytes?;
     let is_over = |limit: &GateLimit| {
-        let size = record.at(limit.gate);
-        limit.gate.is_mended_by_a_ticket() && limit.limit_bytes.is_some_and(|most| size > most)
+        let size = record.size_at(limit.gate);
+        limit.gate.is_mended_by_a_ticket()
+            && limit.limit_bytes.is_some_and(|max_bytes| size > max_bytes)
     };
     if value_bytes <= offload.above_bytes && !limits.iter().any(is_over) {
         return None;
@@ -85,7 +87,7 @@ fn with_ticket(
     let store = facts.config.claim_check.as_ref()?.store.to_string();
     let issuer = Issuer {
         topic: question.topic.as_str().into(),
-        namespace: Arc::new(Namespace::new(&store, ANY_CLUSTER)),
+        namespace: Arc::new(Namespace::new(&store, PLACEHOLDER_CLUSTER_ID)),
         keys: Arc::clone(&offload.claims.keys),
         layout: offload.claims.layout,
     };

@@ -5,7 +5,7 @@ use sizegate_protocol::batch::{estimate, varint_bytes};
 use sizegate_protocol::vocabulary::Gate;
 
 use super::Question;
-use super::clients::around_the_batch;
+use super::clients::request_overhead_bytes;
 
 /// The size of a record batch's header.
 pub(super) const BATCH_HEADER_BYTES: u64 = sizegate_protocol::batch::BATCH_HEADER_BYTES as u64;
@@ -40,10 +40,10 @@ pub struct EstimatedRecord {
     pub is_compressed: bool,
     /// The size of an uncompressed batch with only one such record.
     #[serde(skip)]
-    pub(super) alone_bytes: u64,
+    pub(super) single_batch_bytes: u64,
     /// The size of the smallest request that a client can build for the batch.
     #[serde(skip)]
-    pub(super) least_request_bytes: u64,
+    pub(super) min_request_bytes: u64,
     /// The encoded size of the headers, excluding their count.
     #[serde(skip)]
     pub(super) encoded_headers_bytes: u64,
@@ -55,7 +55,7 @@ pub struct EstimatedRecord {
 
 impl EstimatedRecord {
     /// Returns the size that a gate compares. For the `ratio` gate, that is the uncompressed size.
-    pub(super) fn at(&self, gate: Gate) -> u64 {
+    pub(super) fn size_at(&self, gate: Gate) -> u64 {
         match gate {
             Gate::Batch | Gate::Frame => self.batch_bytes,
             Gate::Uncompressed | Gate::Ratio | Gate::Codec => self.uncompressed_bytes,
@@ -75,8 +75,8 @@ impl EstimatedRecord {
         let headers_bytes = question.headers_bytes.unwrap_or(0);
         let headers = question.headers.unwrap_or(u32::from(headers_bytes > 0));
         let (encoded_headers_bytes, spread_bytes) = encoded_headers(headers, headers_bytes);
-        let content = nullable(question.key_bytes)
-            .saturating_add(nullable(question.value_bytes))
+        let content = nullable_bytes(question.key_bytes)
+            .saturating_add(nullable_bytes(question.value_bytes))
             .saturating_add(varint(headers.into()))
             .saturating_add(encoded_headers_bytes);
         // Attributes, and a timestamp delta of 0.
@@ -86,10 +86,11 @@ impl EstimatedRecord {
             (body, body.saturating_add(varint(body)))
         };
         let (body_bytes, record_bytes) = record(u64::from(records.saturating_sub(1)));
-        let uncompressed_bytes = BATCH_HEADER_BYTES.saturating_add(all(records, record));
+        let uncompressed_bytes =
+            BATCH_HEADER_BYTES.saturating_add(total_record_bytes(records, record));
         let batch_bytes = question.compressed_bytes.unwrap_or(uncompressed_bytes);
-        let around = |client_id| {
-            around_the_batch(question.library(), client_id, &question.topic, batch_bytes)
+        let request_bytes_for = |client_id| {
+            request_overhead_bytes(question.library(), client_id, &question.topic, batch_bytes)
                 .saturating_add(batch_bytes)
         };
         Self {
@@ -103,10 +104,12 @@ impl EstimatedRecord {
             body_bytes,
             uncompressed_bytes,
             batch_bytes,
-            request_bytes: around(question.client_id.as_deref()),
+            request_bytes: request_bytes_for(question.client_id.as_deref()),
             is_compressed: question.compressed_bytes.is_some(),
-            alone_bytes: BATCH_HEADER_BYTES.saturating_add(record(0).1),
-            least_request_bytes: around(Some(question.client_id.as_deref().unwrap_or_default())),
+            single_batch_bytes: BATCH_HEADER_BYTES.saturating_add(record(0).1),
+            min_request_bytes: request_bytes_for(Some(
+                question.client_id.as_deref().unwrap_or_default(),
+            )),
             encoded_headers_bytes,
             spread_bytes,
         }
@@ -116,23 +119,23 @@ impl EstimatedRecord {
 impl EstimatedRecord {
     /// Returns the smallest number of records that must be offloaded for the batch to fit `limit_bytes`, and the
     /// resulting batch. Returns `None` if the batch already fits, or if offloading every record is not enough.
-    pub(super) fn fitting(&self, ticket: &Self, most: u64) -> Option<(u32, Self)> {
+    pub(super) fn offload_to_fit(&self, ticket: &Self, limit_bytes: u64) -> Option<(u32, Self)> {
         let records = u64::from(self.records);
         let saved = self
             .uncompressed_bytes
             .checked_sub(ticket.uncompressed_bytes)?;
-        let over = self.uncompressed_bytes.checked_sub(most)?;
+        let over = self.uncompressed_bytes.checked_sub(limit_bytes)?;
         let count = over
             .saturating_mul(records)
             .checked_add(saved.checked_sub(1)?)?;
         let count = count.checked_div(saved)?;
-        let less = saved.saturating_mul(count).checked_div(records)?;
-        let without = |bytes: u64| bytes.saturating_sub(less);
+        let saved_bytes = saved.saturating_mul(count).checked_div(records)?;
+        let without = |bytes: u64| bytes.saturating_sub(saved_bytes);
         let mixed = Self {
             uncompressed_bytes: without(self.uncompressed_bytes),
             batch_bytes: without(self.batch_bytes),
             request_bytes: without(self.request_bytes),
-            least_request_bytes: without(self.least_request_bytes),
+            min_request_bytes: without(self.min_request_bytes),
             ..*self
         };
         (count > 0 && count <= records)
@@ -141,7 +144,7 @@ impl EstimatedRecord {
 }
 
 /// Sums the record sizes over the offset deltas `0..records`, in ranges whose varints have the same length.
-fn all(records: u32, record: impl Fn(u64) -> (u64, u64)) -> u64 {
+fn total_record_bytes(records: u32, record: impl Fn(u64) -> (u64, u64)) -> u64 {
     let mut sum = 0u64;
     let mut from = 0u64;
     for to in [1u64 << 6, 1 << 13, 1 << 20, 1 << 27, 1 << 34] {
@@ -153,7 +156,7 @@ fn all(records: u32, record: impl Fn(u64) -> (u64, u64)) -> u64 {
     sum
 }
 
-fn nullable(bytes: Option<u64>) -> u64 {
+fn nullable_bytes(bytes: Option<u64>) -> u64 {
     bytes.map_or(1, |bytes| varint(bytes).saturating_add(bytes))
 }
 
@@ -166,17 +169,21 @@ fn encoded_headers(headers: u32, bytes: u64) -> (u64, u64) {
     let larger = bytes.checked_rem(headers.into()).unwrap_or(0);
     let others = u64::from(headers).saturating_sub(larger);
     let lengths = |share: u64| varint(share).saturating_add(1);
-    let spread =
-        |share: u64| varint(share).saturating_sub(varint(share.saturating_sub(LONGEST_NAME)));
-    let of_all = |of: &dyn Fn(u64) -> u64| {
-        let of_larger = larger.saturating_mul(of(share.saturating_add(1)));
-        of_larger.saturating_add(others.saturating_mul(of(share)))
+    let spread = |share: u64| {
+        varint(share).saturating_sub(varint(share.saturating_sub(MAX_SHORT_NAME_BYTES)))
     };
-    (bytes.saturating_add(of_all(&lengths)), of_all(&spread))
+    let sum_headers = |of: &dyn Fn(u64) -> u64| {
+        let larger_bytes = larger.saturating_mul(of(share.saturating_add(1)));
+        larger_bytes.saturating_add(others.saturating_mul(of(share)))
+    };
+    (
+        bytes.saturating_add(sum_headers(&lengths)),
+        sum_headers(&spread),
+    )
 }
 
 /// The longest header name whose length fits into one byte.
-const LONGEST_NAME: u64 = 63;
+const MAX_SHORT_NAME_BYTES: u64 = 63;
 
 fn varint(n: u64) -> u64 {
     varint_bytes(u32::try_from(n).unwrap_or(u32::MAX))

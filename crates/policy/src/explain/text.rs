@@ -25,20 +25,20 @@ pub(super) fn verdict(
         .iter()
         .filter(|check| check.outcome == CheckOutcome::Refuses);
     let Some(first) = refusing.next() else {
-        let is_sure = checks
+        let is_certain = checks
             .iter()
             .all(|check| check.outcome != CheckOutcome::MayRefuse || is_unreadable(check));
-        let mut text = if is_sure && checks.iter().any(is_unreadable) {
+        let mut text = if is_certain && checks.iter().any(is_unreadable) {
             format!(
                 "{} accepts {what}, but not every consumer can read it.",
                 question.topic
             )
-        } else if is_sure {
+        } else if is_certain {
             format!("Nobody refuses it: {what} passes {}.", question.topic)
         } else {
             format!("It may pass {}: {what} is near a limit.", question.topic)
         };
-        text.extend(checks.iter().filter_map(|check| aside(check, record)));
+        text.extend(checks.iter().filter_map(|check| remark(check, record)));
         return text;
     };
     // The client and these gates see the record as it was sent; the other checks see it with its ticket.
@@ -56,7 +56,7 @@ pub(super) fn verdict(
     };
     let mut text = format!(
         "{} refuses it first: {what} is {} bytes for {}, which allows {} ({}).",
-        who(first.by),
+        party_name(first.by),
         grouped(first.size_bytes),
         first.what,
         first
@@ -67,7 +67,7 @@ pub(super) fn verdict(
     if first.by == Party::Client {
         text.push_str(" Nothing reaches sizegate or the broker.");
     }
-    if is_of_many(record, first) {
+    if is_too_many_records(record, first) {
         let _ = write!(
             text,
             " No record is too large ({} bytes each); the batch of {} is: {}.",
@@ -84,14 +84,14 @@ pub(super) fn verdict(
     } else {
         let _ = write!(text, " After it would refuse: {}.", later.join(", "));
     }
-    let maybe = checks
+    let uncertain = checks
         .iter()
         .filter(|check| check.outcome == CheckOutcome::MayRefuse);
-    text.extend(maybe.filter_map(|check| aside(check, record)));
+    text.extend(uncertain.filter_map(|check| remark(check, record)));
     text
 }
 
-const fn who(party: Party) -> &'static str {
+const fn party_name(party: Party) -> &'static str {
     match party {
         Party::Client => "The client",
         Party::Sizegate => "sizegate",
@@ -101,7 +101,7 @@ const fn who(party: Party) -> &'static str {
 }
 
 /// Returns a remark on a check that neither passes nor certainly refuses.
-fn aside(check: &Check, record: &EstimatedRecord) -> Option<String> {
+fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
     Some(match check.outcome {
         CheckOutcome::Observes => format!(
             " sizegate counts it as over the {} limit and lets it pass.",
@@ -112,7 +112,7 @@ fn aside(check: &Check, record: &EstimatedRecord) -> Option<String> {
         }
         CheckOutcome::MayRefuse => format!(
             " {} may refuse it by {}, {} of {}: {}.",
-            who(check.by),
+            party_name(check.by),
             check.what,
             grouped(check.size_bytes),
             check
@@ -134,32 +134,32 @@ fn aside(check: &Check, record: &EstimatedRecord) -> Option<String> {
 }
 
 /// Returns whether the check limits the whole batch or request, and a single record would be within that limit.
-pub(super) fn is_of_many(record: &EstimatedRecord, check: &Check) -> bool {
+pub(super) fn is_too_many_records(record: &EstimatedRecord, check: &Check) -> bool {
     let compares_batch = [
         record.batch_bytes,
         record.uncompressed_bytes,
         record.request_bytes,
     ]
     .contains(&check.size_bytes);
-    let around = record.request_bytes.saturating_sub(record.batch_bytes);
+    let overhead_bytes = record.request_bytes.saturating_sub(record.batch_bytes);
     record.records > 1
         && compares_batch
         && check.by != Party::Client
         && check
             .limit_bytes
-            .is_some_and(|limit| record.alone_bytes.saturating_add(around) <= limit)
+            .is_some_and(|limit| record.single_batch_bytes.saturating_add(overhead_bytes) <= limit)
 }
 
 /// Returns the advice for a batch that is too large although none of its records is.
 pub(super) fn fewer_records(question: &Question) -> String {
-    let mut words = question.library().fewer_records().to_owned();
-    if let Some(first) = words.get_mut(..1) {
+    let mut advice = question.library().fewer_records().to_owned();
+    if let Some(first) = advice.get_mut(..1) {
         first.make_ascii_lowercase();
     }
-    words
+    advice
 }
 
-pub(super) fn whole(explanation: &Explanation) -> String {
+pub(super) fn render(explanation: &Explanation) -> String {
     let mut text = String::new();
     let rule = match &explanation.rule {
         Some(rule) => format!("rule \"{rule}\""),
@@ -177,10 +177,10 @@ pub(super) fn whole(explanation: &Explanation) -> String {
             "Rules for some clients only are left out: \"{rules}\"\n"
         );
     }
-    limits(explanation, &mut text);
+    write_limits(explanation, &mut text);
     if let Some(record) = &explanation.record {
         text.push('\n');
-        sizes("A record", record, &mut text);
+        write_sizes("A record", record, &mut text);
         if let Some(after) = &explanation.after_offload {
             match explanation.offloaded_records {
                 Some(offloaded) if offloaded < after.records => {
@@ -189,15 +189,15 @@ pub(super) fn whole(explanation: &Explanation) -> String {
                         grouped(offloaded.into()),
                         grouped(after.records.into())
                     );
-                    sizes(&what, after, &mut text);
+                    write_sizes(&what, after, &mut text);
                 }
-                _ => sizes("It travels as a ticket,", after, &mut text),
+                _ => write_sizes("It travels as a ticket,", after, &mut text),
             }
         }
         text.push('\n');
-        checks(explanation, &mut text);
+        write_checks(explanation, &mut text);
         let _ = writeln!(text, "\n{}", explanation.verdict);
-        remedy(explanation, &mut text);
+        write_remedy(explanation, &mut text);
     }
     for unseen in &explanation.unseen {
         let _ = writeln!(text, "\nnot seen: {}", unseen.what);
@@ -208,7 +208,7 @@ pub(super) fn whole(explanation: &Explanation) -> String {
     text
 }
 
-fn limits(explanation: &Explanation, text: &mut String) {
+fn write_limits(explanation: &Explanation, text: &mut String) {
     let mut rows = vec![row(["GATE", "LIMIT", "SOURCE", "CHOSEN FROM"])];
     for limit in &explanation.limits {
         let value = match limit.limit_bytes {
@@ -233,7 +233,7 @@ fn limits(explanation: &Explanation, text: &mut String) {
     text.push_str(&table(&rows));
 }
 
-fn sizes(what: &str, record: &EstimatedRecord, text: &mut String) {
+fn write_sizes(what: &str, record: &EstimatedRecord, text: &mut String) {
     let part = |bytes: Option<u64>| bytes.map_or_else(|| "null".to_owned(), grouped);
     let _ = write!(
         text,
@@ -244,7 +244,7 @@ fn sizes(what: &str, record: &EstimatedRecord, text: &mut String) {
         grouped(record.estimate_bytes),
         grouped(record.record_bytes)
     );
-    let many = if record.records == 1 {
+    let batch = if record.records == 1 {
         "its batch".to_owned()
     } else {
         format!("a batch of {}", grouped(record.records.into()))
@@ -252,20 +252,20 @@ fn sizes(what: &str, record: &EstimatedRecord, text: &mut String) {
     let _ = if record.is_compressed {
         writeln!(
             text,
-            "{many} {} bytes compressed, {} uncompressed",
+            "{batch} {} bytes compressed, {} uncompressed",
             grouped(record.batch_bytes),
             grouped(record.uncompressed_bytes)
         )
     } else {
         writeln!(
             text,
-            "{many} {} bytes, not compressed",
+            "{batch} {} bytes, not compressed",
             grouped(record.batch_bytes)
         )
     };
 }
 
-fn checks(explanation: &Explanation, text: &mut String) {
+fn write_checks(explanation: &Explanation, text: &mut String) {
     let mut rows = vec![row([
         "WHO",
         "COMPARES WITH",
@@ -289,7 +289,7 @@ fn checks(explanation: &Explanation, text: &mut String) {
     text.push_str(&table(&rows));
 }
 
-fn remedy(explanation: &Explanation, text: &mut String) {
+fn write_remedy(explanation: &Explanation, text: &mut String) {
     text.push_str("\nWhat to look at, in this order:\n");
     for (number, advice) in (1..).zip(&explanation.remedy) {
         let _ = writeln!(

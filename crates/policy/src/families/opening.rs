@@ -3,20 +3,19 @@
 //!
 //! Invariant: a change that keeps or narrows every gap is never refused, so raising a member's limit always passes.
 
+mod message;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt::Write as _;
 use std::sync::Arc;
 
+pub use message::refusal;
 use sizegate_config::families::{Alignment, Family, Member, Membership};
-use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Gate, Source};
 
 use super::gaps;
-use crate::topic_config::{Fields, key_name, opening, written};
-use crate::{Change, ConfigValue, Enforcement, GovernedKey, Learned, Manner, Policy, Refusal};
+use crate::{Learned, Policy};
 
 /// The effective batch settings of a topic, as far as they are known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -91,30 +90,31 @@ pub fn judge(
     let mut verdict = FamilyVerdict::default();
     let mut active: BTreeSet<usize> = (0..steps.len()).collect();
     let topics = steps.iter().enumerate();
-    let by_topic: HashMap<&str, usize> = topics.map(|(at, step)| (&*step.topic, at)).collect();
+    let by_topic: HashMap<&str, usize> =
+        topics.map(|(index, step)| (&*step.topic, index)).collect();
     // The loop ends because each round removes at least one step.
     loop {
-        let world = World {
+        let world = Simulation {
             policy,
             steps,
             by_topic: &by_topic,
             active: &active,
             known,
         };
-        let (opened, warned) = world.opened();
+        let (opened, warned) = world.opened_gaps();
         if opened.is_empty() {
             verdict.warned = warned;
             return verdict;
         }
-        for (at, found) in opened {
-            active.remove(&at);
-            verdict.refused.insert(at, found);
+        for (index, found) in opened {
+            active.remove(&index);
+            verdict.refused.insert(index, found);
         }
     }
 }
 
 /// The state of the topics if the steps that have not been refused were applied.
-struct World<'a> {
+struct Simulation<'a> {
     policy: &'a Policy,
     steps: &'a [TopicChange],
     by_topic: &'a HashMap<&'a str, usize>,
@@ -124,14 +124,14 @@ struct World<'a> {
 
 type ByStep = BTreeMap<usize, Vec<OpenedGap>>;
 
-impl World<'_> {
+impl Simulation<'_> {
     /// Returns the gaps that the active steps open: first those to refuse, then those to warn about.
-    fn opened(&self) -> (ByStep, ByStep) {
+    fn opened_gaps(&self) -> (ByStep, ByStep) {
         let (mut enforced, mut warned) = (ByStep::new(), ByStep::new());
         let families = self.policy.families();
         let mut pairs = BTreeMap::new();
-        for at in self.active {
-            let Some(step) = self.steps.get(*at) else {
+        for index in self.active {
+            let Some(step) = self.steps.get(*index) else {
                 continue;
             };
             let of_main = families.of_main(&step.topic).into_iter();
@@ -150,19 +150,19 @@ impl World<'_> {
         for (family, member) in pairs.into_values() {
             let enforces = family.alignment == Alignment::Enforce
                 && member.membership == Membership::Configured;
-            if let Some((at, opened)) = self.size(family, member) {
-                let place = if enforces { &mut enforced } else { &mut warned };
-                place.entry(at).or_default().push(opened);
+            if let Some((index, opened)) = self.size_gap(family, member) {
+                let target = if enforces { &mut enforced } else { &mut warned };
+                target.entry(index).or_default().push(opened);
             }
-            if let Some((at, opened)) = self.codec(family, member) {
+            if let Some((index, opened)) = self.codec_gap(family, member) {
                 // The main topic has to be changed before its members, so only a member's change is refused.
-                let is_members = self.step(&member.topic) == Some(at);
-                let place = if enforces && is_members {
+                let is_member_step = self.step(&member.topic) == Some(index);
+                let target = if enforces && is_member_step {
                     &mut enforced
                 } else {
                     &mut warned
                 };
-                place.entry(at).or_default().push(opened);
+                target.entry(index).or_default().push(opened);
             }
         }
         (enforced, warned)
@@ -170,25 +170,25 @@ impl World<'_> {
 
     /// Returns the index of a topic's step, if that step is active.
     fn step(&self, topic: &str) -> Option<usize> {
-        let at = self.by_topic.get(topic).copied();
-        at.filter(|at| self.active.contains(at))
+        let index = self.by_topic.get(topic).copied();
+        index.filter(|index| self.active.contains(index))
     }
 
     fn before(&self, topic: &str) -> Option<InForce> {
-        let at = self.by_topic.get(topic);
-        let step = at.and_then(|at| self.steps.get(*at));
+        let index = self.by_topic.get(topic);
+        let step = index.and_then(|index| self.steps.get(*index));
         step.map_or_else(|| (self.known)(topic), |step| step.before.clone())
     }
 
     fn after(&self, topic: &str) -> Option<InForce> {
-        match self.step(topic).and_then(|at| self.steps.get(at)) {
+        match self.step(topic).and_then(|index| self.steps.get(index)) {
             Some(step) => Some(step.after.clone()),
             None => self.before(topic),
         }
     }
 
     /// Returns the member's shortfall at the batch gate, the main topic's limit and the member's limit.
-    fn lack(
+    fn shortfall(
         &self,
         family: &Family,
         member: &Member,
@@ -203,15 +203,15 @@ impl World<'_> {
         Some((gap.missing_bytes?, gap.main_bytes?, gap.member_bytes))
     }
 
-    fn size(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
+    fn size_gap(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
         let (missing, main_bytes, member_bytes) =
-            self.lack(family, member, &|topic| self.after(topic))?;
-        let before = self.lack(family, member, &|topic| self.before(topic));
-        let missed = before.map_or(0, |(missing, ..)| missing);
-        if missing <= missed {
+            self.shortfall(family, member, &|topic| self.after(topic))?;
+        let before = self.shortfall(family, member, &|topic| self.before(topic));
+        let missing_before = before.map_or(0, |(missing, ..)| missing);
+        if missing <= missing_before {
             return None;
         }
-        let at = self.blamed(family, member)?;
+        let index = self.responsible_step(family, member)?;
         let opened = OpenedGap {
             main: Arc::clone(&family.main),
             member: Arc::clone(&member.topic),
@@ -221,35 +221,35 @@ impl World<'_> {
                 needed_bytes: member_bytes.saturating_add(missing),
             },
         };
-        Some((at, opened))
+        Some((index, opened))
     }
 
     /// Returns the step that opens the gap: the member's if it creates the member or lowers its limit, otherwise the
     /// main topic's.
-    fn blamed(&self, family: &Family, member: &Member) -> Option<usize> {
+    fn responsible_step(&self, family: &Family, member: &Member) -> Option<usize> {
         let of_member = self.step(&member.topic);
         let of_main = self.step(&family.main);
-        let takes_less = |at: &usize| {
-            self.steps.get(*at).is_some_and(|step| {
+        let lowers_limit = |index: &usize| {
+            self.steps.get(*index).is_some_and(|step| {
                 let before = step.before.as_ref().and_then(|before| before.batch_bytes);
                 step.before.is_none() || step.after.batch_bytes < before
             })
         };
-        of_member.filter(takes_less).or(of_main).or(of_member)
+        of_member.filter(lowers_limit).or(of_main).or(of_member)
     }
 
-    fn codec(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
-        let words = |in_force: &dyn Fn(&str) -> Option<InForce>| {
+    fn codec_gap(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
+        let codecs = |in_force: &dyn Fn(&str) -> Option<InForce>| {
             let main = in_force(&family.main)?.compression?;
             let member = in_force(&member.topic)?.compression?;
             Some((main, member))
         };
-        let (main, own) = words(&|topic| self.after(topic))?;
-        let differed = words(&|topic| self.before(topic)).is_some_and(|(main, own)| main != own);
+        let (main, own) = codecs(&|topic| self.after(topic))?;
+        let differed = codecs(&|topic| self.before(topic)).is_some_and(|(main, own)| main != own);
         if main == own || differed {
             return None;
         }
-        let at = self
+        let index = self
             .step(&member.topic)
             .or_else(|| self.step(&family.main))?;
         let opened = OpenedGap {
@@ -257,162 +257,6 @@ impl World<'_> {
             member: Arc::clone(&member.topic),
             kind: Opening::Codec { main, member: own },
         };
-        Some((at, opened))
-    }
-}
-
-/// Builds the refusal for a change that would open gaps. Returns `None` if `opened` is empty.
-pub fn refusal(
-    id: String,
-    enforcement: Enforcement,
-    change: &Change,
-    step: &TopicChange,
-    opened: &[OpenedGap],
-    headroom_bytes: u64,
-) -> Option<Refusal> {
-    let first = opened.first()?;
-    let mut text = opening(enforcement, change);
-    let is_main = first.main == step.topic;
-    let other = if is_main { &first.member } else { &first.main };
-    let (key, value, limit_bytes) = match &first.kind {
-        Opening::Codec { main, member } => {
-            codec_sentence(&mut text, first, is_main, main, member);
-            let own = if is_main { main } else { member };
-            (
-                GovernedKey::CompressionType,
-                ConfigValue::Word(own.clone()),
-                None,
-            )
-        }
-        Opening::Size {
-            main_bytes,
-            member_bytes,
-            needed_bytes,
-        } => {
-            let key = if step.after.by_segment {
-                GovernedKey::SegmentBytes
-            } else {
-                GovernedKey::MaxMessageBytes
-            };
-            let numbers = (*main_bytes, *member_bytes, *needed_bytes);
-            let sentence = Sentence {
-                change,
-                key: key.label(),
-                headroom_bytes,
-            };
-            if is_main {
-                sentence.of_main(&mut text, opened, numbers);
-            } else {
-                sentence.of_member(&mut text, first, numbers);
-            }
-            let (value, limit) = if is_main {
-                (*main_bytes, member_bytes.saturating_sub(headroom_bytes))
-            } else {
-                (*member_bytes, *needed_bytes)
-            };
-            (key, ConfigValue::Bytes(value), Some(limit))
-        }
-    };
-    let fields = Fields {
-        key: key_name(change, key),
-        value: Some(&value),
-        limit_bytes,
-        source: Source::Family,
-        more: format!(
-            "{}={other} headroom_bytes={headroom_bytes}",
-            if is_main { "member" } else { "main" }
-        ),
-    };
-    Some(written(id, change, text, &fields, Arc::clone(other)))
-}
-
-fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &str, member: &str) {
-    let OpenedGap {
-        main: main_topic,
-        member: member_topic,
-        ..
-    } = opened;
-    let _ = if is_main {
-        write!(
-            text,
-            "compression.type={main} would differ from {member_topic}'s, a member of its family ({member}): the same \
-             record may fit one and not the other. Set compression.type={main} on {member_topic} next."
-        )
-    } else {
-        write!(
-            text,
-            "compression.type={member} would differ from its main topic's ({main_topic}: {main}): the same record may fit \
-             one and not the other. First set compression.type={member} on {main_topic}, then this; or set {main} here."
-        )
-    };
-}
-
-struct Sentence<'a> {
-    change: &'a Change,
-    key: &'static str,
-    headroom_bytes: u64,
-}
-
-impl Sentence<'_> {
-    fn of_main(
-        &self,
-        text: &mut String,
-        opened: &[OpenedGap],
-        (main_bytes, member_bytes, _): (u64, u64, u64),
-    ) {
-        let Self {
-            key,
-            headroom_bytes,
-            ..
-        } = self;
-        let Some(first) = opened.first() else { return };
-        let _ = write!(
-            text,
-            "with {key}={} it would take what {}, a member of its family, does not: that takes {}, less {} of headroom. \
-             First ",
-            grouped(main_bytes),
-            first.member,
-            grouped(member_bytes),
-            grouped(*headroom_bytes),
-        );
-        let sizes = opened.iter().filter_map(|opened| match opened.kind {
-            Opening::Size { needed_bytes, .. } => Some((&opened.member, needed_bytes)),
-            Opening::Codec { .. } => None,
-        });
-        for (at, (member, needed)) in sizes.enumerate() {
-            let and = if at == 0 { "" } else { ", " };
-            let _ = write!(text, "{and}raise {key} of {member} to {needed}");
-        }
-        text.push_str(", then this topic (afterwards `sizegate align` has nothing left to do).");
-    }
-
-    fn of_member(
-        &self,
-        text: &mut String,
-        opened: &OpenedGap,
-        (main_bytes, member_bytes, needed): (u64, u64, u64),
-    ) {
-        let Self {
-            change,
-            key,
-            headroom_bytes,
-        } = self;
-        let main = &opened.main;
-        let _ = write!(
-            text,
-            "{key}={} is less than its main topic {main} needs of it: {} and {} of headroom.",
-            grouped(member_bytes),
-            grouped(main_bytes),
-            grouped(*headroom_bytes),
-        );
-        let most = member_bytes.saturating_sub(*headroom_bytes);
-        let _ = match change.manner {
-            Manner::Create => write!(text, " Create it with {key}={needed}."),
-            _ if most == 0 => write!(text, " Set {key} to {needed} at least."),
-            _ => write!(
-                text,
-                " Set {key} to {needed} at least; or first lower max.message.bytes of {main} to {most}, then this."
-            ),
-        };
+        Some((index, opened))
     }
 }

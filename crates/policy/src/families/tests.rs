@@ -3,42 +3,26 @@
 use std::sync::Arc;
 
 use sizegate_config::families::*;
-use sizegate_config::patterns::glob_matches;
-use sizegate_config::{Config, Overrides};
 use sizegate_protocol::vocabulary::{Action, Gate, Source};
 
 use crate::families::{Gap, Holder, MemberRecords, gaps};
+use crate::testing::{self, config};
 use crate::{Learned, Limit, Policy, TopicPolicy};
 
 const KIB: u64 = 1024;
-
-fn config(text: &str) -> Config {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let path = dir.path().join("sizegate.yaml");
-    let text = format!("cluster: {{bootstrap_servers: [b:9092]}}\n{text}");
-    std::fs::write(&path, text).expect("a file");
-    sizegate_config::load(
-        Some(&path),
-        &Overrides::default(),
-        &sizegate_config::Env::default(),
-        |_, _| true,
-    )
-    .unwrap_or_else(|mistakes| panic!("{mistakes}"))
-}
 
 fn topics(names: &str) -> Vec<Arc<str>> {
     names.split_whitespace().map(Arc::from).collect()
 }
 
 fn policy(text: &str, names: &str) -> Policy {
-    let config = config(text);
-    let policy = Policy::compile(&config).expect("a policy");
+    let policy = testing::policy(text);
     policy.among(&topics(names)).unwrap_or(policy)
 }
 
 /// Renders each family as `main: member member…`. Detected members are in parentheses, and dead-letter topics end in
 /// `+`.
-fn drawn(text: &str, names: &str) -> Vec<String> {
+fn rendered(text: &str, names: &str) -> Vec<String> {
     let policy = policy(text, names);
     let member = |member: &Member| {
         let cross = match member.kind {
@@ -50,28 +34,28 @@ fn drawn(text: &str, names: &str) -> Vec<String> {
             Membership::Detected => format!(" ({}{cross})", member.topic),
         }
     };
-    let drawn = policy.families().all().iter().map(|family| {
+    let rendered = policy.families().all().iter().map(|family| {
         let members: String = family.members.iter().map(member).collect();
         format!("{}:{members}", family.main)
     });
-    drawn.collect()
+    rendered.collect()
 }
 
 #[test]
 fn members_are_topics_that_exist_by_name_glob_capture_and_expression() {
     let exact = "families: {detect: false, members: [{main: orders, retry: [orders-again], dead_letter: [parking]}]}";
     assert_eq!(
-        drawn(exact, "orders parking orders-again orders-dlt"),
+        rendered(exact, "orders parking orders-again orders-dlt"),
         ["orders: orders-again parking+"]
     );
     assert_eq!(
-        drawn(exact, "parking orders-again"),
+        rendered(exact, "parking orders-again"),
         [""; 0],
         "there is no main topic"
     );
     let capture = "families: {detect: false, members: [{main: 'eu.*', retry: ['{main}-r?'], dead_letter: ['/{main}[.]d[0-9]+/']}]}";
     assert_eq!(
-        drawn(
+        rendered(
             capture,
             "eu.a eu.b eu.a-r1 eu.b-r2 eu.b-r10 eu.a.d42 eu.a.dx euXa-r1 eu.c"
         ),
@@ -83,7 +67,7 @@ fn members_are_topics_that_exist_by_name_glob_capture_and_expression() {
 fn a_main_that_is_a_pattern_takes_no_member_for_a_main() {
     let every = "families: {detect: false, members: [{main: '*', retry: ['{main}-retry-*'], dead_letter: ['{main}-dlt']}]}";
     assert_eq!(
-        drawn(
+        rendered(
             every,
             "orders orders-retry-0 orders-retry-0-dlt orders-dlt orders-dlt-dlt"
         ),
@@ -91,19 +75,19 @@ fn a_main_that_is_a_pattern_takes_no_member_for_a_main() {
     );
     let shared = "families: {detect: false, members: [{main: 'in.*', dead_letter: [in.parking]}]}";
     assert_eq!(
-        drawn(shared, "in.a in.b in.parking"),
+        rendered(shared, "in.a in.b in.parking"),
         ["in.a: in.parking+", "in.b: in.parking+"]
     );
     // Each topic is a retry topic of the other, so neither is a main topic.
     let circle = "families: {detect: false, members: [{main: 'o*', retry: ['o?*']}]}";
-    assert_eq!(drawn(circle, "oa ob"), [""; 0]);
+    assert_eq!(rendered(circle, "oa ob"), [""; 0]);
 }
 
 #[test]
 fn the_first_entry_that_names_a_main_topic_speaks_for_it() {
     let two = "families: {detect: false, members: [{main: orders, dead_letter: [a]}, {main: 'o*', dead_letter: [b]}]}";
     assert_eq!(
-        drawn(two, "orders others a b"),
+        rendered(two, "orders others a b"),
         ["orders: a+", "others: b+"]
     );
 }
@@ -112,7 +96,7 @@ fn the_first_entry_that_names_a_main_topic_speaks_for_it() {
 fn families_are_proposed_by_name_around_what_is_configured() {
     let text = "families: {members: [{main: orders, retry: [orders-again]}, {main: bills-retry, dead_letter: [lost]}]}";
     assert_eq!(
-        drawn(
+        rendered(
             text,
             "orders orders-again orders-dlt orders-again-dlt orders-retry-0-dlt \
              bills bills-retry lost payments payments.DLT lonely-dlt",
@@ -124,7 +108,7 @@ fn families_are_proposed_by_name_around_what_is_configured() {
         ]
     );
     assert_eq!(
-        drawn("families: {detect: false}", "orders orders-dlt"),
+        rendered("families: {detect: false}", "orders orders-dlt"),
         [""; 0]
     );
 }
@@ -472,17 +456,20 @@ fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more()
     let large = |_: &str| Some(Learned::own((10_000_000, Source::Topic)));
     let missing = |policy: &Policy, main: &str, member: &str| {
         let gaps = gaps(policy, main, member, large);
-        let of_writer = gaps.iter().find(|gap| gap.holder == Holder::Writer);
-        of_writer.map(|gap| gap.missing_bytes)
+        let writer_gap = gaps.iter().find(|gap| gap.holder == Holder::Writer);
+        writer_gap.map(|gap| gap.missing_bytes)
     };
     // The record has 10,000,000 - 61 bytes, and the length of its 9,999,935-byte body takes four.
-    let most = 10_000_000 - 61 - 4 - 3 + 82;
-    let lacks = Some(Some(most + 65_536 - 1_048_576));
-    assert_eq!(missing(&detected, "payments", "payments-dlt"), lacks);
-    assert_eq!(missing(&detected, "orders", "orders-dlt"), lacks);
+    let max_estimate = 10_000_000 - 61 - 4 - 3 + 82;
+    let shortfall = Some(Some(max_estimate + 65_536 - 1_048_576));
+    assert_eq!(missing(&detected, "payments", "payments-dlt"), shortfall);
+    assert_eq!(missing(&detected, "orders", "orders-dlt"), shortfall);
     let known = with(", writer_max_request_size: none");
     assert_eq!(missing(&known, "orders", "orders-dlt"), None);
-    let enough = with(&format!(", writer_max_request_size: {}", most + 65_536));
+    let enough = with(&format!(
+        ", writer_max_request_size: {}",
+        max_estimate + 65_536
+    ));
     assert_eq!(missing(&enough, "orders", "orders-dlt"), Some(Some(0)));
     // A smaller limit on the main topic takes precedence.
     let small = policy(
@@ -520,8 +507,8 @@ fn a_writer_is_compared_with_the_largest_estimate_that_any_gate_of_the_main_topi
             "limits: {{{limits}}}\nfamilies: {{members: [{{main: orders, dead_letter: [dlt]}}]}}"
         );
         let gaps = gaps(&policy(&text, "orders dlt"), "orders", "dlt", |_| None);
-        let of_writer = gaps.iter().find(|gap| gap.holder == Holder::Writer);
-        assert_eq!(of_writer.unwrap().main_bytes, Some(10_087), "{limits}");
+        let writer_gap = gaps.iter().find(|gap| gap.holder == Holder::Writer);
+        assert_eq!(writer_gap.unwrap().main_bytes, Some(10_087), "{limits}");
     }
 }
 
@@ -576,28 +563,6 @@ fn a_member_holds_tickets_where_its_writer_may_be_given_some() {
 }
 
 #[test]
-fn globs_match_whole_names() {
-    for (glob, name, expected) in [
-        ("orders-*", "orders-", true),
-        ("orders-*", "orders", false),
-        ("*-dlt", "a-dlt-dlt", true),
-        ("*a*b?", "xaxxabbbc", true),
-        ("*a*b?", "xaxxabb", true),
-        ("*a*b?", "xaxxab", false),
-        ("**", "", true),
-        ("?", "", false),
-        ("", "", true),
-        ("", "a", false),
-    ] {
-        assert_eq!(
-            glob_matches(glob.as_bytes(), name.as_bytes()),
-            expected,
-            "{glob} {name}"
-        );
-    }
-}
-
-#[test]
 fn sorting_topics_into_families_takes_time_in_proportion() {
     let took = |mains: usize| {
         let names: Vec<Arc<str>> = (0..mains)
@@ -615,9 +580,9 @@ fn sorting_topics_into_families_takes_time_in_proportion() {
         let config = config(
             "families: {members: [{main: 't?*', retry: ['{main}-retry-*'], dead_letter: ['{main}-dlt']}]}",
         );
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         let families = config.families.among(&names);
-        let took = begun.elapsed();
+        let took = started.elapsed();
         assert_eq!(families.all().len(), 2 * mains);
         assert_eq!(
             families

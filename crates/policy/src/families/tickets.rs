@@ -7,7 +7,7 @@ use sizegate_protocol::vocabulary::Gate;
 use crate::Policy;
 
 /// The maximum overhead of a record: its length, attributes and deltas, and the lengths of its key, value and headers.
-const AROUND_BYTES: u64 = 5 + 1 + 10 + 5 + 5 + 5 + 5;
+const MAX_RECORD_OVERHEAD_BYTES: u64 = 5 + 1 + 10 + 5 + 5 + 5 + 5;
 
 /// The kind of records that a family member receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,22 +40,22 @@ impl Policy {
     /// Returns the size of a batch that holds the largest record an offloading topic stores.
     fn largest_stored(&self, main: &str, offload: &Offload) -> u64 {
         let own = self.own(main);
-        let of = |gate: Gate| {
+        let limit_at = |gate: Gate| {
             let mut limits = own.inside_limits().iter();
             limits
                 .find(|limit| limit.gate == gate)
                 .map(|limit| limit.value)
         };
         // Unless both the key and the headers are limited, assume that they fit into the headroom.
-        let rest = match (of(Gate::Key), of(Gate::Headers)) {
+        let rest = match (limit_at(Gate::Key), limit_at(Gate::Headers)) {
             (Some(key), Some(headers)) => key.saturating_add(headers),
             _ => self.families().headroom_bytes(),
         };
         let by_parts = offload
             .above_bytes
             .saturating_add(rest)
-            .saturating_add(AROUND_BYTES);
-        let record = of(Gate::Record).map_or(by_parts, |limit| limit.min(by_parts));
+            .saturating_add(MAX_RECORD_OVERHEAD_BYTES);
+        let record = limit_at(Gate::Record).map_or(by_parts, |limit| limit.min(by_parts));
         record.saturating_add(BATCH_HEADER_BYTES as u64)
     }
 }

@@ -24,10 +24,13 @@ pub struct AccessFacts {
 /// An ACL that applies to one client address.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostAcl {
+    /// The principal that the ACL applies to.
     pub principal: String,
+    /// The client address.
     pub host: String,
     /// The name of the topic, group or other resource.
     pub resource: String,
+    /// Whether the ACL denies access instead of allowing it.
     pub denies: bool,
 }
 

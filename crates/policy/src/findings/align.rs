@@ -49,19 +49,19 @@ pub struct AlignPlan {
 /// Plans the changes for all configured families and, if `detected` is set, for detected ones. Raising a member that is
 /// itself a main topic affects its own members, so the plan covers those too and a second run has nothing to do.
 pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
-    let mut plan = once(comparison, ceiling, detected);
+    let mut plan = plan_round(comparison, ceiling, detected);
     let mut facts = comparison.facts.clone();
     // Follow chains of families. The number of rounds is bounded, because a cycle would never converge.
     for _ in 0..comparison.policy.families().all().len() {
         for change in &plan.changes {
-            make(&mut facts, change);
+            apply(&mut facts, change);
         }
-        let Ok(then) = Comparison::new(comparison.config, &facts) else {
+        let Ok(updated) = Comparison::new(comparison.config, &facts) else {
             break;
         };
-        let next = once(&then, ceiling, detected);
+        let next = plan_round(&updated, ceiling, detected);
         let is_stable = next.changes.is_empty();
-        plan.add(next);
+        plan.merge(next);
         if is_stable {
             break;
         }
@@ -70,7 +70,7 @@ pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -
 }
 
 /// Applies a change to the local copy of the cluster's settings.
-fn make(facts: &mut ClusterFacts, change: &Raise) {
+fn apply(facts: &mut ClusterFacts, change: &Raise) {
     let mut topics = facts.topics.iter_mut();
     let Some(topic) = topics.find(|topic| *topic.name == *change.topic) else {
         return;
@@ -85,27 +85,28 @@ fn make(facts: &mut ClusterFacts, change: &Raise) {
 
 impl AlignPlan {
     /// Merges in the plan of the next round, which assumes that this plan has been applied.
-    fn add(&mut self, next: Self) {
-        let from_now = |mut change: Raise, made: &[Raise]| {
-            let same = |known: &&Raise| known.topic == change.topic && known.key == change.key;
-            if let Some(known) = made.iter().find(same) {
-                change.from = known.from;
+    fn merge(&mut self, next: Self) {
+        let keep_original_from = |mut change: Raise, planned: &[Raise]| {
+            let same =
+                |existing: &&Raise| existing.topic == change.topic && existing.key == change.key;
+            if let Some(existing) = planned.iter().find(same) {
+                change.from = existing.from;
             }
             change
         };
         self.above_ceiling = next
             .above_ceiling
             .into_iter()
-            .map(|change| from_now(change, &self.changes))
+            .map(|change| keep_original_from(change, &self.changes))
             .collect();
         for change in next.changes {
-            let change = from_now(change, &self.changes);
+            let change = keep_original_from(change, &self.changes);
             self.changes
-                .retain(|known| known.topic != change.topic || known.key != change.key);
+                .retain(|existing| existing.topic != change.topic || existing.key != change.key);
             self.changes.push(change);
         }
         self.changes
-            .sort_by(|a, b| (&a.topic, place_of(a.key)).cmp(&(&b.topic, place_of(b.key))));
+            .sort_by(|a, b| (&a.topic, apply_order(a.key)).cmp(&(&b.topic, apply_order(b.key))));
         self.inline = next.inline;
         self.unread = next.unread;
         self.detected = next.detected;
@@ -113,7 +114,7 @@ impl AlignPlan {
 }
 
 /// Runs one round of [`plan`], based on the current limits.
-fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
+fn plan_round(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = AlignPlan::default();
     let mut wanted: BTreeMap<(String, Option<usize>), Raise> = BTreeMap::new();
     for family in comparison.policy.families().all() {
@@ -124,7 +125,7 @@ fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> Al
                 }
                 continue;
             }
-            let Some(changes) = changes(comparison, &family.main, &member.topic) else {
+            let Some(changes) = member_changes(comparison, &family.main, &member.topic) else {
                 plan.unread.push(member.topic.to_string());
                 continue;
             };
@@ -136,10 +137,10 @@ fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> Al
             }
             for change in changes {
                 // A dead-letter topic shared by several families needs the largest of their requirements.
-                let place = wanted.entry((change.topic.clone(), place_of(change.key)));
-                let known = place.or_insert_with(|| change.clone());
-                if change.to > known.to {
-                    *known = change;
+                let entry = wanted.entry((change.topic.clone(), apply_order(change.key)));
+                let existing = entry.or_insert_with(|| change.clone());
+                if change.to > existing.to {
+                    *existing = change;
                 }
             }
         }
@@ -159,18 +160,18 @@ fn once(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> Al
 }
 
 /// Returns the position of a config in the order in which a topic's configs are set.
-fn place_of(key: &str) -> Option<usize> {
+fn apply_order(key: &str) -> Option<usize> {
     [
         SEGMENT_BYTES,
         MAX_MESSAGE_BYTES,
         MAX_DECOMPRESSED_MESSAGE_BYTES,
     ]
     .iter()
-    .position(|known| *known == key)
+    .position(|existing| *existing == key)
 }
 
 /// Returns the changes that a member needs; `None` if a limit could not be read.
-fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<Raise>> {
+fn member_changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<Raise>> {
     let limit = comparison.taken_batch_limit(main)?;
     let facts = comparison.topic(member)?;
     let declared = facts.max_message_bytes.as_ref()?;
@@ -186,7 +187,7 @@ fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<
         .as_ref()
         .filter(|set| set.value() < needed)
     {
-        changes.push(change(facts, SEGMENT_BYTES, segment, needed, || {
+        changes.push(raise(facts, SEGMENT_BYTES, segment, needed, || {
             format!(
                 "a batch must fit into one segment, and {MAX_MESSAGE_BYTES} is to be {}",
                 grouped(needed)
@@ -194,7 +195,7 @@ fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<
         }));
     }
     if declared.value() < needed {
-        changes.push(change(facts, MAX_MESSAGE_BYTES, declared, needed, || {
+        changes.push(raise(facts, MAX_MESSAGE_BYTES, declared, needed, || {
             if are_tickets {
                 return format!(
                     "{main} offloads: what fails there comes here as a ticket, or as what is too small for one, with {} bytes of \
@@ -210,17 +211,17 @@ fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<
             )
         }));
     }
-    let of_main = comparison
+    let main_setting = comparison
         .topic(main)?
         .max_decompressed_message_bytes
         .as_ref();
-    if let (Some(of_main), Some(own)) = (of_main, &facts.max_decompressed_message_bytes) {
-        let needed = of_main
+    if let (Some(main_setting), Some(own)) = (main_setting, &facts.max_decompressed_message_bytes) {
+        let needed = main_setting
             .value()
             .saturating_add(headroom)
-            .min(MOST_DECOMPRESSED_BYTES);
-        if own.value() < of_main.value() {
-            changes.push(change(
+            .min(DEFAULT_MAX_DECOMPRESSED_BYTES);
+        if own.value() < main_setting.value() {
+            changes.push(raise(
                 facts,
                 MAX_DECOMPRESSED_MESSAGE_BYTES,
                 own,
@@ -228,7 +229,7 @@ fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<
                 || {
                     format!(
                         "{main} takes records of {} bytes after decompression",
-                        grouped(of_main.value())
+                        grouped(main_setting.value())
                     )
                 },
             ));
@@ -238,9 +239,9 @@ fn changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<
 }
 
 /// The default of `max.decompressed.message.bytes` (Kafka 4.4). No larger value is ever needed.
-const MOST_DECOMPRESSED_BYTES: u64 = 2_147_483_639;
+const DEFAULT_MAX_DECOMPRESSED_BYTES: u64 = 2_147_483_639;
 
-fn change(
+fn raise(
     facts: &TopicFacts,
     key: &'static str,
     from: &Setting<u64>,

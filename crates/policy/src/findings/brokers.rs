@@ -21,23 +21,23 @@ const DEFAULTS_DIFFER_BYTES: u64 = 12;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     brokers_differ(comparison, found);
-    let largest = largest(comparison);
+    let largest = largest_batch(comparison);
     if let Some(largest) = &largest {
         socket_below_limit(comparison, largest, found);
         fetch_below_limit(comparison, largest, found);
     }
-    let least = largest.map_or(0, |largest| needs(largest.bytes));
-    frame(comparison, least, found);
+    let min_socket_bytes = largest.map_or(0, |largest| request_bytes(largest.bytes));
+    frame_limit(comparison, min_socket_bytes, found);
 }
 
 /// The largest batch allowed by any topic's setting or by the default for new topics.
-struct Largest {
+struct LargestBatch {
     bytes: u64,
     value: Value,
 }
 
-fn largest(comparison: &Comparison<'_>) -> Option<Largest> {
-    let of_topics = comparison.facts.topics.iter().filter_map(|topic| {
+fn largest_batch(comparison: &Comparison<'_>) -> Option<LargestBatch> {
+    let topic_limits = comparison.facts.topics.iter().filter_map(|topic| {
         let (bytes, source) = topic.batch_limit()?;
         let key = if source == Source::Segment {
             SEGMENT_BYTES
@@ -45,74 +45,74 @@ fn largest(comparison: &Comparison<'_>) -> Option<Largest> {
             MAX_MESSAGE_BYTES
         };
         let value = Value::new(&*topic.name, key, bytes, source.label());
-        Some(Largest { bytes, value })
+        Some(LargestBatch { bytes, value })
     });
-    let of_brokers = comparison.facts.brokers.iter().filter_map(|broker| {
+    let broker_limits = comparison.facts.brokers.iter().filter_map(|broker| {
         let setting = broker.message_max_bytes.as_ref()?;
-        Some(Largest {
+        Some(LargestBatch {
             bytes: setting.value(),
-            value: Value::setting(name(broker), MESSAGE_MAX_BYTES, setting),
+            value: Value::setting(broker_name(broker), MESSAGE_MAX_BYTES, setting),
         })
     });
     // On a tie, keep the first: a broker's default rather than a topic that inherits it.
-    of_brokers
-        .chain(of_topics)
+    broker_limits
+        .chain(topic_limits)
         .reduce(|a, b| if b.bytes > a.bytes { b } else { a })
 }
 
-fn name(broker: &BrokerFacts) -> String {
+fn broker_name(broker: &BrokerFacts) -> String {
     format!("broker {}", broker.node_id)
 }
 
 /// Returns the size of a request that carries a batch of this size.
-const fn needs(batch_bytes: u64) -> u64 {
+const fn request_bytes(batch_bytes: u64) -> u64 {
     batch_bytes.saturating_add(REQUEST_OVERHEAD_BYTES)
 }
 
-type Of = fn(&BrokerFacts) -> Option<&Setting<u64>>;
+type SettingOf = fn(&BrokerFacts) -> Option<&Setting<u64>>;
 
 /// Groups the brokers whose setting is below `needed` by the value of that setting.
-fn below<'a>(
+fn brokers_below<'a>(
     comparison: &'a Comparison<'_>,
-    of: Of,
+    setting_of: SettingOf,
     needed: u64,
 ) -> BTreeMap<u64, Vec<&'a BrokerFacts>> {
     let mut by_value: BTreeMap<u64, Vec<&BrokerFacts>> = BTreeMap::new();
     for broker in &comparison.facts.brokers {
-        if let Some(setting) = of(broker).filter(|setting| setting.value() < needed) {
+        if let Some(setting) = setting_of(broker).filter(|setting| setting.value() < needed) {
             by_value.entry(setting.value()).or_default().push(broker);
         }
     }
     by_value
 }
 
-fn values(brokers: &[&BrokerFacts], key: &str, of: Of) -> Vec<Value> {
+fn values(brokers: &[&BrokerFacts], key: &str, setting_of: SettingOf) -> Vec<Value> {
     let values = brokers.iter().filter_map(|broker| {
-        let setting = of(broker)?;
-        Some(Value::setting(name(broker), key, setting))
+        let setting = setting_of(broker)?;
+        Some(Value::setting(broker_name(broker), key, setting))
     });
     values.collect()
 }
 
 fn brokers_differ(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     const KEY: &str = MESSAGE_MAX_BYTES;
-    let of: Of = |broker| broker.message_max_bytes.as_ref();
+    let setting_of: SettingOf = |broker| broker.message_max_bytes.as_ref();
     let all: Vec<&BrokerFacts> = comparison.facts.brokers.iter().collect();
-    let values = values(&all, KEY, of);
-    let most = all
+    let values = values(&all, KEY, setting_of);
+    let max_bytes = all
         .iter()
-        .filter_map(|broker| of(broker))
+        .filter_map(|broker| setting_of(broker))
         .map(Setting::value)
         .max();
-    let least = all
+    let min_bytes = all
         .iter()
-        .filter_map(|broker| of(broker))
+        .filter_map(|broker| setting_of(broker))
         .map(Setting::value)
         .min();
-    let (Some(most), Some(least)) = (most, least) else {
+    let (Some(max_bytes), Some(min_bytes)) = (max_bytes, min_bytes) else {
         return;
     };
-    if most == least {
+    if max_bytes == min_bytes {
         return;
     }
     found.push(Finding {
@@ -123,23 +123,27 @@ fn brokers_differ(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         why: format!(
             "A topic that inherits its limit has the one of whichever broker leads the partition: between {} and {} bytes \
              the same record passes today and is refused after the next election.",
-            grouped(least),
-            grouped(most)
+            grouped(min_bytes),
+            grouped(max_bytes)
         ),
         fix: format!(
             "Take the brokers' own values back (--entity-type brokers --entity-name ID --delete-config {KEY}), then: {}",
-            comparison.commands().set_brokers(KEY, most)
+            comparison.commands().set_brokers(KEY, max_bytes)
         ),
         also: None,
     });
 }
 
-fn socket_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mut Vec<Finding>) {
+fn socket_below_limit(
+    comparison: &Comparison<'_>,
+    largest: &LargestBatch,
+    found: &mut Vec<Finding>,
+) {
     const KEY: &str = SOCKET_REQUEST_MAX_BYTES;
-    let of: Of = |broker| broker.socket_request_max_bytes.as_ref();
-    let needed = needs(largest.bytes);
-    for brokers in below(comparison, of, needed).into_values() {
-        let mut values = values(&brokers, KEY, of);
+    let setting_of: SettingOf = |broker| broker.socket_request_max_bytes.as_ref();
+    let needed = request_bytes(largest.bytes);
+    for brokers in brokers_below(comparison, setting_of, needed).into_values() {
+        let mut values = values(&brokers, KEY, setting_of);
         values.push(largest.value.clone());
         found.push(Finding {
             severity: Severity::Error,
@@ -158,9 +162,13 @@ fn socket_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mu
     }
 }
 
-fn fetch_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mut Vec<Finding>) {
+fn fetch_below_limit(
+    comparison: &Comparison<'_>,
+    largest: &LargestBatch,
+    found: &mut Vec<Finding>,
+) {
     let needed = largest.bytes.saturating_sub(DEFAULTS_DIFFER_BYTES);
-    let replicas: [(&str, Of); 2] = [
+    let replicas: [(&str, SettingOf); 2] = [
         ("replica.fetch.max.bytes", |broker| {
             broker.replica_fetch_max_bytes.as_ref()
         }),
@@ -168,9 +176,9 @@ fn fetch_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mut
             broker.replica_fetch_response_max_bytes.as_ref()
         }),
     ];
-    for (key, of) in replicas {
-        for brokers in below(comparison, of, needed).into_values() {
-            let mut values = values(&brokers, key, of);
+    for (key, setting_of) in replicas {
+        for brokers in brokers_below(comparison, setting_of, needed).into_values() {
+            let mut values = values(&brokers, key, setting_of);
             values.push(largest.value.clone());
             found.push(Finding {
                 severity: Severity::Warning,
@@ -189,9 +197,9 @@ fn fetch_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mut
         }
     }
     let key = "fetch.max.bytes";
-    let of: Of = |broker| broker.fetch_max_bytes.as_ref();
-    for brokers in below(comparison, of, needed).into_values() {
-        let mut values = values(&brokers, key, of);
+    let setting_of: SettingOf = |broker| broker.fetch_max_bytes.as_ref();
+    for brokers in brokers_below(comparison, setting_of, needed).into_values() {
+        let mut values = values(&brokers, key, setting_of);
         values.push(largest.value.clone());
         found.push(Finding {
             severity: Severity::Warning,
@@ -214,10 +222,10 @@ fn fetch_below_limit(comparison: &Comparison<'_>, largest: &Largest, found: &mut
 
 /// Compares `listener.frame_bytes` with the largest batch that it must admit and with the brokers' socket limit.
 /// `min_socket_bytes` is the socket limit that the other findings require.
-fn frame(comparison: &Comparison<'_>, least: u64, found: &mut Vec<Finding>) {
+fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut Vec<Finding>) {
     const KEY: &str = "listener.frame_bytes";
     let frame = u64::from(comparison.config.listener.frame_bytes);
-    let ours = || Value::new("sizegate", KEY, frame, "config");
+    let frame_value = || Value::new("sizegate", KEY, frame, "config");
     let limits = comparison
         .facts
         .topics
@@ -229,13 +237,13 @@ fn frame(comparison: &Comparison<'_>, least: u64, found: &mut Vec<Finding>) {
     });
     let largest: Option<(_, Limit)> = limits.max_by_key(|(_, limit)| limit.value);
     if let Some((topic, limit)) = largest {
-        let needed = needs(limit.value);
+        let needed = request_bytes(limit.value);
         if frame < needed {
             found.push(Finding {
                 severity: Severity::Error,
                 rule: FindingRule::FrameBelowLimit,
                 topics: vec![topic.name.to_string()],
-                values: vec![ours(), Value::limit(&*topic.name, &limit)],
+                values: vec![frame_value(), Value::limit(&*topic.name, &limit)],
                 why: "A batch within the topic's limit does not fit into a request that sizegate takes: its frame gate \
                       refuses it."
                     .to_owned(),
@@ -250,15 +258,15 @@ fn frame(comparison: &Comparison<'_>, least: u64, found: &mut Vec<Finding>) {
     if rules.iter().any(|rule| rule.action == Action::Offload) {
         return;
     }
-    let of: Of = |broker| broker.socket_request_max_bytes.as_ref();
+    let setting_of: SettingOf = |broker| broker.socket_request_max_bytes.as_ref();
     let key = SOCKET_REQUEST_MAX_BYTES;
-    for brokers in below(comparison, of, frame).into_values() {
+    for brokers in brokers_below(comparison, setting_of, frame).into_values() {
         let socket = brokers
             .first()
-            .and_then(|broker| of(broker))
+            .and_then(|broker| setting_of(broker))
             .map_or(0, Setting::value);
-        let mut values = values(&brokers, key, of);
-        values.push(ours());
+        let mut values = values(&brokers, key, setting_of);
+        values.push(frame_value());
         found.push(Finding {
             severity: Severity::Warning,
             rule: FindingRule::FrameAboveSocket,
@@ -272,7 +280,7 @@ fn frame(comparison: &Comparison<'_>, least: u64, found: &mut Vec<Finding>) {
             ),
             fix: format!(
                 "{KEY}: {} in the configuration, and restart sizegate",
-                socket.max(least)
+                socket.max(min_socket_bytes)
             ),
             also: None,
         });

@@ -135,11 +135,11 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<
 /// Compares a topic's retention with `objects`, the retention of its tickets' objects. Returns `None` if the topic's
 /// settings could not be read.
 pub fn need(kept: &Kept, lag: Duration, objects: Duration) -> Option<Need> {
-    let stays = match kept.longest()? {
+    let max_age = match kept.longest()? {
         Stay::AtMost(time) => Some(time),
         Stay::ForEver => None,
     };
-    Some(Need::new(stays, lag, objects))
+    Some(Need::new(max_age, lag, objects))
 }
 
 /// Returns whether some consumers receive tickets. They may include the ones that write retries and dead letters.
@@ -158,21 +158,21 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         if holder.is_compacted() {
             if is_offloaded || holder.role == Role::Fallback {
                 found.push(compacted(comparison, holder));
-                found.extend(left_out(claim, holder));
+                found.extend(compacted_fallback(claim, holder));
             }
         } else if let Some(need) = holder.need
             && need.cover() == Cover::Short
             && (is_offloaded || need.needed.is_some())
         {
-            found.push(short(claim, holder, &need));
+            found.push(short_retention(claim, holder, &need));
         }
     }
-    found.extend(fallbacks(comparison, claim, &held));
-    dead_letters(comparison, found);
+    found.extend(missing_fallbacks(comparison, claim, &held));
+    inline_members(comparison, found);
 }
 
 /// Returns the `claim_check.fallback` settings that decide what happens to a record whose object is lost.
-fn unredeemed(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
+fn loss_settings(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
     let fallback = &claim.fallback;
     [
         ("on_missing", fallback.on_missing),
@@ -181,23 +181,23 @@ fn unredeemed(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
 }
 
 /// Returns the `claim_check.fallback` settings that send records to the fallback topic.
-fn falls(claim: &ClaimCheck) -> Vec<&'static str> {
-    let all = unredeemed(claim).into_iter();
-    let falling = all.filter(|(_, then)| *then == Unredeemed::Fallback);
-    falling.map(|(key, _)| key).collect()
+fn fallback_settings(claim: &ClaimCheck) -> Vec<&'static str> {
+    let all = loss_settings(claim).into_iter();
+    let to_fallback = all.filter(|(_, action)| *action == Unredeemed::Fallback);
+    to_fallback.map(|(key, _)| key).collect()
 }
 
 /// Finds a compacted topic whose lost records would be skipped, which silently changes the latest value of their keys.
-fn left_out(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
-    let falls = falls(claim);
-    if holder.role != Role::Own || falls.is_empty() {
+fn compacted_fallback(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
+    let settings = fallback_settings(claim);
+    if holder.role != Role::Own || settings.is_empty() {
         return None;
     }
     Some(Finding {
         severity: Severity::Error,
         rule: FindingRule::ClaimCompactedFallback,
         topics: vec![holder.holder.to_string()],
-        values: falls
+        values: settings
             .iter()
             .map(|key| Value::new("claim_check.fallback", key, "fallback", "config"))
             .collect(),
@@ -208,7 +208,7 @@ fn left_out(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
         ),
         fix: format!(
             "claim_check: {{fallback: {{{}}}}} (or pass), or {}",
-            falls
+            settings
                 .iter()
                 .map(|key| format!("{key}: hold"))
                 .collect::<Vec<_>>()
@@ -220,14 +220,18 @@ fn left_out(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
 }
 
 /// Finds redeemed topics whose fallback topic does not exist. A lost record would block their consumers.
-fn fallbacks(comparison: &Comparison<'_>, claim: &ClaimCheck, held: &[Holder<'_>]) -> Vec<Finding> {
-    let falls = falls(claim);
+fn missing_fallbacks(
+    comparison: &Comparison<'_>,
+    claim: &ClaimCheck,
+    held: &[Holder<'_>],
+) -> Vec<Finding> {
+    let settings = fallback_settings(claim);
     let own = held.iter().filter(|holder| holder.role == Role::Own);
     own.filter_map(|holder| {
         let topic = holder.topic;
         let offload = redeem_settings(comparison, topic)?;
         let fallback = claim.fallback_of(topic);
-        let is_needed = offload.redeem != Redeem::Nobody && !falls.is_empty();
+        let is_needed = offload.redeem != Redeem::Nobody && !settings.is_empty();
         if !is_needed || comparison.topic(&fallback).is_some() {
             return None;
         }
@@ -290,7 +294,7 @@ fn compacted(comparison: &Comparison<'_>, holder: &Holder<'_>) -> Finding {
     }
 }
 
-fn short(claim: &ClaimCheck, holder: &Holder<'_>, need: &Need) -> Finding {
+fn short_retention(claim: &ClaimCheck, holder: &Holder<'_>, need: &Need) -> Finding {
     let retention = holder.kept.retention_ms.as_ref();
     let values = vec![
         Value::new(
@@ -350,18 +354,18 @@ pub fn days(time: Duration) -> String {
 }
 
 /// Finds family members that do not offload although their main topic does.
-fn dead_letters(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for family in comparison.policy.families().all() {
         let Some(main) = comparison.policy.may_offload(&family.main) else {
             continue;
         };
-        let bare: Vec<String> = family
+        let inline: Vec<String> = family
             .members
             .iter()
             .filter(|member| comparison.policy.may_offload(&member.topic).is_none())
             .map(|member| member.topic.to_string())
             .collect();
-        if bare.is_empty() {
+        if inline.is_empty() {
             continue;
         }
         found.push(Finding {
@@ -380,10 +384,10 @@ fn dead_letters(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             ),
             fix: format!(
                 "A rule with `action: offload` for {}, as {} has",
-                bare.join(" "),
+                inline.join(" "),
                 family.main
             ),
-            topics: bare,
+            topics: inline,
             also: None,
         });
     }

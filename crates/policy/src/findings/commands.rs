@@ -7,10 +7,10 @@ use sizegate_config::Config;
 pub struct Commands {
     /// The connection arguments of Kafka's tools: `--bootstrap-server …`, plus `--command-config …` if credentials are
     /// needed.
-    to: String,
+    kafka_args: String,
     principal: String,
     /// The arguments that point sizegate at this cluster, such as `--config …`.
-    ours: String,
+    sizegate_args: String,
 }
 
 /// The resource that an ACL applies to.
@@ -37,7 +37,7 @@ impl Commands {
             ""
         };
         Self {
-            to: format!(
+            kafka_args: format!(
                 "--bootstrap-server {}{credentials}",
                 quoted(&servers.join(","))
             ),
@@ -46,14 +46,14 @@ impl Commands {
                 None if cluster.tls.is_some() => "<the proxy's principal>".to_owned(),
                 None => "User:ANONYMOUS".to_owned(),
             },
-            ours: ours(config, &servers),
+            sizegate_args: sizegate_args(config, &servers),
         }
     }
 
     /// Returns the command that aligns families.
     pub fn align(&self, detected: bool) -> String {
         let detected = if detected { " --detected" } else { "" };
-        format!("sizegate align{}{detected} --apply", self.ours)
+        format!("sizegate align{}{detected} --apply", self.sizegate_args)
     }
 
     /// Returns the command that sets configs of a topic.
@@ -83,7 +83,7 @@ impl Commands {
             .collect();
         format!(
             "kafka-topics.sh {} --create --topic {}{}",
-            self.to,
+            self.kafka_args,
             quoted(topic),
             configs.concat()
         )
@@ -98,24 +98,24 @@ impl Commands {
     pub fn set_brokers(&self, key: &str, value: u64) -> String {
         format!(
             "kafka-configs.sh {} --alter --entity-type brokers --entity-default --add-config {key}={value}",
-            self.to
+            self.kafka_args
         )
     }
 
     /// Returns the command that grants operations to the control plane's principal.
-    pub fn allow(&self, operations: &[&str], on: AclResource<'_>) -> String {
+    pub fn allow(&self, operations: &[&str], resource: AclResource<'_>) -> String {
         let operations: Vec<String> = operations
             .iter()
             .map(|operation| format!("--operation {operation}"))
             .collect();
-        let on = match on {
-            AclResource::Topic(topic) => format!("--topic {}", in_quotes(topic)),
+        let resource = match resource {
+            AclResource::Topic(topic) => format!("--topic {}", single_quoted(topic)),
             AclResource::Cluster => "--cluster".to_owned(),
         };
         format!(
-            "kafka-acls.sh {} --add --allow-principal {} {} {on}",
-            self.to,
-            in_quotes(&self.principal),
+            "kafka-acls.sh {} --add --allow-principal {} {} {resource}",
+            self.kafka_args,
+            single_quoted(&self.principal),
             operations.join(" ")
         )
     }
@@ -123,14 +123,14 @@ impl Commands {
     fn alter_topic(&self, topic: &str, change: &str) -> String {
         format!(
             "kafka-configs.sh {} --alter --entity-type topics --entity-name {} {change}",
-            self.to,
+            self.kafka_args,
             quoted(topic)
         )
     }
 }
 
 /// Builds sizegate's own arguments. Bootstrap servers that came from the command line or the environment are repeated.
-fn ours(config: &Config, servers: &[String]) -> String {
+fn sizegate_args(config: &Config, servers: &[String]) -> String {
     let mut arguments = String::new();
     if let Some(file) = &config.origin.file {
         arguments.push_str(" --config ");
@@ -149,12 +149,12 @@ fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
     } else {
-        in_quotes(word)
+        single_quoted(word)
     }
 }
 
 /// Wraps a word in single quotes, so that a shell passes it on unchanged.
-fn in_quotes(word: &str) -> String {
+fn single_quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 

@@ -306,9 +306,9 @@ pub struct ClusterFacts {
 impl ClusterFacts {
     /// Looks up a topic by name.
     pub fn topic(&self, name: &str) -> Option<&TopicFacts> {
-        let at = self
+        let index = self
             .topics
             .binary_search_by(|topic| (*topic.name).cmp(name));
-        at.ok().and_then(|at| self.topics.get(at))
+        index.ok().and_then(|index| self.topics.get(index))
     }
 }

@@ -12,12 +12,12 @@ use crate::Limit;
 use crate::families::{Gap, Holder, MemberRecords, gaps};
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    circles(comparison, found);
+    cycles(comparison, found);
     for family in comparison.policy.families().all() {
         for member in &family.members {
             too_small(comparison, family, member, found);
-            codec(comparison, family, member, found);
-            uncompressed(comparison, family, member, found);
+            codec_differs(comparison, family, member, found);
+            uncompressed_too_large(comparison, family, member, found);
         }
         for absent in &family.absent {
             found.push(Finding {
@@ -111,7 +111,7 @@ fn writer_too_small(
         ),
         Value::new("families", "headroom", gap.headroom_bytes, "config"),
     ]);
-    let fate = if family.enforces(member) {
+    let consequence = if family.enforces(member) {
         format!("sizegate keeps records of {main} down to what that leaves.")
     } else {
         "Spring then redelivers the record without end and blocks its partition; Connect drops it."
@@ -138,7 +138,7 @@ fn writer_too_small(
         why: format!(
             "Retries and dead letters are written by another producer, with a max.request.size of its own: at {} it refuses \
              by itself what the limits of {main} let pass (records of up to {} estimated bytes, uncompressed) once {} of \
-             headers are gathered, whatever {topic} takes. {fate}",
+             headers are gathered, whatever {topic} takes. {consequence}",
             grouped(gap.member_bytes),
             grouped(gap.main_bytes.unwrap_or(0)),
             grouped(gap.headroom_bytes),
@@ -153,9 +153,9 @@ fn writer_too_small(
 }
 
 /// Finds cycles of families, in which each topic would need a larger limit than the next.
-fn circles(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    for circle in comparison.policy.families().circles() {
-        let topics: Vec<String> = circle.iter().map(ToString::to_string).collect();
+fn cycles(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+    for cycle in comparison.policy.families().circles() {
+        let topics: Vec<String> = cycle.iter().map(ToString::to_string).collect();
         found.push(Finding {
             severity: Severity::Error,
             rule: FindingRule::FamilyCircle,
@@ -181,7 +181,7 @@ fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> 
 }
 
 fn why_too_small(family: &Family, member: &Member, gap: &Gap, missing: u64) -> String {
-    let fate = if family.alignment == Alignment::Enforce
+    let consequence = if family.alignment == Alignment::Enforce
         && member.membership == Membership::Configured
     {
         format!(
@@ -199,7 +199,7 @@ fn why_too_small(family: &Family, member: &Member, gap: &Gap, missing: u64) -> S
     };
     format!(
         "A dead letter is the original with more headers: {} lacks {} bytes of what {} and headroom need at the gate \
-         {}{by}. {fate}",
+         {}{by}. {consequence}",
         member.topic,
         grouped(missing),
         family.main,
@@ -218,8 +218,8 @@ fn fix_too_small(
         .main_bytes
         .unwrap_or(0)
         .saturating_add(gap.headroom_bytes);
-    let ours = own.source == Source::Rule || own.source == Source::Family;
-    if gap.gate != Gate::Batch || ours {
+    let is_configured = own.source == Source::Rule || own.source == Source::Family;
+    if gap.gate != Gate::Batch || is_configured {
         let rule = own.name.as_deref().unwrap_or(LIMITS);
         return format!(
             "{}: {needed} for {} in the configuration (\"{rule}\"), or less for {}",
@@ -246,23 +246,31 @@ fn fix_too_small(
 }
 
 /// Returns the labels of a topic's `compression.type` and of its source.
-fn stored(comparison: &Comparison<'_>, topic: &str) -> Option<(&'static str, &'static str)> {
+fn compression_labels(
+    comparison: &Comparison<'_>,
+    topic: &str,
+) -> Option<(&'static str, &'static str)> {
     let setting = comparison.topic(topic)?.compression_type.as_ref()?;
     Some((setting.value().label(), setting.source().label()))
 }
 
-fn codec(comparison: &Comparison<'_>, family: &Family, member: &Member, found: &mut Vec<Finding>) {
+fn codec_differs(
+    comparison: &Comparison<'_>,
+    family: &Family,
+    member: &Member,
+    found: &mut Vec<Finding>,
+) {
     let (Some(main), Some(own)) = (
-        stored(comparison, &family.main),
-        stored(comparison, &member.topic),
+        compression_labels(comparison, &family.main),
+        compression_labels(comparison, &member.topic),
     ) else {
         return;
     };
     if main.0 == own.0 {
         return;
     }
-    let value = |topic: &str, (word, source): (&'static str, &str)| {
-        Value::new(topic, COMPRESSION_TYPE, word, source)
+    let value = |topic: &str, (label, source): (&'static str, &str)| {
+        Value::new(topic, COMPRESSION_TYPE, label, source)
     };
     found.push(Finding {
         severity: Severity::Warning,
@@ -280,7 +288,7 @@ fn codec(comparison: &Comparison<'_>, family: &Family, member: &Member, found: &
 
 /// Finds members that are too small for uncompressed records. Dead letters come from a different producer, which rarely
 /// compresses. Only a limit on the main topic's uncompressed size protects against that.
-fn uncompressed(
+fn uncompressed_too_large(
     comparison: &Comparison<'_>,
     family: &Family,
     member: &Member,
@@ -296,13 +304,13 @@ fn uncompressed(
         return;
     };
     let headroom = comparison.policy.families().headroom_bytes();
-    let room = own.value.saturating_sub(headroom);
+    let max_bytes = own.value.saturating_sub(headroom);
     let bounds = comparison.policy.for_topic(&family.main);
     let is_bounded = bounds.inside_limits().iter().any(|limit| {
         matches!(
             limit.gate,
             Gate::Uncompressed | Gate::Record | Gate::Estimate
-        ) && limit.value <= room
+        ) && limit.value <= max_bytes
     });
     // Offloading bounds the stored size, and members that receive originals have their own finding.
     let is_offloaded =
@@ -323,12 +331,12 @@ fn uncompressed(
              compress: a record of more than {} bytes uncompressed then fits {} and not {}. A codec set on the topic does \
              not help: the batch is judged as it arrives.",
             family.main,
-            grouped(room),
+            grouped(max_bytes),
             family.main,
             member.topic
         ),
         fix: format!(
-            "uncompressed_bytes: {room} for {} in the configuration, or compression.type in the producer that writes {}",
+            "uncompressed_bytes: {max_bytes} for {} in the configuration, or compression.type in the producer that writes {}",
             family.main, member.topic
         ),
         also: None,

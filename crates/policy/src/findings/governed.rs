@@ -22,7 +22,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             continue;
         };
         let known = known_topic(topic, Default::default());
-        let as_it_is = |&key: &GovernedKey| {
+        let current_value = |&key: &GovernedKey| {
             let text = match known.held.get(key as usize)?.now.clone()? {
                 ConfigValue::Bytes(bytes) => bytes.to_string(),
                 ConfigValue::Word(word) => word,
@@ -33,15 +33,15 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             name: std::sync::Arc::clone(&topic.name),
             is_broker: false,
             manner: Manner::Change,
-            ops: GovernedKey::ALL.iter().filter_map(as_it_is).collect(),
+            ops: GovernedKey::ALL.iter().filter_map(current_value).collect(),
         };
         for breach in breaches(&change, governed, None) {
-            found.extend(broken(comparison, topic, &rule.name, &breach));
+            found.extend(breach_finding(comparison, topic, &rule.name, &breach));
         }
     }
 }
 
-fn broken(
+fn breach_finding(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
     rule: &str,
@@ -50,13 +50,13 @@ fn broken(
     let key = breach.key.label();
     let commands = comparison.commands();
     let (bound, fix) = match &breach.fault {
-        Fault::Above(most) => (
-            super::Value::new(format!("rule {rule}"), "max", *most, "config"),
-            commands.set_topic(&topic.name, &[(key, *most)]),
+        Fault::Above(max_bytes) => (
+            super::Value::new(format!("rule {rule}"), "max", *max_bytes, "config"),
+            commands.set_topic(&topic.name, &[(key, *max_bytes)]),
         ),
-        Fault::Below(least) => (
-            super::Value::new(format!("rule {rule}"), "min", *least, "config"),
-            commands.set_topic(&topic.name, &[(key, *least)]),
+        Fault::Below(min_bytes) => (
+            super::Value::new(format!("rule {rule}"), "min", *min_bytes, "config"),
+            commands.set_topic(&topic.name, &[(key, *min_bytes)]),
         ),
         Fault::NotAmong(words) => {
             let first = words.split(", ").next().unwrap_or_default();
@@ -119,14 +119,14 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
     }
     let known = known(change, facts);
     let before = topic.map(in_force);
-    let then = |key: GovernedKey| match after(change, key, Some(&known)) {
+    let new_value = |key: GovernedKey| match after(change, key, Some(&known)) {
         After::Set(value @ ConfigValue::Bytes(_)) => Some(value),
         After::Set(value) if key == GovernedKey::CompressionType => Some(value),
         After::Inherited(values) => values.into_iter().next(),
         // The broker refuses a value that is not a number.
         After::Set(_) | After::Kept => known.held.get(key as usize)?.now.clone(),
     };
-    let bytes = |key| match then(key) {
+    let bytes = |key| match new_value(key) {
         Some(ConfigValue::Bytes(bytes)) => Some(bytes),
         _ => None,
     };
@@ -137,7 +137,7 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
     let after = InForce {
         batch_bytes: max.into_iter().chain(segment).min(),
         by_segment: matches!((max, segment), (Some(max), Some(segment)) if segment < max),
-        compression: match then(GovernedKey::CompressionType) {
+        compression: match new_value(GovernedKey::CompressionType) {
             Some(ConfigValue::Word(word)) => Some(word),
             _ => None,
         },
@@ -158,11 +158,11 @@ pub fn in_force(facts: &TopicFacts) -> InForce {
         compression: facts
             .compression_type
             .as_ref()
-            .map(|setting| word(setting.value()).to_owned()),
+            .map(|setting| compression_label(setting.value()).to_owned()),
     }
 }
 
-const fn word(compression: CompressionType) -> &'static str {
+const fn compression_label(compression: CompressionType) -> &'static str {
     match compression {
         CompressionType::Producer => "producer",
         CompressionType::Stored(Codec::None) => "uncompressed",
@@ -175,7 +175,7 @@ fn bytes(value: u64) -> ConfigValue {
 }
 
 fn compression(value: CompressionType) -> ConfigValue {
-    ConfigValue::Word(word(value).to_owned())
+    ConfigValue::Word(compression_label(value).to_owned())
 }
 
 /// Returns the values that topics inherit from each broker, indexed by [`GovernedKey`].
@@ -206,7 +206,7 @@ fn inherited(brokers: &[BrokerFacts]) -> [Vec<ConfigValue>; 3] {
 }
 
 fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownConfigs {
-    fn held<T: Copy>(
+    fn known_value<T: Copy>(
         setting: Option<&Setting<T>>,
         value: fn(T) -> ConfigValue,
         mut inherited: Vec<ConfigValue>,
@@ -230,16 +230,16 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownCon
     let [max, segment, codec] = inherited;
     KnownConfigs {
         held: [
-            held(facts.max_message_bytes.as_ref(), bytes, max),
-            held(facts.segment_bytes.as_ref(), bytes, segment),
-            held(facts.compression_type.as_ref(), compression, codec),
+            known_value(facts.max_message_bytes.as_ref(), bytes, max),
+            known_value(facts.segment_bytes.as_ref(), bytes, segment),
+            known_value(facts.compression_type.as_ref(), compression, codec),
         ],
     }
 }
 
 /// Returns the values that a broker's dynamic configs override. `name` is empty for the cluster-wide default.
 fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
-    fn held<'a, T: Copy + 'a>(
+    fn known_value<'a, T: Copy + 'a>(
         settings: impl Iterator<Item = &'a Setting<T>>,
         level: SettingSource,
         value: fn(T) -> ConfigValue,
@@ -258,24 +258,24 @@ fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
         SettingSource::Node
     };
     let node_id = name.parse::<i32>().ok();
-    let concerned: Vec<&BrokerFacts> = brokers
+    let affected: Vec<&BrokerFacts> = brokers
         .iter()
         .filter(|broker| name.is_empty() || Some(broker.node_id) == node_id)
         .collect();
-    let each = || concerned.iter().copied();
+    let each = || affected.iter().copied();
     KnownConfigs {
         held: [
-            held(
+            known_value(
                 each().filter_map(|b| b.message_max_bytes.as_ref()),
                 level,
                 bytes,
             ),
-            held(
+            known_value(
                 each().filter_map(|b| b.log_segment_bytes.as_ref()),
                 level,
                 bytes,
             ),
-            held(
+            known_value(
                 each().filter_map(|b| b.compression_type.as_ref()),
                 level,
                 compression,

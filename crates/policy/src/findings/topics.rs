@@ -10,7 +10,7 @@ use super::{
 use crate::TopicPolicy;
 
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
-const BATCHING_LIMIT: u64 = BATCHING_BYTES + 12;
+const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     for topic in &comparison.facts.topics {
@@ -47,7 +47,7 @@ fn override_above_broker(
     // An override that families or batching clients need is expected, and removing it would cause another finding.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
     let by_clients = if inherited.value < BATCHING_BYTES {
-        BATCHING_LIMIT
+        BATCHING_LIMIT_BYTES
     } else {
         0
     };
@@ -56,7 +56,7 @@ fn override_above_broker(
         return;
     }
     let commands = comparison.commands();
-    let back = if needed > inherited.value {
+    let revert = if needed > inherited.value {
         commands.set_topic(&topic.name, &[(MAX_MESSAGE_BYTES, needed)])
     } else {
         commands.unset_topic(&topic.name, MAX_MESSAGE_BYTES)
@@ -75,7 +75,7 @@ fn override_above_broker(
             grouped(setting.value())
         ),
         fix: format!(
-            "Size consumers' memory for it and leave it, or take it back: {back}"
+            "Size consumers' memory for it and leave it, or take it back: {revert}"
         ),
         also: None,
     });
@@ -215,16 +215,16 @@ fn small_limit(
     };
     // A retry or dead-letter topic may need more; the family findings report that separately.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
-    let enough = by_families.max(BATCHING_LIMIT);
+    let needed = by_families.max(BATCHING_LIMIT_BYTES);
     found.push(Finding {
         severity: Severity::Warning,
         rule: FindingRule::SmallBatchLimit,
         topics: vec![topic.name.to_string()],
         values: vec![Value::limit(&*topic.name, &limit)],
-        why: small_batches_hurt(),
+        why: small_batch_warning(),
         fix: comparison
             .commands()
-            .set_topic(&topic.name, &[(key, enough)]),
+            .set_topic(&topic.name, &[(key, needed)]),
         also: Some(format!(
             "and record_bytes: {} in a rule for the topic",
             limit.value
@@ -232,7 +232,7 @@ fn small_limit(
     });
 }
 
-pub(super) fn small_batches_hurt() -> String {
+pub(super) fn small_batch_warning() -> String {
     "librdkafka, franz-go, kafka-go and sarama gather up to about 1 MiB of small records in a batch and lose all of them \
      when it is refused; Java before 4.2 resends it without end. A limit for each record (record_bytes) lets batches \
      of small records pass. A large record still fails its batch, unless the client's own size limit (librdkafka: \

@@ -14,7 +14,7 @@ const SLOTS: usize = 32_768;
 
 /// The number of times that a consumer has joined its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Joins {
+pub struct JoinCounts {
     /// The joins with an existing member id.
     pub rebalances: u32,
     /// The joins without a member id.
@@ -22,7 +22,7 @@ pub struct Joins {
 }
 
 /// The group activity of all consumers.
-pub struct Groups {
+pub struct GroupActivity {
     slots: Box<[Slot]>,
 }
 
@@ -41,13 +41,13 @@ struct Slot {
     member: AtomicU64,
 }
 
-impl std::fmt::Debug for Groups {
+impl std::fmt::Debug for GroupActivity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Groups").finish_non_exhaustive()
+        f.debug_struct("GroupActivity").finish_non_exhaustive()
     }
 }
 
-impl Default for Groups {
+impl Default for GroupActivity {
     fn default() -> Self {
         Self {
             slots: (0..SLOTS).map(|_| Slot::default()).collect(),
@@ -55,7 +55,7 @@ impl Default for Groups {
     }
 }
 
-impl Groups {
+impl GroupActivity {
     /// Records a JoinGroup request. A join with a member id is a rebalance. A consumer without one has just started, or
     /// was evicted because processing exceeded `max.poll.interval.ms`.
     pub fn joins(&self, consumer: ConsumerId, has_member_id: bool) {
@@ -93,22 +93,25 @@ impl Groups {
     }
 
     /// Returns the consumer's join counts, as far as they are known.
-    pub fn joins_of(&self, consumer: ConsumerId) -> Joins {
+    #[inline]
+    pub fn joins_of(&self, consumer: ConsumerId) -> JoinCounts {
         self.slot(consumer)
-            .map_or_else(Joins::default, |slot| Joins {
+            .map_or_else(JoinCounts::default, |slot| JoinCounts {
                 rebalances: slot.rebalances.load(Relaxed),
                 starts: slot.starts.load(Relaxed),
             })
     }
 
     /// Returns the consumer's group, if known.
+    #[inline]
     pub fn group_of(&self, consumer: ConsumerId) -> Option<GroupId> {
         let group = self.slot(consumer)?.group.load(Relaxed);
         (group != 0).then_some(GroupId(group))
     }
 
+    #[inline]
     fn slot(&self, consumer: ConsumerId) -> Option<&Slot> {
-        let at = consumer.0.checked_rem(SLOTS as u64)?;
-        self.slots.get(usize::try_from(at).ok()?)
+        let index = consumer.0.checked_rem(SLOTS as u64)?;
+        self.slots.get(usize::try_from(index).ok()?)
     }
 }

@@ -68,11 +68,11 @@ impl<'a> Connection<'a> {
             return self;
         }
         let (watch, now) = (self.watch, self.now);
-        let who = watch.consumer_partition(self.consumer, "orders", 0);
+        let key = watch.consumer_partition(self.consumer, "orders", 0);
         let group = watch.groups.group_of(self.consumer);
         let visits = self
             .visits
-            .get_or_insert_with(|| Visits::new(watch, who, group, now));
+            .get_or_insert_with(|| Visits::new(watch, key, group, now));
         let batch = LargeServed {
             offset,
             behind,
@@ -335,24 +335,24 @@ fn a_hundred_thousand_consumer_partitions_are_told_apart_in_bounded_memory() {
     let third = CONSUMERS / 20;
     let found = (0..third).flat_map(one).count();
     assert!(found * 1_000 >= third * 999, "{found} of {third}");
-    assert!(watch.left.len() <= LeftBehind::MOST);
+    assert!(watch.left.len() <= ClosedHistories::CAPACITY);
 }
 
 #[test]
 fn however_many_come_and_go_the_number_kept_is_bounded_and_who_returns_is_found() {
     let (mut watch, now) = watch();
     let (shards, buckets) = (4, 8);
-    watch.left = LeftBehind::with(shards, buckets);
-    let most = LeftBehind::most(shards, buckets);
+    watch.left = ClosedHistories::with_dimensions(shards, buckets);
+    let capacity = ClosedHistories::capacity(shards, buckets);
     let one = |client_id: &str| {
         let mut connection = Connection::of(&watch, client_id, now);
         connection.reads(5).asks(10);
         connection.ends()
     };
     assert!(one("stuck").is_empty() && one("stuck").is_empty());
-    for n in 0..20 * most {
+    for n in 0..20 * capacity {
         one(&n.to_string());
-        assert!(watch.left.len() <= most);
+        assert!(watch.left.len() <= capacity);
     }
     assert_eq!(one("stuck"), [3], "it was seen twice, all others once");
 }
@@ -364,7 +364,7 @@ fn what_a_connection_is_served_takes_no_lock_once_it_has_begun() {
     connection.reads(0);
     let (done, is_done) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
-        let held = watch.left.hold();
+        let held = watch.left.lock_all();
         scope.spawn(move || {
             for offset in 1..1_000 {
                 connection.reads(offset).asks(offset + 1).reads(offset);

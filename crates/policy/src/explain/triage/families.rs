@@ -7,24 +7,97 @@ use sizegate_config::families::Membership;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Gate, LIMITS, Source};
 
-use super::Triage;
+use super::{Advice, State, Triage, advice};
 use crate::families::{MemberRecords, Reach};
+use crate::findings::side_kind;
 use crate::{Limit, MemberLimit};
 
 impl Triage<'_> {
+    /// Advises on the topics that the record goes to next: retry, dead-letter and changelog topics.
+    pub(super) fn side_topics(&self) -> Advice {
+        const STEP: &str = "side topics";
+        let families = self.facts.policy.families();
+        let topic = &self.question.topic;
+        if families.of_main(topic).is_none() {
+            let of: Vec<String> = families
+                .of_member(topic)
+                .map(|family| family.main.to_string())
+                .collect();
+            if !of.is_empty() {
+                let text = format!(
+                    "{topic} is a retry or dead-letter topic of {}: what arrives here is the original with more headers, \
+                     written by another producer with a max.request.size and a compression of its own.",
+                    of.join(", ")
+                );
+                return advice(STEP, State::Look, text, None);
+            }
+            let text = match side_kind(topic, false) {
+                Some(side) => format!(
+                    "{topic} is one of {} topics: whoever writes it cannot leave a record out.",
+                    side.label()
+                ),
+                None => format!(
+                    "No retry or dead-letter topic of {topic} is known. If there is one, it needs this record's size and \
+                     room for more headers."
+                ),
+            };
+            return advice(STEP, State::Look, text, None);
+        }
+        let headroom = families.headroom_bytes();
+        let reached = self.facts.policy.reached(topic, |_, _| true);
+        let fits: Vec<MemberFit> = reached
+            .iter()
+            .map(|reach| self.check_member(reach))
+            .collect();
+        let small = joined(fits.iter().filter_map(|fit| fit.broker_limit.clone()));
+        let rule_limits = joined(fits.iter().filter_map(|fit| fit.rule_limits.clone()));
+        let producer_caveats = joined(fits.iter().filter_map(|fit| fit.producer_caveats.clone()));
+        let text = [
+            small.map(|small| {
+                format!(
+                    "Its dead letter, {} bytes with headroom, would not fit {small}: a failed record is then redelivered \
+                     without end.",
+                    grouped(self.record.batch_bytes.saturating_add(headroom))
+                )
+            }),
+            rule_limits,
+            producer_caveats,
+        ];
+        let is_change = text.iter().take(2).any(Option::is_some);
+        let text: Vec<String> = text.into_iter().flatten().collect();
+        if text.is_empty() {
+            let text = format!(
+                "Its retry and dead-letter topics take it too, with {} bytes of headers.",
+                grouped(headroom)
+            );
+            return advice(STEP, State::Fine, text, None);
+        }
+        let is_small = |fit: &&MemberFit| fit.broker_limit.is_some();
+        let command = fits.iter().any(|fit| is_small(&fit)).then(|| {
+            self.commands
+                .align(fits.iter().filter(is_small).any(|fit| fit.is_detected))
+        });
+        let state = if is_change {
+            State::Change
+        } else {
+            State::Look
+        };
+        advice(STEP, state, text.join(" "), command)
+    }
+
     /// Returns the limit in force at a gate, if it is derived from a family member.
-    pub(super) fn in_force(&self, gate: Gate) -> Option<&Limit> {
+    pub(super) fn family_limit(&self, gate: Gate) -> Option<&Limit> {
         let mut all = self.policy.inside_limits().iter().chain(&self.family_batch);
         all.find(|limit| limit.gate == gate && limit.source == Source::Family)
     }
 
     /// Describes the member that a family limit is derived from and how to raise it. Also returns a command, if there
     /// is one.
-    pub(super) fn kept_for(&self, limit: &Limit) -> (String, Option<String>) {
+    pub(super) fn describe_family_limit(&self, limit: &Limit) -> (String, Option<String>) {
         let member = limit.name.as_deref().unwrap_or_default();
         let needed = self
             .record
-            .at(limit.gate)
+            .size_at(limit.gate)
             .saturating_add(limit.headroom_bytes);
         let own = grouped(limit.value.saturating_add(limit.headroom_bytes));
         match &limit.member_limit {
@@ -35,7 +108,7 @@ impl Triage<'_> {
                 Some(self.commands.align(false)),
             ),
             Some(MemberLimit::Rule(rule)) => {
-                let (key, rule) = (limit.gate.limit_key(), rule_in_words(rule));
+                let (key, rule) = (limit.gate.limit_key(), describe_rule(rule));
                 (
                     format!(
                         " It is kept for the retry or dead-letter topic {member}, to which {rule} gives {key} of {own}: \
@@ -56,7 +129,7 @@ impl Triage<'_> {
     }
 
     /// Checks whether a family member accepts the record as a retry or dead letter.
-    pub(super) fn fit(&self, reach: &Reach<'_>) -> Excess {
+    fn check_member(&self, reach: &Reach<'_>) -> MemberFit {
         let (policy, member) = (self.facts.policy, &reach.member.topic);
         let topic = &self.question.topic;
         // The member stores a ticket if it offloads too, or if its writer is given tickets.
@@ -70,42 +143,43 @@ impl Triage<'_> {
             .is_none_or(|offload| offload.redeem != Redeem::Nobody);
         let written = if is_redeemed { self.record } else { record };
         let headroom = reach.headroom_bytes;
-        let taken = (self.facts.batch_limit_of)(member);
-        let travels = record.batch_bytes.saturating_add(headroom);
-        let is_small = taken.filter(|taken| *taken < travels);
+        let member_limit = (self.facts.batch_limit_of)(member);
+        let wire_bytes = record.batch_bytes.saturating_add(headroom);
+        let broker_limit = member_limit.filter(|member_limit| *member_limit < wire_bytes);
         let own = self.facts.policy.own(member);
         let over = |limit: &&Limit| {
             let headroom = if limit.gate.grows() { headroom } else { 0 };
             limit.gate != Gate::Ratio
-                && record.at(limit.gate).saturating_add(headroom) > limit.value
+                && record.size_at(limit.gate).saturating_add(headroom) > limit.value
         };
         let rules = own.batch.iter().chain(own.inside_limits());
-        let by_rule = joined(rules.filter(over).map(|limit| {
+        let rule_limits = joined(rules.filter(over).map(|limit| {
             let headroom = if limit.gate.grows() { headroom } else { 0 };
-            let rule = rule_in_words(limit.name.as_deref().unwrap_or(LIMITS));
+            let rule = describe_rule(limit.name.as_deref().unwrap_or(LIMITS));
             let key = limit.gate.limit_key();
             format!(
                 "{} gives {member} {key} of {}, and this needs {} there.",
                 capitalised(&rule),
                 grouped(limit.value),
-                grouped(record.at(limit.gate).saturating_add(headroom))
+                grouped(record.size_at(limit.gate).saturating_add(headroom))
             )
         }));
         let uncompressed = record.uncompressed_bytes.saturating_add(headroom);
-        let grows = taken
-            .filter(|taken| record.is_compressed && *taken >= travels && *taken < uncompressed);
+        let grows = member_limit.filter(|member_limit| {
+            record.is_compressed && *member_limit >= wire_bytes && *member_limit < uncompressed
+        });
         let estimate = written.estimate_bytes.saturating_add(headroom);
         let writer = reach
             .family
             .writer_max_bytes
             .filter(|writer| *writer < estimate);
-        let depends = [
-            grows.map(|taken| {
+        let producer_caveats = [
+            grows.map(|member_limit| {
                 format!(
                     "As it travels, {} bytes with headroom, it fits {member}, which takes {}. Dead letters are usually \
                      written uncompressed: that is {} bytes with headroom, and does not fit.",
-                    grouped(travels),
-                    grouped(taken),
+                    grouped(wire_bytes),
+                    grouped(member_limit),
                     grouped(uncompressed)
                 )
             }),
@@ -118,35 +192,36 @@ impl Triage<'_> {
                 )
             }),
         ];
-        Excess {
+        MemberFit {
             is_detected: reach.member.membership == Membership::Detected,
-            is_small: is_small.map(|taken| format!("{member} ({})", grouped(taken))),
-            by_rule,
-            depends: joined(depends.into_iter().flatten()),
+            broker_limit: broker_limit
+                .map(|member_limit| format!("{member} ({})", grouped(member_limit))),
+            rule_limits,
+            producer_caveats: joined(producer_caveats.into_iter().flatten()),
         }
     }
 }
 
 /// The ways in which a record does not fit one retry or dead-letter topic.
-pub(super) struct Excess {
+struct MemberFit {
     /// Whether the member was detected by its name rather than configured.
-    pub(super) is_detected: bool,
+    is_detected: bool,
     /// The member and its limit at the broker, if that limit is too small.
-    pub(super) is_small: Option<String>,
+    broker_limit: Option<String>,
     /// A description of the configured limits that are too small.
-    pub(super) by_rule: Option<String>,
+    rule_limits: Option<String>,
     /// A description of the problems that depend on how the member's producer is configured.
-    pub(super) depends: Option<String>,
+    producer_caveats: Option<String>,
 }
 
-pub(super) fn joined(parts: impl Iterator<Item = String>) -> Option<String> {
+fn joined(parts: impl Iterator<Item = String>) -> Option<String> {
     parts.reduce(|all, part| {
         let between = if all.ends_with('.') { " " } else { ", " };
         all + between + &part
     })
 }
 
-fn rule_in_words(name: &str) -> String {
+fn describe_rule(name: &str) -> String {
     if name == LIMITS {
         "the configuration's limits".to_owned()
     } else {

@@ -1,8 +1,7 @@
 //! Tests requests that change one, two or three topics of a family.
 
-use sizegate_config::Overrides;
-
 use super::*;
+use crate::{Change, Enforcement, Manner, testing};
 
 /// The main topic's limit, unless a test says otherwise.
 const MAIN: u64 = 1_000_000;
@@ -11,27 +10,15 @@ const NEEDED: u64 = MAIN + HEADROOM;
 
 /// Returns a policy in which `orders` has a retry topic and a dead-letter topic.
 fn policy(alignment: &str) -> Policy {
-    let dir = tempfile::TempDir::new().unwrap();
-    let file = dir.path().join("sizegate.yaml");
-    let text = format!(
-        "cluster: {{bootstrap_servers: [b:9092]}}\n\
-         families: {{detect: false, headroom: 64KiB, members: [{{main: orders, retry: [orders-retry], dead_letter: [orders-dlt], \
+    let policy = testing::policy(&format!(
+        "families: {{detect: false, headroom: 64KiB, members: [{{main: orders, retry: [orders-retry], dead_letter: [orders-dlt], \
          alignment: {alignment}}}]}}\n"
-    );
-    std::fs::write(&file, text).unwrap();
-    let config = sizegate_config::load(
-        Some(&file),
-        &Overrides::default(),
-        &sizegate_config::Env::default(),
-        |_, _| true,
-    )
-    .unwrap();
-    let policy = Policy::compile(&config).unwrap();
+    ));
     let topics = ["orders", "orders-retry", "orders-dlt"].map(Arc::from);
     policy.among(&topics).unwrap()
 }
 
-fn takes(bytes: u64) -> InForce {
+fn with_limit(bytes: u64) -> InForce {
     InForce {
         batch_bytes: Some(bytes),
         compression: Some("producer".to_owned()),
@@ -39,10 +26,10 @@ fn takes(bytes: u64) -> InForce {
     }
 }
 
-fn stores(word: &str) -> InForce {
+fn with_codec(word: &str) -> InForce {
     InForce {
         compression: Some(word.to_owned()),
-        ..takes(NEEDED)
+        ..with_limit(NEEDED)
     }
 }
 
@@ -65,8 +52,8 @@ fn created(topic: &str, after: InForce) -> TopicChange {
 /// Returns the settings of topics that no step changes: the main topic's limit, and just enough for its members.
 fn aligned(topic: &str) -> Option<InForce> {
     match topic {
-        "orders" => Some(takes(MAIN)),
-        "orders-retry" | "orders-dlt" => Some(takes(NEEDED)),
+        "orders" => Some(with_limit(MAIN)),
+        "orders-retry" | "orders-dlt" => Some(with_limit(NEEDED)),
         _ => None,
     }
 }
@@ -79,7 +66,7 @@ fn judged(alignment: &str, steps: &[TopicChange]) -> [Vec<(usize, Vec<String>)>;
             |found: Vec<OpenedGap>| found.iter().map(|gap| gap.member.to_string()).collect();
         by_step
             .into_iter()
-            .map(|(at, found)| (at, members(found)))
+            .map(|(index, found)| (index, members(found)))
             .collect()
     })
 }
@@ -91,7 +78,7 @@ fn names(members: &[&str]) -> Vec<String> {
 #[test]
 fn a_member_may_go_down_to_what_its_main_topic_needs_and_not_a_byte_below() {
     for (bytes, is_refused) in [(NEEDED + 1, false), (NEEDED, false), (NEEDED - 1, true)] {
-        let step = changed("orders-dlt", takes(2 * NEEDED), takes(bytes));
+        let step = changed("orders-dlt", with_limit(2 * NEEDED), with_limit(bytes));
         let [refused, warned] = judged("enforce", &[step]);
         assert_eq!(refused.len(), usize::from(is_refused), "{bytes}");
         assert_eq!(warned, []);
@@ -100,7 +87,7 @@ fn a_member_may_go_down_to_what_its_main_topic_needs_and_not_a_byte_below() {
 
 #[test]
 fn a_main_topic_may_go_up_to_what_all_members_leave_and_each_that_does_not_is_named() {
-    let step = |bytes| changed("orders", takes(10_000), takes(bytes));
+    let step = |bytes| changed("orders", with_limit(10_000), with_limit(bytes));
     assert_eq!(judged("enforce", &[step(MAIN)]), [vec![], vec![]]);
     let both = names(&["orders-dlt", "orders-retry"]);
     assert_eq!(
@@ -111,10 +98,10 @@ fn a_main_topic_may_go_up_to_what_all_members_leave_and_each_that_does_not_is_na
 
 #[test]
 fn where_both_change_the_member_is_blamed_only_if_it_takes_less_than_before() {
-    let main = || changed("orders", takes(10_000), takes(MAIN));
+    let main = || changed("orders", with_limit(10_000), with_limit(MAIN));
     for (before, blamed) in [(NEEDED, 2), (NEEDED - 1, 1), (NEEDED - 2, 1)] {
-        let other = changed("other", takes(1), takes(2));
-        let member = changed("orders-dlt", takes(before), takes(NEEDED - 1));
+        let other = changed("other", with_limit(1), with_limit(2));
+        let member = changed("orders-dlt", with_limit(before), with_limit(NEEDED - 1));
         let [refused, _] = judged("enforce", &[other, main(), member]);
         assert_eq!(refused[0], (blamed, names(&["orders-dlt"])), "{before}");
     }
@@ -122,7 +109,7 @@ fn where_both_change_the_member_is_blamed_only_if_it_takes_less_than_before() {
 
 #[test]
 fn a_family_that_warns_refuses_nothing() {
-    let step = changed("orders-dlt", takes(NEEDED), takes(1));
+    let step = changed("orders-dlt", with_limit(NEEDED), with_limit(1));
     let found = vec![(0, names(&["orders-dlt"]))];
     assert_eq!(judged("warn", &[step]), [vec![], found]);
 }
@@ -136,7 +123,7 @@ fn a_gap_that_is_there_may_stay_or_shrink_and_may_not_grow() {
     ] {
         let [refused, _] = judged(
             "enforce",
-            &[changed("orders-dlt", takes(before), takes(after))],
+            &[changed("orders-dlt", with_limit(before), with_limit(after))],
         );
         assert_eq!(
             refused.len(),
@@ -148,15 +135,15 @@ fn a_gap_that_is_there_may_stay_or_shrink_and_may_not_grow() {
 
 #[test]
 fn a_created_member_is_held_to_its_main_topic() {
-    let [refused, _] = judged("enforce", &[created("orders-dlt", takes(NEEDED))]);
+    let [refused, _] = judged("enforce", &[created("orders-dlt", with_limit(NEEDED))]);
     assert_eq!(refused, []);
-    let [refused, _] = judged("enforce", &[created("orders-dlt", takes(NEEDED - 1))]);
+    let [refused, _] = judged("enforce", &[created("orders-dlt", with_limit(NEEDED - 1))]);
     assert_eq!(refused, [(0, names(&["orders-dlt"]))]);
 }
 
 #[test]
 fn what_one_step_opens_another_of_the_same_request_closes() {
-    let up = |topic: &str, from: u64, to: u64| changed(topic, takes(from), takes(to));
+    let up = |topic: &str, from: u64, to: u64| changed(topic, with_limit(from), with_limit(to));
     let all = [
         up("orders", MAIN, 2 * MAIN),
         up("orders-dlt", NEEDED, 2 * MAIN + HEADROOM),
@@ -172,8 +159,8 @@ fn what_one_step_opens_another_of_the_same_request_closes() {
 fn a_step_that_rested_on_a_refused_one_is_judged_again_without_it() {
     // The member's limit is too small even for the lowered main topic, so only the member's step is refused.
     let steps = [
-        created("orders-dlt", takes(10)),
-        changed("orders", takes(MAIN), takes(MAIN - 1)),
+        created("orders-dlt", with_limit(10)),
+        changed("orders", with_limit(MAIN), with_limit(MAIN - 1)),
     ];
     let [refused, _] = judged("enforce", &steps);
     assert_eq!(refused, [(0, names(&["orders-dlt"]))]);
@@ -181,15 +168,15 @@ fn a_step_that_rested_on_a_refused_one_is_judged_again_without_it() {
 
 #[test]
 fn a_member_keeps_its_main_topics_codec_and_a_main_topic_goes_first() {
-    let member = changed("orders-dlt", stores("producer"), stores("gzip"));
+    let member = changed("orders-dlt", with_codec("producer"), with_codec("gzip"));
     let [refused, warned] = judged("enforce", &[member]);
     assert_eq!((refused.len(), warned.len()), (1, 0));
     let main = changed(
         "orders",
-        takes(MAIN),
+        with_limit(MAIN),
         InForce {
             compression: Some("zstd".to_owned()),
-            ..takes(MAIN)
+            ..with_limit(MAIN)
         },
     );
     let [refused, warned] = judged("enforce", &[main]);
@@ -199,13 +186,13 @@ fn a_member_keeps_its_main_topics_codec_and_a_main_topic_goes_first() {
 
 #[test]
 fn nothing_is_said_of_what_is_not_known_or_of_no_family() {
-    let unknown = changed("orders-dlt", takes(NEEDED), InForce::default());
+    let unknown = changed("orders-dlt", with_limit(NEEDED), InForce::default());
     assert_eq!(judged("enforce", &[unknown]), [vec![], vec![]]);
-    let stranger = changed("payments-dlt", takes(NEEDED), takes(1));
-    assert_eq!(judged("enforce", &[stranger]), [vec![], vec![]]);
+    let unrelated = changed("payments-dlt", with_limit(NEEDED), with_limit(1));
+    assert_eq!(judged("enforce", &[unrelated]), [vec![], vec![]]);
 }
 
-fn told(step: &TopicChange, manner: Manner) -> Option<String> {
+fn refusal_text(step: &TopicChange, manner: Manner) -> Option<String> {
     let policy = policy("enforce");
     let verdict = judge(&policy, std::slice::from_ref(step), &aligned);
     let change = Change {
@@ -221,8 +208,8 @@ fn told(step: &TopicChange, manner: Manner) -> Option<String> {
 
 #[test]
 fn the_text_has_every_number_and_the_order_that_works() {
-    let step = changed("orders", takes(MAIN), takes(2 * MAIN));
-    let text = told(&step, Manner::Change).unwrap();
+    let step = changed("orders", with_limit(MAIN), with_limit(2 * MAIN));
+    let text = refusal_text(&step, Manner::Change).unwrap();
     for part in [
         "with max.message.bytes=2,000,000 it would take what orders-dlt, a member of its family, does not: that takes \
          1,065,536, less 65,536 of headroom.",
@@ -233,8 +220,8 @@ fn the_text_has_every_number_and_the_order_that_works() {
     ] {
         assert!(text.contains(part), "{part}\n{text}");
     }
-    let lowered = changed("orders-dlt", takes(NEEDED), takes(NEEDED - 1));
-    let text = told(&lowered, Manner::Change).unwrap();
+    let lowered = changed("orders-dlt", with_limit(NEEDED), with_limit(NEEDED - 1));
+    let text = refusal_text(&lowered, Manner::Change).unwrap();
     assert!(
         text.contains(
             "Set max.message.bytes to 1065536 at least; or first lower max.message.bytes of orders to 999999, then this."
@@ -242,21 +229,21 @@ fn the_text_has_every_number_and_the_order_that_works() {
         "{text}"
     );
     // The member leaves no room beyond the headroom, so lowering the main topic is not an option.
-    let tiny = changed("orders-dlt", takes(NEEDED), takes(HEADROOM));
-    let text = told(&tiny, Manner::Change).unwrap();
+    let tiny = changed("orders-dlt", with_limit(NEEDED), with_limit(HEADROOM));
+    let text = refusal_text(&tiny, Manner::Change).unwrap();
     assert!(
         text.contains("Set max.message.bytes to 1065536 at least."),
         "{text}"
     );
     assert!(!text.contains("or first lower"), "{text}");
-    let new = created("orders-dlt", takes(1000));
-    let text = told(&new, Manner::Create).unwrap();
+    let new = created("orders-dlt", with_limit(1000));
+    let text = refusal_text(&new, Manner::Create).unwrap();
     assert!(
         text.contains("Create it with max.message.bytes=1065536."),
         "{text}"
     );
     assert_eq!(
-        told(&created("orders-dlt", takes(NEEDED)), Manner::Create),
+        refusal_text(&created("orders-dlt", with_limit(NEEDED)), Manner::Create),
         None
     );
 }
@@ -265,9 +252,13 @@ fn the_text_has_every_number_and_the_order_that_works() {
 fn a_limit_that_segments_set_is_named_by_their_key() {
     let short = InForce {
         by_segment: true,
-        ..takes(NEEDED - 1)
+        ..with_limit(NEEDED - 1)
     };
-    let text = told(&changed("orders-dlt", takes(NEEDED), short), Manner::Change).unwrap();
+    let text = refusal_text(
+        &changed("orders-dlt", with_limit(NEEDED), short),
+        Manner::Change,
+    )
+    .unwrap();
     assert!(
         text.contains("segment.bytes=1,065,535 is less than"),
         "{text}"

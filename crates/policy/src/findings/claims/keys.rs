@@ -15,8 +15,11 @@ const MARKER_LAG: Duration = Duration::from_secs(2 * 3_600);
 /// A ticket that was found in a topic.
 #[derive(Debug, Clone)]
 pub struct SeenTicket {
+    /// The topic that stores the ticket.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
+    /// The record's offset.
     pub offset: i64,
     /// The id of the key that its signature names.
     pub key_id: String,
@@ -137,7 +140,7 @@ fn ticket_lifetime(comparison: &Comparison<'_>, marked: &BTreeSet<String>) -> Op
     let kept = of_marked.chain(of_rules.iter().map(|Holder { kept, .. }| *kept));
     let stays = kept.map(|kept| match kept.longest() {
         Some(Stay::AtMost(time)) => time,
-        // Beyond this the object need not exist.
+        // After this time the object may have been deleted anyway.
         Some(Stay::ForEver) | None => claim.retention,
     });
     stays.max()

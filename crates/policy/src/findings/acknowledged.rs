@@ -28,7 +28,7 @@ pub fn acknowledge(found: &mut Vec<Finding>, entries: &[Ignore]) -> Vec<Acknowle
                 continue;
             }
             let Some(pattern) = &entry.topic else {
-                acknowledged.push(because(finding, entry));
+                acknowledged.push(with_reason(finding, entry));
                 continue;
             };
             let topics = std::mem::take(&mut finding.topics);
@@ -40,7 +40,7 @@ pub fn acknowledge(found: &mut Vec<Finding>, entries: &[Ignore]) -> Vec<Acknowle
                     topics: named,
                     ..finding.clone()
                 };
-                acknowledged.push(because(named, entry));
+                acknowledged.push(with_reason(named, entry));
             }
             if !others.is_empty() || !was_about_topics {
                 finding.topics = others;
@@ -51,7 +51,7 @@ pub fn acknowledge(found: &mut Vec<Finding>, entries: &[Ignore]) -> Vec<Acknowle
     acknowledged
 }
 
-fn because(finding: Finding, entry: &Ignore) -> Acknowledged {
+fn with_reason(finding: Finding, entry: &Ignore) -> Acknowledged {
     Acknowledged {
         finding,
         reason: entry.reason.clone(),

@@ -1,0 +1,208 @@
+//! Advises on the limits of the topic, its rule and the brokers.
+
+use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::{
+    Gate, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
+    SOCKET_REQUEST_MAX_BYTES, Source,
+};
+
+use super::{Advice, State, Triage, advice};
+use crate::explain::checks::{CheckOutcome, Party};
+use crate::explain::limits::Role;
+use crate::explain::text::{fewer_records, is_too_many_records};
+use crate::setting_for;
+
+impl Triage<'_> {
+    /// Advises on the topic's own settings and on its rule.
+    pub(super) fn topic(&self) -> Advice {
+        const STEP: &str = "the topic's limits";
+        let topic = &self.question.topic;
+        if let Some(text) = self.many_records_advice() {
+            return advice(STEP, State::Look, text, None);
+        }
+        if let Some(text) = self.configured_limit_advice() {
+            return text;
+        }
+        let mut configs = Vec::new();
+        for check in self.refusals(Party::Broker) {
+            match &*check.what {
+                SEGMENT_BYTES => configs.push((SEGMENT_BYTES, check.size_bytes)),
+                MAX_DECOMPRESSED_MESSAGE_BYTES => {
+                    configs.push((MAX_DECOMPRESSED_MESSAGE_BYTES, check.size_bytes));
+                }
+                SOCKET_REQUEST_MAX_BYTES => {}
+                _ => {
+                    configs.retain(|(key, _)| *key != MAX_MESSAGE_BYTES);
+                    configs.push((MAX_MESSAGE_BYTES, check.size_bytes));
+                }
+            }
+        }
+        if configs.is_empty() {
+            let unknown = self
+                .checks
+                .iter()
+                .any(|check| check.outcome == CheckOutcome::Unknown);
+            let (state, text) = if unknown {
+                (
+                    State::Look,
+                    format!("The limits of {topic} at the broker are not known here."),
+                )
+            } else if self.with_ticket.is_some() {
+                (
+                    State::Fine,
+                    format!(
+                        "{topic} takes a record of these sizes: its {}-byte value goes to the object store.",
+                        grouped(self.record.value_bytes.unwrap_or(0))
+                    ),
+                )
+            } else {
+                (
+                    State::Fine,
+                    format!("{topic} takes a record of these sizes."),
+                )
+            };
+            return advice(STEP, state, text, None);
+        }
+        let requirements: Vec<String> = configs
+            .iter()
+            .map(|(key, bytes)| format!("{key} of at least {}", grouped(*bytes)))
+            .collect();
+        let text = format!(
+            "{topic} needs {}. It acts at once, without a restart.",
+            requirements.join(" and ")
+        );
+        advice(
+            STEP,
+            State::Change,
+            text,
+            Some(self.commands.set_topic(topic, &configs)),
+        )
+    }
+
+    /// Advises on a batch that is too large although none of its records is. The fix belongs in the producer, not the
+    /// topic.
+    fn many_records_advice(&self) -> Option<String> {
+        let first = self
+            .checks
+            .iter()
+            .find(|check| check.outcome == CheckOutcome::Refuses)?;
+        is_too_many_records(self.record, first).then(|| {
+            let needed = self
+                .checks
+                .iter()
+                .filter(|check| check.outcome == CheckOutcome::Refuses && check.by != Party::Client)
+                .map(|check| check.size_bytes)
+                .max()
+                .unwrap_or(first.size_bytes);
+            format!(
+                "No record is too large ({} bytes each), so the producer is what to change: {}. (To take batches of {} as they \
+                 are, {} would have to allow {}.)",
+                grouped(self.record.record_bytes),
+                fewer_records(self.question),
+                grouped(self.record.records.into()),
+                first.what,
+                grouped(needed)
+            )
+        })
+    }
+
+    /// Advises on a violation of a configured limit, which no broker setting can fix.
+    fn configured_limit_advice(&self) -> Option<Advice> {
+        const STEP: &str = "the topic's limits";
+        let over = self.limits.iter().filter(|limit| {
+            let check = self.checks.iter().find(|check| {
+                check.by == Party::Sizegate && check.what == format!("gate {}", limit.gate)
+            });
+            check.is_some_and(|check| {
+                matches!(
+                    check.outcome,
+                    CheckOutcome::Refuses | CheckOutcome::Observes
+                ) || (check.outcome == CheckOutcome::Offloads && self.with_ticket.is_none())
+            })
+        });
+        let set = over
+            .filter(|limit| matches!(limit.source, Some(Source::Rule | Source::Family)))
+            .collect::<Vec<_>>();
+        let first = set.first()?;
+        let what: Vec<String> = set
+            .iter()
+            .flat_map(|limit| limit.chain.iter().filter(|part| part.role == Role::InForce))
+            .map(|part| format!("{} ({})", part.what, grouped(part.bytes)))
+            .collect();
+        let mut text = format!("The limit is sizegate's: {}.", what.join("; "));
+        let mut command = None;
+        if first.source == Some(Source::Family) {
+            let kept = set
+                .iter()
+                .filter(|limit| limit.source == Some(Source::Family));
+            for limit in kept.filter_map(|gate| self.family_limit(gate.gate)) {
+                let (part, align) = self.describe_family_limit(limit);
+                text.push_str(&part);
+                command = command.or(align);
+            }
+        } else if first.gate == Gate::Frame && self.with_ticket.is_some() {
+            text.push_str(
+                " The request must pass it before its value is offloaded: raise it there, keep memory.budget at least as \
+                 large, and restart sizegate. The brokers need no change.",
+            );
+        } else if first.gate == Gate::Frame {
+            text.push_str(" Raise it there, up to the brokers' socket.request.max.bytes, and restart sizegate.");
+        } else if self.policy.remedy.is_none() {
+            match &self.policy.codecs {
+                Some(rule) if first.gate == Gate::Codec => {
+                    let setting = setting_for("", rule.proposed());
+                    text.push_str(&format!(" Set {setting} in the producer."));
+                }
+                _ => text
+                    .push_str(" Send less in one record, or ask those who keep the rule for more."),
+            }
+        }
+        // The rule's remedy comes last, because it may not end with a full stop.
+        if let Some(remedy) = &self.policy.remedy {
+            text.push_str(" Its remedy: ");
+            text.push_str(remedy);
+        }
+        Some(advice(STEP, State::Change, text, command))
+    }
+
+    /// Advises on the brokers' socket limit and on their default for topics.
+    pub(super) fn broker(&self) -> Advice {
+        const STEP: &str = "the broker's default";
+        if let Some(socket) = self
+            .refusals(Party::Broker)
+            .find(|check| check.what == SOCKET_REQUEST_MAX_BYTES)
+        {
+            let text = format!(
+                "A request of this size needs socket.request.max.bytes of {} or more in server.properties of each broker, \
+                 and a restart: without it the connection is closed, and the client retries for minutes without a word of \
+                 size.",
+                grouped(socket.size_bytes.saturating_add(1024))
+            );
+            return advice(STEP, State::Change, text, None);
+        }
+        let setting = self
+            .facts
+            .topic
+            .and_then(|topic| topic.max_message_bytes.as_ref());
+        let (state, text) = match setting {
+            None => (State::Look, "It is not known here.".to_owned()),
+            Some(setting) if setting.is_override() => (
+                State::Fine,
+                format!(
+                    "message.max.bytes does not count here: the topic's own {MAX_MESSAGE_BYTES} stands over it, larger or \
+                     smaller."
+                ),
+            ),
+            Some(setting) => (
+                State::Fine,
+                format!(
+                    "The topic inherits {} ({}). It is every topic's default: leave it, and give this topic a value of its \
+                     own where it needs one.",
+                    grouped(setting.value()),
+                    setting.source().text()
+                ),
+            ),
+        };
+        advice(STEP, state, text, None)
+    }
+}

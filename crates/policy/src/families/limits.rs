@@ -1,0 +1,231 @@
+//! Derives limits across a family: a member inherits its main topic's limits plus headroom, and a main topic's limits
+//! are lowered to what its members and their producer accept.
+//!
+//! Invariant: only configured members of enforcing families change a limit.
+
+use std::sync::Arc;
+
+use sizegate_config::families::{Family, Member};
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Source};
+
+use crate::clients::ClientRules;
+use crate::{Limit, MemberBound, MemberLimit, Policy, TopicPolicy};
+
+/// A topic that a main topic's records can reach, directly or through other members.
+#[derive(Debug, Clone, Copy)]
+pub struct Reach<'a> {
+    /// The family that the topic belongs to.
+    pub family: &'a Family,
+    /// The topic.
+    pub member: &'a Member,
+    /// The total size of the headers that a record may have gained on the way.
+    pub headroom_bytes: u64,
+}
+
+impl Policy {
+    /// Returns a topic's policy before it is lowered for the topic's own members. A member without a rule of its own
+    /// inherits its main topic's rule limits plus headroom, or the largest such limits if it has several main topics.
+    pub fn own(&self, topic: &str) -> TopicPolicy {
+        self.base_policy_for(topic, &ClientRules::default())
+    }
+
+    /// Like [`Policy::own`], for a specific client.
+    pub(crate) fn base_policy_for(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
+        self.resolve_base(topic, client, &mut Vec::new())
+    }
+
+    /// Implements [`Policy::base_policy_for`]. `path` holds the topics being resolved, because families from different
+    /// configuration entries may form a cycle.
+    fn resolve_base<'a>(
+        &'a self,
+        topic: &'a str,
+        client: &ClientRules,
+        path: &mut Vec<&'a str>,
+    ) -> TopicPolicy {
+        let resolve_rules = self.resolve_rules(topic, client);
+        let mains: Vec<&Family> = self
+            .families()
+            .of_member(topic)
+            .filter(|family| family.enforced().any(|member| &*member.topic == topic))
+            .collect();
+        if mains.is_empty() || path.contains(&topic) || self.has_own_rule(topic, client, &mains) {
+            return resolve_rules;
+        }
+        path.push(topic);
+        let headroom = self.families().headroom_bytes();
+        let widened = mains
+            .iter()
+            .map(|family| with_headroom(self.resolve_base(&family.main, client, path), headroom))
+            .reduce(more_permissive);
+        path.pop();
+        widened.unwrap_or(resolve_rules)
+    }
+
+    /// Returns whether a member's rule differs from those of its main topics. A shared rule does not count, because its
+    /// limits are meant for records that have not gained headers yet.
+    fn has_own_rule(&self, topic: &str, client: &ClientRules, mains: &[&Family]) -> bool {
+        let Some(own) = self.rule_for_client(topic, client) else {
+            return false;
+        };
+        !mains.iter().any(|family| {
+            self.rule_for_client(&family.main, client)
+                .is_some_and(|rule| rule.name == own.name)
+        })
+    }
+
+    /// Lowers a main topic's limits so that its records fit every enforced member.
+    pub(crate) fn lower_for_members(&self, topic: &str, policy: &mut TopicPolicy) {
+        let enforced = |family: &Family, member: &Member| family.enforces(member);
+        let reached = self.reached(topic, enforced);
+        if reached.is_empty() {
+            return;
+        }
+        let mut limits: Vec<Limit> = policy.configured().cloned().collect();
+        let mut bounds = Vec::new();
+        for Reach {
+            family,
+            member,
+            headroom_bytes,
+        } in reached
+        {
+            let own = self.own(&member.topic);
+            // A member that only observes or offloads does not refuse, so its rule does not constrain the main topic.
+            if self.observes() || own.action == Action::Reject {
+                for limit in own.configured() {
+                    let rule = limit.name.clone().unwrap_or_else(|| LIMITS.into());
+                    lower(
+                        &mut limits,
+                        (limit.gate, limit.value),
+                        member,
+                        MemberLimit::Rule(rule),
+                        headroom_bytes,
+                    );
+                }
+            }
+            // The member's producer enforces its own limit, regardless of what the topic accepts.
+            if let Some(bytes) = family.writer_max_bytes {
+                let limit = (Gate::Estimate, bytes);
+                lower(
+                    &mut limits,
+                    limit,
+                    member,
+                    MemberLimit::Writer,
+                    headroom_bytes,
+                );
+            }
+            // The broker enforces the member's own limit regardless of the configuration.
+            bounds.push(MemberBound {
+                topic: Arc::clone(&member.topic),
+                headroom_bytes,
+            });
+        }
+        policy.set_configured(limits);
+        policy.members = bounds;
+    }
+
+    /// Returns the topics that a main topic's records can reach, with one headroom per hop. A member may be the main
+    /// topic of another family, whose members then constrain it too. `follow` selects the members to include.
+    pub fn reached(&self, main: &str, follow: impl Fn(&Family, &Member) -> bool) -> Vec<Reach<'_>> {
+        let mut reached = Vec::new();
+        if let Some(family) = self.families().of_main(main) {
+            self.collect_reached(family, 1, &mut vec![main], &follow, &mut reached);
+        }
+        reached
+    }
+
+    fn collect_reached<'a: 'p, 'p>(
+        &'a self,
+        family: &'a Family,
+        hops: u64,
+        path: &mut Vec<&'p str>,
+        follow: &impl Fn(&Family, &Member) -> bool,
+        reached: &mut Vec<Reach<'a>>,
+    ) {
+        let headroom_bytes = self.families().headroom_bytes().saturating_mul(hops);
+        for member in &family.members {
+            // Families from different configuration entries may form a cycle.
+            if !follow(family, member) || path.iter().any(|topic| **topic == *member.topic) {
+                continue;
+            }
+            reached.push(Reach {
+                family,
+                member,
+                headroom_bytes,
+            });
+            if let Some(next) = self.families().of_main(&member.topic) {
+                path.push(&next.main);
+                let hops = hops.saturating_add(1);
+                self.collect_reached(next, hops, path, follow, reached);
+                path.pop();
+            }
+        }
+    }
+}
+
+/// Lowers the limit at a gate to a member's own limit minus headroom.
+fn lower(
+    limits: &mut Vec<Limit>,
+    (gate, bytes): (Gate, u64),
+    member: &Member,
+    origin: MemberLimit,
+    headroom: u64,
+) {
+    if gate == Gate::Ratio {
+        return;
+    }
+    let headroom = if gate.grows() { headroom } else { 0 };
+    let value = bytes.saturating_sub(headroom);
+    let existing = limits.iter_mut().find(|limit| limit.gate == gate);
+    if existing
+        .as_ref()
+        .is_some_and(|existing| existing.value <= value)
+    {
+        return;
+    }
+    let lowered = Limit {
+        gate,
+        value,
+        source: Source::Family,
+        name: Some(Arc::clone(&member.topic)),
+        headroom_bytes: headroom,
+        member_limit: Some(origin),
+    };
+    match existing {
+        Some(existing) => *existing = lowered,
+        None => limits.push(lowered),
+    }
+}
+
+/// Adds headroom to a main topic's limits, to allow for the headers that its records gain.
+fn with_headroom(mut main: TopicPolicy, headroom: u64) -> TopicPolicy {
+    let widen = |limit: &Limit| {
+        let headroom = if limit.gate.grows() { headroom } else { 0 };
+        Limit {
+            value: limit.value.saturating_add(headroom),
+            headroom_bytes: limit.headroom_bytes.saturating_add(headroom),
+            ..limit.clone()
+        }
+    };
+    let limits = main.configured().map(widen).collect();
+    main.set_configured(limits);
+    main
+}
+
+/// Merges two policies, keeping the more permissive limit at each gate. All other settings come from the first.
+fn more_permissive(mut first: TopicPolicy, second: TopicPolicy) -> TopicPolicy {
+    let larger = |limit: &Limit| {
+        let other = second.configured().find(|other| other.gate == limit.gate)?;
+        Some(
+            if other.value > limit.value {
+                other
+            } else {
+                limit
+            }
+            .clone(),
+        )
+    };
+    let limits = first.configured().filter_map(larger).collect();
+    first.set_configured(limits);
+    first.inherits |= second.inherits;
+    first
+}

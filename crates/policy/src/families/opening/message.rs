@@ -1,0 +1,167 @@
+//! Builds the refusal message for a config change that would open a gap, including the order of changes that works.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::Source;
+
+use super::{OpenedGap, Opening, TopicChange};
+use crate::topic_config::{TailFields, finish_refusal, key_name, message_prefix};
+use crate::{Change, ConfigValue, Enforcement, GovernedKey, Manner, Refusal};
+
+/// Builds the refusal for a change that would open gaps. Returns `None` if `opened` is empty.
+pub fn refusal(
+    id: String,
+    enforcement: Enforcement,
+    change: &Change,
+    step: &TopicChange,
+    opened: &[OpenedGap],
+    headroom_bytes: u64,
+) -> Option<Refusal> {
+    let first = opened.first()?;
+    let mut text = message_prefix(enforcement, change);
+    let is_main = first.main == step.topic;
+    let other = if is_main { &first.member } else { &first.main };
+    let (key, value, limit_bytes) = match &first.kind {
+        Opening::Codec { main, member } => {
+            codec_sentence(&mut text, first, is_main, main, member);
+            let own = if is_main { main } else { member };
+            (
+                GovernedKey::CompressionType,
+                ConfigValue::Word(own.clone()),
+                None,
+            )
+        }
+        Opening::Size {
+            main_bytes,
+            member_bytes,
+            needed_bytes,
+        } => {
+            let key = if step.after.by_segment {
+                GovernedKey::SegmentBytes
+            } else {
+                GovernedKey::MaxMessageBytes
+            };
+            let numbers = (*main_bytes, *member_bytes, *needed_bytes);
+            let sentence = Sentence {
+                change,
+                key: key.label(),
+                headroom_bytes,
+            };
+            if is_main {
+                sentence.of_main(&mut text, opened, numbers);
+            } else {
+                sentence.of_member(&mut text, first, numbers);
+            }
+            let (value, limit) = if is_main {
+                (*main_bytes, member_bytes.saturating_sub(headroom_bytes))
+            } else {
+                (*member_bytes, *needed_bytes)
+            };
+            (key, ConfigValue::Bytes(value), Some(limit))
+        }
+    };
+    let fields = TailFields {
+        key: key_name(change, key),
+        value: Some(&value),
+        limit_bytes,
+        source: Source::Family,
+        extra: format!(
+            "{}={other} headroom_bytes={headroom_bytes}",
+            if is_main { "member" } else { "main" }
+        ),
+    };
+    Some(finish_refusal(id, change, text, &fields, Arc::clone(other)))
+}
+
+fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &str, member: &str) {
+    let OpenedGap {
+        main: main_topic,
+        member: member_topic,
+        ..
+    } = opened;
+    let _ = if is_main {
+        write!(
+            text,
+            "compression.type={main} would differ from {member_topic}'s, a member of its family ({member}): the same \
+             record may fit one and not the other. Set compression.type={main} on {member_topic} next."
+        )
+    } else {
+        write!(
+            text,
+            "compression.type={member} would differ from its main topic's ({main_topic}: {main}): the same record may fit \
+             one and not the other. First set compression.type={member} on {main_topic}, then this; or set {main} here."
+        )
+    };
+}
+
+struct Sentence<'a> {
+    change: &'a Change,
+    key: &'static str,
+    headroom_bytes: u64,
+}
+
+impl Sentence<'_> {
+    fn of_main(
+        &self,
+        text: &mut String,
+        opened: &[OpenedGap],
+        (main_bytes, member_bytes, _): (u64, u64, u64),
+    ) {
+        let Self {
+            key,
+            headroom_bytes,
+            ..
+        } = self;
+        let Some(first) = opened.first() else { return };
+        let _ = write!(
+            text,
+            "with {key}={} it would take what {}, a member of its family, does not: that takes {}, less {} of headroom. \
+             First ",
+            grouped(main_bytes),
+            first.member,
+            grouped(member_bytes),
+            grouped(*headroom_bytes),
+        );
+        let sizes = opened.iter().filter_map(|opened| match opened.kind {
+            Opening::Size { needed_bytes, .. } => Some((&opened.member, needed_bytes)),
+            Opening::Codec { .. } => None,
+        });
+        for (index, (member, needed)) in sizes.enumerate() {
+            let and = if index == 0 { "" } else { ", " };
+            let _ = write!(text, "{and}raise {key} of {member} to {needed}");
+        }
+        text.push_str(", then this topic (afterwards `sizegate align` has nothing left to do).");
+    }
+
+    fn of_member(
+        &self,
+        text: &mut String,
+        opened: &OpenedGap,
+        (main_bytes, member_bytes, needed): (u64, u64, u64),
+    ) {
+        let Self {
+            change,
+            key,
+            headroom_bytes,
+        } = self;
+        let main = &opened.main;
+        let _ = write!(
+            text,
+            "{key}={} is less than its main topic {main} needs of it: {} and {} of headroom.",
+            grouped(member_bytes),
+            grouped(main_bytes),
+            grouped(*headroom_bytes),
+        );
+        let max_main_bytes = member_bytes.saturating_sub(*headroom_bytes);
+        let _ = match change.manner {
+            Manner::Create => write!(text, " Create it with {key}={needed}."),
+            _ if max_main_bytes == 0 => write!(text, " Set {key} to {needed} at least."),
+            _ => write!(
+                text,
+                " Set {key} to {needed} at least; or first lower max.message.bytes of {main} to {max_main_bytes}, then this."
+            ),
+        };
+    }
+}

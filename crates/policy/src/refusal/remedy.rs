@@ -1,0 +1,148 @@
+//! Writes the default remedy of a refusal message, using the setting names of the client's library and framework.
+
+use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Source};
+
+use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
+use super::{MAX_NAME_BYTES, truncated};
+use crate::{BatchFacts, Framework, Library, Limit, MemberLimit, Violation};
+
+/// The smallest `message.max.bytes` that librdkafka accepts.
+const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;
+
+/// Returns the remedy to use if the rule has none.
+pub(super) fn default_remedy(
+    violation: &Violation,
+    facts: Option<&BatchFacts>,
+    library: Option<Library>,
+) -> String {
+    if violation.unreadable.is_some() {
+        return "Send it with a codec and a library that Kafka itself can read.".to_owned();
+    }
+    let limit = &violation.limit;
+    if let Some(remedy) = member_remedy(limit) {
+        return remedy;
+    }
+    let less = || match violation.record {
+        // Headers do not count towards the value's size.
+        Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
+            "Send fewer or shorter headers, or less in one record"
+        }
+        _ => "Send less in one record",
+    };
+    match limit.gate {
+        Gate::Frame => frame_remedy(limit.source, library),
+        Gate::Batch | Gate::Uncompressed => match facts {
+            Some(facts) => batch_remedy(violation, facts, library),
+            None => format!("{}.", less()),
+        },
+        Gate::Ratio => "Send what compresses less, or ask for a larger ratio.".to_owned(),
+        Gate::Key => "Send a shorter key.".to_owned(),
+        Gate::Headers => "Send fewer or shorter headers.".to_owned(),
+        Gate::Record | Gate::Estimate | Gate::Value => format!(
+            "{}, or keep its content elsewhere and send a reference.{}",
+            less(),
+            save_small_records(limit, facts, library).unwrap_or_default()
+        ),
+        // These gates build their own remedies.
+        Gate::Codec | Gate::Config => String::new(),
+    }
+}
+
+/// Appends a sentence that says where the framework configures the settings that the remedy mentions.
+pub(super) fn with_framework_hint(remedy: String, framework: Option<Framework>) -> String {
+    match framework.and_then(|framework| framework.places(&remedy)) {
+        Some(places) => format!("{remedy} {places}"),
+        None => remedy,
+    }
+}
+
+/// Returns the remedy for a family limit that comes from the configuration rather than from the broker.
+fn member_remedy(limit: &Limit) -> Option<String> {
+    match limit.member_limit.as_ref()? {
+        MemberLimit::Writer => Some(
+            "Send less in one record, or raise max.request.size in the producer that writes retries and dead letters, \
+             and families.members[].writer_max_request_size with it."
+                .to_owned(),
+        ),
+        MemberLimit::Rule(rule) => {
+            let key = limit.gate.limit_key();
+            let owner = if **rule == *LIMITS {
+                "the configuration's limits".to_owned()
+            } else {
+                format!("rule \"{}\"", truncated(rule.to_string(), MAX_NAME_BYTES))
+            };
+            Some(format!("Send less, or ask for a larger {key} in {owner}."))
+        }
+    }
+}
+
+/// Advises how to keep one large record from failing the other records of its batch.
+fn save_small_records(
+    limit: &Limit,
+    facts: Option<&BatchFacts>,
+    library: Option<Library>,
+) -> Option<String> {
+    let library = library.filter(|_| facts.is_some_and(|facts| facts.records > 1))?;
+    let setting = library.record_limit_setting()?;
+    (limit.value >= MIN_CLIENT_LIMIT_BYTES).then(|| {
+        format!(
+            " {library} fails the whole batch: to save the other records, set {setting}={} in the producer, or use \
+             action: offload.",
+            limit.value
+        )
+    })
+}
+
+fn frame_remedy(source: Source, library: Option<Library>) -> String {
+    let smaller = library.map_or(Library::SMALLER_REQUESTS_ANY, Library::smaller_requests);
+    let larger = match source {
+        Source::Broker => ", or raise socket.request.max.bytes in the brokers' server.properties",
+        _ => "",
+    };
+    format!("{smaller} so that one request stays below it, or send less in one record{larger}.")
+}
+
+/// Returns the remedy for the gates that limit a whole batch.
+fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Library>) -> String {
+    let limit = &violation.limit;
+    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
+    let larger = larger_limit(limit);
+    if is_inflated_by_codec(facts, limit) {
+        let plain = library.map_or(
+            "Leave compression out in the producer",
+            Library::no_compression,
+        );
+        return format!("{plain}: it fits without, or {larger}.");
+    }
+    // Compression helps only with a limit on the wire size.
+    let compress = match (limit.gate, facts.codec) {
+        (Gate::Batch, Some(Codec::None)) => ", compress it",
+        _ => "",
+    };
+    match cause(facts, limit) {
+        Cause::Batch(_) => format!("{fewer}{compress}, or {larger}."),
+        Cause::Unknown if facts.records > 1 => format!(
+            "{fewer}, or send less in one record where one is too large alone{compress}, or {larger}."
+        ),
+        Cause::Record(record) if fits_without_headers(record, violation) => {
+            format!("Send fewer or shorter headers, or less in one record{compress}, or {larger}.")
+        }
+        Cause::Record(_) | Cause::Unknown | Cause::OnlyRecord => {
+            format!("Send less in one record{compress}, or {larger}.")
+        }
+    }
+}
+
+/// Returns advice on which limit to raise.
+const fn larger_limit(limit: &Limit) -> &'static str {
+    match (limit.gate, limit.source) {
+        (Gate::Uncompressed, _) => "ask for a larger uncompressed_bytes",
+        (_, Source::Rule) => "ask for a larger batch_bytes",
+        (_, Source::Topic) => "raise the topic's max.message.bytes",
+        (_, Source::Broker) => "set max.message.bytes on the topic",
+        (_, Source::Segment) => "raise the topic's segment.bytes",
+        (_, Source::Family) => {
+            "raise the limits of its retry and dead-letter topics (sizegate align)"
+        }
+    }
+}

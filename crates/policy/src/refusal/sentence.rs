@@ -1,0 +1,270 @@
+//! Writes the first part of a refusal message: the size, the limit, the limit's source and the batch's content.
+
+use std::fmt::Write as _;
+
+use sizegate_protocol::text::{counted, grouped};
+use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Source};
+
+use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
+use super::{Enforcement, MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, TopicPartition, truncated};
+use crate::{BatchFacts, Library, Limit, MemberLimit, RecordAt, Size, Violation};
+
+/// Describes a violation.
+pub(super) fn sentence(
+    enforcement: Enforcement,
+    place: &TopicPartition,
+    violation: &Violation,
+    facts: Option<&BatchFacts>,
+    library: Option<Library>,
+) -> String {
+    let mut text = String::with_capacity(256);
+    let verb = enforcement.verb();
+    let topic = truncated(place.topic.to_string(), MAX_TOPIC_NAME_BYTES);
+    let _ = write!(text, "sizegate {verb} {topic}-{}: ", place.partition);
+    let limit = &violation.limit;
+    if let Some(why) = violation.unreadable {
+        let codec = facts
+            .and_then(|facts| facts.codec)
+            .map_or("unknown", Codec::label);
+        let (batch, gate, value, limit_origin) = (
+            batch_phrase(facts),
+            limit.gate,
+            grouped(limit.value),
+            limit_origin(limit),
+        );
+        let _ = write!(
+            text,
+            "{batch} cannot be decoded (codec={codec}: {why}), which the {gate} limit of {value}{limit_origin} needs."
+        );
+        return text;
+    }
+    let size = format_size(violation.size);
+    let _ = match limit.gate {
+        Gate::Frame => write!(text, "the whole request is {size} bytes"),
+        Gate::Batch => write!(text, "{} is {size} bytes on the wire", batch_phrase(facts)),
+        Gate::Uncompressed => write!(text, "{} is {size} bytes uncompressed", batch_phrase(facts)),
+        Gate::Ratio => write!(text, "{} is {size} bytes uncompressed", batch_phrase(facts)),
+        Gate::Record => write!(text, "{} is {size} bytes", record_phrase(violation, facts)),
+        Gate::Estimate => write!(
+            text,
+            "{} would be {size} bytes by a Java producer's estimate",
+            record_phrase(violation, facts)
+        ),
+        Gate::Key => write!(
+            text,
+            "the key of {} is {size} bytes",
+            record_phrase(violation, facts)
+        ),
+        Gate::Value => write!(
+            text,
+            "the value of {} is {size} bytes",
+            record_phrase(violation, facts)
+        ),
+        Gate::Headers => write!(
+            text,
+            "the headers of {} are {size} bytes",
+            record_phrase(violation, facts)
+        ),
+        // These gates build their own messages in `codecs` and `topic_config`.
+        Gate::Codec | Gate::Config => write!(text, "what was sent is {size} bytes"),
+    };
+    let over = match violation.size {
+        Size::Exact(bytes) => Size::Exact(bytes.saturating_sub(limit.value)),
+        Size::AtLeast(bytes) => Size::AtLeast(bytes.saturating_sub(limit.value)),
+    };
+    let (gate, value, limit_origin) = (limit.gate, grouped(limit.value), limit_origin(limit));
+    let _ = write!(
+        text,
+        ", more than the {gate} limit of {value}{limit_origin} (by {}).",
+        format_size(over)
+    );
+    match facts {
+        Some(facts) if matches!(limit.gate, Gate::Batch | Gate::Uncompressed) => {
+            text.push_str(&describe_content(facts, violation, library));
+        }
+        _ => text.push_str(&describe_headers(violation.record, violation)),
+    }
+    text
+}
+
+/// Describes the batch's content, so that nobody searches for a large record that does not exist.
+fn describe_content(facts: &BatchFacts, violation: &Violation, library: Option<Library>) -> String {
+    let limit = &violation.limit;
+    let mut text = describe_compression(facts, limit, library);
+    let records = grouped(facts.records.max(0).unsigned_abs().into());
+    match cause(facts, limit) {
+        Cause::Batch(largest) => {
+            let _ = write!(
+                text,
+                " No single record is too large (the largest of {records} is {} bytes); the batch is.",
+                grouped(largest.record_bytes)
+            );
+        }
+        Cause::Record(record) if facts.records > 1 => {
+            let largest = match facts.largest {
+                Some(_) => "Its largest record is",
+                None => "Not all of its records were measured; the largest so far is",
+            };
+            let _ = write!(
+                text,
+                " {largest} number {} of {records}: {} bytes, its key {} bytes.",
+                grouped(u64::from(record.index).saturating_add(1)),
+                grouped(record.record_bytes),
+                grouped(record.key_bytes)
+            );
+            text.push_str(&describe_headers(Some(record), violation));
+        }
+        Cause::Record(record) => text.push_str(&describe_headers(Some(record), violation)),
+        Cause::Unknown if facts.records > 1 => {
+            text.push_str(" Not all of its records were measured.");
+        }
+        Cause::Unknown | Cause::OnlyRecord => {}
+    }
+    text
+}
+
+/// Describes the effect of compression on the violation.
+fn describe_compression(facts: &BatchFacts, limit: &Limit, library: Option<Library>) -> String {
+    match (facts.codec, facts.uncompressed) {
+        (Some(Codec::None), _) => match library.filter(|library| library.compresses_what_shrinks())
+        {
+            Some(library) => format!(
+                " It is not compressed (codec=none), or did not gain by it: {library} then sends it uncompressed."
+            ),
+            None => " It is not compressed (codec=none).".to_owned(),
+        },
+        (Some(codec), _) if is_inflated_by_codec(facts, limit) => format!(
+            " {codec} made it larger: uncompressed it is {} bytes, which fits.",
+            facts.uncompressed.map_or_else(String::new, format_size)
+        ),
+        (Some(codec), Some(size)) if limit.gate == Gate::Batch => format!(
+            " That is with {codec}: compressed, it is still above ({} bytes uncompressed).",
+            format_size(size)
+        ),
+        (Some(codec), None) if limit.gate == Gate::Batch => {
+            format!(" That is with {codec}: compressed, it is still above.")
+        }
+        _ => String::new(),
+    }
+}
+
+/// Mentions the record's headers if they exceed 2 % of it, or if it would fit without them.
+fn describe_headers(record: Option<RecordAt>, violation: &Violation) -> String {
+    let Some(record) = record.filter(|record| record.headers_bytes > 0) else {
+        return String::new();
+    };
+    let is_large = record.headers_bytes.saturating_mul(50) > record.record_bytes;
+    match violation.limit.gate {
+        Gate::Key | Gate::Value | Gate::Headers | Gate::Ratio | Gate::Frame => String::new(),
+        _ if is_large || fits_without_headers(record, violation) => format!(
+            " Its headers are {} bytes of that.",
+            grouped(record.headers_bytes)
+        ),
+        _ => String::new(),
+    }
+}
+
+fn batch_phrase(facts: Option<&BatchFacts>) -> String {
+    batch_of(facts.map_or(0, |facts| facts.records))
+}
+
+/// Returns "the batch of 3 records" for the declared record count, or "the batch" if the count is not positive.
+pub fn batch_of(records: i32) -> String {
+    match records {
+        n if n > 0 => format!(
+            "the batch of {}",
+            counted(n.unsigned_abs().into(), "record")
+        ),
+        _ => "the batch".to_owned(),
+    }
+}
+
+fn record_phrase(violation: &Violation, facts: Option<&BatchFacts>) -> String {
+    let Some(record) = violation.record else {
+        return "a record".to_owned();
+    };
+    let number = grouped(u64::from(record.index).saturating_add(1));
+    match facts.map_or(0, |facts| facts.records) {
+        n if n > 0 => format!("record {number} of {}", grouped(n.unsigned_abs().into())),
+        _ => format!("record {number}"),
+    }
+}
+
+/// Returns the phrase that follows a limit and names its source.
+fn limit_origin(limit: &Limit) -> String {
+    let name = truncated(
+        limit.name.as_deref().unwrap_or_default().to_owned(),
+        MAX_NAME_BYTES,
+    );
+    match limit.source {
+        Source::Rule if limit.gate == Gate::Frame => " set by listener.frame_bytes".to_owned(),
+        Source::Rule => {
+            let setter = if name == LIMITS {
+                "the configuration's limits".to_owned()
+            } else {
+                format!("rule \"{name}\"")
+            };
+            let headroom = match limit.headroom_bytes {
+                0 => String::new(),
+                bytes => format!(
+                    " for its main topic, {} of headroom included",
+                    grouped(bytes)
+                ),
+            };
+            format!(" set by {setter}{headroom}")
+        }
+        Source::Topic => " set by the topic's own max.message.bytes".to_owned(),
+        Source::Broker if limit.gate == Gate::Frame => {
+            " set by the broker's socket.request.max.bytes".to_owned()
+        }
+        Source::Broker => " that the topic inherits from the broker's message.max.bytes".to_owned(),
+        Source::Segment => " set by the topic's segment.bytes".to_owned(),
+        Source::Family if limit.headroom_bytes == 0 => {
+            format!(
+                " kept for the family member \"{name}\"{}",
+                member_limit_origin(limit)
+            )
+        }
+        Source::Family if limit.value == 0 => format!(
+            " kept for the family member \"{name}\", which takes no more than the headroom of {}{}",
+            grouped(limit.headroom_bytes),
+            member_limit_origin(limit)
+        ),
+        Source::Family => {
+            let subject = match limit.member_limit {
+                Some(MemberLimit::Writer) => "whose writer takes",
+                _ => "which takes",
+            };
+            format!(
+                " kept for the family member \"{name}\", {subject} {}{} less {} of headroom",
+                grouped(limit.value.saturating_add(limit.headroom_bytes)),
+                member_limit_origin(limit),
+                grouped(limit.headroom_bytes)
+            )
+        }
+    }
+}
+
+/// Names the setting that limits a family member.
+fn member_limit_origin(limit: &Limit) -> String {
+    match &limit.member_limit {
+        Some(MemberLimit::Rule(rule)) if **rule == *LIMITS => {
+            " (the configuration's limits)".to_owned()
+        }
+        Some(MemberLimit::Rule(rule)) => {
+            format!(
+                " (rule \"{}\")",
+                truncated(rule.to_string(), MAX_NAME_BYTES)
+            )
+        }
+        Some(MemberLimit::Writer) => " (max.request.size)".to_owned(),
+        None => String::new(),
+    }
+}
+
+fn format_size(size: Size) -> String {
+    match size {
+        Size::Exact(bytes) => grouped(bytes),
+        Size::AtLeast(bytes) => format!("at least {}", grouped(bytes)),
+    }
+}

@@ -1,0 +1,235 @@
+//! Resolves the claim check's settings for a topic: whether its values are offloaded, and for which clients its tickets
+//! are redeemed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sizegate_config::{ClaimCheck, Redeem, Rule, StoreFailure, Unredeemed};
+use sizegate_ticket::{Class, Keys, Layout};
+
+use super::Policy;
+use crate::clients::ClientRules;
+
+/// The claim check settings that all offloading rules share.
+#[derive(Debug)]
+pub struct ClaimRules {
+    /// The keys that sign and verify tickets.
+    pub keys: Arc<Keys>,
+    /// The naming scheme of objects.
+    pub layout: Layout,
+    /// The age above which an object is rewritten before a new ticket refers to it.
+    pub renew_after: Duration,
+    /// The minimum time for which an object is retained.
+    retention: Duration,
+    /// The time for which a missing object may still appear.
+    pub grace: Duration,
+    /// The handling of a ticket whose object is missing.
+    pub on_missing: Unredeemed,
+    /// The handling of a ticket whose object does not match it.
+    pub on_corrupt: Unredeemed,
+    /// The configured name template of the fallback topic.
+    fallback_topic: String,
+}
+
+impl ClaimRules {
+    pub(super) fn compile(claim: &ClaimCheck) -> Result<Self, String> {
+        let keys = claim.signing_keys().map_err(|error| error.to_string())?;
+        Ok(Self {
+            keys: Arc::new(keys),
+            layout: claim.layout,
+            renew_after: claim.renew_after(),
+            retention: claim.retention,
+            grace: claim.grace,
+            on_missing: claim.fallback.on_missing,
+            on_corrupt: claim.fallback.on_corrupt,
+            fallback_topic: claim.fallback.topic.clone(),
+        })
+    }
+
+    /// Returns the handling of a ticket whose value could not be read.
+    pub const fn on_loss(&self, class: Class) -> Unredeemed {
+        match class {
+            Class::Missing => self.on_missing,
+            Class::Corrupt => self.on_corrupt,
+            Class::Transient | Class::Config => Unredeemed::Hold,
+        }
+    }
+
+    /// Returns the minimum time for which objects are retained.
+    pub const fn retention(&self) -> Duration {
+        self.retention
+    }
+
+    /// Returns the name of the topic that receives a topic's unredeemable records.
+    pub fn fallback_topic(&self, topic: &str) -> String {
+        self.fallback_topic.replace("{topic}", topic)
+    }
+
+    /// Returns whether a topic is exempt from offloading. The readers of Kafka's internal topics cannot handle tickets,
+    /// and fallback topics already hold tickets.
+    fn is_exempt(&self, topic: &str) -> bool {
+        topic.starts_with("__") || self.is_fallback(topic)
+    }
+
+    fn is_fallback(&self, topic: &str) -> bool {
+        match self.fallback_topic.split_once("{topic}") {
+            Some((before, after)) => topic.starts_with(before) && topic.ends_with(after),
+            None => topic == self.fallback_topic,
+        }
+    }
+}
+
+/// The handling of a topic's tickets, whether or not a rule still offloads it.
+#[derive(Debug, Clone)]
+pub struct TicketPolicy {
+    /// The claim check's settings.
+    pub claims: Arc<ClaimRules>,
+    /// The effect of the first rule with `action: offload` or `action: redeem`.
+    pub rule: TicketRule,
+    /// Whether the configuration has `mode: observe`.
+    pub is_observe_mode: bool,
+}
+
+/// The effect of the rules on redeeming a topic's tickets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TicketRule {
+    /// No rule applies, so any tickets are redeemed for every client.
+    Absent,
+    /// A rule redeems them for all or some clients.
+    Redeems,
+    /// A rule has `redeem: false`.
+    RedeemsForNobody,
+}
+
+/// The offload settings of a topic.
+#[derive(Debug, Clone)]
+pub struct Offloading {
+    /// The size above which values go to the store.
+    pub above_bytes: u64,
+    /// The behaviour when the store is unavailable.
+    pub on_store_failure: StoreFailure,
+    /// The name of the offloading rule.
+    pub rule: Arc<str>,
+    /// The settings that all offloading rules share.
+    pub claims: Arc<ClaimRules>,
+}
+
+impl Policy {
+    /// Returns the offload settings of the first rule that offloads a topic, for any client and in any mode. Returns
+    /// `None` if there is no such rule or the topic is exempt.
+    pub fn may_offload(&self, topic: &str) -> Option<&sizegate_config::Offload> {
+        self.offloading_rule(topic)?.offload.as_ref()
+    }
+
+    fn offloading_rule(&self, topic: &str) -> Option<&Rule> {
+        self.claims
+            .as_ref()
+            .filter(|claims| !claims.is_exempt(topic))?;
+        let mut matching = self.topics.matching(topic);
+        matching.sort_unstable();
+        let mut rules = matching
+            .into_iter()
+            .filter_map(|index| self.rules.get(index));
+        rules.find(|rule| rule.offloading().is_some())
+    }
+
+    /// Returns the rule whose tickets a topic may hold, and the retention of their objects. A topic may hold tickets if
+    /// it is offloaded, is a fallback topic, or is a retry or dead-letter topic whose producer may receive tickets.
+    pub fn holds_tickets(&self, topic: &str) -> Option<(&Rule, Duration)> {
+        let claims = self.claims.as_ref()?;
+        let own = self.offloading_rule(topic);
+        let fallback_rule = || {
+            let is_fallback = claims.is_fallback(topic);
+            let mut rules = self.rules.iter().filter(|_| is_fallback);
+            rules.find(|rule| rule.offloading().is_some())
+        };
+        let family_rule = || {
+            let mut mains = self.families().of_member(topic);
+            mains.find_map(|family| {
+                let rule = self.offloading_rule(&family.main)?;
+                let redeems_for_all = rule.offload.as_ref()?.redeem == Redeem::All;
+                (!redeems_for_all).then_some(rule)
+            })
+        };
+        let rule = own.or_else(fallback_rule).or_else(family_rule)?;
+        Some((rule, claims.retention))
+    }
+
+    /// Returns a topic's offload settings under `rule`, the rule that applies to the producer.
+    pub(super) fn offloading(&self, topic: &str, rule: Option<&Rule>) -> Option<Offloading> {
+        let rule = rule?;
+        let offload = rule.offloading()?;
+        let claims = self.claims.as_ref()?;
+        (!claims.is_exempt(topic)).then(|| Offloading {
+            above_bytes: offload.above_bytes,
+            on_store_failure: offload.on_store_failure,
+            rule: rule.name.as_str().into(),
+            claims: Arc::clone(claims),
+        })
+    }
+
+    /// Returns whether a rule redeems tickets for some client.
+    #[inline]
+    pub fn redeems(&self) -> bool {
+        let is_redeemed = |rule: &Rule| {
+            let offload = rule.offload.as_ref();
+            offload.is_some_and(|offload| offload.redeem != Redeem::Nobody)
+        };
+        self.claims.is_some() && self.rules.iter().any(is_redeemed)
+    }
+
+    /// Returns whether a rule offloads or redeems.
+    pub fn has_ticket_rule(&self) -> bool {
+        self.rules.iter().any(|rule| rule.offload.is_some())
+    }
+
+    /// Returns the claim check's settings, if one is configured.
+    #[inline]
+    pub const fn claim_rules(&self) -> Option<&Arc<ClaimRules>> {
+        self.claims.as_ref()
+    }
+
+    /// Returns how a topic's tickets are treated.
+    pub fn ticket_policy(&self, topic: &str) -> Option<TicketPolicy> {
+        let claims = self.claims.as_ref().filter(|_| !topic.starts_with("__"))?;
+        let rule = match self.redeeming_rule(topic) {
+            None => TicketRule::Absent,
+            Some((_, Redeem::Nobody)) => TicketRule::RedeemsForNobody,
+            Some((_, Redeem::All | Redeem::Clients(_))) => TicketRule::Redeems,
+        };
+        Some(TicketPolicy {
+            claims: Arc::clone(claims),
+            rule,
+            is_observe_mode: self.observes(),
+        })
+    }
+
+    /// Returns the index and the `redeem` setting of the first rule that offloads or redeems a topic, whichever
+    /// producers that rule is for.
+    fn redeeming_rule(&self, topic: &str) -> Option<(usize, &Redeem)> {
+        self.claims
+            .as_ref()
+            .filter(|claims| !claims.is_exempt(topic))?;
+        let rules = self.topics.matching(topic).into_iter().filter_map(|index| {
+            let offload = self.rules.get(index)?.offload.as_ref()?;
+            Some((index, &offload.redeem))
+        });
+        rules.min_by_key(|(index, _)| *index)
+    }
+
+    /// Returns the claim check's settings if a rule redeems the topic's tickets for this client.
+    pub(super) fn redeem_rules(
+        &self,
+        topic: &str,
+        client: &ClientRules,
+    ) -> Option<Arc<ClaimRules>> {
+        let claims = self.claims.as_ref()?;
+        let (index, redeem) = self.redeeming_rule(topic)?;
+        let is_for_client = match redeem {
+            Redeem::All => true,
+            Redeem::Nobody => false,
+            Redeem::Clients(_) => self.clients.redeems(index, client),
+        };
+        is_for_client.then(|| Arc::clone(claims))
+    }
+}

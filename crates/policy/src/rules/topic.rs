@@ -1,0 +1,301 @@
+//! The resolved policy of one topic, and the checks of a batch against it.
+//!
+//! The proxy calls these checks for every batch. At each gate, the smallest limit wins and keeps its source.
+
+use std::sync::Arc;
+
+use sizegate_protocol::inspect::{DeepLimits, Over, is_near};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, Source};
+
+use super::claims::{ClaimRules, Offloading, TicketPolicy};
+use crate::codecs::CodecRule;
+use crate::{BatchFacts, Limit, Size, Violation};
+
+/// The resolved policy of one topic.
+#[derive(Debug, Clone)]
+pub struct TopicPolicy {
+    /// The action taken above a limit; always `observe` in observe mode.
+    pub action: Action,
+    /// The offload settings. Present if, and only if, the rule's action is [`Action::Offload`] and the topic is not
+    /// exempt. If [`TopicPolicy::action`] is `observe`, they are present but nothing is offloaded.
+    pub offload: Option<Offloading>,
+    /// The claim check settings, if a rule redeems the topic's tickets for this client, in any mode.
+    pub redeem: Option<Arc<ClaimRules>>,
+    /// The handling of tickets, if a claim check is configured and the topic is not internal to Kafka.
+    pub tickets: Option<TicketPolicy>,
+    /// The Kafka error code of refusals.
+    pub error_code: ErrorCode,
+    /// The rule's remedy.
+    pub remedy: Option<Arc<str>>,
+    /// Whether the topic's own limit at the broker applies to the batch gate.
+    pub inherits: bool,
+    /// The configured limit of the batch gate, if there is one.
+    pub batch: Option<Limit>,
+    /// The limits on the batch's content, as plain numbers.
+    pub inside: DeepLimits,
+    /// The limits on the batch's content, each with its source.
+    pub(super) inside_limits: Vec<Limit>,
+    /// The fraction of a limit above which a size counts as near it.
+    pub near_limit: f64,
+    /// The family members whose learned limits constrain this main topic.
+    pub members: Vec<MemberBound>,
+    /// The codecs that large batches must use.
+    pub codecs: Option<Arc<CodecRule>>,
+}
+
+/// A family member whose own limit constrains its main topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberBound {
+    /// The member topic.
+    pub topic: Arc<str>,
+    /// The margin to subtract from the member's limit.
+    pub headroom_bytes: u64,
+}
+
+/// A batch limit learned from the cluster: a topic's own, or one derived from a member of its family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Learned {
+    /// The limit in bytes. For a member, this is its own limit minus its headroom.
+    pub value: u64,
+    /// The source: `topic`, `broker` or `segment`, or `family` for a member's limit.
+    pub source: Source,
+    /// The member's index in [`TopicPolicy::members`]; `None` for the topic's own limit.
+    pub member: Option<usize>,
+}
+
+impl Learned {
+    /// Wraps a topic's own limit.
+    #[inline]
+    pub const fn own((value, source): (u64, Source)) -> Self {
+        Self {
+            value,
+            source,
+            member: None,
+        }
+    }
+}
+
+impl TopicPolicy {
+    /// Converts an exceeded limit on the batch's content into a violation.
+    pub fn violation(&self, over: &Over) -> Option<Violation> {
+        let set = self
+            .inside_limits
+            .iter()
+            .find(|limit| limit.gate == over.gate)?;
+        let limit = Limit {
+            value: over.limit_bytes,
+            ..set.clone()
+        };
+        Some(Violation {
+            limit,
+            size: over.size,
+            record: over.record,
+            unreadable: None,
+        })
+    }
+
+    /// Returns the content limits for a batch that has not been offloaded yet, with the offload threshold as a value
+    /// limit.
+    #[inline]
+    pub fn inside_before_offload(&self) -> DeepLimits {
+        let Some(offload) = &self.offload else {
+            return self.inside;
+        };
+        let above = offload.above_bytes;
+        let value_bytes = self.inside.value_bytes.map_or(above, |set| set.min(above));
+        DeepLimits {
+            value_bytes: Some(value_bytes),
+            ..self.inside
+        }
+    }
+
+    /// Describes a value above the offload threshold on a topic without a value limit. Such a value triggers offloading
+    /// and is not refused for its size.
+    pub fn above_threshold(&self, over: &Over) -> Option<Violation> {
+        let offload = self.offload.as_ref();
+        let offload = offload.filter(|_| over.gate == Gate::Value)?;
+        Some(Violation {
+            limit: Limit {
+                gate: over.gate,
+                value: over.limit_bytes,
+                source: Source::Rule,
+                name: Some(Arc::clone(&offload.rule)),
+                headroom_bytes: 0,
+                member_limit: None,
+            },
+            size: over.size,
+            record: over.record,
+            unreadable: None,
+        })
+    }
+
+    /// Returns the violation for a batch that cannot be decoded although a content limit requires it.
+    pub fn unreadable(&self, why: &'static str) -> Option<Violation> {
+        let limit = self.inside_limits.first()?.clone();
+        Some(Violation {
+            limit,
+            size: Size::AtLeast(0),
+            record: None,
+            unreadable: Some(why),
+        })
+    }
+
+    /// Returns the limits on the batch's content, each with its source.
+    #[inline]
+    pub fn inside_limits(&self) -> &[Limit] {
+        &self.inside_limits
+    }
+
+    /// Returns all configured limits, starting with the batch gate's.
+    pub(crate) fn configured(&self) -> impl Iterator<Item = &Limit> {
+        self.batch.iter().chain(&self.inside_limits)
+    }
+
+    /// Replaces the configured limits, except for the `ratio` gate's. `limits` must have at most one entry per gate.
+    pub(crate) fn set_configured(&mut self, limits: Vec<Limit>) {
+        self.batch = None;
+        self.inside_limits.retain(|limit| limit.gate == Gate::Ratio);
+        for limit in limits {
+            match limit.gate {
+                Gate::Batch => self.batch = Some(limit),
+                Gate::Ratio => {}
+                _ => self.inside_limits.push(limit),
+            }
+        }
+        self.inside_limits.sort_by_key(|limit| limit.gate);
+        self.inside = DeepLimits {
+            ratio: self.inside.ratio,
+            ..to_deep_limits(&self.inside_limits)
+        };
+    }
+
+    /// Returns the smallest learned limit: the topic's own, or a member's minus headroom. `member_limit` returns a
+    /// member's own limit by its index in [`TopicPolicy::members`].
+    #[inline]
+    pub fn tightest(
+        &self,
+        own: Option<Learned>,
+        member_limit: impl Fn(usize) -> Option<u64>,
+    ) -> Option<Learned> {
+        let derived = |(index, bound): (usize, &MemberBound)| {
+            Some(Learned {
+                value: member_limit(index)?.saturating_sub(bound.headroom_bytes),
+                source: Source::Family,
+                member: Some(index),
+            })
+        };
+        let members = self.members.iter().enumerate().filter_map(derived);
+        let own = own.filter(|_| self.inherits);
+        own.into_iter()
+            .chain(members)
+            .min_by_key(|learned| learned.value)
+    }
+
+    /// Returns whether a learned limit applies to this topic.
+    #[inline]
+    const fn applies(&self, learned: &Learned) -> bool {
+        self.inherits || learned.member.is_some()
+    }
+
+    /// Returns the batch gate's limit in force. The smallest limit wins and keeps its source.
+    pub fn batch_limit(&self, learned: Option<Learned>) -> Option<Limit> {
+        let learned = learned
+            .filter(|learned| self.applies(learned))
+            .map(|learned| {
+                let member = learned.member.and_then(|index| self.members.get(index));
+                Limit {
+                    gate: Gate::Batch,
+                    value: learned.value,
+                    source: learned.source,
+                    name: member.map(|member| Arc::clone(&member.topic)),
+                    headroom_bytes: member.map_or(0, |member| member.headroom_bytes),
+                    member_limit: None,
+                }
+            });
+        match (&self.batch, learned) {
+            (Some(set), Some(learned)) if learned.value < set.value => Some(learned),
+            (Some(set), _) => Some(set.clone()),
+            (None, learned) => learned,
+        }
+    }
+
+    /// Returns only the value of [`TopicPolicy::batch_limit`]. It does not allocate, so it suits the hot path.
+    #[inline]
+    pub fn batch_limit_bytes(&self, learned: Option<Learned>) -> Option<u64> {
+        let learned = learned
+            .filter(|learned| self.applies(learned))
+            .map(|learned| learned.value);
+        let set = self.batch.as_ref().map(|limit| limit.value);
+        set.into_iter().chain(learned).min()
+    }
+
+    /// Returns whether a limit is configured rather than learned, and so needs no confirmation from the broker.
+    pub fn is_configured(&self, limit: &Limit) -> bool {
+        match limit.source {
+            Source::Rule => true,
+            Source::Family => self.configured().any(|set| set == limit),
+            Source::Topic | Source::Broker | Source::Segment => false,
+        }
+    }
+
+    /// Checks the batch gate. As in the broker, only a size strictly above the limit is a violation.
+    #[inline]
+    pub fn judge_batch(&self, facts: &BatchFacts, learned: Option<Learned>) -> Option<Violation> {
+        if self
+            .batch_limit_bytes(learned)
+            .is_none_or(|limit| facts.wire_bytes <= limit)
+        {
+            return None;
+        }
+        let limit = self.batch_limit(learned)?;
+        Some(Violation {
+            limit,
+            size: Size::Exact(facts.wire_bytes),
+            record: None,
+            unreadable: None,
+        })
+    }
+
+    /// Returns whether a size is within the limit but above the `near_limit` fraction of it.
+    #[inline]
+    pub fn is_near(&self, size: u64, limit: u64) -> bool {
+        is_near(size, limit, self.near_limit)
+    }
+
+    /// Returns the approximate heap memory usage.
+    pub fn remembered_bytes(&self) -> usize {
+        let names = self.inside_limits.iter().chain(&self.batch);
+        let names = names.map(|limit| limit.name.as_ref().map_or(0, |name| name.len()));
+        let members = self.members.iter();
+        let members =
+            members.map(|bound| size_of::<MemberBound>().saturating_add(bound.topic.len()));
+        let limits = self.inside_limits.len().saturating_mul(size_of::<Limit>());
+        limits
+            .saturating_add(names.sum())
+            .saturating_add(members.sum())
+            .saturating_add(
+                self.codecs
+                    .as_ref()
+                    .map_or(0, |rule| rule.remembered_bytes()),
+            )
+    }
+}
+
+/// Extracts the numbers of the content limits, except for the ratio.
+pub(super) fn to_deep_limits(inside_limits: &[Limit]) -> DeepLimits {
+    let of = |gate| {
+        inside_limits
+            .iter()
+            .find(|limit| limit.gate == gate)
+            .map(|limit| limit.value)
+    };
+    DeepLimits {
+        uncompressed_bytes: of(Gate::Uncompressed),
+        record_bytes: of(Gate::Record),
+        estimate_bytes: of(Gate::Estimate),
+        key_bytes: of(Gate::Key),
+        value_bytes: of(Gate::Value),
+        headers_bytes: of(Gate::Headers),
+        ..DeepLimits::NONE
+    }
+}

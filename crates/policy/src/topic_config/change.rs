@@ -1,0 +1,156 @@
+//! Models a request that sets configs, and computes the values that would be in force afterwards as the broker does.
+
+use std::sync::Arc;
+
+use sizegate_protocol::vocabulary::labelled;
+
+labelled! {
+    /// A config that a rule may govern.
+    GovernedKey {
+        /// The maximum batch size.
+        MaxMessageBytes = "max.message.bytes",
+        /// The maximum segment size, which also bounds batches.
+        SegmentBytes = "segment.bytes",
+        /// The codec with which batches are stored.
+        CompressionType = "compression.type",
+    }
+}
+
+impl GovernedKey {
+    /// Returns the name of the broker config from which topics inherit this one.
+    pub const fn of_broker(self) -> &'static str {
+        match self {
+            Self::MaxMessageBytes => "message.max.bytes",
+            Self::SegmentBytes => "log.segment.bytes",
+            Self::CompressionType => "compression.type",
+        }
+    }
+}
+
+/// An operation on one config.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Op {
+    /// Sets the config to this unparsed value.
+    Set(String),
+    /// Removes the override.
+    Delete,
+}
+
+/// The kind of request, which determines what happens to the configs that it does not mention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Manner {
+    /// The topic is created and inherits them.
+    Create,
+    /// All overrides are replaced, so they revert to their inherited values.
+    Replace,
+    /// They keep their values.
+    Change,
+}
+
+/// The part of a request that concerns one topic or broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// The topic's name or the broker's id. The id is empty for the cluster-wide default.
+    pub name: Arc<str>,
+    /// Whether the target is a broker.
+    pub is_broker: bool,
+    /// The kind of request.
+    pub manner: Manner,
+    /// The operations on governable configs, in request order.
+    pub ops: Vec<(GovernedKey, Op)>,
+}
+
+/// A config's value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConfigValue {
+    /// A size in bytes, as the broker parses it.
+    Bytes(u64),
+    /// A string value, or a value that is not a valid size.
+    Word(String),
+}
+
+impl ConfigValue {
+    /// Parses a value as the broker does (`ConfigDef.parseType`): it is trimmed, and a number may have either sign.
+    pub fn read(key: GovernedKey, text: &str) -> Self {
+        let trimmed = java_trim(text);
+        if key == GovernedKey::CompressionType {
+            return Self::Word(trimmed.to_owned());
+        }
+        match trimmed.parse::<i32>().map(u64::try_from) {
+            Ok(Ok(bytes)) => Self::Bytes(bytes),
+            // The broker does not check the range of `internal.segment.bytes`, and a segment of negative size accepts
+            // no batch.
+            Ok(Err(_)) if key == GovernedKey::SegmentBytes => Self::Bytes(0),
+            Ok(Err(_)) | Err(_) => Self::Word(text.to_owned()),
+        }
+    }
+}
+
+/// Trims like Java's `String.trim`, which removes control characters but no whitespace outside ASCII.
+fn java_trim(text: &str) -> &str {
+    text.trim_matches(|c: char| c <= ' ')
+}
+
+/// Rewrites a value so that Rust parses it as the broker does: trimmed, with the digits of every script in ASCII.
+pub fn normalized(text: &str) -> String {
+    java_trim(text).chars().map(ascii_digit).collect()
+}
+
+/// Maps a decimal digit to ASCII. Unicode encodes each script's digits as a run from zero to nine.
+fn ascii_digit(c: char) -> char {
+    if c.is_ascii() || !c.is_numeric() {
+        return c;
+    }
+    let before = ('\0'..c).rev().take_while(|other| other.is_numeric());
+    ('0'..='9').nth(before.count()).unwrap_or(c)
+}
+
+/// The state of one config before a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KnownValue {
+    /// The current value; `None` if it is unknown or the topic does not exist.
+    pub now: Option<ConfigValue>,
+    /// Whether the value is an override, which a deletion would remove.
+    pub is_override: bool,
+    /// The values that apply without an override, one per broker because brokers may differ; empty if unknown.
+    pub inherited: Vec<ConfigValue>,
+}
+
+/// The state of a topic's or broker's configs before a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KnownConfigs {
+    /// The configs, indexed by [`GovernedKey`].
+    pub held: [KnownValue; GovernedKey::ALL.len()],
+}
+
+impl KnownConfigs {
+    fn of(&self, key: GovernedKey) -> Option<&KnownValue> {
+        self.held.get(key as usize)
+    }
+}
+
+/// The value of a config after a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum After {
+    /// The value that the request sets.
+    Set(ConfigValue),
+    /// The inherited values, one per broker; empty if unknown.
+    Inherited(Vec<ConfigValue>),
+    /// The request does not affect the config.
+    Kept,
+}
+
+/// Returns the value of `key` after `change`. If the request mentions a config twice, the last operation wins.
+pub fn after(change: &Change, key: GovernedKey, known: Option<&KnownConfigs>) -> After {
+    let held = known.and_then(|known| known.of(key));
+    let inherited =
+        || After::Inherited(held.map(|held| held.inherited.clone()).unwrap_or_default());
+    let last = change.ops.iter().rev().find(|(of, _)| *of == key);
+    match (last, change.manner) {
+        (Some((_, Op::Set(text))), _) => After::Set(ConfigValue::read(key, text)),
+        (Some((_, Op::Delete)), _) | (None, Manner::Create) => inherited(),
+        // An unknown value may be an override.
+        (None, Manner::Replace) if held.is_none_or(|held| held.is_override) => inherited(),
+        (None, Manner::Replace | Manner::Change) => After::Kept,
+    }
+}

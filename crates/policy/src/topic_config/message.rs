@@ -1,0 +1,244 @@
+//! Builds the refusal messages of the `config` gate. The family and retention checks share the prefix and the tail.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use sizegate_config::Rule;
+use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::{Gate, Source};
+
+use super::breach::{Breach, Fault};
+use super::change::{Change, ConfigValue, GovernedKey, Manner};
+use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, field_value, truncated, with_tail};
+use crate::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
+
+/// The maximum length of a config value in a message.
+const MAX_VALUE_BYTES: usize = 64;
+
+/// Builds the refusal for a change that violates `rule`. Returns `None` if `breaches` is empty.
+pub fn refusal(
+    id: String,
+    enforcement: Enforcement,
+    change: &Change,
+    breaches: &[Breach],
+    rule: &Rule,
+) -> Option<Refusal> {
+    let first = breaches.first()?;
+    let mut text = message_prefix(enforcement, change);
+    for (index, breach) in breaches.iter().enumerate() {
+        if index > 0 {
+            text.push_str(" And ");
+        }
+        text.push_str(&sentence(change, breach, &rule.name));
+    }
+    let remedy = match &rule.remedy {
+        Some(remedy) => remedy.clone(),
+        None => default_remedy(change, first),
+    };
+    let _ = write!(text, " {remedy}");
+    let limit_bytes = match first.fault {
+        Fault::Below(bytes) | Fault::Above(bytes) => Some(bytes),
+        Fault::NotAmong(_) | Fault::Unread | Fault::Illegible => None,
+    };
+    let fields = TailFields {
+        key: key_name(change, first.key),
+        value: first.value.as_ref(),
+        limit_bytes,
+        source: Source::Rule,
+        extra: format!(
+            "{} rule={}",
+            match &first.fault {
+                Fault::Below(_) => "bound=min".to_owned(),
+                Fault::Above(_) => "bound=max".to_owned(),
+                Fault::NotAmong(words) => format!("allow={}", words.replace(", ", ",")),
+                Fault::Unread => "reason=unread".to_owned(),
+                Fault::Illegible => "reason=illegible".to_owned(),
+            },
+            field_value(&rule.name, MAX_NAME_BYTES)
+        ),
+    };
+    Some(finish_refusal(
+        id,
+        change,
+        text,
+        &fields,
+        rule.name.as_str().into(),
+    ))
+}
+
+/// The fields of a config refusal's tail.
+pub(crate) struct TailFields<'a> {
+    pub(crate) key: &'static str,
+    pub(crate) value: Option<&'a ConfigValue>,
+    pub(crate) limit_bytes: Option<u64>,
+    pub(crate) source: Source,
+    /// Further `key=value` fields.
+    pub(crate) extra: String,
+}
+
+/// Returns the start of the message, such as `sizegate refused the configs of orders: `.
+pub(crate) fn message_prefix(enforcement: Enforcement, change: &Change) -> String {
+    let verb = enforcement.verb();
+    let target = match (change.is_broker, change.manner, &*change.name) {
+        (true, _, "") => "the configs of all brokers".to_owned(),
+        (true, _, id) => format!("the configs of broker {}", truncated(id.to_owned(), 20)),
+        (false, Manner::Create, topic) => format!(
+            "to create {}",
+            truncated(topic.to_owned(), MAX_TOPIC_NAME_BYTES)
+        ),
+        (false, _, topic) => format!(
+            "the configs of {}",
+            truncated(topic.to_owned(), MAX_TOPIC_NAME_BYTES)
+        ),
+    };
+    format!("sizegate {verb} {target}: ")
+}
+
+/// Appends the tail to `text` and builds the refusal, including the numbers for the log and the admin API.
+pub(crate) fn finish_refusal(
+    id: String,
+    change: &Change,
+    text: String,
+    fields: &TailFields<'_>,
+    name: Arc<str>,
+) -> Refusal {
+    let size = match fields.value {
+        Some(ConfigValue::Bytes(bytes)) => format!(" size_bytes={bytes}"),
+        Some(value) => format!(" value={}", field_value(&value.text(), MAX_VALUE_BYTES)),
+        None => String::new(),
+    };
+    let limit = fields
+        .limit_bytes
+        .map(|bytes| format!(" limit_bytes={bytes}"))
+        .unwrap_or_default();
+    let (kind, of) = if change.is_broker {
+        (
+            "broker",
+            if change.name.is_empty() {
+                "all"
+            } else {
+                &*change.name
+            },
+        )
+    } else {
+        ("topic", &*change.name)
+    };
+    let tail = format!(
+        "[gate={} key={}{size}{limit} source={} {} {kind}={} id={id}]",
+        Gate::Config,
+        fields.key,
+        fields.source,
+        fields.extra,
+        field_value(of, MAX_TOPIC_NAME_BYTES),
+    );
+    let text = with_tail(text, &tail);
+    Refusal {
+        id,
+        place: TopicPartition {
+            topic: if change.is_broker {
+                format!("(broker {of})").into()
+            } else {
+                Arc::clone(&change.name)
+            },
+            // A config change has no partition.
+            partition: -1,
+        },
+        violation: Violation {
+            limit: Limit {
+                gate: Gate::Config,
+                value: fields.limit_bytes.unwrap_or(0),
+                source: fields.source,
+                name: Some(name),
+                headroom_bytes: 0,
+                member_limit: None,
+            },
+            size: Size::Exact(match fields.value {
+                Some(ConfigValue::Bytes(bytes)) => *bytes,
+                _ => 0,
+            }),
+            record: None,
+            unreadable: None,
+        },
+        facts: None,
+        text,
+    }
+}
+
+/// Returns the name that the request uses for a config, which differs between topics and brokers.
+pub(crate) const fn key_name(change: &Change, key: GovernedKey) -> &'static str {
+    if change.is_broker {
+        key.of_broker()
+    } else {
+        key.label()
+    }
+}
+
+fn sentence(change: &Change, breach: &Breach, rule: &str) -> String {
+    let key = key_name(change, breach.key);
+    let value = match &breach.value {
+        Some(ConfigValue::Bytes(bytes)) => grouped(*bytes),
+        Some(value) => value.text(),
+        None => String::new(),
+    };
+    let what = match (breach.is_inherited, change.manner) {
+        (false, _) => format!("{key}={value}"),
+        (true, Manner::Create) => format!("{key}={value}, which it would inherit,"),
+        (true, _) => format!("{key}={value}, which would be inherited without the override,"),
+    };
+    match &breach.fault {
+        Fault::Above(max_bytes) => format!(
+            "{what} is more than the {} that rule \"{rule}\" allows (by {}).",
+            grouped(*max_bytes),
+            grouped(excess(&breach.value, *max_bytes))
+        ),
+        Fault::Below(min_bytes) => format!(
+            "{what} is less than the {} that rule \"{rule}\" asks for (by {}).",
+            grouped(*min_bytes),
+            grouped(excess(&breach.value, *min_bytes))
+        ),
+        Fault::NotAmong(words) => {
+            format!("{what} is none of what rule \"{rule}\" allows: {words}.")
+        }
+        Fault::Unread => format!(
+            "{key} is not given, and what would be inherited could not be read; rule \"{rule}\" governs it."
+        ),
+        Fault::Illegible => {
+            format!("{what} cannot be read as a number, and rule \"{rule}\" governs it.")
+        }
+    }
+}
+
+fn excess(value: &Option<ConfigValue>, bound: u64) -> u64 {
+    match value {
+        Some(ConfigValue::Bytes(bytes)) => bytes.abs_diff(bound),
+        _ => 0,
+    }
+}
+
+/// Returns the remedy to use if the rule has none.
+fn default_remedy(change: &Change, breach: &Breach) -> String {
+    let key = key_name(change, breach.key);
+    match &breach.fault {
+        Fault::Above(max_bytes) => {
+            format!("Set {key} to {max_bytes} at most, or ask for a larger topic_config.")
+        }
+        Fault::Below(min_bytes) => {
+            format!("Set {key} to {min_bytes} at least, or ask for a smaller topic_config.")
+        }
+        Fault::NotAmong(words) => format!("Set {key} to one of {words}."),
+        Fault::Unread => format!(
+            "Give {key} a value in the request, or let sizegate's own user describe the configs of topics and brokers."
+        ),
+        Fault::Illegible => format!("Write {key} in the digits 0 to 9."),
+    }
+}
+
+impl ConfigValue {
+    /// Formats the value for a message.
+    fn text(&self) -> String {
+        match self {
+            Self::Bytes(bytes) => bytes.to_string(),
+            Self::Word(word) => truncated(word.clone(), MAX_VALUE_BYTES),
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Tests how config changes are parsed and compared with a rule.
+
+use sizegate_config::{Bounds, Compression, TopicConfig};
+
+use super::GovernedKey::{CompressionType, MaxMessageBytes, SegmentBytes};
+use super::*;
+
+#[test]
+fn a_value_is_normalized_to_what_java_parses() {
+    for (written, parsed) in [
+        ("\u{1}-1\n", "-1"),
+        ("-\u{661}", "-1"),
+        ("\u{ff19}\u{966}", "90"),
+        (" compact,delete ", "compact,delete"),
+    ] {
+        assert_eq!(normalized(written), parsed);
+    }
+}
+
+fn governed() -> TopicConfig {
+    TopicConfig {
+        max_message_bytes: Some(Bounds {
+            min: Some(65_536),
+            max: Some(10_485_760),
+        }),
+        segment_bytes: Some(Bounds {
+            min: Some(16_777_216),
+            max: None,
+        }),
+        compression_type: vec![Compression::Producer, Compression::Zstd],
+        brokers: false,
+    }
+}
+
+fn change(manner: Manner, ops: &[(GovernedKey, Option<&str>)]) -> Change {
+    let op = |value: Option<&str>| value.map_or(Op::Delete, |text| Op::Set(text.to_owned()));
+    Change {
+        name: "orders".into(),
+        is_broker: false,
+        manner,
+        ops: ops.iter().map(|(key, value)| (*key, op(*value))).collect(),
+    }
+}
+
+fn faults(change: &Change, known: Option<&KnownConfigs>) -> Vec<(GovernedKey, Fault)> {
+    let found = breaches(change, &governed(), known);
+    found
+        .into_iter()
+        .map(|breach| (breach.key, breach.fault))
+        .collect()
+}
+
+fn defaults(max: u64, segment: u64, word: &str) -> KnownConfigs {
+    let held = |value: ConfigValue| KnownValue {
+        now: None,
+        is_override: false,
+        inherited: vec![value],
+    };
+    KnownConfigs {
+        held: [
+            held(ConfigValue::Bytes(max)),
+            held(ConfigValue::Bytes(segment)),
+            held(ConfigValue::Word(word.to_owned())),
+        ],
+    }
+}
+
+#[test]
+fn numbers_are_held_to_their_bounds_as_the_broker_reads_them() {
+    for (text, fault) in [
+        ("65535", Some(Fault::Below(65_536))),
+        ("65536", None),
+        ("10485760", None),
+        ("10485761", Some(Fault::Above(10_485_760))),
+        (" 10485761\t", Some(Fault::Above(10_485_760))),
+        ("+10485761", Some(Fault::Above(10_485_760))),
+        ("00010485761", Some(Fault::Above(10_485_760))),
+        ("0", Some(Fault::Below(65_536))),
+        // Java's `Integer.parseInt` accepts these digits.
+        (
+            "\u{661}\u{660}\u{664}\u{668}\u{665}\u{667}\u{666}\u{661}",
+            Some(Fault::Illegible),
+        ),
+        // The broker refuses these values with its own message.
+        ("-1", None),
+        ("99999999999", None),
+        ("1MiB", None),
+        ("", None),
+        ("+", None),
+        ("1 0485761", None),
+    ] {
+        let change = change(Manner::Change, &[(MaxMessageBytes, Some(text))]);
+        let expected: Vec<_> = fault
+            .into_iter()
+            .map(|fault| (MaxMessageBytes, fault))
+            .collect();
+        assert_eq!(faults(&change, None), expected, "{text:?}");
+    }
+}
+
+#[test]
+fn words_are_one_of_those_allowed_letter_by_letter() {
+    for (word, is_allowed) in [
+        ("zstd", true),
+        ("producer", true),
+        ("gzip", false),
+        ("uncompressed", false),
+        ("ZSTD", false),
+        (" zstd", true),
+        ("z std", false),
+        ("brotli", false),
+    ] {
+        let change = change(Manner::Change, &[(CompressionType, Some(word))]);
+        assert_eq!(faults(&change, None).is_empty(), is_allowed, "{word}");
+    }
+}
+
+#[test]
+fn a_deleted_override_is_judged_by_what_then_is_inherited() {
+    let change = change(
+        Manner::Change,
+        &[(MaxMessageBytes, None), (SegmentBytes, None)],
+    );
+    assert!(needs_known(&change, &governed()));
+    assert_eq!(
+        faults(&change, Some(&defaults(1_048_588, 1 << 30, "producer"))),
+        []
+    );
+    assert_eq!(
+        faults(&change, Some(&defaults(1000, 16_777_215, "gzip"))),
+        [
+            (MaxMessageBytes, Fault::Below(65_536)),
+            (SegmentBytes, Fault::Below(16_777_216))
+        ]
+    );
+    assert_eq!(
+        faults(&change, None),
+        [
+            (MaxMessageBytes, Fault::Unread),
+            (SegmentBytes, Fault::Unread)
+        ]
+    );
+}
+
+#[test]
+fn brokers_that_differ_each_count() {
+    let mut known = defaults(1_048_588, 1 << 30, "producer");
+    known.held[0].inherited.push(ConfigValue::Bytes(20_000_000));
+    let change = change(Manner::Change, &[(MaxMessageBytes, None)]);
+    assert_eq!(
+        faults(&change, Some(&known)),
+        [(MaxMessageBytes, Fault::Above(10_485_760))]
+    );
+}
+
+#[test]
+fn a_created_topic_is_judged_by_what_it_inherits_and_a_changed_one_is_not() {
+    let known = defaults(1000, 1 << 30, "gzip");
+    let wrong = [
+        (MaxMessageBytes, Fault::Below(65_536)),
+        (
+            CompressionType,
+            Fault::NotAmong("producer, zstd".to_owned()),
+        ),
+    ];
+    assert_eq!(faults(&change(Manner::Create, &[]), Some(&known)), wrong);
+    assert_eq!(faults(&change(Manner::Change, &[]), Some(&known)), []);
+    assert!(!needs_known(&change(Manner::Change, &[]), &governed()));
+    // A value in the request replaces the inherited one.
+    let given = [
+        (MaxMessageBytes, Some("1000000")),
+        (CompressionType, Some("zstd")),
+    ];
+    assert_eq!(faults(&change(Manner::Create, &given), Some(&known)), []);
+}
+
+#[test]
+fn what_replaces_all_overrides_drops_those_that_it_does_not_name() {
+    let mut known = defaults(1000, 1 << 30, "producer");
+    let change = change(Manner::Replace, &[(SegmentBytes, Some("16777216"))]);
+    assert!(needs_known(&change, &governed()));
+    assert_eq!(
+        faults(&change, Some(&known)),
+        [],
+        "it inherited that before"
+    );
+    known.held[0].is_override = true;
+    known.held[0].now = Some(ConfigValue::Bytes(1_000_000));
+    assert_eq!(
+        faults(&change, Some(&known)),
+        [(MaxMessageBytes, Fault::Below(65_536))]
+    );
+}
+
+#[test]
+fn of_a_config_named_twice_the_last_counts() {
+    let twice = [
+        (MaxMessageBytes, Some("1")),
+        (MaxMessageBytes, Some("65536")),
+    ];
+    assert_eq!(
+        faults(&change(Manner::Create, &twice), None).first(),
+        Some(&(SegmentBytes, Fault::Unread))
+    );
+    let twice = [
+        (MaxMessageBytes, Some("65536")),
+        (MaxMessageBytes, Some("1")),
+    ];
+    assert_eq!(
+        faults(&change(Manner::Change, &twice), None),
+        [(MaxMessageBytes, Fault::Below(65_536))]
+    );
+}
