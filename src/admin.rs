@@ -1,7 +1,9 @@
-//! Serves HTTP to operators: metrics, health, what is in force and what was refused. `/` lists it for people.
+//! The admin HTTP server: metrics, health checks, effective limits and refusals. `/` serves a page that shows them.
 //!
-//! Invariants: nothing here changes state; nothing that a topic or a client is called can be executed by a browser;
-//! a slow or greedy peer holds one of a few connections for a bounded time, and memory is bounded (`renderer.rs`).
+//! Invariants:
+//! * No request changes any state.
+//! * A browser never executes a topic name or a client name.
+//! * A slow or greedy peer holds one of a few connections for a bounded time, and memory is bounded (see `renderer`).
 
 mod access;
 mod exposition;
@@ -28,15 +30,15 @@ use sizegate_telemetry::{
 };
 pub use status::{ControlPlaneView, ReloadView, StatusView};
 
-/// Answers `POST /api/v1/explain`.
+/// The handler of `POST /api/v1/explain`.
 pub type Explain = dyn Fn(&Question) -> Result<Explanation, BadQuestion> + Send + Sync;
 
-/// What the server shows. Everything is asked again for each request.
+/// The data sources of the admin server. The callbacks are called again for each request.
 #[derive(Clone)]
 pub struct AdminState {
     /// `/metrics`, `/api/v1/clients` and `/api/v1/sizes`.
     pub metrics: Arc<Metrics>,
-    /// Which histograms `/metrics` has of a topic, where nobody asks for others.
+    /// The per-topic histograms that `/metrics` includes unless the request selects others.
     pub histograms: Arc<dyn Fn() -> Histograms + Send + Sync>,
     /// `/api/v1/refusals`.
     pub refusals: Arc<Refusals>,
@@ -46,8 +48,8 @@ pub struct AdminState {
     pub ready: Arc<dyn Fn() -> Readiness + Send + Sync>,
     /// `/api/v1/status`.
     pub status: Arc<dyn Fn() -> StatusView + Send + Sync>,
-    /// What clients are served without, each a sentence, told beside `ready`: rights that are missing, limits that
-    /// grow old.
+    /// Degraded states that `/readyz` lists after `ready`, one sentence each, such as missing permissions or stale
+    /// limits.
     pub notes: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// `/api/v1/topics`.
     pub topics: Arc<dyn Fn() -> Vec<TopicView> + Send + Sync>,
@@ -57,7 +59,7 @@ pub struct AdminState {
     pub families: Arc<dyn Fn() -> Vec<FamilyView> + Send + Sync>,
     /// `?peers=1`.
     pub replicas: Replicas,
-    /// `/api/v1/config`: secrets are hidden by whoever fills this.
+    /// `/api/v1/config`. The callback must redact secrets.
     pub config: Arc<dyn Fn() -> serde_json::Value + Send + Sync>,
 }
 
@@ -88,37 +90,37 @@ impl Default for AdminOptions {
 /// One topic in `/api/v1/topics`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TopicView {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// The rule that speaks for it.
+    /// The name of the matching rule.
     pub rule: Option<String>,
-    /// What happens above a limit.
+    /// The action taken when a limit is exceeded.
     pub action: Action,
-    /// The limits in force.
+    /// The effective limits.
     pub limits: Vec<LimitView>,
-    /// What its rule lets requests set its configs to, as the file writes it; `None`: anything.
+    /// The topic configs that the rule allows requests to set, in the configuration file's notation. `None` allows any.
     pub topic_config: Option<serde_json::Value>,
-    /// The codecs that its rule takes large batches in, as the file writes it; `None`: any.
+    /// The codecs that the rule allows for large batches, in the configuration file's notation. `None` allows any.
     pub codecs: Option<serde_json::Value>,
-    /// What became of its batches since the start; `None` for a topic that was not produced to through here, or has
-    /// no label of its own.
+    /// The batch counts by verdict since startup. `None` if nothing was produced to the topic through this replica, or
+    /// if it has no metric label of its own.
     pub batches: Option<BatchCounts>,
-    /// The sizes measured last; `None` likewise.
+    /// The most recently measured sizes. `None` in the same cases as `batches`.
     pub last: Option<LastSizes>,
-    /// The largest sizes since the start; `None` likewise.
+    /// The largest sizes since startup. `None` in the same cases as `batches`.
     pub largest: Option<LargestSizes>,
-    /// The gates at which something was near or above the limit since the start.
+    /// The gates at which a size was near or above the limit since startup.
     pub gates: Vec<GateCounts>,
 }
 
-/// One limit in force.
+/// An effective limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LimitView {
-    /// The gate it holds for.
+    /// The gate that the limit applies to.
     pub gate: Gate,
-    /// Bytes; for the gate `ratio` the ratio.
+    /// The limit in bytes or, for the `ratio` gate, the ratio.
     pub limit_bytes: u64,
-    /// Where it comes from.
+    /// The origin of the limit.
     pub source: Source,
     /// The rule's or the family member's name.
     pub name: Option<String>,

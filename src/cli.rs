@@ -1,6 +1,6 @@
-//! Reads the command line, and names the exit codes. A file per command.
+//! Parses the command line and defines the exit codes. Each command has its own module.
 //!
-//! Invariant: bad usage and a bad config exit with [`USAGE`], whatever the command.
+//! Invariant: every command exits with [`USAGE`] on bad usage or an invalid configuration.
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
@@ -10,9 +10,11 @@ use std::time::Duration;
 use clap::builder::Resettable;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use sizegate_cluster::Cluster;
-use sizegate_config::{Config, ConfigErrors, Overrides, OwnAddresses};
+use sizegate_config::{ClaimCheck, Config, ConfigErrors, Overrides, OwnAddresses};
 use sizegate_net::{Connector, Own};
 use sizegate_policy::findings::Commands;
+use sizegate_store::Store;
+use sizegate_ticket::StoreError;
 
 use crate::version;
 
@@ -29,13 +31,13 @@ pub mod scan;
 mod shared_certificate;
 pub mod suggest;
 
-/// Exit code: done, nothing to say.
+/// The exit code for success without findings.
 pub const FINE: u8 = 0;
-/// Exit code: done, and there are findings.
+/// The exit code for success with findings.
 pub const FINDINGS: u8 = 1;
-/// Exit code: it could not be done.
+/// The exit code for a command that could not be completed.
 pub const FAILED: u8 = 2;
-/// Exit code: bad config or usage (`EX_USAGE` of sysexits.h).
+/// The exit code for an invalid configuration or bad usage (`EX_USAGE` in sysexits.h).
 pub const USAGE: u8 = 64;
 
 /// A Kafka proxy that enforces message size policy and explains every refusal.
@@ -78,7 +80,7 @@ pub enum Command {
     Completions(completions::CompletionsArgs),
 }
 
-/// Names the config file where `--config` does not.
+/// The environment variable that names the configuration file if `--config` is absent.
 const CONFIG_VARIABLE: &str = "SIZEGATE_CONFIG";
 
 fn without_config_variable(command: clap::Command) -> clap::Command {
@@ -91,13 +93,13 @@ fn without_config_variable(command: clap::Command) -> clap::Command {
 }
 
 impl Cli {
-    /// Reads the process's arguments.
+    /// Parses the process's arguments.
     ///
     /// # Errors
-    /// Help, version or a usage error was printed: exit with this.
+    /// Returns the exit code after printing the help, the version or a usage error.
     pub fn from_command_line() -> Result<Self, ExitCode> {
         let mut command = Self::command();
-        // Compose and Helm leave a variable out by setting it to nothing.
+        // Compose and Helm unset a variable by making it empty.
         if std::env::var_os(CONFIG_VARIABLE).is_some_and(|path| path.is_empty()) {
             command = command.mut_subcommands(without_config_variable);
         }
@@ -113,7 +115,7 @@ impl Cli {
         })
     }
 
-    /// The whole command line, for completions and documentation.
+    /// Returns the definition of the command line, for completions and documentation.
     pub fn definition() -> clap::Command {
         Self::command()
     }
@@ -136,10 +138,10 @@ pub struct ConfigArgs {
 }
 
 impl ConfigArgs {
-    /// Reads the configuration these arguments and this process's environment name.
+    /// Loads the configuration from these arguments and the process's environment.
     ///
     /// # Errors
-    /// Every mistake in it.
+    /// Returns every error in the configuration.
     pub fn load(&self) -> Result<Config, ConfigErrors> {
         sizegate_config::load(
             self.config.as_deref(),
@@ -149,7 +151,7 @@ impl ConfigArgs {
         )
     }
 
-    /// What the command line says over the file.
+    /// Returns the command-line settings that override the file.
     pub fn overrides(&self) -> Overrides {
         Overrides {
             bootstrap_servers: self.bootstrap_servers.clone(),
@@ -157,16 +159,16 @@ impl ConfigArgs {
     }
 }
 
-/// A person at a terminal is told then what is waited for.
-const SILENCE: Duration = Duration::from_secs(2);
+/// The delay after which a command reports that it is waiting for the brokers.
+const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
-/// Asks the cluster of a configuration something, on a runtime of its own; no proxy is needed.
+/// Runs `query` against the configured cluster on a new runtime. No running proxy is needed.
 ///
 /// # Errors
-/// What could not be done, in words.
+/// Returns a message if the setup or the query fails.
 fn with_cluster<T>(
     config: &Config,
-    ask: impl AsyncFnOnce(&Cluster, &Commands) -> Result<T, String>,
+    query: impl AsyncFnOnce(&Cluster, &Commands) -> Result<T, String>,
 ) -> Result<T, String> {
     let own = Own::new(Some(OwnAddresses::new(config)));
     let connector = Connector::for_control_plane(config)
@@ -179,8 +181,8 @@ fn with_cluster<T>(
         .build()
         .map_err(|error| error.to_string())?;
     runtime.block_on(async {
-        let mut response = std::pin::pin!(ask(&cluster, &commands));
-        if let Ok(response) = tokio::time::timeout(SILENCE, &mut response).await {
+        let mut response = std::pin::pin!(query(&cluster, &commands));
+        if let Ok(response) = tokio::time::timeout(WAITING_NOTICE_DELAY, &mut response).await {
             return response;
         }
         let servers = config.cluster.bootstrap_servers.iter();
@@ -190,8 +192,13 @@ fn with_cluster<T>(
     })
 }
 
-/// Writes to standard output; where that fails the process ends with [`FAILED`], whatever the command found: nobody has
-/// it. A reader that went away (`| head`) is no error.
+/// Opens the object store of a claim check.
+fn open_store(claim_check: &ClaimCheck) -> Result<Store, StoreError> {
+    Store::open(&claim_check.store, &claim_check.store_option_pairs())
+}
+
+/// Writes to standard output. On failure, exits with [`FAILED`] whatever the command found, because the result is lost.
+/// A closed pipe (`| head`) is not an error.
 fn print(text: &str) {
     let mut out = std::io::stdout().lock();
     let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
@@ -203,7 +210,7 @@ fn print(text: &str) {
     }
 }
 
-/// The exit code of output that could not be written.
+/// Reports a failed write to standard output and returns the exit code for it.
 fn cannot_print(error: &std::io::Error) -> ExitCode {
     if error.kind() == ErrorKind::BrokenPipe {
         return ExitCode::from(FINE);
@@ -212,14 +219,14 @@ fn cannot_print(error: &std::io::Error) -> ExitCode {
     ExitCode::from(FAILED)
 }
 
-/// Says on standard error what is wrong with a config, one mistake a line.
+/// Prints configuration errors to standard error, one per line.
 fn print_mistakes(errors: &ConfigErrors) {
     let count = errors.mistakes().len();
     let mistakes = if count == 1 { "mistake" } else { "mistakes" };
     eprintln!("{errors}\nsizegate: {count} {mistakes} in the configuration");
 }
 
-/// Says that something could not be done: as JSON on standard output where that was asked for, else to a person.
+/// Reports an error as JSON on standard output if `is_json`, and as text on standard error otherwise.
 pub(crate) fn fail(is_json: bool, code: u8, error: &str) -> ExitCode {
     if is_json {
         print(&format!("{:#}\n", serde_json::json!({"error": error})));
@@ -229,7 +236,7 @@ pub(crate) fn fail(is_json: bool, code: u8, error: &str) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Likewise of a configuration with mistakes.
+/// Reports configuration errors like [`fail`], with the exit code [`USAGE`].
 pub(crate) fn fail_on_mistakes(is_json: bool, errors: &ConfigErrors) -> ExitCode {
     if is_json {
         return fail(true, USAGE, &errors.to_string());
@@ -238,7 +245,7 @@ pub(crate) fn fail_on_mistakes(is_json: bool, errors: &ConfigErrors) -> ExitCode
     ExitCode::from(USAGE)
 }
 
-/// Advice on a configuration, and on the environment that it was read in.
+/// Returns advice about a configuration and the environment in which it was loaded.
 pub(crate) fn advice(config: &Config) -> Vec<String> {
     let unknown = sizegate_config::unknown_variables(&sizegate_config::process_env());
     let advice = config.advice().into_iter();

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sizegate_config::Secret;
 
-use super::routes::{METRICS, is_health_check, no};
+use super::routes::{METRICS, is_health_check, json_error};
 
 /// The challenges of a 401 response. Browsers skip the first and prompt for the second.
 const CHALLENGES: [&str; 2] = [
@@ -21,7 +21,7 @@ const CHALLENGES: [&str; 2] = [
     r#"Basic realm="sizegate: enter the admin token as the password""#,
 ];
 
-/// The access settings in force. The default is open to everyone.
+/// The active access settings. The default is open to everyone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Access {
     /// The token that clients must present, and that this replica presents to its peers.
@@ -75,7 +75,7 @@ pub(super) async fn authorize(
     let access = current();
     let authorization = request.headers().get(header::AUTHORIZATION);
     if let Some(denial) = access.denial(request.uri().path(), authorization) {
-        let mut response = no(StatusCode::UNAUTHORIZED, denial.to_owned());
+        let mut response = json_error(StatusCode::UNAUTHORIZED, denial.to_owned());
         for challenge in CHALLENGES.map(HeaderValue::from_static) {
             response
                 .headers_mut()

@@ -1,8 +1,9 @@
-//! Serves the page at `/` to a person on call: its frame, and the files it is made of. Everything it shows it asks of
-//! `/api/v1/…` itself.
+//! Serves the admin page at `/` and its static files. The page loads its data from `/api/v1/…`.
 //!
-//! Invariants: nothing is loaded from elsewhere; the browser is told to run nothing but these files ([`POLICY`]), so
-//! that no name a topic, a client or a configuration bears could ever run; the files contain no word of a peer's.
+//! Invariants:
+//! * Nothing is loaded from another origin.
+//! * The browser runs only these files ([`POLICY`]), so a topic, client or configuration name can never be executed.
+//! * The files contain no data from peers.
 
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
@@ -11,16 +12,16 @@ use axum::response::{IntoResponse, Response};
 use super::Readiness;
 use crate::version::VERSION;
 
-/// Scripts, styles and pictures from here only, none within the page; and no text ever becomes markup in a script
-/// (trusted types).
+/// The page's Content Security Policy. It allows only same-origin scripts, styles and images, none of them inline.
+/// Trusted Types prevent scripts from turning text into markup.
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
      require-trusted-types-for 'script'; trusted-types 'none'";
 
-const FRAME: &str = include_str!("page/page.html");
+const TEMPLATE: &str = include_str!("page/page.html");
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// Name, media type, content.
+/// The static files: name, media type and content.
 const FILES: [(&str, &str, &str); 22] = [
     ("ask.js", SCRIPT, include_str!("page/ask.js")),
     ("bars.js", SCRIPT, include_str!("page/bars.js")),
@@ -50,7 +51,7 @@ const FILES: [(&str, &str, &str); 22] = [
     ("words.js", SCRIPT, include_str!("page/words.js")),
 ];
 
-/// Path, what it shows.
+/// The endpoints that the page lists: path and description.
 const PATHS: [(&str, &str); 14] = [
     ("/metrics", "everything that is counted, for Prometheus"),
     ("/livez", "the process answers"),
@@ -101,22 +102,22 @@ const PATHS: [(&str, &str); 14] = [
     ),
 ];
 
-/// The frame. Whoever runs no scripts sees whether clients are served, and the paths.
+/// Renders the HTML. Without JavaScript, it still shows the readiness and the list of endpoints.
 pub(super) fn index(readiness: &Readiness) -> String {
     let paths: String = PATHS
         .iter()
-        .map(|(path, shows)| {
-            format!("      <dt><a href=\"{path}\">{path}</a></dt>\n      <dd>{shows}</dd>\n")
+        .map(|(path, description)| {
+            format!("      <dt><a href=\"{path}\">{path}</a></dt>\n      <dd>{description}</dd>\n")
         })
         .collect();
-    // What is escaped comes last: nothing in it is looked through for places to fill.
-    FRAME
+    // Substitute the escaped text last, so that placeholders inside it are not expanded.
+    TEMPLATE
         .replace("{{version}}", VERSION)
         .replace("{{paths}}", &paths)
-        .replace("{{readiness}}", &ready(readiness))
+        .replace("{{readiness}}", &readiness_html(readiness))
 }
 
-fn ready(readiness: &Readiness) -> String {
+fn readiness_html(readiness: &Readiness) -> String {
     if readiness.is_ready() {
         return "<p>Ready: clients are served.</p>".into();
     }
@@ -128,7 +129,7 @@ fn ready(readiness: &Readiness) -> String {
     format!("<p>Not ready:</p><ul>{why}</ul>")
 }
 
-/// One of the page's files.
+/// Serves a static file.
 pub(super) async fn file(Path(name): Path<String>) -> Response {
     match FILES.iter().find(|(known, ..)| *known == name) {
         Some((_, media_type, content)) => {
@@ -138,7 +139,7 @@ pub(super) async fn file(Path(name): Path<String>) -> Response {
     }
 }
 
-/// Text that a browser shows and never runs, in elements and in quoted attributes.
+/// Escapes text for use in HTML elements and quoted attributes.
 fn escaped(text: &str) -> String {
     let mut html = String::with_capacity(text.len());
     for c in text.chars() {

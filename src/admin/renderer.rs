@@ -2,7 +2,8 @@
 //!
 //! One response is built at a time, off the thread that accepts clients. Its body is then charged to a budget until the
 //! last byte is sent or the connection closes. Invariant: memory holds at most the budget (or [`MIN_BODIES`] very large
-//! bodies) plus the one response being built. A client that disconnects does not release the turn before the work ends.
+//! bodies) plus the one response being built. A client that disconnects does not release the build slot before the work
+//! ends.
 
 use std::sync::{Arc, LazyLock};
 
@@ -13,15 +14,15 @@ use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bytes of finished bodies that clients have not read yet.
+/// The maximum size of the finished bodies that clients have not read yet.
 const BUDGET_BYTES: u32 = 64 * 1024 * 1024;
-/// This many bodies always fit, so that one slow reader of a huge response blocks nobody.
+/// The number of bodies that always fit, so that one slow reader of a huge response does not block others.
 pub(super) const MIN_BODIES: u32 = 4;
 
-/// The queue in front of response building, and the budget behind it.
+/// A builder of responses that limits concurrency and memory.
 #[derive(Clone)]
 pub(super) struct Renderer {
-    turn: Arc<Semaphore>,
+    build_slot: Arc<Semaphore>,
     budget: Arc<Semaphore>,
 }
 
@@ -37,7 +38,7 @@ impl AsRef<[u8]> for ChargedBody {
     }
 }
 
-/// A response could not be built. The cause has been logged.
+/// The error for a response that could not be built. The cause has been logged.
 pub(super) struct Failed;
 
 impl Failed {
@@ -57,19 +58,19 @@ impl IntoResponse for Failed {
 impl Renderer {
     pub(super) fn new() -> Self {
         Self {
-            turn: Arc::new(Semaphore::new(1)),
+            build_slot: Arc::new(Semaphore::new(1)),
             budget: Arc::new(Semaphore::new(BUDGET_BYTES as usize)),
         }
     }
 
-    /// Waits for the turn, builds a body, and waits until the budget has room for it.
+    /// Waits for the build slot, builds a body, and waits until the budget has room for it.
     pub(super) async fn body(
         &self,
         build: impl FnOnce() -> Result<Vec<u8>, Failed> + Send + 'static,
     ) -> Result<Bytes, Failed> {
-        let turn = Arc::clone(&self.turn).acquire_owned().await;
-        let turn = turn.map_err(Failed::because)?;
-        let (built, _turn) = on_builder_thread(move || (build(), turn)).await?;
+        let build_slot = Arc::clone(&self.build_slot).acquire_owned().await;
+        let build_slot = build_slot.map_err(Failed::because)?;
+        let (built, _build_slot) = on_builder_thread(move || (build(), build_slot)).await?;
         let mut bytes = built?;
         bytes.shrink_to_fit();
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
@@ -162,7 +163,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert!(!waiting.is_finished());
-        assert_eq!(renderer.turn.available_permits(), 0);
+        assert_eq!(renderer.build_slot.available_permits(), 0);
         drop(unread);
         assert!(waiting.await.unwrap());
     }
@@ -181,7 +182,7 @@ mod tests {
             _ = request => panic!("the work cannot have ended"),
             _ = has_started => {}
         }
-        assert_eq!(renderer.turn.available_permits(), 0);
+        assert_eq!(renderer.build_slot.available_permits(), 0);
         finish.send(()).unwrap();
         assert!(renderer.body(|| Ok(Vec::new())).await.is_ok());
     }

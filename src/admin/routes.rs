@@ -1,5 +1,7 @@
-//! Routes each path to its response. All of them are GET (and HEAD), and `/api/v1/explain` is POST, because it takes a
-//! question; it changes nothing either. JSON under `/api/v1/`.
+//! The admin server's routes and handlers. Paths under `/api/v1/` return JSON.
+//!
+//! All routes use GET (and HEAD), except for `/api/v1/explain`, which uses POST because it takes a body. It changes
+//! nothing either.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,12 +27,12 @@ use super::renderer::{Failed, Renderer, blocking};
 use super::replicas::{INSTANCE, together};
 use super::{AdminOptions, AdminState, StatusView, exposition, page};
 
-/// For browsers, with every response but the page: nothing is run, loaded or framed.
-const RUN_NOTHING: &str =
+/// The Content Security Policy of every response except the page: nothing may be executed, loaded or framed.
+const DEFAULT_CSP: &str =
     "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// For browsers: nothing is sniffed, remembered or told to others.
-const STRICT: [(HeaderName, &str); 5] = [
+/// Headers that stop browsers from sniffing, caching or sharing a response.
+const SECURITY_HEADERS: [(HeaderName, &str); 5] = [
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::X_FRAME_OPTIONS, "DENY"),
     (header::REFERRER_POLICY, "no-referrer"),
@@ -45,18 +47,18 @@ pub(super) const METRICS: &str = "/metrics";
 const LIVEZ: &str = "/livez";
 const READYZ: &str = "/readyz";
 
-/// Bytes of a question: a topic's name and a handful of numbers.
-const LONGEST_QUESTION: usize = 4096;
+/// The maximum body size of an `explain` request, which holds a topic name and a few numbers.
+const MAX_QUESTION_BYTES: usize = 4096;
 
-/// The number of explanations that are computed at once.
+/// The maximum number of explanations that are computed at once.
 const MAX_EXPLANATIONS: usize = 4;
 
-/// What asks whether the process is well: it is answered whoever else is being served.
+/// Returns whether a path is a health check, which is answered however busy the server is.
 pub(super) fn is_health_check(path: &str) -> bool {
     path == LIVEZ || path == READYZ
 }
 
-/// `is_loopback`: only whoever is on this machine is meant, so that only this machine's names are answered to.
+/// Builds the router. If `is_loopback`, the server is meant for local users only and rejects foreign host names.
 pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool) -> Router {
     let replicas = state.replicas.clone();
     let instance = replicas.header();
@@ -80,41 +82,41 @@ pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool
         .route(
             "/api/v1/explain",
             post(explain).layer((
-                DefaultBodyLimit::max(LONGEST_QUESTION),
+                DefaultBodyLimit::max(MAX_QUESTION_BYTES),
                 Extension(Arc::new(Semaphore::new(MAX_EXPLANATIONS))),
             )),
         )
-        .fallback(nothing)
+        .fallback(not_found)
         .with_state(state)
         .layer(from_fn_with_state(replicas, together))
         .layer(Extension(Renderer::new()))
         .layer(from_fn_with_state(Arc::clone(&options.access), authorize))
         .layer(Extension(options));
     let routes = if is_loopback {
-        routes.layer(from_fn(only_for_this_machine))
+        routes.layer(from_fn(reject_foreign_hosts))
     } else {
         routes
     };
     routes.layer(map_response(move |response| {
-        strict(response, instance.clone())
+        add_security_headers(response, instance.clone())
     }))
 }
 
-/// A browser on this machine that was led here by a name of somebody else's (DNS rebinding) could read everything.
-async fn only_for_this_machine(request: Request, next: Next) -> Response {
+/// Rejects requests for a foreign host name. This prevents DNS rebinding, through which a web page could read the API.
+async fn reject_foreign_hosts(request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
-    let is_ours = host.is_none_or(|host| host.to_str().is_ok_and(is_this_machine));
-    if is_ours || is_health_check(request.uri().path()) {
+    let is_local = host.is_none_or(|host| host.to_str().is_ok_and(is_local_host));
+    if is_local || is_health_check(request.uri().path()) {
         return next.run(request).await;
     }
-    no(
+    json_error(
         StatusCode::MISDIRECTED_REQUEST,
         "the admin server listens on loopback and answers to localhost and to addresses only (the Host header)".to_owned(),
     )
 }
 
-/// `localhost`, a name below it, or an address; with a port or without.
-fn is_this_machine(host: &str) -> bool {
+/// Returns whether a `Host` header is `localhost`, a subdomain of it or an IP address, with or without a port.
+fn is_local_host(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.split(':').next().unwrap_or_default(),
@@ -123,13 +125,13 @@ fn is_this_machine(host: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-async fn strict(mut response: Response, instance: HeaderValue) -> Response {
+async fn add_security_headers(mut response: Response, instance: HeaderValue) -> Response {
     response.headers_mut().insert(INSTANCE, instance);
     response
         .headers_mut()
         .entry(header::CONTENT_SECURITY_POLICY)
-        .or_insert(HeaderValue::from_static(RUN_NOTHING));
-    for (name, value) in STRICT {
+        .or_insert(HeaderValue::from_static(DEFAULT_CSP));
+    for (name, value) in SECURITY_HEADERS {
         response
             .headers_mut()
             .insert(name, HeaderValue::from_static(value));
@@ -194,36 +196,36 @@ async fn metrics(
         Some(None) => {
             let known: Vec<_> = Histograms::ALL.iter().map(|word| word.label()).collect();
             let error = format!("histograms is none of {}", known.join(", "));
-            return no(StatusCode::BAD_REQUEST, error);
+            return json_error(StatusCode::BAD_REQUEST, error);
         }
     };
-    let all_of = |name| {
+    let header_values = |name| {
         let values = headers.get_all(name).iter();
         let texts: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
         texts.join(",")
     };
-    let takes_gzip = exposition::takes_gzip(&all_of(header::ACCEPT_ENCODING));
-    let form = exposition::Form::wanted(&all_of(header::ACCEPT));
+    let accepts_gzip = exposition::accepts_gzip(&header_values(header::ACCEPT_ENCODING));
+    let format = exposition::TextFormat::negotiate(&header_values(header::ACCEPT));
     let started_at = state.metrics.started_at();
     let render = move || {
         let text = state.metrics.render_with(histograms);
         let mut text = text.map_err(Failed::because)?;
         exposition::write_process(&mut text, started_at);
-        let text = form.of(text);
-        if takes_gzip {
+        let text = format.convert(text);
+        if accepts_gzip {
             return exposition::gzipped(&text).map_err(Failed::because);
         }
         Ok(text.into_bytes())
     };
-    let varies = (header::VARY, "accept, accept-encoding");
-    let kind = (header::CONTENT_TYPE, form.media_type());
-    let packing = takes_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]);
+    let vary = (header::VARY, "accept, accept-encoding");
+    let kind = (header::CONTENT_TYPE, format.media_type());
+    let encoding = accepts_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]);
     let body = renderer.body(render).await;
-    body.map(|body| ([kind, varies], packing, body))
+    body.map(|body| ([kind, vary], encoding, body))
         .into_response()
 }
 
-/// A query's parameters; one that is wrong is answered as JSON, like everything under `/api/v1/`.
+/// An extractor of query parameters that reports errors as JSON, like everything under `/api/v1/`.
 struct Params<T>(T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
@@ -231,8 +233,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Response> {
         match Query::from_request_parts(parts, state).await {
-            Ok(Query(asked)) => Ok(Self(asked)),
-            Err(rejection) => Err(no(StatusCode::BAD_REQUEST, rejection.body_text())),
+            Ok(Query(params)) => Ok(Self(params)),
+            Err(rejection) => Err(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
         }
     }
 }
@@ -264,7 +266,7 @@ struct SizesQuery {
     topic: String,
 }
 
-/// The distributions of one topic's sizes by gate; none for a topic that was not produced to through here.
+/// Returns a topic's size distributions by gate, or null if nothing was produced to it through this replica.
 async fn sizes(State(state): State<AdminState>, Params(query): Params<SizesQuery>) -> Json<Value> {
     let sizes = state.metrics.known_topic(&query.topic).map(|topic| {
         json!({
@@ -287,23 +289,23 @@ struct RefusalsQuery {
 }
 
 impl RefusalsQuery {
-    /// A parameter without a value is one that was not given.
-    fn understood(self) -> Result<RefusalQuery, String> {
-        let given = |value: Option<String>| value.filter(|value| !value.is_empty());
-        let gate = given(self.gate).map(|gate| {
+    /// Parses the parameters. An empty value counts as absent.
+    fn parse(self) -> Result<RefusalQuery, String> {
+        let non_empty = |value: Option<String>| value.filter(|value| !value.is_empty());
+        let gate = non_empty(self.gate).map(|gate| {
             Gate::from_label(&gate).ok_or_else(|| {
                 let known: Vec<_> = Gate::ALL.iter().map(|gate| gate.label()).collect();
                 format!("gate is none of {}", known.join(", "))
             })
         });
-        let limit = given(self.limit).map(|limit| {
+        let limit = non_empty(self.limit).map(|limit| {
             limit
                 .parse()
                 .map_err(|_| "limit is not a number of refusals".to_owned())
         });
         Ok(RefusalQuery {
-            topic: given(self.topic),
-            id: given(self.id),
+            topic: non_empty(self.topic),
+            id: non_empty(self.id),
             gate: gate.transpose()?,
             limit: limit.transpose()?,
         })
@@ -315,13 +317,13 @@ async fn refusals(
     Extension(renderer): Extension<Renderer>,
     Params(query): Params<RefusalsQuery>,
 ) -> Response {
-    match query.understood() {
+    match query.parse() {
         Ok(query) => {
             renderer
                 .list("refusals", move || state.refusals.query(&query))
                 .await
         }
-        Err(error) => no(StatusCode::BAD_REQUEST, error),
+        Err(error) => json_error(StatusCode::BAD_REQUEST, error),
     }
 }
 
@@ -373,34 +375,36 @@ async fn config(
     renderer.json(move || (state.config)()).await
 }
 
-/// A question that is none gets 400 with what is wrong, whatever is wrong with it.
+/// Answers an `explain` request. Every kind of malformed request gets a 400 response that describes the problem.
 async fn explain(
     State(state): State<AdminState>,
-    Extension(turns): Extension<Arc<Semaphore>>,
+    Extension(permits): Extension<Arc<Semaphore>>,
     question: Result<Json<Question>, JsonRejection>,
 ) -> Result<Response, Failed> {
     let question = match question {
         Ok(Json(question)) => question,
-        Err(rejection) => return Ok(no(StatusCode::BAD_REQUEST, rejection.body_text())),
+        Err(rejection) => return Ok(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
     };
-    let turn = turns.acquire_owned().await.map_err(Failed::because)?;
-    let (explained, _turn) = blocking(move || ((state.explain)(&question), turn)).await?;
+    let permit = permits.acquire_owned().await.map_err(Failed::because)?;
+    let (explained, _permit) = blocking(move || ((state.explain)(&question), permit)).await?;
     Ok(match explained {
         Ok(explanation) => Json(explanation).into_response(),
-        Err(error @ BadQuestion::UnknownTopic(_)) => no(StatusCode::NOT_FOUND, error.to_string()),
-        Err(error) => no(StatusCode::BAD_REQUEST, error.to_string()),
+        Err(error @ BadQuestion::UnknownTopic(_)) => {
+            json_error(StatusCode::NOT_FOUND, error.to_string())
+        }
+        Err(error) => json_error(StatusCode::BAD_REQUEST, error.to_string()),
     })
 }
 
-/// As JSON where a program asks.
-async fn nothing(uri: Uri) -> Response {
-    const NOTHING: &str = "nothing here; / lists what there is";
+/// Responds with 404, as JSON for API paths.
+async fn not_found(uri: Uri) -> Response {
+    const NOT_FOUND_TEXT: &str = "nothing here; / lists what there is";
     if uri.path() == "/api" || uri.path().starts_with("/api/") {
-        return no(StatusCode::NOT_FOUND, NOTHING.to_owned());
+        return json_error(StatusCode::NOT_FOUND, NOT_FOUND_TEXT.to_owned());
     }
-    (StatusCode::NOT_FOUND, format!("{NOTHING}\n")).into_response()
+    (StatusCode::NOT_FOUND, format!("{NOT_FOUND_TEXT}\n")).into_response()
 }
 
-pub(super) fn no(status: StatusCode, error: String) -> Response {
+pub(super) fn json_error(status: StatusCode, error: String) -> Response {
     (status, Json(json!({ "error": error }))).into_response()
 }

@@ -1,7 +1,7 @@
-//! Connections to the admin server: one request each, few at once, none for long.
+//! Accepts the admin server's connections. Each serves one request, and their number and duration are limited.
 //!
-//! Invariant: whoever stalls delays no health check. A newcomer beyond [`CONNECTIONS`] ends the oldest connection, and
-//! health checks need no place among the [`RESPONSES`].
+//! Invariant: a stalled client never delays a health check. A new connection beyond [`MAX_CONNECTIONS`] evicts the oldest
+//! one, and health checks do not count towards [`MAX_RESPONSES`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,25 +25,26 @@ use tokio_util::task::TaskTracker;
 use super::routes::{is_health_check, router};
 use super::{AdminOptions, AdminState};
 
-/// Connections at once: each holds a socket, and until its request is here at most [`HEAD_BYTES`].
-const CONNECTIONS: usize = 64;
-/// Concurrent responses, except for health checks: `renderer.rs` bounds the memory of the large ones.
-const RESPONSES: usize = 16;
-/// From the accept to the end of the request's head.
+/// The maximum number of connections. Each holds a socket, and at most [`MAX_HEAD_BYTES`] until its request has arrived.
+const MAX_CONNECTIONS: usize = 64;
+/// The maximum number of concurrent responses, except for health checks. `renderer` bounds the memory of large ones.
+const MAX_RESPONSES: usize = 16;
+/// The time allowed from accepting a connection to the end of the request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// From the accept to the last byte of the response.
-const WHOLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Request line and headers.
-const HEAD_BYTES: usize = 16 * 1024;
-const HEADERS: usize = 64;
-/// How long requests in flight are waited for at the end.
+/// The time allowed from accepting a connection to the last byte of the response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum size of the request line and headers.
+const MAX_HEAD_BYTES: usize = 16 * 1024;
+const MAX_HEADERS: usize = 64;
+/// The time allowed for in-flight requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Binds (port 0: the system picks one), and serves while the returned future is polled. The future ends after
-/// `shutdown`, once requests in flight are answered, 5 s later at most.
+/// Binds `bind` and returns the bound address with a future that serves requests. Port 0 selects a free port.
+///
+/// After `shutdown` is cancelled, the future completes once the in-flight requests are answered, or after 5 s.
 ///
 /// # Errors
-/// The address cannot be bound; the message names it and the key that sets it.
+/// Fails if the address cannot be bound. The message names the address and its configuration key.
 pub async fn serve(
     bind: SocketAddr,
     state: AdminState,
@@ -59,46 +60,49 @@ pub(crate) async fn serve_with(
     options: AdminOptions,
     shutdown: CancellationToken,
 ) -> io::Result<(SocketAddr, impl Future<Output = ()> + Send + 'static)> {
-    let named = |error: io::Error| {
+    let with_context = |error: io::Error| {
         let text = format!("cannot listen on {bind} for the admin server (admin.bind): {error}");
         io::Error::new(error.kind(), text)
     };
-    let listener = TcpListener::bind(bind).await.map_err(named)?;
-    let address = listener.local_addr().map_err(named)?;
+    let listener = TcpListener::bind(bind).await.map_err(with_context)?;
+    let address = listener.local_addr().map_err(with_context)?;
     let router = router(state, options, address.ip().is_loopback());
     Ok((address, accept(listener, router, shutdown)))
 }
 
 async fn accept(listener: TcpListener, router: Router, shutdown: CancellationToken) {
-    let responses = Arc::new(Semaphore::new(RESPONSES));
+    let responses = Arc::new(Semaphore::new(MAX_RESPONSES));
     let connections = TaskTracker::new();
-    // The oldest first.
+    // Ordered from oldest to newest.
     let mut open: VecDeque<AbortHandle> = VecDeque::new();
     while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
         match accepted {
             Ok((stream, _)) => {
                 open.retain(|connection| !connection.is_finished());
-                if open.len() >= CONNECTIONS
+                if open.len() >= MAX_CONNECTIONS
                     && let Some(oldest) = open.pop_front()
                 {
                     oldest.abort();
                     tracing::debug!("an admin connection was closed: its place was needed");
                 }
-                let answered = response(
+                let served = serve_request(
                     stream,
                     router.clone(),
                     Arc::clone(&responses),
                     shutdown.clone(),
                 );
                 let connection = connections.spawn(async move {
-                    if tokio::time::timeout(WHOLE_TIMEOUT, answered).await.is_err() {
+                    if tokio::time::timeout(CONNECTION_TIMEOUT, served)
+                        .await
+                        .is_err()
+                    {
                         tracing::debug!("an admin connection took too long and was closed");
                     }
                 });
                 open.push_back(connection.abort_handle());
             }
             Err(error) => {
-                // Out of file descriptors, most likely: others must close before more can come.
+                // The process has probably run out of file descriptors, so wait for connections to close.
                 tracing::warn!(%error, "the admin server cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -109,24 +113,24 @@ async fn accept(listener: TcpListener, router: Router, shutdown: CancellationTok
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.wait()).await;
 }
 
-/// One request, one response. Not kept alive: a scraper every few seconds costs nothing, and an idle connection would
-/// keep a place.
-async fn response(
+/// Serves one request. Keep-alive is off: reconnecting every few seconds is cheap for a scraper, and an idle connection
+/// would occupy a slot.
+async fn serve_request(
     stream: TcpStream,
     router: Router,
     responses: Arc<Semaphore>,
     shutdown: CancellationToken,
 ) {
-    // Kept until the connection ends: until then it holds what its peer has not read.
-    let place = Arc::new(OnceLock::new());
+    // The permit is held until the connection closes, because unread response bytes use memory until then.
+    let slot = Arc::new(OnceLock::new());
     let service = service_fn(|request: Request<Incoming>| {
         let router = TowerToHyperService::new(router.clone());
-        let (responses, place) = (Arc::clone(&responses), Arc::clone(&place));
+        let (responses, slot) = (Arc::clone(&responses), Arc::clone(&slot));
         async move {
             if !is_health_check(request.uri().path())
                 && let Ok(permit) = responses.acquire_owned().await
             {
-                let _ = place.set(permit);
+                let _ = slot.set(permit);
             }
             router.call(request).await
         }
@@ -135,8 +139,8 @@ async fn response(
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .keep_alive(false)
-        .max_buf_size(HEAD_BYTES)
-        .max_headers(HEADERS);
+        .max_buf_size(MAX_HEAD_BYTES)
+        .max_headers(MAX_HEADERS);
     let connection = http.serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
     let ended = match shutdown.run_until_cancelled(connection.as_mut()).await {

@@ -1,64 +1,64 @@
-//! Makes the response of `/api/v1/status`: what a person on call asks first.
+//! The response types of `/api/v1/status`.
 
 use std::time::SystemTime;
 
 use serde::Serialize;
 use sizegate_protocol::text::as_rfc3339;
 
-/// How the process fares.
+/// The status of this replica.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct StatusView {
-    /// Of the program.
+    /// The version of sizegate.
     pub version: &'static str,
-    /// Which sizegate this is: host and admin port.
+    /// The replica's name: its host name and admin port.
     pub instance: String,
     /// `enforce` or `observe`.
     pub mode: &'static str,
-    /// The share of a limit above which a size counts as near it.
+    /// The fraction of a limit above which a size counts as near the limit.
     pub near_limit: f64,
-    /// As in [`super::Readiness`]; empty: ready.
+    /// The reasons from [`super::Readiness`]. Empty if the replica is ready.
     pub why_not_ready: Vec<String>,
-    /// What is known of the cluster.
+    /// The state of the control plane.
     pub control_plane: ControlPlaneView,
-    /// The last time the configuration was read again; `None`: not since the start.
+    /// The last reload, or `None` if there has been none since startup.
     pub reload: Option<ReloadView>,
-    /// Client connections open now.
+    /// The number of open client connections.
     pub connections: u64,
-    /// Bytes of requests and responses held now.
+    /// The bytes of requests and responses that are currently buffered.
     pub held_bytes: u64,
     /// `memory.budget`.
     pub memory_budget_bytes: u64,
-    /// Times a connection waited for memory since the start.
+    /// The number of times that a connection has waited for memory since startup.
     pub memory_waits: u64,
 }
 
-/// How learning topics and limits goes.
+/// The state of the control plane, which reads topics and limits from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ControlPlaneView {
-    /// The last refresh succeeded.
+    /// Whether the last refresh succeeded.
     pub is_up: bool,
-    /// Why it did not.
+    /// The error of the last refresh.
     pub error: Option<String>,
-    /// What may not be seen, and the ACL to grant.
+    /// The missing permissions and the ACL that grants them.
     pub missing_rights: Option<String>,
-    /// Brokers that `listener.node_ports.node_ids` leaves out, a sentence each.
+    /// The brokers outside `listener.node_ports.node_ids`, one sentence each.
     pub brokers_outside: Vec<String>,
-    /// Time since limits were read; `None` before the first time.
+    /// The time since the limits were last read, or `None` before the first read.
     pub limits_age_seconds: Option<u64>,
-    /// Brokers known.
+    /// The number of known brokers.
     pub brokers: usize,
-    /// Topics known.
+    /// The number of known topics.
     pub topics: usize,
 }
 
-/// What became of the configuration when it was read again.
+/// The result of a configuration reload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ReloadView {
-    /// When.
+    /// The time of the reload.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: SystemTime,
-    /// Its mistakes, one a line: the last good configuration stays in force. `None`: the new one is in force.
+    /// The errors, one per line, if the reload failed and the last valid configuration remains active.
     pub error: Option<String>,
-    /// Keys that changed and are in force only after a restart.
+    /// The changed keys that take effect only after a restart.
     pub needs_restart: Vec<String>,
 }

@@ -15,8 +15,9 @@ use sizegate_protocol::vocabulary::{MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print};
 
-/// How often and how long what was set is read back: brokers agree on a change within a second.
-const READ_BACK: (u32, std::time::Duration) = (20, std::time::Duration::from_millis(250));
+/// The maximum number of attempts to read the changes back. Brokers usually agree on a change within a second.
+const READ_BACK_ATTEMPTS: u32 = 20;
+const READ_BACK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(250);
 
 /// Arguments of `align`.
 #[derive(Debug, Args)]
@@ -47,11 +48,11 @@ pub struct AlignArgs {
     pub output: Format,
 }
 
-/// Why it could not be done.
+/// An error that prevents planning or applying the changes.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum AlignError {
     #[error("the cluster could not be read: {0}")]
-    Unread(CallError),
+    ClusterUnreadable(CallError),
     #[error("{0}")]
     Rules(String),
     #[error("nothing was changed: {why}{grant}")]
@@ -59,21 +60,21 @@ enum Failed {
     #[error(
         "the broker stopped answering, so what was changed is not known; run it again without --apply: {0}"
     )]
-    Broken(CallError),
+    ConnectionLost(CallError),
 }
 
-/// What became of the plan.
+/// The plan and the result of applying it.
 #[derive(Debug, Default)]
 struct Applied {
     plan: AlignPlan,
-    /// With `--apply`: each change with the value that is in force now.
+    /// With `--apply`, the value that was read back for each change.
     in_force: Option<Vec<Option<u64>>>,
     unseen: Vec<sizegate_policy::findings::Unseen>,
-    /// Families that need each other: nothing is planned.
+    /// The cycles among the families. If there are any, nothing is planned.
     circles: Vec<String>,
 }
 
-/// Plans, and with `--apply` makes the changes.
+/// Plans the changes, and makes them if `--apply` is given.
 pub fn run(args: AlignArgs) -> ExitCode {
     let config = match args.config.load() {
         Ok(config) => config,
@@ -81,11 +82,11 @@ pub fn run(args: AlignArgs) -> ExitCode {
             return super::fail_on_mistakes(args.output == Format::Json, &errors);
         }
     };
-    let done = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
-        let done = align(&args, &config, cluster, commands).await;
-        done.map_err(|error| error.to_string())
+    let result = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
+        let result = align(&args, &config, cluster, commands).await;
+        result.map_err(|error| error.to_string())
     });
-    match done {
+    match result {
         Ok(outcome) if !outcome.circles.is_empty() => {
             let error = format!(
                 "the configuration's families are in a circle, so nothing can align them: {}; say in families.members \
@@ -110,17 +111,17 @@ async fn align(
     config: &Config,
     cluster: &Cluster,
     commands: &Commands,
-) -> Result<Applied, Failed> {
+) -> Result<Applied, AlignError> {
     let named = named(config);
     let facts = cluster
         .survey(Wanted::All(&named), commands)
         .await
-        .map_err(Failed::Unread)?;
-    let comparison = Comparison::new(config, &facts).map_err(Failed::Rules)?;
+        .map_err(AlignError::ClusterUnreadable)?;
+    let comparison = Comparison::new(config, &facts).map_err(AlignError::Rules)?;
     let circles = comparison.policy.families().circles();
     if !circles.is_empty() {
         return Ok(Applied {
-            circles: circles.iter().map(|circle| circle.join(", ")).collect(),
+            circles: circles.iter().map(|cycle| cycle.join(", ")).collect(),
             ..Applied::default()
         });
     }
@@ -138,7 +139,8 @@ async fn align(
     })
 }
 
-/// Topics that the configuration's families name exactly: those that are hidden are told apart from absent ones.
+/// Returns the topics that the configured families name exactly. Requesting them by name tells hidden topics from
+/// absent ones.
 fn named(config: &Config) -> Vec<String> {
     let families = config.families.members.iter();
     let patterns = families.flat_map(|family| {
@@ -153,12 +155,12 @@ fn named(config: &Config) -> Vec<String> {
     names.collect()
 }
 
-/// Sets, after a rehearsal in which the broker refuses what it would refuse; then reads back until it is there.
+/// Validates the changes with a dry run, applies them, and polls until they are visible. Returns the values last read.
 async fn apply(
     cluster: &Cluster,
     commands: &Commands,
     changes: &[Raise],
-) -> Result<Vec<Option<u64>>, Failed> {
+) -> Result<Vec<Option<u64>>, AlignError> {
     let alterations: Vec<Alteration<'_>> = changes
         .iter()
         .map(|change| Alteration {
@@ -170,24 +172,24 @@ async fn apply(
     let refused = cluster
         .alter_topics(&alterations, true)
         .await
-        .map_err(Failed::Unread)?;
+        .map_err(AlignError::ClusterUnreadable)?;
     if !refused.is_empty() {
         return Err(refusal(&refused, commands));
     }
     let refused = cluster
         .alter_topics(&alterations, false)
         .await
-        .map_err(Failed::Broken)?;
+        .map_err(AlignError::ConnectionLost)?;
     if !refused.is_empty() {
         return Err(refusal(&refused, commands));
     }
     let topics: Vec<String> = changes.iter().map(|change| change.topic.clone()).collect();
     let mut values = Vec::new();
-    for _ in 0..READ_BACK.0 {
+    for _ in 0..READ_BACK_ATTEMPTS {
         let facts = cluster
             .survey(Wanted::Named(&topics), commands)
             .await
-            .map_err(Failed::Broken)?;
+            .map_err(AlignError::ConnectionLost)?;
         values = changes.iter().map(|change| value(&facts, change)).collect();
         let all = changes.iter().zip(&values);
         if all
@@ -196,7 +198,7 @@ async fn apply(
         {
             break;
         }
-        tokio::time::sleep(READ_BACK.1).await;
+        tokio::time::sleep(READ_BACK_INTERVAL).await;
     }
     Ok(values)
 }
@@ -211,7 +213,7 @@ fn value(facts: &ClusterFacts, change: &Raise) -> Option<u64> {
     setting.map(sizegate_policy::findings::Setting::value)
 }
 
-fn refusal(refused: &[NotAltered], commands: &Commands) -> Failed {
+fn refusal(refused: &[NotAltered], commands: &Commands) -> AlignError {
     let why: Vec<String> = refused
         .iter()
         .map(|failed| format!("{}: {}", failed.topic, failed.why))
@@ -229,7 +231,7 @@ fn refusal(refused: &[NotAltered], commands: &Commands) -> Failed {
     } else {
         format!("\nGrant:\n  {}", grants.join("\n  "))
     };
-    Failed::Refused {
+    AlignError::Refused {
         why: why.join("; "),
         grant,
     }
@@ -240,18 +242,18 @@ impl Applied {
         !self.plan.unread.is_empty()
     }
 
-    /// Something is not aligned, and no change is to be made for it.
+    /// Returns whether a topic is misaligned although no change is planned for it.
     fn is_held_back(&self) -> bool {
         !self.plan.above_ceiling.is_empty() || !self.plan.inline.is_empty()
     }
 
     fn exit(&self) -> u8 {
-        let is_short = self.in_force.as_ref().is_some_and(|values| {
+        let is_not_applied = self.in_force.as_ref().is_some_and(|values| {
             let mut all = self.plan.changes.iter().zip(values);
             all.any(|(change, value)| value.is_none_or(|value| value < change.to))
         });
         let is_planned = !self.plan.changes.is_empty() && self.in_force.is_none();
-        if self.is_incomplete() || is_short {
+        if self.is_incomplete() || is_not_applied {
             FAILED
         } else if is_planned || self.is_held_back() {
             FINDINGS

@@ -1,23 +1,25 @@
-//! Tells glibc's allocator to give back to the system what large requests took.
+//! Configures glibc's allocator to return the memory of large requests to the system.
 //!
-//! Left alone it keeps it, up to `memory.budget` once more. It listens only to the environment that a program starts in, so
-//! the program starts itself once more, as the same process. (Allocators that need not be told take more at the peak:
-//! `benches/README.md`.)
+//! By default, glibc keeps freed memory, which can add as much as `memory.budget` again. It reads its settings from the
+//! environment only at startup, so the process re-executes itself. Allocators that need no tuning have a higher peak
+//! (see `benches/README.md`).
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// mallopt(3): what is larger than the first has pages of its own, which go back at once; of what is free at the end of a heap
-/// as much as the second stays. (Where only the first is set, the second is 128 KiB, and buffers that a worker takes again in a
-/// moment go to the system and back: forwarding 64 KiB costs up to twice as much, `benches/README.md`.)
+/// The settings, from mallopt(3). Allocations above the mmap threshold get their own pages, which are released when
+/// freed. The trim threshold is the amount of free memory that stays at the top of a heap.
+///
+/// With only the mmap threshold set, the trim threshold is 128 KiB. Buffers that a worker is about to reuse then go
+/// back to the system, and forwarding 64 KiB costs up to twice as much (see `benches/README.md`).
 const SETTINGS: [(&str, &str); 2] = [
     ("MALLOC_MMAP_THRESHOLD_", "2097152"),
     ("MALLOC_TRIM_THRESHOLD_", "8388608"),
 ];
 
-/// Starts the program once more with what is not set. Returns where all is, where nothing need be, or where it cannot be
-/// started: then all that is missed is memory.
+/// Re-executes the process with the missing settings added to its environment. Returns if all are set, if the C library
+/// is not glibc, or if `exec` fails, which only costs memory.
 pub(super) fn set_thresholds() {
     let mut missing = SETTINGS.to_vec();
     missing.retain(|(name, _)| env::var_os(name).is_none());
@@ -28,7 +30,7 @@ pub(super) fn set_thresholds() {
     let (Ok(program), Some(name)) = (env::current_exe(), arguments.next()) else {
         return;
     };
-    // It returns only where it fails, and where to log that is not known yet.
+    // `exec` returns only on failure, and logging is not set up yet.
     let _ = Command::new(program)
         .arg0(name)
         .args(arguments)

@@ -1,4 +1,4 @@
-//! `sizegate check`: says what is wrong with a config, all in one go, or what a config that is right means.
+//! `sizegate check`: reports all errors in a configuration at once, or summarises a valid one.
 
 mod cluster;
 mod ready;
@@ -16,7 +16,7 @@ use sizegate_protocol::text::{row, table};
 
 use super::{ConfigArgs, FINE, USAGE, preflight, print, print_mistakes, shared_certificate};
 
-/// Where [`rule_row`] says which clients a rule is for.
+/// The index of the clients column in [`rule_row`].
 const CLIENTS_COLUMN: usize = 2;
 
 /// Arguments of `check`.
@@ -73,7 +73,7 @@ pub enum FailOn {
     Error,
 }
 
-/// Checks the config.
+/// Checks the configuration.
 pub fn run(args: CheckArgs) -> ExitCode {
     if args.ready && args.output == Format::Json {
         let text = "--ready prints one line of text: leave --output out";
@@ -135,7 +135,7 @@ fn mistakes(errors: &ConfigErrors) -> Vec<serde_json::Value> {
         .collect()
 }
 
-/// What a config means, as tables.
+/// Summarises a configuration as tables.
 pub fn summary(config: &Config) -> String {
     let mut text = String::new();
     text.push_str(&table(&addresses(config)));
@@ -157,7 +157,7 @@ pub fn summary(config: &Config) -> String {
         "auto",
         &config.limits.text(),
     ]));
-    // The column is there only where it says something.
+    // Omit the column if no rule selects clients.
     if config.rules.iter().all(|rule| rule.clients.is_none()) {
         for row in &mut rules {
             row.remove(CLIENTS_COLUMN);
@@ -196,7 +196,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
         .iter()
         .map(ToString::to_string)
         .collect();
-    let told = match &config.listener.advertise {
+    let advertised = match &config.listener.advertise {
         Advertise::NodePorts {
             host,
             first,
@@ -230,7 +230,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
                 tls(config.listener.tls.is_some())
             ),
         ]),
-        row(["advertised", &told]),
+        row(["advertised", &advertised]),
         row(["admin", &format!("http://{}", config.admin_bind)]),
         row(["mode", config.mode.label()]),
         row([

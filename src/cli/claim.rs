@@ -1,13 +1,14 @@
-//! `sizegate claim …`: looks at the claim check from outside: its store, its tickets, what it costs. A file per command.
+//! `sizegate claim …`: inspects and maintains the claim check's store and tickets, and estimates its cost. Each
+//! subcommand has its own module.
 //!
-//! Invariant: nothing here changes a topic or an object, but `redrive --apply` and `gc --apply`, which say so; `doctor`
-//! writes trial objects and deletes them again.
+//! Invariant: only `redrive --apply` and `gc --apply` change topics or stored values. `doctor` writes trial objects and
+//! deletes them again.
 
 mod audit;
 mod capacity;
 mod doctor;
 mod doubt;
-mod fallen;
+mod fallback;
 mod gc;
 mod orphans;
 mod progress;
@@ -31,7 +32,7 @@ use sizegate_store::Store;
 use sizegate_ticket::{Keys, Namespace};
 
 use super::check::Format;
-use super::{ConfigArgs, FAILED, USAGE, print};
+use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, open_store, print};
 
 /// Arguments of `claim`.
 #[derive(Debug, Args)]
@@ -65,7 +66,7 @@ pub enum ClaimCommand {
     /// Put objects that no ticket names into the trash, and remove those that have lain there
     Gc(gc::GcArgs),
     /// Show what lies in fallback topics, and why
-    Fallback(fallen::FallbackArgs),
+    Fallback(fallback::FallbackArgs),
     /// Bring back records from the fallback topic whose objects are there again
     Redrive(redrive::RedriveArgs),
     /// Compare how long objects are kept with how long topics keep their tickets
@@ -85,7 +86,7 @@ pub struct Common {
     pub output: Format,
 }
 
-/// Does it.
+/// Runs a `claim` subcommand.
 pub fn run(args: ClaimArgs) -> ExitCode {
     match args.command {
         ClaimCommand::Doctor(args) => doctor::run(&args),
@@ -94,21 +95,21 @@ pub fn run(args: ClaimArgs) -> ExitCode {
         ClaimCommand::Verify(args) => verify::run(&args),
         ClaimCommand::Orphans(args) => orphans::run(&args),
         ClaimCommand::Gc(args) => gc::run(&args),
-        ClaimCommand::Fallback(args) => fallen::run(&args),
+        ClaimCommand::Fallback(args) => fallback::run(&args),
         ClaimCommand::Redrive(args) => redrive::run(&args),
         ClaimCommand::RetentionCheck(args) => retention::run(&args),
         ClaimCommand::Capacity(args) => capacity::run(&args),
     }
 }
 
-/// What a command prints, and its exit code.
+/// A command's output in both formats, and its exit code.
 struct CommandOutput {
     text: String,
     json: Value,
     exit: u8,
 }
 
-/// What every command works with: the claim check of a configuration, opened.
+/// The configured claim check, with its store opened and its keys loaded.
 struct ClaimContext<'a> {
     config: &'a Config,
     claim: &'a ClaimCheck,
@@ -117,7 +118,7 @@ struct ClaimContext<'a> {
 }
 
 impl ClaimContext<'_> {
-    /// Where objects lie, for the cluster that a reader has met.
+    /// Returns the store namespace of the cluster that `reader` is connected to.
     fn namespace(&self, reader: &TopicReader) -> Result<Namespace, String> {
         let cluster = reader.cluster_id();
         let cluster =
@@ -134,10 +135,10 @@ async fn cluster_namespace(store: &str, cluster: &Cluster) -> Result<Namespace, 
     Ok(Namespace::new(store, &id))
 }
 
-/// Reads the configuration, opens the store, asks, and prints.
+/// Loads the configuration, opens the store, runs `query` and prints its output.
 fn with_context(
     common: &Common,
-    ask: impl AsyncFnOnce(&ClaimContext<'_>, &Cluster, &Commands) -> Result<CommandOutput, String>,
+    query: impl AsyncFnOnce(&ClaimContext<'_>, &Cluster, &Commands) -> Result<CommandOutput, String>,
 ) -> ExitCode {
     let is_json = common.output == Format::Json;
     let config = match common.config.load() {
@@ -153,7 +154,7 @@ fn with_context(
         Ok(keys) => keys,
         Err(error) => return super::fail(is_json, USAGE, &format!("claim_check.keys: {error}")),
     };
-    let store = match sizegate_store::Store::open(&claim.store, &claim.store_option_pairs()) {
+    let store = match open_store(claim) {
         Ok(store) => store,
         Err(error) => return super::fail(is_json, FAILED, &format!("claim_check.store: {error}")),
     };
@@ -164,7 +165,7 @@ fn with_context(
         keys,
     };
     let found = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
-        ask(&context, cluster, commands).await
+        query(&context, cluster, commands).await
     });
     match found {
         Ok(outcome) => show(common.output, &outcome),
@@ -180,7 +181,7 @@ fn show(output: Format, outcome: &CommandOutput) -> ExitCode {
     ExitCode::from(outcome.exit)
 }
 
-/// In words, with the ACL that is missing.
+/// Describes a read error, including the missing ACL if there is one.
 fn read_error(error: &ReadError, commands: &Commands) -> String {
     match error {
         ReadError::Forbidden(topic) => {
@@ -191,5 +192,14 @@ fn read_error(error: &ReadError, commands: &Commands) -> String {
             )
         }
         error => error.to_string(),
+    }
+}
+
+/// Returns the exit code for a result. An incomplete result takes precedence over findings.
+const fn exit_code(has_findings: bool, is_incomplete: bool) -> u8 {
+    match (has_findings, is_incomplete) {
+        (_, true) => FAILED,
+        (true, false) => FINDINGS,
+        (false, false) => FINE,
     }
 }

@@ -23,7 +23,7 @@ pub fn run(args: CompletionsArgs) -> ExitCode {
     ExitCode::from(FINE)
 }
 
-/// The completion script for `shell`.
+/// Returns the completion script for `shell`.
 pub fn script(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::definition(), "sizegate", &mut script);

@@ -1,4 +1,4 @@
-//! `sizegate explain`: tells which limits a topic has, and who would refuse a record of given sizes.
+//! `sizegate explain`: shows a topic's limits, and which component would refuse a record of given sizes.
 
 mod files;
 mod set;
@@ -12,7 +12,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use sizegate_cluster::{Cluster, Wanted};
 use sizegate_config::Config;
-use sizegate_policy::explain::{Explanation, Facts, Question, explain};
+use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Question, explain};
 use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
 use sizegate_protocol::vocabulary::Codec;
 
@@ -89,7 +89,7 @@ pub struct ExplainArgs {
     pub output: Format,
 }
 
-/// Explains.
+/// Prints the explanation.
 pub fn run(args: ExplainArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
     let config = match args.config.load() {
@@ -121,7 +121,7 @@ pub fn run(args: ExplainArgs) -> ExitCode {
         client_id: args.client_id,
         records: args.records,
     };
-    if let Err(error) = usable(&question) {
+    if let Err(error) = validate(&question) {
         return fail(is_json, USAGE, &error);
     }
     if let Some(codec) = args.compression.as_deref().and_then(Codec::from_label) {
@@ -139,7 +139,7 @@ pub fn run(args: ExplainArgs) -> ExitCode {
             .map_err(|error| error.to_string())?;
         let mut topics = topics;
         if !args.set.is_empty() {
-            // It may be one that is to be created.
+            // With `--set`, the topic may not exist yet.
             topics.push(question.topic.as_str().into());
         }
         let relatives = relatives(&config, &topics, &question.topic);
@@ -194,8 +194,8 @@ fn content(args: &ExplainArgs) -> Result<Content, String> {
     })
 }
 
-/// What is wrong with a question, by the names of the flags. What says more of a record needs the record's sizes.
-fn usable(question: &Question) -> Result<(), String> {
+/// Validates a question, naming the flags in the error. Flags that describe a record further require one of its sizes.
+fn validate(question: &Question) -> Result<(), String> {
     let has_record = [
         question.value_bytes,
         question.key_bytes,
@@ -220,16 +220,20 @@ fn usable(question: &Question) -> Result<(), String> {
     }
     question.check().map_err(|error| {
         let text = error.to_string();
-        match text.split_once(' ') {
-            Some((name, rest)) if name != "topic" => {
-                format!("--{} {rest}", name.replace('_', "-"))
+        match error {
+            BadQuestion::NoTopic | BadQuestion::UnknownTopic(_) => text,
+            // These messages start with the name of a field, which is a flag here.
+            BadQuestion::TooLarge(_)
+            | BadQuestion::Impossible(_)
+            | BadQuestion::UnknownClient(_) => {
+                let (field, rest) = text.split_once(' ').unwrap_or((&text, ""));
+                format!("--{} {rest}", field.replace('_', "-"))
             }
-            _ => text,
         }
     })
 }
 
-/// The topic, its family's topics, those of the families that it is a member of, and of the families that these have.
+/// Returns the topic, the main topics of the families that it belongs to, and all their direct and indirect members.
 fn relatives(config: &Config, topics: &[Arc<str>], topic: &str) -> Vec<String> {
     let families = config.families.among(topics);
     let mut names = BTreeSet::from([topic.to_owned()]);

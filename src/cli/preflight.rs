@@ -6,7 +6,7 @@ use sizegate_config::{ClaimCheck, Config, ConfigErrors, ConfigOrigin};
 use sizegate_net::{Acceptor, Connector, TlsConfigError};
 use sizegate_telemetry::log;
 
-/// Returns the mistake that would keep `run` from starting with this configuration.
+/// Returns the error that would keep `run` from starting with this configuration.
 pub(super) fn check(config: &Config) -> Result<(), ConfigErrors> {
     log::validate_level_variable()
         .map_err(|error| ConfigOrigin::default().mistake("", error.to_string()))?;
@@ -18,7 +18,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigErrors> {
     Connector::for_control_plane(config).map_err(in_tls)?;
     Acceptor::new(config.listener.tls.as_ref()).map_err(in_tls)?;
     if let Some(claim_check) = &config.claim_check {
-        open_store(claim_check).map_err(|text| config.origin.mistake("claim_check.store", text))?;
+        try_store(claim_check).map_err(|text| config.origin.mistake("claim_check.store", text))?;
     }
     // The steps above know the key at fault; this one covers everything else. It gets no claim check, because that
     // would start the store's background work.
@@ -33,7 +33,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigErrors> {
 }
 
 /// Opens the store, then removes the folders that this created: they would belong to whoever runs `check`.
-fn open_store(claim_check: &ClaimCheck) -> Result<(), String> {
+fn try_store(claim_check: &ClaimCheck) -> Result<(), String> {
     let uri = claim_check.store.to_string();
     let folder = uri.strip_prefix("file://").map(Path::new);
     let created: Vec<PathBuf> = folder
@@ -42,7 +42,7 @@ fn open_store(claim_check: &ClaimCheck) -> Result<(), String> {
         .take_while(|folder| matches!(folder.try_exists(), Ok(false)))
         .map(Path::to_owned)
         .collect();
-    let opened = sizegate_store::Store::open(&claim_check.store, &claim_check.store_option_pairs());
+    let opened = super::open_store(claim_check);
     for folder in created {
         // Fails if another process has put something there in the meantime, and then the folder must stay.
         let _ = std::fs::remove_dir(folder);

@@ -1,8 +1,7 @@
-//! `sizegate probe`: sends the size ladder to one's own cluster, through the proxy and past it: just within and just
-//! above each limit, who refused, and with which words.
+//! `sizegate probe`: sends records just within and just above each limit, both through the proxy and directly to the
+//! brokers, and reports which layer refuses them and with what error.
 //!
-//! Invariant: what is written is written to a topic of its own, which is deleted afterwards however it ends, unless one
-//! was named.
+//! Invariant: unless the user names a topic, the records go to a scratch topic, which is deleted whatever the outcome.
 
 mod ladder;
 mod target;
@@ -22,7 +21,7 @@ use sizegate_protocol::error_code::error_name;
 use sizegate_protocol::text::{grouped, row, table};
 use sizegate_proxy::Shared;
 
-use self::ladder::Rung;
+use self::ladder::Step;
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINE, USAGE, fail, fail_on_mistakes, print};
 use crate::run::with_learned;
@@ -67,7 +66,7 @@ pub struct ProbeArgs {
     pub output: Format,
 }
 
-/// Probes.
+/// Runs the probe and prints the results.
 pub fn run(args: ProbeArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
     let config = match args.config.load() {
@@ -78,18 +77,18 @@ pub fn run(args: ProbeArgs) -> ExitCode {
         Ok(through) => through,
         Err(error) => return fail(is_json, USAGE, &error),
     };
-    let past = match Connector::for_control_plane(&config) {
+    let direct = match Connector::for_control_plane(&config) {
         Ok(connector) => Cluster::new(&config, connector),
         Err(error) => return fail(is_json, USAGE, &error.to_string()),
     };
-    let climbed = with_learned(&through, async |shared: &Arc<Shared>| {
-        climb(shared, &past, &args).await
+    let results = with_learned(&through, async |shared: &Arc<Shared>| {
+        probe_topic(shared, &direct, &args).await
     });
-    match climbed {
-        Ok(climbed) => {
+    match results {
+        Ok(results) => {
             match args.output {
-                Format::Table => print(&climbed.text()),
-                Format::Json => print(&format!("{:#}\n", climbed.to_json())),
+                Format::Table => print(&results.text()),
+                Format::Json => print(&format!("{:#}\n", results.to_json())),
             }
             ExitCode::from(FINE)
         }
@@ -97,7 +96,8 @@ pub fn run(args: ProbeArgs) -> ExitCode {
     }
 }
 
-/// The configuration with the proxy in the place of the brokers: as its clients see them. None of its addresses is ours.
+/// Returns a configuration that treats the running proxy as the cluster, as its clients do. The listener addresses are
+/// cleared, so that loop detection does not mistake the proxy for this process.
 fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
     let address = match &args.through {
         Some(text) => text
@@ -123,46 +123,50 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
         server_name: None,
     });
     config.control_plane_tls = None;
-    let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    (config.listener.bind, config.admin_bind) = (nowhere, nowhere);
+    let unbound = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    (config.listener.bind, config.admin_bind) = (unbound, unbound);
     config.listener.advertise = Advertise::NodePorts {
         host: "localhost".to_owned(),
         first: 0,
         node_ids: Vec::new(),
     };
-    // Nothing is offloaded here, and nothing told.
+    // The probe must not write to the refusal topic itself.
     config.refusals.topic = None;
     Ok(config)
 }
 
-/// One rung, and what became of it on each way.
-struct Climbed {
+/// The results of a probe: each step with its outcome through the proxy and directly at the broker.
+struct ProbeReport {
     topic: String,
     like: Option<String>,
-    is_own: bool,
+    is_scratch: bool,
     /// The topic's rule offloads, so the running proxy may have stored objects for it.
     may_leave_objects: bool,
     left_behind: Option<String>,
-    rungs: Vec<(Rung, Refuser, Refuser)>,
+    steps: Vec<(Step, SendOutcome, SendOutcome)>,
 }
 
-/// Who refused, with its words.
-enum Refuser {
+/// The outcome of sending one batch.
+enum SendOutcome {
     Response(ProbeResponse),
-    /// The way is not there, or broke.
+    /// The connection could not be opened, or it broke.
     Unreachable(String),
 }
 
-async fn climb(shared: &Arc<Shared>, past: &Cluster, args: &ProbeArgs) -> Result<Climbed, String> {
+async fn probe_topic(
+    shared: &Arc<Shared>,
+    direct: &Cluster,
+    args: &ProbeArgs,
+) -> Result<ProbeReport, String> {
     let proxy = &shared.cluster;
     let topic = target::prepare(proxy, args).await?;
-    let rungs = climb_all(shared, past, &topic.name).await;
+    let steps = send_steps(shared, direct, &topic.name).await;
     let left_behind = if topic.is_scratch {
         left_behind(proxy, &topic.name).await
     } else {
         None
     };
-    Ok(Climbed {
+    Ok(ProbeReport {
         may_leave_objects: shared
             .policy
             .load()
@@ -171,9 +175,9 @@ async fn climb(shared: &Arc<Shared>, past: &Cluster, args: &ProbeArgs) -> Result
             .is_some(),
         topic: topic.name,
         like: args.like.clone(),
-        is_own: topic.is_scratch,
+        is_scratch: topic.is_scratch,
         left_behind,
-        rungs: rungs?,
+        steps: steps?,
     })
 }
 
@@ -185,62 +189,63 @@ async fn left_behind(proxy: &Cluster, name: &str) -> Option<String> {
     }
 }
 
-async fn climb_all(
+async fn send_steps(
     shared: &Arc<Shared>,
-    past: &Cluster,
+    direct: &Cluster,
     name: &str,
-) -> Result<Vec<(Rung, Refuser, Refuser)>, String> {
+) -> Result<Vec<(Step, SendOutcome, SendOutcome)>, String> {
     let learned = shared.cluster.find_topic(name).await;
     if let Lookup::Found(topic) = &learned {
-        // A topic is known a moment before its limits are. Without the right to read them there are none.
+        // A topic becomes known shortly before its limits do. Without permission to read them, they stay unknown.
         let _ = shared
             .cluster
             .read_limits(topic, None, Duration::ZERO)
             .await;
     }
     let limits = ladder::limits(shared, name, &learned);
-    let rungs = ladder::rungs(&limits);
-    if rungs.is_empty() {
+    let steps = ladder::steps(&limits);
+    if steps.is_empty() {
         return Err(format!(
             "no limit is known for {name}: there is nothing to probe"
         ));
     }
-    let mut climbed = Vec::new();
-    let mut past_fails = None;
-    for rung in rungs {
-        let batch = rung.batch();
+    let mut results = Vec::new();
+    let mut direct_error = None;
+    for step in steps {
+        let batch = step.batch();
         let through = match shared.cluster.probe(name, &batch).await {
-            Ok(response) => Refuser::Response(response),
-            Err(error) if climbed.is_empty() => {
+            Ok(response) => SendOutcome::Response(response),
+            Err(error) if results.is_empty() => {
                 return Err(format!("the proxy is not reached: {error}"));
             }
-            Err(error) => Refuser::Unreachable(error.to_string()),
+            Err(error) => SendOutcome::Unreachable(error.to_string()),
         };
-        // One that is not reachable is not tried again.
-        let past = match &past_fails {
-            Some(error) => Refuser::Unreachable(String::clone(error)),
-            None => match past.probe(name, &batch).await {
-                Ok(response) => Refuser::Response(response),
+        // Once the brokers are unreachable, do not try them again.
+        let direct = match &direct_error {
+            Some(error) => SendOutcome::Unreachable(String::clone(error)),
+            None => match direct.probe(name, &batch).await {
+                Ok(response) => SendOutcome::Response(response),
                 Err(error) => {
-                    past_fails = Some(error.to_string());
-                    Refuser::Unreachable(error.to_string())
+                    direct_error = Some(error.to_string());
+                    SendOutcome::Unreachable(error.to_string())
                 }
             },
         };
-        climbed.push((rung, through, past));
+        results.push((step, through, direct));
     }
-    Ok(climbed)
+    Ok(results)
 }
 
-impl Refuser {
-    /// `nobody`, `sizegate`, `broker`, or `unreachable`.
+impl SendOutcome {
+    /// Returns `nobody`, `sizegate`, `broker` or `unreachable`.
     fn refused_by(&self) -> &'static str {
         match self {
             Self::Unreachable(_) => "unreachable",
             Self::Response(response) if response.error_code == 0 => "nobody",
             Self::Response(response) => {
                 let text = response.text.as_deref().unwrap_or_default();
-                // "sizegate let … pass" explains what the broker refused.
+                // The response may come from any release, and only its text identifies the sender. A text that starts
+                // with "sizegate let" explains a refusal by the broker.
                 if text.starts_with("sizegate refused ") || text.starts_with("sizegate: ") {
                     "sizegate"
                 } else {
@@ -250,7 +255,7 @@ impl Refuser {
         }
     }
 
-    fn words(&self) -> String {
+    fn error_text(&self) -> String {
         match self {
             Self::Unreachable(error) => error.clone(),
             Self::Response(response) if response.error_code == 0 => String::new(),
@@ -271,7 +276,7 @@ impl Refuser {
     }
 }
 
-impl Climbed {
+impl ProbeReport {
     fn text(&self) -> String {
         let mut rows = vec![row([
             "gate",
@@ -281,55 +286,55 @@ impl Climbed {
             "through sizegate",
             "past it",
         ])];
-        for (rung, through, past) in &self.rungs {
+        for (step, through, direct) in &self.steps {
             rows.push(row([
-                rung.gate.label(),
-                &grouped(rung.size_bytes),
-                &format!("{} ({})", grouped(rung.limit_bytes), rung.source),
-                rung.codec.label(),
+                step.gate.label(),
+                &grouped(step.size_bytes),
+                &format!("{} ({})", grouped(step.limit_bytes), step.source),
+                step.codec.label(),
                 through.refused_by(),
-                past.refused_by(),
+                direct.refused_by(),
             ]));
         }
         let like = self.like.as_ref().map_or(String::new(), |model| {
             format!(", with the limits and rule of {model}")
         });
         let mut text = format!("topic {}{like}\n{}\n", self.topic, table(&rows));
-        let mut told = Vec::new();
-        for (_, through, past) in &self.rungs {
-            for (way, found) in [("through sizegate", through), ("past it", past)] {
-                let line = format!("{way}: {}\n", found.words());
-                if !found.words().is_empty() && !told.contains(&line) {
-                    told.push(line);
+        let mut error_lines = Vec::new();
+        for (_, through, direct) in &self.steps {
+            for (route, found) in [("through sizegate", through), ("past it", direct)] {
+                let line = format!("{route}: {}\n", found.error_text());
+                if !found.error_text().is_empty() && !error_lines.contains(&line) {
+                    error_lines.push(line);
                 }
             }
         }
-        text.extend(told);
+        text.extend(error_lines);
         if let Some(error) = &self.left_behind {
             text.push_str(&format!(
                 "\nThe topic {} could not be deleted: {error}\n",
                 self.topic
             ));
-        } else if self.is_own {
+        } else if self.is_scratch {
             text.push_str("\nThe topic was deleted.\n");
         }
-        if self.is_own && self.may_leave_objects {
+        if self.is_scratch && self.may_leave_objects {
             text.push_str("Its rule offloads: large probe values stay in the object store, under the scratch topic's name.\n");
         }
         text
     }
 
     fn to_json(&self) -> Value {
-        let rungs = self.rungs.iter().map(|(rung, through, past)| {
+        let steps = self.steps.iter().map(|(step, through, direct)| {
             json!({
-                "gate": rung.gate.label(), "size_bytes": rung.size_bytes, "limit_bytes": rung.limit_bytes,
-                "source": rung.source.label(), "codec": rung.codec.label(),
-                "through": through.to_json(), "past": past.to_json(),
+                "gate": step.gate.label(), "size_bytes": step.size_bytes, "limit_bytes": step.limit_bytes,
+                "source": step.source.label(), "codec": step.codec.label(),
+                "through": through.to_json(), "past": direct.to_json(),
             })
         });
         json!({
-            "topic": self.topic, "like": self.like, "is_deleted": self.is_own && self.left_behind.is_none(),
-            "left_behind": self.left_behind, "rungs": rungs.collect::<Vec<_>>(),
+            "topic": self.topic, "like": self.like, "is_deleted": self.is_scratch && self.left_behind.is_none(),
+            "left_behind": self.left_behind, "rungs": steps.collect::<Vec<_>>(),
         })
     }
 }

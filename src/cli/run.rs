@@ -1,4 +1,4 @@
-//! `sizegate run`: reads the config and runs the proxy until a signal ends it.
+//! `sizegate run`: loads the configuration and runs the proxy until a signal ends it.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,7 +1,10 @@
-//! `sizegate scan`: reads what is stored in topics and judges it by the configuration as if it were produced now.
+//! `sizegate scan`: reads the batches stored in topics and evaluates them against the configuration, as if they were
+//! being produced.
 //!
-//! Invariant: the verdicts are those of a session ([`sizegate_proxy::Trial`]); nothing of a record's content is kept or
-//! printed, and memory does not grow with the topic.
+//! Invariants:
+//! * The verdicts are those that a session would reach ([`sizegate_proxy::Trial`]).
+//! * No record content is kept or printed.
+//! * Memory does not grow with the size of the topic.
 
 mod pool;
 mod sketch;
@@ -27,8 +30,8 @@ use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_mistakes, print, suggest};
 use crate::run::with_learned;
 
-/// Between two lines of progress.
-const PROGRESS: Duration = Duration::from_millis(500);
+/// The interval between progress updates.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `scan`.
 #[derive(Debug, Args)]
@@ -70,7 +73,7 @@ pub struct ScanArgs {
     pub output: Format,
 }
 
-/// Scans.
+/// Scans the topics and prints the results.
 pub fn run(args: ScanArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
     let config = match args.config.load() {
@@ -78,10 +81,10 @@ pub fn run(args: ScanArgs) -> ExitCode {
         Err(errors) => return fail_on_mistakes(is_json, &errors),
     };
     let scanned = with_learned(&config, async |shared: &Arc<Shared>| {
-        let mut pace = Pace::new(args.max_rate);
+        let mut pacer = Pacer::new(args.max_rate);
         let mut tallies = Vec::new();
         for topic in &args.topic {
-            let tally = scan(shared, topic, &args, &mut pace).await?;
+            let tally = scan(shared, topic, &args, &mut pacer).await?;
             tallies.push((topic.clone(), tally));
         }
         Ok(tallies)
@@ -124,30 +127,30 @@ fn to_json(tallies: &[(String, TopicTally)], suggested: &Value) -> Value {
     json!({"topics": topics.collect::<Vec<_>>(), "suggested": suggested["topics"]})
 }
 
-/// Reads a topic, which one task does, while workers judge what was read.
+/// Scans a topic: this task reads it while the pool's workers evaluate the batches.
 async fn scan(
     shared: &Arc<Shared>,
     topic: &str,
     args: &ScanArgs,
-    pace: &mut Pace,
+    pacer: &mut Pacer,
 ) -> Result<TopicTally, String> {
     let mut pool = Pool::new(shared, topic, || {
         TopicTally::new(args.examples, args.sample)
     });
-    let deleted = read(shared, topic, args, pace, &mut pool).await;
+    let deleted = read(shared, topic, args, pacer, &mut pool).await;
     let deleted = deleted.map_err(|error| error.to_string())?;
     let mut tally = pool.finish().await?;
-    pace.end();
+    pacer.end();
     tally.deleted_offsets = deleted;
     Ok(tally)
 }
 
-/// Gives all batches to the pool. Says how many offsets were deleted before they were read.
+/// Submits all batches to the pool. Returns the number of offsets that were deleted before they could be read.
 async fn read(
     shared: &Arc<Shared>,
     topic: &str,
     args: &ScanArgs,
-    pace: &mut Pace,
+    pacer: &mut Pacer,
     pool: &mut Pool,
 ) -> Result<u64, ReadError> {
     let mut reader = shared.cluster.reader(topic).await?;
@@ -156,12 +159,12 @@ async fn read(
     let all = ranges
         .iter()
         .map(|(_, from, end)| end.saturating_sub(*from).max(0));
-    pace.begin(topic, all.fold(0i64, i64::saturating_add));
+    pacer.begin(topic, all.fold(0i64, i64::saturating_add));
     for (partition, from, end) in ranges {
         let mut batches = reader.batches(partition, from, end);
         while let Some(batch) = batches.next().await? {
-            pace.passed(&batch).await;
-            pool.look_at(partition, batch).await;
+            pacer.passed(&batch).await;
+            pool.submit(partition, batch).await;
         }
         pool.end_partition(partition).await;
         deleted = deleted.saturating_add(batches.deleted());
@@ -169,7 +172,7 @@ async fn read(
     Ok(deleted)
 }
 
-/// What is read of each partition: where it begins and ends now.
+/// Returns each partition with the start and end offsets to read.
 async fn ranges(
     reader: &mut TopicReader,
     args: &ScanArgs,
@@ -194,30 +197,30 @@ fn before(time: Duration) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Keeps to the rate, and tells a person at a terminal how far it is.
-struct Pace {
-    most_bytes_a_second: Option<u64>,
-    began: Instant,
+/// A rate limiter for reads that also shows progress on a terminal.
+struct Pacer {
+    max_bytes_per_second: Option<u64>,
+    started: Instant,
     bytes: u64,
-    /// Of the topic in hand.
+    /// The batches read from the current topic.
     batches: u64,
-    is_told: bool,
-    told_at: Instant,
+    shows_progress: bool,
+    shown_at: Instant,
     topic: String,
     offsets: i64,
     passed: i64,
 }
 
-impl Pace {
-    fn new(most_bytes_a_second: Option<u64>) -> Self {
+impl Pacer {
+    fn new(max_bytes_per_second: Option<u64>) -> Self {
         let now = Instant::now();
         Self {
-            most_bytes_a_second,
-            began: now,
+            max_bytes_per_second,
+            started: now,
             bytes: 0,
             batches: 0,
-            is_told: std::io::stderr().is_terminal(),
-            told_at: now,
+            shows_progress: std::io::stderr().is_terminal(),
+            shown_at: now,
             topic: String::new(),
             offsets: 0,
             passed: 0,
@@ -234,19 +237,19 @@ impl Pace {
         self.bytes = self.bytes.saturating_add(batch.bytes.len() as u64);
         let offsets = batch.last_offset.saturating_sub(batch.base_offset);
         self.passed = self.passed.saturating_add(offsets).saturating_add(1);
-        if self.is_told && self.told_at.elapsed() >= PROGRESS {
-            self.tell();
+        if self.shows_progress && self.shown_at.elapsed() >= PROGRESS_INTERVAL {
+            self.show_progress();
         }
-        if let Some(rate) = self.most_bytes_a_second {
+        if let Some(rate) = self.max_bytes_per_second {
             let due = Duration::from_secs_f64(self.bytes as f64 / rate as f64);
-            tokio::time::sleep(due.saturating_sub(self.began.elapsed())).await;
+            tokio::time::sleep(due.saturating_sub(self.started.elapsed())).await;
         }
     }
 
-    fn tell(&mut self) {
-        self.told_at = Instant::now();
+    fn show_progress(&mut self) {
+        self.shown_at = Instant::now();
         let percent = 100.0 * self.passed as f64 / self.offsets.max(1) as f64;
-        let seconds = self.began.elapsed().as_secs_f64().max(0.001);
+        let seconds = self.started.elapsed().as_secs_f64().max(0.001);
         eprint!(
             "\r\u{1b}[K{}: {:.0} %, {}, {:.1} MB/s",
             self.topic,
@@ -257,7 +260,7 @@ impl Pace {
     }
 
     fn end(&self) {
-        if self.is_told {
+        if self.shows_progress {
             eprint!("\r\u{1b}[K");
         }
     }

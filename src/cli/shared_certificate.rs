@@ -7,17 +7,18 @@ use sizegate_config::{Config, HostPort};
 use sizegate_net::{Connector, deadline_in, race};
 use sizegate_protocol::vocabulary::FindingRule;
 
-/// The longest that the start is delayed by asking the brokers.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum time by which querying the brokers may delay startup.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the warning as far as the configuration tells: `cluster.admin.sasl` implies a listener that requires SASL.
+/// Returns the warning based on the configuration alone, where `cluster.admin.sasl` implies a listener that requires
+/// SASL.
 pub(super) fn advice(config: &Config) -> Option<String> {
-    (is_in_question(config) && config.cluster.admin_sasl.is_none()).then(|| text(config))
+    (may_apply(config) && config.cluster.admin_sasl.is_none()).then(|| text(config))
 }
 
 /// Returns the warning after asking the brokers whether they require SASL, or [`advice`] if none answers.
 pub(super) fn warning(config: &Config) -> Option<String> {
-    if !is_in_question(config) {
+    if !may_apply(config) {
         return None;
     }
     match brokers_require_sasl(config) {
@@ -27,7 +28,7 @@ pub(super) fn warning(config: &Config) -> Option<String> {
     }
 }
 
-fn is_in_question(config: &Config) -> bool {
+fn may_apply(config: &Config) -> bool {
     let mut entries = config.ignore.iter();
     let is_acknowledged = entries.any(|entry| {
         entry.finding == FindingRule::ClientCertificateShared && entry.topic.is_none()
@@ -42,14 +43,14 @@ fn brokers_require_sasl(config: &Config) -> Option<bool> {
         .build()
         .ok()?;
     let answer = runtime.block_on(async {
-        let deadline = deadline_in(ASK_TIMEOUT);
-        let ask = async |to: HostPort| {
+        let deadline = deadline_in(QUERY_TIMEOUT);
+        let query = async |to: HostPort| {
             let link = Link::open(&connector, &to, None, deadline).await?;
             link.requires_sasl(deadline).await
         };
-        race(config.cluster.bootstrap_servers.clone(), ask).await
+        race(config.cluster.bootstrap_servers.clone(), query).await
     });
-    // Dropping it would wait for a name lookup that hangs.
+    // Dropping the runtime would wait for a name lookup that hangs.
     runtime.shutdown_background();
     answer.ok()
 }

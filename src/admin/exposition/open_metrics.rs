@@ -1,67 +1,68 @@
-//! Turns Prometheus' text format into OpenMetrics 1.0: counters named without `_total`, bounds as floats, an end.
+//! Converts Prometheus' text format to OpenMetrics 1.0: counter families lose `_total`, bucket bounds become floats,
+//! and the text ends with `# EOF`.
 //!
-//! Invariant: what is in a label's value is never changed; no two families have one name.
+//! Invariants: the values of other labels never change, and no two families share a name.
 
 use std::collections::HashSet;
 
-/// A bound's label; a label value cannot hold it, as its quotes are escaped.
-const BOUND: &str = "le=\"";
-const COUNTER: &str = "_total";
+/// The start of a bucket bound. A label value cannot contain it, because quotes in values are escaped.
+const BOUND_LABEL: &str = "le=\"";
+const COUNTER_SUFFIX: &str = "_total";
 
-/// The same samples.
-pub(super) fn of(text: &str) -> String {
+/// Converts a text in Prometheus' format.
+pub(super) fn convert(text: &str) -> String {
     let names: HashSet<&str> = text
         .lines()
-        .filter_map(|line| described(line, "# TYPE "))
+        .filter_map(|line| parse_comment(line, "# TYPE "))
         .map(|(name, _)| name)
         .collect();
-    // A counter whose short name is another family's keeps its own, and is of no type.
+    // If a counter's short name belongs to another family, the counter keeps its full name and gets the type `unknown`.
     let short = |name: &str| {
-        let short = name.strip_suffix(COUNTER)?;
+        let short = name.strip_suffix(COUNTER_SUFFIX)?;
         (!names.contains(short)).then(|| short.to_owned())
     };
-    let mut open = String::with_capacity(text.len().saturating_add(text.len() / 16));
+    let mut out = String::with_capacity(text.len().saturating_add(text.len() / 16));
     for line in text.lines() {
-        if let Some((name, kind)) = described(line, "# TYPE ") {
+        if let Some((name, kind)) = parse_comment(line, "# TYPE ") {
             let (name, kind) = match (kind, short(name)) {
                 ("counter", Some(short)) => (short, kind),
                 ("counter", None) => (name.to_owned(), "unknown"),
                 _ => (name.to_owned(), kind),
             };
-            open.push_str(&format!("# TYPE {name} {kind}\n"));
-        } else if let Some((name, help)) = described(line, "# HELP ") {
+            out.push_str(&format!("# TYPE {name} {kind}\n"));
+        } else if let Some((name, help)) = parse_comment(line, "# HELP ") {
             let name = short(name).unwrap_or_else(|| name.to_owned());
-            open.push_str(&format!("# HELP {name} {}\n", help.replace('"', "\\\"")));
+            out.push_str(&format!("# HELP {name} {}\n", help.replace('"', "\\\"")));
         } else {
-            sample(line, &mut open);
+            push_sample(line, &mut out);
         }
     }
-    open.push_str("# EOF\n");
-    open
+    out.push_str("# EOF\n");
+    out
 }
 
-fn described<'a>(line: &'a str, comment: &str) -> Option<(&'a str, &'a str)> {
+fn parse_comment<'a>(line: &'a str, comment: &str) -> Option<(&'a str, &'a str)> {
     line.strip_prefix(comment)?.split_once(' ')
 }
 
-/// `le="256"` is written as `le="256.0"`.
-fn sample(line: &str, open: &mut String) {
-    let bound = line.split_once(BOUND).and_then(|(before, after)| {
-        let (bound, behind) = after.split_once('"')?;
+/// Appends a sample, rewriting `le="256"` as `le="256.0"`.
+fn push_sample(line: &str, out: &mut String) {
+    let bound = line.split_once(BOUND_LABEL).and_then(|(before, after)| {
+        let (bound, rest) = after.split_once('"')?;
         bound
             .bytes()
             .all(|byte| byte.is_ascii_digit())
-            .then_some((before, bound, behind))
+            .then_some((before, bound, rest))
     });
     match bound {
-        Some((before, bound, behind)) => {
-            for part in [before, BOUND, bound, ".0\"", behind] {
-                open.push_str(part);
+        Some((before, bound, rest)) => {
+            for part in [before, BOUND_LABEL, bound, ".0\"", rest] {
+                out.push_str(part);
             }
         }
-        None => open.push_str(line),
+        None => out.push_str(line),
     }
-    open.push('\n');
+    out.push('\n');
 }
 
 #[cfg(test)]
@@ -77,6 +78,6 @@ mod tests {
                         # HELP y Now.\n# TYPE y gauge\ny 1\n# HELP y_total Ever.\n# TYPE y_total unknown\ny_total 9\n\
                         # TYPE z histogram\nz_bucket{topic=\"t\",le=\"256.0\"} 1\nz_bucket{le=\"0.5\"} 1\nz_bucket{le=\"+Inf\"} 2\n\
                         # EOF\n";
-        assert_eq!(of(text), expected);
+        assert_eq!(convert(text), expected);
     }
 }

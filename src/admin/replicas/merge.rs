@@ -1,187 +1,191 @@
-//! Makes one response of several replicas'. Pure.
+//! Merges the responses of several replicas into one. Performs no I/O.
 //!
-//! Invariant: of what a peer says only what has the expected shape is taken, in bounded numbers and lengths: an entry
-//! that has another is left out.
+//! Invariant: only values of the expected shape are taken from a peer, and their number and length are bounded. An
+//! entry of any other shape is dropped.
 
 use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 use sizegate_protocol::text::first_chars;
 
-/// Rows of a list.
-const MOST_ROWS: usize = 20_000;
-/// Entries of anything smaller.
-const MOST_WORDS: usize = 1_000;
-/// A refusal's text has 1,024 bytes, a configuration's mistakes may have more.
-const TEXT_CHARS: usize = 8_192;
+/// The maximum number of rows in a list.
+const MAX_ROWS: usize = 20_000;
+/// The maximum number of entries in any other array or map.
+const MAX_ENTRIES: usize = 1_000;
+/// The maximum length of a string. A refusal's text has up to 1,024 bytes, and configuration errors may be longer.
+const MAX_TEXT_CHARS: usize = 8_192;
 
-/// An object's fields. A field that is left out is null.
+/// The fields of an object. A missing field counts as null.
 pub(super) type Fields = &'static [(&'static str, MergeRule)];
 
-/// How the responses for a path become one.
+/// The way in which the responses for a path are combined.
 pub(super) enum Together {
-    /// One object of all.
-    One(Fields),
-    /// Each replica's stays its own: this process' response, and these fields of each in the list of replicas.
-    Each(Fields),
+    /// All responses are merged into one object.
+    Merged(Fields),
+    /// The local response is kept, and these fields of each replica's response are added to the list of replicas.
+    PerReplica(Fields),
 }
 
-/// What a value is, and what becomes of two of them. Where nothing is said, the first stays.
+/// The type of a value and the way two values are merged. `Text`, `Count` and `Number` keep the first value.
 pub(super) enum MergeRule {
     Text,
     Count,
     Number,
-    /// Either.
+    /// A boolean that is true if either value is.
     Flag,
     Sum,
-    Least,
-    Most,
-    /// Of two moments.
-    First,
-    Last,
-    /// Numbers in a row.
+    Min,
+    Max,
+    /// The earlier of two timestamps. `Latest` is the later one.
+    Earliest,
+    Latest,
+    /// An array of numbers, added element by element.
     SumEach,
-    /// Numbers by word.
-    SumByWord,
-    /// Each text once.
+    /// A map of numbers, added by key.
+    SumByKey,
+    /// A set of strings.
     Texts,
-    /// Of this process alone.
-    Own,
-    Maybe(&'static MergeRule),
+    /// A value that is taken only from the local response.
+    LocalOnly,
+    Optional(&'static MergeRule),
     Object(Fields),
     Rows(&'static Rows),
 }
 
 /// A list of objects.
 pub(super) struct Rows {
-    /// Those alike in these become one; without any, all stay.
+    /// The fields that identify a row. Rows with the same key are merged; without a key, all rows are kept.
     pub key: &'static [&'static str],
-    /// The greater in this says what is not added up.
+    /// The field that decides which of two rows is newer. The newer row supplies the values that are not aggregated.
     pub newest: Option<&'static str>,
-    /// Rows say whose they are, those in which this field is not null.
-    pub who: Option<&'static str>,
+    /// If set, rows name the replicas that they came from. With a key, a replica is named only if this field is not
+    /// null in its row.
+    pub attribute_by: Option<&'static str>,
     pub order: Order,
     pub fields: Fields,
 }
 
 pub(super) enum Order {
-    AsTheyCame,
-    /// The least first.
-    Up(&'static str),
-    /// The greatest first.
-    Down(&'static str),
+    Unsorted,
+    /// Ascending by a field.
+    Ascending(&'static str),
+    /// Descending by a field.
+    Descending(&'static str),
 }
 
-/// `own` is this process', `others` its peers'; both with their names. `told` are all that were asked.
+/// Merges the local response (`own`) with those of the peers (`others`), each paired with its replica's name.
+/// `replicas` lists every replica that was queried.
 pub(super) fn merged(
-    together: &Together,
+    strategy: &Together,
     own: (String, Value),
     others: impl IntoIterator<Item = (String, Value)>,
-    mut told: Vec<Value>,
+    mut queried: Vec<Value>,
 ) -> Value {
     let (name, mut body) = own;
-    match together {
-        Together::One(fields) => {
-            let kind = MergeRule::Object(fields);
-            mark(&kind, &mut body, &name);
+    match strategy {
+        Together::Merged(fields) => {
+            let rule = MergeRule::Object(fields);
+            attribute(&rule, &mut body, &name);
             for (name, other) in others {
-                match kind.fit(other) {
+                match rule.validate(other) {
                     Some(mut other) => {
-                        mark(&kind, &mut other, &name);
-                        kind.merge(&mut body, other);
+                        attribute(&rule, &mut other, &name);
+                        rule.merge(&mut body, other);
                     }
-                    None => tell(&mut told, &name, not_understood()),
+                    None => annotate_replica(&mut queried, &name, not_understood()),
                 }
             }
-            arrange(&kind, &mut body);
+            sort_and_truncate(&rule, &mut body);
         }
-        Together::Each(fields) => {
-            let kind = MergeRule::Object(fields);
+        Together::PerReplica(fields) => {
+            let rule = MergeRule::Object(fields);
             for (name, state) in others.into_iter().chain([(name, body.clone())]) {
-                let state = match kind.fit(state) {
+                let state = match rule.validate(state) {
                     Some(Value::Object(state)) => state,
                     _ => not_understood(),
                 };
-                tell(&mut told, &name, state);
+                annotate_replica(&mut queried, &name, state);
             }
         }
     }
     if let Value::Object(body) = &mut body {
-        body.insert("replicas".to_owned(), Value::Array(told));
+        body.insert("replicas".to_owned(), Value::Array(queried));
     }
     body
 }
 
-/// Of another version, most likely.
+/// The error for a response of an unexpected shape, which probably comes from another version.
 const NOT_UNDERSTOOD: &str = "its response is not understood";
 
 fn not_understood() -> Map<String, Value> {
     Map::from_iter([("error".to_owned(), NOT_UNDERSTOOD.into())])
 }
 
-/// Adds to what is told of a replica.
-fn tell(told: &mut [Value], name: &str, more: Map<String, Value>) {
-    let mut replicas = told.iter_mut().filter_map(Value::as_object_mut);
-    let is_it = |replica: &&mut Map<String, Value>| {
-        replica.get("instance").is_some_and(|told| *told == *name)
+/// Adds fields to a replica's entry in the list of replicas.
+fn annotate_replica(queried: &mut [Value], name: &str, more: Map<String, Value>) {
+    let mut replicas = queried.iter_mut().filter_map(Value::as_object_mut);
+    let has_name = |replica: &&mut Map<String, Value>| {
+        replica
+            .get("instance")
+            .is_some_and(|queried| *queried == *name)
     };
-    if let Some(replica) = replicas.find(is_it) {
+    if let Some(replica) = replicas.find(has_name) {
         replica.extend(more);
     }
 }
 
 impl MergeRule {
-    /// A peer's value, or none if it is something else.
-    fn fit(&self, value: Value) -> Option<Value> {
+    /// Validates and truncates a peer's value. Returns `None` if it has another type.
+    fn validate(&self, value: Value) -> Option<Value> {
         match (self, value) {
-            (Self::Text | Self::First | Self::Last, Value::String(text)) => {
-                Some(first_chars(&text, TEXT_CHARS).into())
+            (Self::Text | Self::Earliest | Self::Latest, Value::String(text)) => {
+                Some(first_chars(&text, MAX_TEXT_CHARS).into())
             }
-            (Self::Count | Self::Sum | Self::Least | Self::Most, value) => {
+            (Self::Count | Self::Sum | Self::Min | Self::Max, value) => {
                 value.as_i64().is_some().then_some(value)
             }
             (Self::Number, value) => value.as_f64().is_some().then_some(value),
             (Self::Flag, value @ Value::Bool(_)) => Some(value),
-            (Self::SumEach, value) => list(&Self::Sum, value, MOST_WORDS),
-            (Self::Texts, value) => list(&Self::Text, value, MOST_WORDS),
-            (Self::SumByWord, Value::Object(counts)) => {
-                let counts = counts.into_iter().take(MOST_WORDS);
-                let fit = counts.filter_map(|(word, count)| {
+            (Self::SumEach, value) => list(&Self::Sum, value, MAX_ENTRIES),
+            (Self::Texts, value) => list(&Self::Text, value, MAX_ENTRIES),
+            (Self::SumByKey, Value::Object(counts)) => {
+                let counts = counts.into_iter().take(MAX_ENTRIES);
+                let validate = counts.filter_map(|(key, count)| {
                     Some((
-                        first_chars(&word, TEXT_CHARS).to_owned(),
-                        Self::Sum.fit(count)?,
+                        first_chars(&key, MAX_TEXT_CHARS).to_owned(),
+                        Self::Sum.validate(count)?,
                     ))
                 });
-                Some(Value::Object(fit.collect()))
+                Some(Value::Object(validate.collect()))
             }
-            (Self::Own, _) | (Self::Maybe(_), Value::Null) => Some(Value::Null),
-            (Self::Maybe(kind), value) => kind.fit(value),
+            (Self::LocalOnly, _) | (Self::Optional(_), Value::Null) => Some(Value::Null),
+            (Self::Optional(rule), value) => rule.validate(value),
             (Self::Object(fields), Value::Object(mut object)) => {
-                let fit = fields.iter().map(|(name, kind)| {
+                let validate = fields.iter().map(|(name, rule)| {
                     let value = object.remove(*name).unwrap_or_default();
-                    Some(((*name).to_owned(), kind.fit(value)?))
+                    Some(((*name).to_owned(), rule.validate(value)?))
                 });
-                fit.collect::<Option<Map<_, _>>>().map(Value::Object)
+                validate.collect::<Option<Map<_, _>>>().map(Value::Object)
             }
-            (Self::Rows(rows), value) => list(&Self::Object(rows.fields), value, MOST_ROWS),
+            (Self::Rows(rows), value) => list(&Self::Object(rows.fields), value, MAX_ROWS),
             _ => None,
         }
     }
 
-    /// Adds `other`, which fits, to `value`.
+    /// Merges `other`, which has been validated, into `value`.
     fn merge(&self, value: &mut Value, other: Value) {
         match (self, value, other) {
-            (Self::Maybe(_), value @ Value::Null, other) => *value = other,
-            (Self::Maybe(_), _, Value::Null) => {}
-            (Self::Maybe(kind), value, other) => kind.merge(value, other),
+            (Self::Optional(_), value @ Value::Null, other) => *value = other,
+            (Self::Optional(_), _, Value::Null) => {}
+            (Self::Optional(rule), value, other) => rule.merge(value, other),
             (Self::Flag, Value::Bool(value), Value::Bool(other)) => *value |= other,
             (Self::Sum, value, other) => *value = count(value).saturating_add(count(&other)).into(),
-            (Self::Least, value, other) => *value = count(value).min(count(&other)).into(),
-            (Self::Most, value, other) => *value = count(value).max(count(&other)).into(),
-            (Self::First, Value::String(value), Value::String(other)) if other < *value => {
+            (Self::Min, value, other) => *value = count(value).min(count(&other)).into(),
+            (Self::Max, value, other) => *value = count(value).max(count(&other)).into(),
+            (Self::Earliest, Value::String(value), Value::String(other)) if other < *value => {
                 *value = other;
             }
-            (Self::Last, Value::String(value), Value::String(other)) if other > *value => {
+            (Self::Latest, Value::String(value), Value::String(other)) if other > *value => {
                 *value = other;
             }
             (Self::SumEach, Value::Array(value), Value::Array(other)) => {
@@ -189,23 +193,23 @@ impl MergeRule {
                     Self::Sum.merge(value, other);
                 }
             }
-            (Self::SumByWord, Value::Object(value), Value::Object(other)) => {
-                for (word, count) in other {
-                    Self::Sum.merge(value.entry(word).or_insert_with(|| 0.into()), count);
+            (Self::SumByKey, Value::Object(value), Value::Object(other)) => {
+                for (key, count) in other {
+                    Self::Sum.merge(value.entry(key).or_insert_with(|| 0.into()), count);
                 }
             }
             (Self::Texts, Value::Array(value), Value::Array(other)) => {
                 for text in other {
-                    if value.len() < MOST_WORDS && !value.contains(&text) {
+                    if value.len() < MAX_ENTRIES && !value.contains(&text) {
                         value.push(text);
                     }
                 }
             }
             (Self::Object(fields), Value::Object(value), Value::Object(mut other)) => {
-                for (name, kind) in *fields {
+                for (name, rule) in *fields {
                     if let (Some(value), Some(other)) = (value.get_mut(*name), other.remove(*name))
                     {
-                        kind.merge(value, other);
+                        rule.merge(value, other);
                     }
                 }
                 if let (Some(value), Some(other)) =
@@ -222,7 +226,7 @@ impl MergeRule {
     }
 }
 
-/// Whose a row is, where those alike become one, and where all stay.
+/// The fields that name a row's origin: `REPLICAS` in merged rows, and `REPLICA` in lists without a key.
 const REPLICAS: &str = "replicas";
 const REPLICA: &str = "replica";
 
@@ -232,14 +236,16 @@ impl Rows {
             rows.extend(others);
             return;
         }
-        let mut places: HashMap<String, usize> = HashMap::new();
-        for (place, row) in rows.iter().enumerate() {
-            places.insert(self.key_of(row), place);
+        let mut index_by_key: HashMap<String, usize> = HashMap::new();
+        for (index, row) in rows.iter().enumerate() {
+            index_by_key.insert(self.key_of(row), index);
         }
-        let kind = MergeRule::Object(self.fields);
+        let rule = MergeRule::Object(self.fields);
         for mut other in others {
-            let place = *places.entry(self.key_of(&other)).or_insert(rows.len());
-            let Some(row) = rows.get_mut(place) else {
+            let index = *index_by_key
+                .entry(self.key_of(&other))
+                .or_insert(rows.len());
+            let Some(row) = rows.get_mut(index) else {
                 rows.push(other);
                 continue;
             };
@@ -249,7 +255,7 @@ impl Rows {
             {
                 std::mem::swap(row, &mut other);
             }
-            kind.merge(row, other);
+            rule.merge(row, other);
         }
     }
 
@@ -261,41 +267,45 @@ impl Rows {
         parts.map(|part| format!("{part}\n")).collect()
     }
 
-    fn mark(&self, row: &mut Value, name: &str) {
-        let is_whose = self
-            .who
-            .is_some_and(|who| row.get(who).is_some_and(|value| !value.is_null()));
-        if let (true, Value::Object(row)) = (self.who.is_some(), row) {
-            let (field, whose) = if self.key.is_empty() {
+    fn attribute(&self, row: &mut Value, name: &str) {
+        let is_attributed = self.attribute_by.is_some_and(|attribute_by| {
+            row.get(attribute_by).is_some_and(|value| !value.is_null())
+        });
+        if let (true, Value::Object(row)) = (self.attribute_by.is_some(), row) {
+            let (field, origin) = if self.key.is_empty() {
                 (REPLICA, Value::from(name))
-            } else if is_whose {
+            } else if is_attributed {
                 (REPLICAS, vec![name].into())
             } else {
                 (REPLICAS, Value::Array(Vec::new()))
             };
-            row.insert(field.to_owned(), whose);
+            row.insert(field.to_owned(), origin);
         }
     }
 
-    fn arrange(&self, rows: &mut Vec<Value>) {
+    fn sort_and_truncate(&self, rows: &mut Vec<Value>) {
         match self.order {
-            Order::AsTheyCame => {}
-            Order::Up(field) => rows.sort_by(|a, b| rank(a, field).cmp(&rank(b, field))),
-            Order::Down(field) => rows.sort_by(|a, b| rank(b, field).cmp(&rank(a, field))),
+            Order::Unsorted => {}
+            Order::Ascending(field) => {
+                rows.sort_by(|a, b| sort_key(a, field).cmp(&sort_key(b, field)))
+            }
+            Order::Descending(field) => {
+                rows.sort_by(|a, b| sort_key(b, field).cmp(&sort_key(a, field)))
+            }
         }
-        rows.truncate(MOST_ROWS);
+        rows.truncate(MAX_ROWS);
     }
 }
 
-fn list(kind: &MergeRule, value: Value, most: usize) -> Option<Value> {
+fn list(rule: &MergeRule, value: Value, max: usize) -> Option<Value> {
     let Value::Array(values) = value else {
         return None;
     };
-    let fit = values
+    let validate = values
         .into_iter()
-        .take(most)
-        .filter_map(|value| kind.fit(value));
-    Some(fit.collect())
+        .take(max)
+        .filter_map(|value| rule.validate(value));
+    Some(validate.collect())
 }
 
 fn count(value: &Value) -> i64 {
@@ -306,31 +316,31 @@ fn text<'a>(row: &'a Value, field: &str) -> &'a str {
     row.get(field).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Numbers by size, texts by letters.
-fn rank<'a>(row: &'a Value, field: &str) -> (i64, &'a str) {
+/// Returns a sort key that orders numbers by value and strings alphabetically.
+fn sort_key<'a>(row: &'a Value, field: &str) -> (i64, &'a str) {
     (row.get(field).map_or(0, count), text(row, field))
 }
 
-/// Says of every row whose it is.
-fn mark(kind: &MergeRule, value: &mut Value, name: &str) {
-    each_list(kind, value, &mut |rows, list| {
+/// Adds the replica's name to every row.
+fn attribute(rule: &MergeRule, value: &mut Value, name: &str) {
+    each_list(rule, value, &mut |rows, list| {
         for row in list {
-            rows.mark(row, name);
+            rows.attribute(row, name);
         }
     });
 }
 
-fn arrange(kind: &MergeRule, value: &mut Value) {
-    each_list(kind, value, &mut |rows, list| rows.arrange(list));
+fn sort_and_truncate(rule: &MergeRule, value: &mut Value) {
+    each_list(rule, value, &mut |rows, list| rows.sort_and_truncate(list));
 }
 
-/// The lists that a response consists of.
-fn each_list(kind: &MergeRule, value: &mut Value, act: &mut impl FnMut(&Rows, &mut Vec<Value>)) {
-    match (kind, value) {
+/// Calls `act` for each list of rows in a response.
+fn each_list(rule: &MergeRule, value: &mut Value, act: &mut impl FnMut(&Rows, &mut Vec<Value>)) {
+    match (rule, value) {
         (MergeRule::Object(fields), Value::Object(object)) => {
-            for (name, kind) in *fields {
+            for (name, rule) in *fields {
                 if let Some(value) = object.get_mut(*name) {
-                    each_list(kind, value, act);
+                    each_list(rule, value, act);
                 }
             }
         }
@@ -349,12 +359,12 @@ mod tests {
     fn all(path: &str, own: Value, others: &[Value]) -> Value {
         let names = ["b", "c", "d"].map(str::to_owned);
         let others = names.into_iter().zip(others.iter().cloned());
-        let told = ["a", "b", "c"].map(|name| json!({"instance": name}));
+        let queried = ["a", "b", "c"].map(|name| json!({"instance": name}));
         merged(
             together_of(path).unwrap(),
             ("a".to_owned(), own),
             others,
-            told.to_vec(),
+            queried.to_vec(),
         )
     }
 
@@ -419,7 +429,7 @@ mod tests {
         let body = all("/api/v1/refusals/recent", own, &[json!({"groups": [more]})]);
         let kept = &body["groups"][0];
         assert!(kept.get("__proto__").is_none());
-        assert_eq!(kept["last_id"].as_str().unwrap().len(), TEXT_CHARS);
+        assert_eq!(kept["last_id"].as_str().unwrap().len(), MAX_TEXT_CHARS);
     }
 
     #[test]
@@ -432,11 +442,11 @@ mod tests {
         let other = json!({"refusals": [refusal("1", "2026-01-01T00:00:02Z")]});
         let body = all("/api/v1/refusals", own, &[other]);
         let rows = body["refusals"].as_array().unwrap();
-        let told: Vec<String> = rows
+        let queried: Vec<String> = rows
             .iter()
             .map(|row| format!("{}{}", row["id"], row["replica"]))
             .collect();
-        assert_eq!(told, [r#""1""a""#, r#""1""b""#, r#""2""a""#]);
+        assert_eq!(queried, [r#""1""a""#, r#""1""b""#, r#""2""a""#]);
         assert_eq!(body["replicas"].as_array().unwrap().len(), 3);
     }
 

@@ -1,83 +1,88 @@
-//! Names the shapes of the responses that replicas give together, by path.
+//! The schemas of the responses that can be merged across replicas, by path.
 //!
-//! Invariant: a field of a response that is not here is not taken from a peer.
+//! Invariant: a field that is not listed here is never taken from a peer.
 
 use super::merge::MergeRule::{
-    Count, First, Flag, Last, Least, Maybe, Most, Number, Object, Own, Rows as List, Sum,
-    SumByWord, SumEach, Text, Texts,
+    Count, Earliest, Flag, Latest, LocalOnly, Max, Min, Number, Object, Optional, Rows as List,
+    Sum, SumByKey, SumEach, Text, Texts,
 };
-use super::merge::Order::{AsTheyCame, Down, Up};
+use super::merge::Order::{Ascending, Descending, Unsorted};
 use super::merge::{Fields, MergeRule, Rows, Together};
 
-/// How the responses for a path become one; `None`: each replica says the same, or it is a question.
+/// Returns how the responses for a path are combined, or `None` if all replicas would give the same response or the
+/// path answers a question.
 pub(super) fn together_of(path: &str) -> Option<&'static Together> {
-    let (_, together) = PATHS.iter().find(|(known, _)| *known == path)?;
-    Some(together)
+    let (_, strategy) = PATHS.iter().find(|(known, _)| *known == path)?;
+    Some(strategy)
 }
 
 const PATHS: [(&str, Together); 9] = [
-    ("/api/v1/status", Together::Each(STATE)),
+    ("/api/v1/status", Together::PerReplica(STATUS)),
     (
         "/api/v1/topics",
-        Together::One(&[("topics", List(&TOPICS))]),
+        Together::Merged(&[("topics", List(&TOPICS))]),
     ),
     (
         "/api/v1/sizes",
-        Together::One(&[("topic", Text), ("sizes", Maybe(&Object(SIZES)))]),
+        Together::Merged(&[("topic", Text), ("sizes", Optional(&Object(SIZES)))]),
     ),
     (
         "/api/v1/refusals",
-        Together::One(&[("refusals", List(&REFUSALS))]),
+        Together::Merged(&[("refusals", List(&REFUSALS))]),
     ),
     (
         "/api/v1/refusals/recent",
-        Together::One(&[("groups", List(&GROUPS))]),
+        Together::Merged(&[("groups", List(&GROUPS))]),
     ),
     (
         "/api/v1/clients",
-        Together::One(&[("clients", List(&CLIENTS))]),
+        Together::Merged(&[("clients", List(&CLIENTS))]),
     ),
     (
         "/api/v1/lingering",
-        Together::One(&[("lingering", List(&LINGERING))]),
+        Together::Merged(&[("lingering", List(&LINGERING))]),
     ),
     (
         "/api/v1/fetch",
-        Together::One(&[("oversized", List(&OVERSIZED)), ("stuck", List(&STUCK))]),
+        Together::Merged(&[("oversized", List(&OVERSIZED)), ("stuck", List(&STUCK))]),
     ),
     (
         "/api/v1/claims",
-        Together::One(&[
+        Together::Merged(&[
             ("topics", List(&CLAIM_TOPICS)),
             ("held", List(&HELD)),
             ("store", List(&STORE)),
             ("cache_bytes", Sum),
             ("cache_hits", Sum),
-            ("missing_fallback_topics", MergeRule::Own),
+            ("missing_fallback_topics", MergeRule::LocalOnly),
         ]),
     ),
 ];
 
-const MAYBE_TEXT: MergeRule = Maybe(&Text);
-const MAYBE_COUNT: MergeRule = Maybe(&Count);
+const OPTIONAL_TEXT: MergeRule = Optional(&Text);
+const OPTIONAL_COUNT: MergeRule = Optional(&Count);
 
-/// A list whose entries stay each their own.
-const fn each(order: super::merge::Order, who: &'static str, fields: Fields) -> Rows {
+/// Describes a list whose rows are concatenated instead of merged.
+const fn concatenated(
+    order: super::merge::Order,
+    attribute_by: &'static str,
+    fields: Fields,
+) -> Rows {
     Rows {
         key: &[],
         newest: None,
-        who: Some(who),
+        attribute_by: Some(attribute_by),
         order,
         fields,
     }
 }
 
-const STATE: Fields = &[
+const STATUS: Fields = &[
     ("version", Text),
     ("mode", Text),
     ("why_not_ready", Texts),
-    ("notes", Maybe(&Texts)),
-    ("warnings", Maybe(&Texts)),
+    ("notes", Optional(&Texts)),
+    ("warnings", Optional(&Texts)),
     ("connections", Count),
     ("held_bytes", Count),
     ("memory_budget_bytes", Count),
@@ -86,45 +91,45 @@ const STATE: Fields = &[
         "control_plane",
         Object(&[
             ("is_up", Flag),
-            ("error", MAYBE_TEXT),
-            ("limits_age_seconds", MAYBE_COUNT),
+            ("error", OPTIONAL_TEXT),
+            ("limits_age_seconds", OPTIONAL_COUNT),
         ]),
     ),
     (
         "reload",
-        Maybe(&Object(&[("at", Text), ("error", MAYBE_TEXT)])),
+        Optional(&Object(&[("at", Text), ("error", OPTIONAL_TEXT)])),
     ),
 ];
 
 const TOPICS: Rows = Rows {
     key: &["topic"],
     newest: None,
-    who: Some("batches"),
-    order: Up("topic"),
+    attribute_by: Some("batches"),
+    order: Ascending("topic"),
     fields: &[
         ("topic", Text),
-        ("rule", MAYBE_TEXT),
+        ("rule", OPTIONAL_TEXT),
         ("action", Text),
         (
             "limits",
             List(&Rows {
                 key: &["gate"],
                 newest: None,
-                who: None,
-                order: AsTheyCame,
+                attribute_by: None,
+                order: Unsorted,
                 fields: &[
                     ("gate", Text),
                     ("limit_bytes", Count),
                     ("source", Text),
-                    ("name", MAYBE_TEXT),
+                    ("name", OPTIONAL_TEXT),
                 ],
             }),
         ),
-        ("topic_config", Own),
-        ("codecs", Own),
+        ("topic_config", LocalOnly),
+        ("codecs", LocalOnly),
         (
             "batches",
-            Maybe(&Object(&[
+            Optional(&Object(&[
                 ("forwarded", Sum),
                 ("refused", Sum),
                 ("observed", Sum),
@@ -133,23 +138,23 @@ const TOPICS: Rows = Rows {
         ),
         (
             "last",
-            Maybe(&Object(&[
-                ("batch_bytes", MAYBE_COUNT),
-                ("uncompressed_bytes", MAYBE_COUNT),
-                ("record_bytes", MAYBE_COUNT),
-                ("estimate_bytes", MAYBE_COUNT),
+            Optional(&Object(&[
+                ("batch_bytes", OPTIONAL_COUNT),
+                ("uncompressed_bytes", OPTIONAL_COUNT),
+                ("record_bytes", OPTIONAL_COUNT),
+                ("estimate_bytes", OPTIONAL_COUNT),
             ])),
         ),
         (
             "largest",
-            Maybe(&Object(&[
-                ("batch_bytes", Maybe(&Most)),
-                ("uncompressed_bytes", Maybe(&Most)),
-                ("record_bytes", Maybe(&Most)),
-                ("estimate_bytes", Maybe(&Most)),
-                ("key_bytes", Maybe(&Most)),
-                ("value_bytes", Maybe(&Most)),
-                ("headers_bytes", Maybe(&Most)),
+            Optional(&Object(&[
+                ("batch_bytes", Optional(&Max)),
+                ("uncompressed_bytes", Optional(&Max)),
+                ("record_bytes", Optional(&Max)),
+                ("estimate_bytes", Optional(&Max)),
+                ("key_bytes", Optional(&Max)),
+                ("value_bytes", Optional(&Max)),
+                ("headers_bytes", Optional(&Max)),
             ])),
         ),
         (
@@ -157,8 +162,8 @@ const TOPICS: Rows = Rows {
             List(&Rows {
                 key: &["gate"],
                 newest: None,
-                who: None,
-                order: AsTheyCame,
+                attribute_by: None,
+                order: Unsorted,
                 fields: &[("gate", Text), ("near_limit", Sum), ("violations", Sum)],
             }),
         ),
@@ -175,22 +180,22 @@ const SIZES: Fields = &[
 const DISTRIBUTION: Fields = &[
     ("count", Sum),
     ("sum_bytes", Sum),
-    ("last_bytes", MAYBE_COUNT),
-    ("largest_bytes", Maybe(&Most)),
+    ("last_bytes", OPTIONAL_COUNT),
+    ("largest_bytes", Optional(&Max)),
     (
         "buckets",
         List(&Rows {
             key: &["le_bytes"],
             newest: None,
-            who: None,
-            order: AsTheyCame,
-            fields: &[("le_bytes", MAYBE_COUNT), ("count", Sum)],
+            attribute_by: None,
+            order: Unsorted,
+            fields: &[("le_bytes", OPTIONAL_COUNT), ("count", Sum)],
         }),
     ),
 ];
 
-const REFUSALS: Rows = each(
-    Down("at"),
+const REFUSALS: Rows = concatenated(
+    Descending("at"),
     "id",
     &[
         ("refused_by", Text),
@@ -199,37 +204,37 @@ const REFUSALS: Rows = each(
         ("text", Text),
         ("topic", Text),
         ("partition", Count),
-        ("gate", MAYBE_TEXT),
+        ("gate", OPTIONAL_TEXT),
         ("size_bytes", Count),
-        ("at_least", Maybe(&Flag)),
-        ("limit_bytes", MAYBE_COUNT),
-        ("source", MAYBE_TEXT),
-        ("rule", MAYBE_TEXT),
-        ("member", MAYBE_TEXT),
-        ("action", MAYBE_TEXT),
+        ("at_least", Optional(&Flag)),
+        ("limit_bytes", OPTIONAL_COUNT),
+        ("source", OPTIONAL_TEXT),
+        ("rule", OPTIONAL_TEXT),
+        ("member", OPTIONAL_TEXT),
+        ("action", OPTIONAL_TEXT),
         ("error_code", Count),
-        ("is_loop", Maybe(&Flag)),
+        ("is_loop", Optional(&Flag)),
         ("client_id", Text),
         ("software", Text),
         ("address", Text),
-        ("principal", MAYBE_TEXT),
-        ("batch_bytes", MAYBE_COUNT),
-        ("uncompressed_bytes", MAYBE_COUNT),
-        ("codec", MAYBE_TEXT),
-        ("records", MAYBE_COUNT),
-        ("record", MAYBE_COUNT),
-        ("record_key", MAYBE_TEXT),
+        ("principal", OPTIONAL_TEXT),
+        ("batch_bytes", OPTIONAL_COUNT),
+        ("uncompressed_bytes", OPTIONAL_COUNT),
+        ("codec", OPTIONAL_TEXT),
+        ("records", OPTIONAL_COUNT),
+        ("record", OPTIONAL_COUNT),
+        ("record_key", OPTIONAL_TEXT),
     ],
 );
 
 const GROUPS: Rows = Rows {
     key: &["topic", "gate", "client_id", "refused_by", "is_observed"],
     newest: Some("last_at"),
-    who: Some("topic"),
-    order: Down("last_ten_minutes"),
+    attribute_by: Some("topic"),
+    order: Descending("last_ten_minutes"),
     fields: &[
         ("topic", Text),
-        ("gate", MAYBE_TEXT),
+        ("gate", OPTIONAL_TEXT),
         ("client_id", Text),
         ("software", Text),
         ("refused_by", Text),
@@ -237,8 +242,8 @@ const GROUPS: Rows = Rows {
         ("last_ten_minutes", Sum),
         ("last_hour", Sum),
         ("by_minute", SumEach),
-        ("first_at", First),
-        ("last_at", Last),
+        ("first_at", Earliest),
+        ("last_at", Latest),
         ("last_id", Text),
     ],
 };
@@ -246,8 +251,8 @@ const GROUPS: Rows = Rows {
 const CLIENTS: Rows = Rows {
     key: &["software", "version"],
     newest: None,
-    who: Some("software"),
-    order: Down("connections"),
+    attribute_by: Some("software"),
+    order: Descending("connections"),
     fields: &[
         ("software", Text),
         ("version", Text),
@@ -258,8 +263,8 @@ const CLIENTS: Rows = Rows {
     ],
 };
 
-const LINGERING: Rows = each(
-    Down("last_at"),
+const LINGERING: Rows = concatenated(
+    Descending("last_at"),
     "topic",
     &[
         ("topic", Text),
@@ -276,8 +281,8 @@ const LINGERING: Rows = each(
     ],
 );
 
-const OVERSIZED: Rows = each(
-    Down("last_at"),
+const OVERSIZED: Rows = concatenated(
+    Descending("last_at"),
     "topic",
     &[
         ("topic", Text),
@@ -297,14 +302,14 @@ const OVERSIZED: Rows = each(
     ],
 );
 
-const STUCK: Rows = each(
-    Down("last_at"),
+const STUCK: Rows = concatenated(
+    Descending("last_at"),
     "topic",
     &[
         ("topic", Text),
         ("partition", Count),
         ("offset", Count),
-        ("batch_offset", MAYBE_COUNT),
+        ("batch_offset", OPTIONAL_COUNT),
         ("client_id", Text),
         ("software", Text),
         ("address", Text),
@@ -320,19 +325,19 @@ const STUCK: Rows = each(
 const CLAIM_TOPICS: Rows = Rows {
     key: &["topic"],
     newest: None,
-    who: Some("topic"),
-    order: Up("topic"),
+    attribute_by: Some("topic"),
+    order: Ascending("topic"),
     fields: &[
         ("topic", Text),
         ("offloaded_records", Sum),
         ("offloaded_bytes", Sum),
-        ("log_bytes", Maybe(&Sum)),
+        ("log_bytes", Optional(&Sum)),
         ("redeemed_records", Sum),
         ("redeemed_bytes", Sum),
-        ("fallback_records", SumByWord),
-        ("fallback_age_seconds", Maybe(&Least)),
+        ("fallback_records", SumByKey),
+        ("fallback_age_seconds", Optional(&Min)),
         ("fallback_failures", Sum),
-        ("redeem_failures", SumByWord),
+        ("redeem_failures", SumByKey),
         ("forged", Sum),
         ("orphans", Sum),
     ],
@@ -341,25 +346,25 @@ const CLAIM_TOPICS: Rows = Rows {
 const HELD: Rows = Rows {
     key: &["topic", "partition", "offset"],
     newest: None,
-    who: Some("topic"),
-    order: Down("seconds"),
+    attribute_by: Some("topic"),
+    order: Descending("seconds"),
     fields: &[
         ("topic", Text),
         ("partition", Count),
         ("offset", Count),
-        ("seconds", Most),
+        ("seconds", Max),
     ],
 };
 
-const STORE: Rows = each(
-    Up("operation"),
+const STORE: Rows = concatenated(
+    Ascending("operation"),
     "operation",
     &[
         ("operation", Text),
-        ("outcomes", SumByWord),
+        ("outcomes", SumByKey),
         ("mean_seconds", Number),
-        ("failing", MAYBE_TEXT),
-        ("failing_seconds", MAYBE_COUNT),
-        ("failed_age_seconds", MAYBE_COUNT),
+        ("failing", OPTIONAL_TEXT),
+        ("failing_seconds", OPTIONAL_COUNT),
+        ("failed_age_seconds", OPTIONAL_COUNT),
     ],
 );

@@ -1,5 +1,5 @@
-//! `sizegate check --cluster`: compares the configuration with the live cluster. No proxy is needed, so it runs in a
-//! pipeline.
+//! `sizegate check --cluster`: compares the configuration with the live cluster. It needs no running proxy, so it can
+//! run in CI.
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -18,10 +18,10 @@ use super::{FailOn, Format};
 use crate::cli::claim::audit;
 use crate::cli::{FAILED, FINDINGS, FINE, print, with_cluster};
 
-/// Topics of one finding that are named; the rest are counted.
-const NAMED: usize = 5;
+/// The maximum number of topics named per finding. The rest are only counted.
+const MAX_NAMED_TOPICS: usize = 5;
 
-/// Compares, and prints what was found.
+/// Runs the comparison and prints the findings.
 pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode {
     let names = names(config);
     let found = with_cluster(config, async |cluster: &Cluster, commands: &Commands| {
@@ -58,7 +58,7 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         FailOn::Warning => true,
         FailOn::Error => finding.severity == Severity::Error,
     };
-    // A pipeline must not be green on what nobody looked at.
+    // CI must not pass if part of the cluster could not be checked.
     let exit = if !facts.unseen.is_empty() {
         FAILED
     } else if findings.iter().any(fails) {
@@ -76,7 +76,8 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
     ExitCode::from(exit)
 }
 
-/// Topics that the configuration names exactly: hidden ones are told apart from absent ones.
+/// Returns the topics that the configuration names exactly. Requesting them by name tells hidden topics from absent
+/// ones.
 fn names(config: &Config) -> Vec<String> {
     let rules = config.rules.iter().flat_map(|rule| &rule.topics);
     let families = config.families.members.iter().flat_map(|family| {
@@ -113,19 +114,19 @@ fn as_json(
     })
 }
 
-/// The configuration's, and of its acknowledgements those that are of no use any more.
+/// Returns advice about the configuration, including `ignore` entries that match no finding.
 fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
-    let is_idle = |entry: &&Ignore| {
+    let is_unused = |entry: &&Ignore| {
         !ignored.iter().any(|known| {
             let mut topics = known.finding.topics.iter();
-            let about = entry
+            let matches_topic = entry
                 .topic
                 .as_ref()
                 .is_none_or(|pattern| topics.any(|topic| pattern.matches(topic)));
-            known.finding.rule == entry.finding && about
+            known.finding.rule == entry.finding && matches_topic
         })
     };
-    let idle = config.ignore.iter().filter(is_idle).map(|entry| {
+    let unused = config.ignore.iter().filter(is_unused).map(|entry| {
         let topic = entry
             .topic
             .as_ref()
@@ -137,7 +138,10 @@ fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
             entry.reason
         )
     });
-    crate::cli::advice(config).into_iter().chain(idle).collect()
+    crate::cli::advice(config)
+        .into_iter()
+        .chain(unused)
+        .collect()
 }
 
 fn text(
@@ -150,7 +154,7 @@ fn text(
     let errors = count(findings, Severity::Error);
     let warnings = count(findings, Severity::Warning);
     for finding in findings {
-        one(finding, &mut text);
+        write_finding(finding, &mut text);
     }
     for Acknowledged { finding, reason } in ignored {
         let topics = finding.topics.join(" ");
@@ -192,14 +196,14 @@ fn count(findings: &[Finding], severity: Severity) -> usize {
     of.count()
 }
 
-fn one(finding: &Finding, text: &mut String) {
+fn write_finding(finding: &Finding, text: &mut String) {
     let named: Vec<&str> = finding
         .topics
         .iter()
-        .take(NAMED)
+        .take(MAX_NAMED_TOPICS)
         .map(String::as_str)
         .collect();
-    let more = finding.topics.len().saturating_sub(NAMED);
+    let more = finding.topics.len().saturating_sub(MAX_NAMED_TOPICS);
     let more = if more > 0 {
         format!(" and {more} more")
     } else {
@@ -213,7 +217,7 @@ fn one(finding: &Finding, text: &mut String) {
         named.join(" ")
     );
     for value in &finding.values {
-        let _ = writeln!(text, "  value  {}", one_value(value));
+        let _ = writeln!(text, "  value  {}", format_value(value));
     }
     let _ = writeln!(text, "  why    {}\n  fix    {}", finding.why, finding.fix);
     if let Some(also) = &finding.also {
@@ -222,7 +226,7 @@ fn one(finding: &Finding, text: &mut String) {
     text.push('\n');
 }
 
-fn one_value(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     let number = match value.value.as_u64() {
         Some(bytes) => grouped(bytes),
         None => value.value.as_str().unwrap_or_default().to_owned(),

@@ -1,7 +1,7 @@
 //! Checks that the configuration can still redeem the tickets in the cluster, for `check --cluster` and `doctor`.
 //!
-//! The check is best effort, because `check --cluster` often runs without access to the store or to records. Whatever
-//! cannot be read becomes a note and does not change the exit code.
+//! The check is best effort, because `check --cluster` often runs without access to the store or to records. Anything
+//! that cannot be read becomes a note and does not change the exit code.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -17,8 +17,9 @@ use sizegate_ticket::{Namespace, UsedKey};
 
 use super::cluster_namespace;
 use super::samples::{Sample, sample};
+use crate::cli::open_store;
 
-/// The time that the store has to list its markers.
+/// The timeout for listing the store's markers.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of the check.
@@ -30,7 +31,7 @@ pub(in crate::cli) struct Audit {
     pub notes: Vec<String>,
     /// The tickets that were found.
     pub(super) samples: Vec<Sample>,
-    /// Why topics that probably hold tickets were not sampled.
+    /// The reason why topics that probably hold tickets were not sampled.
     pub(super) unread: Option<String>,
 }
 
@@ -116,8 +117,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
 type Markers = (Vec<UsedKey>, BTreeSet<String>);
 
 async fn markers(claim: &ClaimCheck, namespace: &Namespace) -> Result<Markers, String> {
-    let store = sizegate_store::Store::open(&claim.store, &claim.store_option_pairs())
-        .map_err(|error| error.to_string())?;
+    let store = open_store(claim).map_err(|error| error.to_string())?;
     let listed =
         async { tokio::try_join!(store.used_keys(namespace), store.ticket_topics(namespace)) };
     match tokio::time::timeout(STORE_TIMEOUT, listed).await {

@@ -1,4 +1,5 @@
-//! `sizegate claim capacity`: computes the account for given rates. Every price is an input; asks nobody.
+//! `sizegate claim capacity`: estimates storage and cost for given rates. All prices are inputs, and no service is
+//! contacted.
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -69,7 +70,7 @@ pub struct CapacityArgs {
     pub output: Format,
 }
 
-/// The header `x-claim-check` with a key's id of two letters, encoded.
+/// The encoded size of the `x-claim-check` header with a two-letter key id.
 const MARK_BYTES: u64 = 42;
 
 pub(super) fn run(args: &CapacityArgs) -> ExitCode {
@@ -155,12 +156,12 @@ fn text(rates: &Rates, account: &Capacity) -> String {
     text
 }
 
-/// Three digits and a decimal unit.
+/// Formats a size with three significant digits and a decimal unit.
 fn decimal(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let mut amount = bytes as f64;
     let mut at = 0;
-    // What would be rounded up to a thousand is the next unit's one.
+    // An amount that would round to 1000 is shown as 1.00 of the next unit.
     while amount >= 999.5 && at < UNITS.len().saturating_sub(1) {
         amount /= 1e3;
         at = at.saturating_add(1);

@@ -1,5 +1,5 @@
-//! `sizegate claim doctor`: tries the store as the proxy will use it, and compares topics, keys and retention; each thing
-//! that is not right with its remedy.
+//! `sizegate claim doctor`: tests the store the way the proxy uses it, checks topics, keys and retention, and suggests
+//! a remedy for each problem.
 
 mod keys;
 mod store;
@@ -16,7 +16,7 @@ use sizegate_policy::findings::claims::holders;
 use sizegate_policy::findings::{Commands, Comparison, Severity, find};
 use sizegate_protocol::text::{row, table};
 use sizegate_protocol::vocabulary::FindingRule;
-use sizegate_store::Failure;
+use sizegate_store::{Failure, StoreCode};
 use sizegate_ticket::Class;
 
 use super::{ClaimContext, CommandOutput, Common, audit, cluster_namespace, with_context};
@@ -38,17 +38,17 @@ pub struct DoctorArgs {
     pub common: Common,
 }
 
-/// What came of a check.
+/// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Diagnosis {
-    /// As it should be.
+    /// The check passed.
     Fine,
-    /// It works, and something else will not.
+    /// The claim check works, but a related feature will not.
     Warning,
-    /// The claim check does not work like this.
+    /// The claim check cannot work.
     Error,
-    /// Nothing could be said after an earlier error.
+    /// An earlier error prevented the check.
     Skipped,
 }
 
@@ -103,8 +103,14 @@ impl Checks {
         });
     }
 
-    fn failed(&mut self, name: &'static str, verdict: Diagnosis, failure: &Failure, right: &str) {
-        let remedy = remedy(failure, right);
+    fn failed(
+        &mut self,
+        name: &'static str,
+        verdict: Diagnosis,
+        failure: &Failure,
+        permission: &str,
+    ) {
+        let remedy = remedy(failure, permission);
         self.push(name, verdict, failure.to_string(), Some(remedy));
     }
 }
@@ -125,18 +131,17 @@ pub(super) fn run(args: &DoctorArgs) -> ExitCode {
     })
 }
 
-/// What to do about a failure, where `right` is what a policy would have to allow.
-fn remedy(failure: &Failure, right: &str) -> String {
-    match (failure.class, failure.code.as_str()) {
-        (_, "NoSuchBucket") => "Create the bucket, or name the right one in claim_check.store".to_owned(),
+/// Suggests a remedy for a store failure. `permission` is the permission that the operation needs.
+fn remedy(failure: &Failure, permission: &str) -> String {
+    match (failure.class, StoreCode::parse(&failure.code)) {
+        (_, Some(StoreCode::NoSuchBucket)) => "Create the bucket, or name the right one in claim_check.store".to_owned(),
         (
             _,
-            "InvalidAccessKeyId" | "NotSignedUp" | "SignatureDoesNotMatch" | "InvalidToken"
-            | "AuthenticationFailed" | "AuthenticationRequired",
+            Some(StoreCode::InvalidCredentials | StoreCode::AuthenticationRequired | StoreCode::InvalidTokenOrAccount),
         ) => {
             "Give the right credentials: claim_check.store_options, or the store's usual environment".to_owned()
         }
-        (Class::Config, _) => format!("Grant {right} (or its like, in another store) to the credentials in use"),
+        (Class::Config, _) => format!("Grant {permission} (or its like, in another store) to the credentials in use"),
         (Class::Transient, _) => {
             "See that the store is up and can be reached from here: store_options.endpoint, allow_http, the network. Without \
              credentials of its own a store is asked for them at its cloud's metadata service"

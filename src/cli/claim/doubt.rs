@@ -1,4 +1,4 @@
-//! Names the reasons why the set of referenced objects may be incomplete. Any one of them stops `gc` and `orphans`.
+//! The reasons why the set of referenced objects may be incomplete. Any one of them stops `gc` and `orphans`.
 
 /// Doubts beyond this number are only counted.
 const MAX_SHOWN: usize = 10;

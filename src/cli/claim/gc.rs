@@ -1,13 +1,19 @@
-//! `sizegate claim gc`: puts objects that no ticket names into the trash, and removes them a while later.
+//! `sizegate claim gc`: moves objects that no ticket references to the trash, and removes them later.
 //!
-//! Invariants, beside producers that go on meanwhile. What goes was older, when this began, than an object to which a new
-//! ticket is given unless it is written again (`renew_after`), and `grace` more: whoever found it young enough had their
-//! ticket appended before the topics were read to their ends; whoever finds it now writes it again, and what was written
-//! again stays. Between the last look and the move lie moments: what is named after all is read from the trash, and comes
-//! back by the next run, which removes nothing from the trash that a ticket names. If a batch cannot be read or there is
-//! any other doubt, nothing is trashed or removed.
+//! Producers may keep running, for these reasons:
+//! * The tickets are read to the end of each topic after the start time is noted. An object is trashed only if, at that
+//!   time, it was older than `renew_after` plus `grace`.
+//! * A producer that reused the object did so while it was younger than `renew_after`, so its ticket was appended
+//!   before the topics were read.
+//! * A producer that finds the object later rewrites it, and a rewritten object is not trashed.
+//! * A short race remains between the last check and the move. An object that loses it can still be read from the
+//!   trash. The next run restores it, and never removes a referenced object from the trash.
+//!
+//! If a batch is unreadable or there is any other [`Doubt`], nothing is trashed or removed.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+mod report;
+
+use std::collections::{BTreeMap, HashSet};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -15,27 +21,26 @@ use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
-use serde_json::{Value, json};
 use sizegate_config::duration;
-use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_protocol::text::{counted, grouped};
 use sizegate_store::{Failure, Listed, Moved};
 use sizegate_ticket::ObjectKey;
 
+use self::report::GcReport;
 use super::doubt::{Doubt, describe};
 use super::progress::ProgressLine;
-use super::references::{Names, References};
+use super::references::{References, TopicNames};
 use super::sources::{Extent, Selection};
-use super::tickets::worst;
-use super::{ClaimContext, CommandOutput, Common, with_context};
+use super::{ClaimContext, Common, with_context};
 
-/// Objects that one run moves; the next goes on.
-const MOST_STEPS: usize = 100_000;
-/// What is younger is never moved: stores tell the time to the second.
-const YOUNGEST: Duration = Duration::from_secs(2);
-/// Objects that are moved at once.
-const AT_ONCE: usize = 16;
-/// A store that fails so often is not asked any more.
-const MOST_FAILURES: u64 = 20;
+/// The maximum number of objects that one run moves. The next run continues.
+const MAX_STEPS: usize = 100_000;
+/// The minimum age of an object that is moved, because stores report times in whole seconds.
+const MIN_AGE: Duration = Duration::from_secs(2);
+/// The number of objects that are moved concurrently.
+const CONCURRENT_MOVES: usize = 16;
+/// The number of failures after which no further moves are started.
+const MAX_FAILURES: u64 = 20;
 
 /// Arguments of `claim gc`.
 #[derive(Debug, Args)]
@@ -82,26 +87,26 @@ pub struct GcArgs {
     pub common: Common,
 }
 
-/// What became, or would become, of one topic's objects.
+/// The actual or planned results for one topic's objects. The field names appear in the JSON output.
 #[derive(Debug, Default, Serialize)]
-struct OfTopic {
+struct TopicCounts {
     objects: u64,
     with_ticket: u64,
     young: u64,
-    /// Its tickets were not read.
+    /// The objects left alone, because not all tickets that may reference them were read.
     left: u64,
     into_trash: u64,
     into_trash_bytes: u64,
-    /// Somebody wrote it meanwhile, so that it stays.
+    /// The objects kept because they were rewritten in the meantime.
     written_again: u64,
-    /// What lay there before.
+    /// The objects that were already in the trash.
     in_trash: u64,
     restored: u64,
     removed: u64,
     removed_bytes: u64,
 }
 
-/// What is done with one object.
+/// The action to take on an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GcAction {
     IntoTrash,
@@ -109,16 +114,16 @@ enum GcAction {
     Remove,
 }
 
-struct Planned {
+struct PlannedStep {
     step: GcAction,
     topic: String,
-    place: ObjectKey,
+    object_key: ObjectKey,
     listed: Listed,
 }
 
 pub(super) fn run(args: &GcArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let began = SystemTime::now();
+        let started = SystemTime::now();
         let mut progress = ProgressLine::new();
         let selection = Selection {
             topics: &args.topics,
@@ -134,18 +139,18 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         let mut plan = GcPlan {
             args,
             context,
-            began,
-            names: Names::new(&read.namespace, known),
+            started,
+            names: TopicNames::new(&read.namespace, known),
             read: &read,
-            of: BTreeMap::new(),
+            counts: BTreeMap::new(),
             steps: Vec::new(),
             foreign: 0,
-            is_full: false,
+            is_truncated: false,
         };
         let note = |object: Listed| {
             let key = object.key.clone();
             plan.note(object);
-            progress.say(|| format!("{key}: {} to be moved", grouped(plan.steps.len() as u64)));
+            progress.update(|| format!("{key}: {} to be moved", grouped(plan.steps.len() as u64)));
         };
         let mut doubts = read.list(&args.topics, context, note).await?;
         if args.restore {
@@ -157,17 +162,17 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         }
         plan.spare_replaced_copies();
         let GcPlan {
-            mut of,
+            mut counts,
             steps,
             foreign,
-            is_full,
+            is_truncated,
             ..
         } = plan;
         let failures = match args.apply {
-            true => apply(context, steps, &mut of, &mut progress).await,
+            true => apply(context, steps, &mut counts, &mut progress).await,
             false => {
                 let planned = steps.iter().map(|planned| (planned, Moved::Moved));
-                planned.for_each(|(planned, moved)| count(&mut of, planned, moved));
+                planned.for_each(|(planned, moved)| count(&mut counts, planned, moved));
                 Vec::new()
             }
         };
@@ -178,11 +183,11 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         }
         let found = GcReport {
             doubts,
-            of,
+            counts,
             unreadable: read.tickets.unreadable_batches,
             read: read.topics,
             foreign,
-            is_full,
+            is_truncated,
             failures,
         };
         Ok(found.outcome(args))
@@ -192,14 +197,14 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
 struct GcPlan<'a> {
     args: &'a GcArgs,
     context: &'a ClaimContext<'a>,
-    began: SystemTime,
-    names: Names,
+    started: SystemTime,
+    names: TopicNames,
     read: &'a References,
-    of: BTreeMap<String, OfTopic>,
-    steps: Vec<Planned>,
-    /// Objects that nobody here wrote.
+    counts: BTreeMap<String, TopicCounts>,
+    steps: Vec<PlannedStep>,
+    /// The number of objects that sizegate did not write.
     foreign: u64,
-    is_full: bool,
+    is_truncated: bool,
 }
 
 impl GcPlan<'_> {
@@ -210,9 +215,10 @@ impl GcPlan<'_> {
             .steps
             .iter()
             .filter(|planned| planned.step == GcAction::IntoTrash);
-        let trashed: HashSet<ObjectKey> = trashed.map(|planned| planned.place.clone()).collect();
+        let trashed: HashSet<ObjectKey> =
+            trashed.map(|planned| planned.object_key.clone()).collect();
         self.steps.retain(|planned| {
-            planned.step != GcAction::Remove || !trashed.contains(&planned.place)
+            planned.step != GcAction::Remove || !trashed.contains(&planned.object_key)
         });
     }
 
@@ -223,11 +229,11 @@ impl GcPlan<'_> {
             .extract_if(.., |planned| planned.step != GcAction::Restore)
         {
             if planned.step == GcAction::IntoTrash {
-                let of = self.of.entry(planned.topic).or_default();
-                of.left = of.left.saturating_add(1);
+                let counts = self.counts.entry(planned.topic).or_default();
+                counts.left = counts.left.saturating_add(1);
             }
         }
-        self.is_full = self.steps.len() >= MOST_STEPS;
+        self.is_truncated = self.steps.len() >= MAX_STEPS;
     }
 
     fn note(&mut self, object: Listed) {
@@ -235,70 +241,67 @@ impl GcPlan<'_> {
             self.foreign = self.foreign.saturating_add(1);
             return;
         };
-        let topic = self.names.of(own.place.key());
+        let topic = self.names.topic_of(own.place.key());
         let is_read = self.read.covers(own.place.key());
-        let is_named = self.read.tickets.name(own.place.key());
+        let is_referenced = self.read.tickets.contains(own.place.key());
         let age = self
-            .began
+            .started
             .duration_since(object.written)
             .unwrap_or_default();
-        let of = self.of.entry(topic.clone()).or_default();
+        let counts = self.counts.entry(topic.clone()).or_default();
         let counted = match own.is_trash {
-            true => &mut of.in_trash,
-            false => &mut of.objects,
+            true => &mut counts.in_trash,
+            false => &mut counts.objects,
         };
         *counted = counted.saturating_add(1);
-        let may_go = is_read && self.read.tickets.unreadable_batches == 0 && !self.args.restore;
+        let is_collectable =
+            is_read && self.read.tickets.unreadable_batches == 0 && !self.args.restore;
         let claim = self.context.claim;
         let step = match own.is_trash {
-            true if is_named || self.args.restore => GcAction::Restore,
-            true if may_go && age > self.args.trash_for.max(claim.grace).max(YOUNGEST) => {
+            true if is_referenced || self.args.restore => GcAction::Restore,
+            true if is_collectable && age > self.args.trash_for.max(claim.grace).max(MIN_AGE) => {
                 GcAction::Remove
             }
             true => return,
-            false if is_named => {
-                of.with_ticket = of.with_ticket.saturating_add(1);
+            false if is_referenced => {
+                counts.with_ticket = counts.with_ticket.saturating_add(1);
                 return;
             }
-            false if !may_go => {
-                of.left = of.left.saturating_add(1);
+            false if !is_collectable => {
+                counts.left = counts.left.saturating_add(1);
                 return;
             }
-            false
-                if age
-                    <= claim
-                        .renew_after()
-                        .saturating_add(claim.grace)
-                        .max(YOUNGEST) =>
-            {
-                of.young = of.young.saturating_add(1);
+            false if age <= claim.renew_after().saturating_add(claim.grace).max(MIN_AGE) => {
+                counts.young = counts.young.saturating_add(1);
                 return;
             }
             false => GcAction::IntoTrash,
         };
-        if self.steps.len() >= MOST_STEPS {
-            self.is_full = true;
+        if self.steps.len() >= MAX_STEPS {
+            self.is_truncated = true;
             return;
         }
-        self.steps.push(Planned {
+        self.steps.push(PlannedStep {
             step,
             topic,
-            place: own.place,
+            object_key: own.place,
             listed: object,
         });
     }
 }
 
-/// Counts what became of one, or what would.
-fn count(of: &mut BTreeMap<String, OfTopic>, planned: &Planned, moved: Moved) {
-    let of = of.entry(planned.topic.clone()).or_default();
+/// Counts the actual or planned result of one step.
+fn count(counts: &mut BTreeMap<String, TopicCounts>, planned: &PlannedStep, moved: Moved) {
+    let counts = counts.entry(planned.topic.clone()).or_default();
     let (objects, bytes) = match (planned.step, moved) {
         (_, Moved::Gone) | (GcAction::Remove, Moved::Written) => return,
-        (GcAction::IntoTrash, Moved::Moved) => (&mut of.into_trash, Some(&mut of.into_trash_bytes)),
-        (GcAction::IntoTrash, Moved::Written) => (&mut of.written_again, None),
-        // It was in its place again, or is now.
-        (GcAction::Restore, Moved::Moved | Moved::Written) => (&mut of.restored, None),
-        (GcAction::Remove, Moved::Moved) => (&mut of.removed, Some(&mut of.removed_bytes)),
+        (GcAction::IntoTrash, Moved::Moved) => {
+            (&mut counts.into_trash, Some(&mut counts.into_trash_bytes))
+        }
+        (GcAction::IntoTrash, Moved::Written) => (&mut counts.written_again, None),
+        // The object is back at its key, whether this run or a producer put it there.
+        (GcAction::Restore, Moved::Moved | Moved::Written) => (&mut counts.restored, None),
+        (GcAction::Remove, Moved::Moved) => (&mut counts.removed, Some(&mut counts.removed_bytes)),
     };
     *objects = objects.saturating_add(1);
     if let Some(bytes) = bytes {
@@ -306,11 +309,11 @@ fn count(of: &mut BTreeMap<String, OfTopic>, planned: &Planned, moved: Moved) {
     }
 }
 
-/// Does it. Returns what the store could not do, each with its key.
+/// Executes the steps. Returns the failures, each with its object key.
 async fn apply(
     context: &ClaimContext<'_>,
-    steps: Vec<Planned>,
-    of: &mut BTreeMap<String, OfTopic>,
+    steps: Vec<PlannedStep>,
+    counts: &mut BTreeMap<String, TopicCounts>,
     progress: &mut ProgressLine,
 ) -> Vec<(String, Failure)> {
     let all = steps.len() as u64;
@@ -319,10 +322,10 @@ async fn apply(
     let mut failures = Vec::new();
     let mut done = 0u64;
     loop {
-        while moving.len() < AT_ONCE && (failures.len() as u64) < MOST_FAILURES {
+        while moving.len() < CONCURRENT_MOVES && (failures.len() as u64) < MAX_FAILURES {
             let Some(planned) = steps.next() else { break };
             moving.push(async move {
-                let moved = one(context, &planned).await;
+                let moved = execute_step(context, &planned).await;
                 (planned, moved)
             });
         }
@@ -330,140 +333,21 @@ async fn apply(
             return failures;
         };
         match moved {
-            Ok(moved) => count(of, &planned, moved),
+            Ok(moved) => count(counts, &planned, moved),
             Err(failure) => failures.push((planned.listed.key, failure)),
         }
         done = done.saturating_add(1);
-        progress.say(|| format!("{} of {} moved", grouped(done), counted(all, "object")));
+        progress.update(|| format!("{} of {} moved", grouped(done), counted(all, "object")));
     }
 }
 
-async fn one(context: &ClaimContext<'_>, planned: &Planned) -> Result<Moved, Failure> {
-    let Planned { place, listed, .. } = planned;
+async fn execute_step(context: &ClaimContext<'_>, planned: &PlannedStep) -> Result<Moved, Failure> {
+    let PlannedStep {
+        object_key, listed, ..
+    } = planned;
     match planned.step {
-        GcAction::IntoTrash => context.store.put_into_trash(place, listed).await,
-        GcAction::Restore => context.store.restore(place).await,
-        GcAction::Remove => context.store.remove_from_trash(place, listed).await,
-    }
-}
-
-struct GcReport {
-    /// Why nothing was trashed or removed.
-    doubts: Vec<String>,
-    of: BTreeMap<String, OfTopic>,
-    read: BTreeSet<String>,
-    unreadable: u64,
-    foreign: u64,
-    is_full: bool,
-    failures: Vec<(String, Failure)>,
-}
-
-impl GcReport {
-    fn outcome(&self, args: &GcArgs) -> CommandOutput {
-        let of = self.of.values();
-        let is_any = of
-            .clone()
-            .any(|of| of.into_trash > 0 || of.restored > 0 || of.removed > 0);
-        let topics = self.of.iter().map(|(topic, of)| {
-            let mut of = serde_json::to_value(of).unwrap_or_default();
-            if let Value::Object(fields) = &mut of {
-                fields.insert("topic".to_owned(), json!(topic));
-            }
-            of
-        });
-        let failures = self.failures.iter().map(|(key, failure)| {
-            let (class, code, text) = failure.told();
-            json!({"key": key, "class": class, "code": code, "text": text})
-        });
-        let is_left = self.is_full || (is_any && !args.apply);
-        CommandOutput {
-            text: self.text(args, is_any),
-            json: json!({
-                "applied": args.apply,
-                "topics": topics.collect::<Vec<Value>>(),
-                "tickets_read_from": self.read,
-                "unreadable_batches": self.unreadable,
-                "foreign_objects": self.foreign,
-                "doubts": self.doubts,
-                "more_is_left": self.is_full,
-                "failures": failures.collect::<Vec<Value>>(),
-            }),
-            exit: worst(
-                is_left,
-                self.unreadable > 0 || !self.doubts.is_empty() || !self.failures.is_empty(),
-            ),
-        }
-    }
-
-    fn text(&self, args: &GcArgs, is_any: bool) -> String {
-        let mut rows = vec![row([
-            "OBJECTS OF",
-            "OBJECTS",
-            "WITH TICKET",
-            "YOUNG",
-            "LEFT",
-            "INTO TRASH",
-            "BYTES",
-            "IN TRASH",
-            "RESTORED",
-            "REMOVED",
-            "BYTES",
-        ])];
-        for (topic, of) in &self.of {
-            rows.push(row([
-                topic,
-                &grouped(of.objects),
-                &grouped(of.with_ticket),
-                &grouped(of.young),
-                &grouped(of.left),
-                &grouped(of.into_trash),
-                &grouped(of.into_trash_bytes),
-                &grouped(of.in_trash),
-                &grouped(of.restored),
-                &grouped(of.removed),
-                &grouped(of.removed_bytes),
-            ]));
-        }
-        let read: Vec<&str> = self.read.iter().map(String::as_str).collect();
-        let mut text = format!(
-            "Tickets were read from: {}.\n\n{}",
-            read.join(" "),
-            table(&rows)
-        );
-        let mut say = |line: String| text.push_str(&format!("\n{line}\n"));
-        let left: u64 = self
-            .of
-            .values()
-            .map(|of| of.left)
-            .fold(0, u64::saturating_add);
-        if self.unreadable > 0 {
-            say(format!(
-                "{} could not be read: what is named there is not known, so nothing goes.",
-                counted(self.unreadable, "batch")
-            ));
-        } else if !self.doubts.is_empty() {
-            say("Nothing is trashed or removed, because it is uncertain which objects are still needed.".to_owned());
-        } else if left > 0 && !args.restore {
-            say(format!(
-                "{} left alone, because the tickets of their topics were not read: name these topics, or --gone-topics.",
-                counted(left, "object")
-            ));
-        }
-        if self.foreign > 0 {
-            say(format!(
-                "{} left alone, written by no sizegate.",
-                counted(self.foreign, "object")
-            ));
-        }
-        for (key, failure) in &self.failures {
-            say(format!("{key}: {failure}"));
-        }
-        if self.is_full {
-            say("More is left than one run moves: run it again.".to_owned());
-        }
-        if is_any && !args.apply {
-            say("This is a plan. To do it: the same with --apply".to_owned());
-        }
-        text
+        GcAction::IntoTrash => context.store.put_into_trash(object_key, listed).await,
+        GcAction::Restore => context.store.restore(object_key).await,
+        GcAction::Remove => context.store.remove_from_trash(object_key, listed).await,
     }
 }

@@ -1,7 +1,7 @@
-//! `sizegate claim orphans`: finds objects that no ticket names.
+//! `sizegate claim orphans`: finds objects that no ticket references.
 //!
-//! Tickets are read first, objects listed after them, and what is younger than the grace period when it began is left
-//! out: an object that was there then had its ticket appended, if it ever was, before the tickets were read.
+//! Tickets are read before objects are listed, and objects that were younger than the grace period at the start are
+//! skipped. Any ticket of an older object was appended before the tickets were read.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -14,14 +14,14 @@ use sizegate_store::Listed;
 
 use super::doubt::describe;
 use super::progress::ProgressLine;
-use super::references::{Names, References};
+use super::references::{References, TopicNames};
 use super::sources::{Extent, Selection};
-use super::tickets::worst;
-use super::{ClaimContext, CommandOutput, Common, with_context};
+use super::{ClaimContext, CommandOutput, Common, exit_code, with_context};
 
-/// Keys that are kept as examples, of each topic; and shown in a table.
-const KEPT: usize = 1_000;
-const SHOWN: usize = 5;
+/// The maximum number of example keys per topic in the JSON output.
+const MAX_KEPT: usize = 1_000;
+/// The maximum number of example keys per topic in the text output.
+const MAX_SHOWN: usize = 5;
 
 /// Arguments of `claim orphans`.
 #[derive(Debug, Args)]
@@ -49,13 +49,13 @@ pub struct OrphansArgs {
     pub common: Common,
 }
 
-/// Objects of one topic.
+/// The object counts of one topic.
 #[derive(Debug, Default)]
-struct OfTopic {
+struct TopicCounts {
     objects: u64,
-    named: u64,
+    referenced: u64,
     young: u64,
-    outlived: u64,
+    past_retention: u64,
     orphans: u64,
     orphan_bytes: u64,
     oldest: Option<SystemTime>,
@@ -64,7 +64,7 @@ struct OfTopic {
 
 pub(super) fn run(args: &OrphansArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let began = SystemTime::now();
+        let started = SystemTime::now();
         let mut progress = ProgressLine::new();
         let selection = Selection {
             topics: &args.topics,
@@ -73,13 +73,13 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
         };
         let read = References::read(selection, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
-        let asked = args.topics.iter().map(String::as_str);
-        let mut counted = Counted {
+        let requested = args.topics.iter().map(String::as_str);
+        let mut counted = OrphanCounter {
             context,
-            names: Names::new(&read.namespace, known.chain(asked)),
+            names: TopicNames::new(&read.namespace, known.chain(requested)),
             read: &read,
-            began,
-            of: BTreeMap::new(),
+            started,
+            counts: BTreeMap::new(),
             progress: &mut progress,
         };
         let count = |object| counted.count(&object);
@@ -90,58 +90,59 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
                 describe(&doubts).join("\n  ")
             ));
         }
-        let of = counted.of;
+        let counts = counted.counts;
         drop(progress);
-        Ok(outcome(&of, &read))
+        Ok(outcome(&counts, &read))
     })
 }
 
-struct Counted<'a> {
+struct OrphanCounter<'a> {
     context: &'a ClaimContext<'a>,
-    names: Names,
+    names: TopicNames,
     read: &'a References,
-    began: SystemTime,
-    of: BTreeMap<String, OfTopic>,
+    started: SystemTime,
+    counts: BTreeMap<String, TopicCounts>,
     progress: &'a mut ProgressLine,
 }
 
-impl Counted<'_> {
+impl OrphanCounter<'_> {
     fn count(&mut self, object: &Listed) {
         let own = self.read.namespace.own_key(&object.key);
         if own.is_some_and(|own| own.is_trash) {
             return;
         }
-        let topic = self.names.of(&object.key);
+        let topic = self.names.topic_of(&object.key);
         let age = self
-            .began
+            .started
             .duration_since(object.written)
             .unwrap_or_default();
-        let of = self.of.entry(topic).or_default();
-        of.objects = of.objects.saturating_add(1);
-        if self.read.tickets.name(&object.key) {
-            of.named = of.named.saturating_add(1);
+        let counts = self.counts.entry(topic).or_default();
+        counts.objects = counts.objects.saturating_add(1);
+        if self.read.tickets.contains(&object.key) {
+            counts.referenced = counts.referenced.saturating_add(1);
         } else if age <= self.context.claim.grace {
-            of.young = of.young.saturating_add(1);
+            counts.young = counts.young.saturating_add(1);
         } else if age > self.context.claim.retention {
-            of.outlived = of.outlived.saturating_add(1);
+            counts.past_retention = counts.past_retention.saturating_add(1);
         } else {
-            of.orphans = of.orphans.saturating_add(1);
-            of.orphan_bytes = of.orphan_bytes.saturating_add(object.bytes);
-            of.oldest = Some(
-                of.oldest
+            counts.orphans = counts.orphans.saturating_add(1);
+            counts.orphan_bytes = counts.orphan_bytes.saturating_add(object.bytes);
+            counts.oldest = Some(
+                counts
+                    .oldest
                     .map_or(object.written, |oldest| oldest.min(object.written)),
             );
-            if of.examples.len() < KEPT {
-                of.examples.push(object.key.clone());
+            if counts.examples.len() < MAX_KEPT {
+                counts.examples.push(object.key.clone());
             }
         }
-        let objects = of.objects;
+        let objects = counts.objects;
         self.progress
-            .say(|| format!("{}: {}", object.key, counted(objects, "object")));
+            .update(|| format!("{}: {}", object.key, counted(objects, "object")));
     }
 }
 
-fn outcome(of: &BTreeMap<String, OfTopic>, read: &References) -> CommandOutput {
+fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> CommandOutput {
     let unreadable = read.tickets.unreadable_batches;
     let mut rows = vec![row([
         "OBJECTS OF",
@@ -154,21 +155,21 @@ fn outcome(of: &BTreeMap<String, OfTopic>, read: &References) -> CommandOutput {
         "OLDEST",
     ])];
     let mut examples = String::new();
-    for (topic, of) in of {
+    for (topic, counts) in counts {
         rows.push(row([
             topic,
-            &grouped(of.objects),
-            &grouped(of.named),
-            &grouped(of.young),
-            &grouped(of.outlived),
-            &grouped(of.orphans),
-            &grouped(of.orphan_bytes),
-            &of.oldest.map_or_else(|| "-".to_owned(), rfc3339),
+            &grouped(counts.objects),
+            &grouped(counts.referenced),
+            &grouped(counts.young),
+            &grouped(counts.past_retention),
+            &grouped(counts.orphans),
+            &grouped(counts.orphan_bytes),
+            &counts.oldest.map_or_else(|| "-".to_owned(), rfc3339),
         ]));
-        for key in of.examples.iter().take(SHOWN) {
+        for key in counts.examples.iter().take(MAX_SHOWN) {
             examples.push_str(&format!("orphan: {key}\n"));
         }
-        if let Some(more @ 1..) = of.orphans.checked_sub(SHOWN as u64) {
+        if let Some(more @ 1..) = counts.orphans.checked_sub(MAX_SHOWN as u64) {
             examples.push_str(&format!("and {} more of {topic}\n", grouped(more)));
         }
     }
@@ -187,17 +188,17 @@ fn outcome(of: &BTreeMap<String, OfTopic>, read: &References) -> CommandOutput {
             counted(unreadable, "batch")
         ));
     }
-    let topics = of.iter().map(|(topic, of)| {
+    let topics = counts.iter().map(|(topic, counts)| {
         json!({
             "topic": topic,
-            "objects": of.objects,
-            "with_ticket": of.named,
-            "young": of.young,
-            "past_retention": of.outlived,
-            "orphans": of.orphans,
-            "orphan_bytes": of.orphan_bytes,
-            "oldest": of.oldest.map(rfc3339),
-            "keys": of.examples,
+            "objects": counts.objects,
+            "with_ticket": counts.referenced,
+            "young": counts.young,
+            "past_retention": counts.past_retention,
+            "orphans": counts.orphans,
+            "orphan_bytes": counts.orphan_bytes,
+            "oldest": counts.oldest.map(rfc3339),
+            "keys": counts.examples,
         })
     });
     CommandOutput {
@@ -207,6 +208,9 @@ fn outcome(of: &BTreeMap<String, OfTopic>, read: &References) -> CommandOutput {
             "tickets_read_from": read,
             "unreadable_batches": unreadable,
         }),
-        exit: worst(of.values().any(|of| of.orphans > 0), unreadable > 0),
+        exit: exit_code(
+            counts.values().any(|counts| counts.orphans > 0),
+            unreadable > 0,
+        ),
     }
 }

@@ -1,45 +1,45 @@
-//! Shows how far a long command has come, on standard error: for a person at a terminal twice a second on one line,
-//! else a line in half a minute.
+//! Reports the progress of a long command on standard error: on a terminal by updating one line twice a second, and
+//! otherwise by printing a line every 30 s.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-const AT_TERMINAL: Duration = Duration::from_millis(500);
-const IN_LOG: Duration = Duration::from_secs(30);
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Says how far it has come.
+/// A rate-limited progress display.
 pub(super) struct ProgressLine {
     is_terminal: bool,
-    said: Instant,
-    written: usize,
+    last_update: Instant,
+    width_chars: usize,
 }
 
 impl ProgressLine {
     pub(super) fn new() -> Self {
         Self {
             is_terminal: std::io::stderr().is_terminal(),
-            said: Instant::now(),
-            written: 0,
+            last_update: Instant::now(),
+            width_chars: 0,
         }
     }
 
-    /// `text` is made only when it is time to say something.
-    pub(super) fn say(&mut self, text: impl FnOnce() -> String) {
-        let pause = if self.is_terminal {
-            AT_TERMINAL
+    /// Shows the progress if an update is due. `text` is called only then.
+    pub(super) fn update(&mut self, text: impl FnOnce() -> String) {
+        let interval = if self.is_terminal {
+            TERMINAL_INTERVAL
         } else {
-            IN_LOG
+            LOG_INTERVAL
         };
-        if self.said.elapsed() < pause {
+        if self.last_update.elapsed() < interval {
             return;
         }
-        self.said = Instant::now();
+        self.last_update = Instant::now();
         let text = text();
         let mut err = std::io::stderr().lock();
-        // Progress that cannot be shown is no reason to stop.
+        // A failure to show progress must not stop the command.
         let _ = if self.is_terminal {
-            let width = self.written;
-            self.written = text.chars().count();
+            let width = self.width_chars;
+            self.width_chars = text.chars().count();
             write!(err, "\r{text:<width$}").and_then(|()| err.flush())
         } else {
             writeln!(err, "sizegate: {text}")
@@ -49,8 +49,8 @@ impl ProgressLine {
 
 impl Drop for ProgressLine {
     fn drop(&mut self) {
-        if self.written > 0 {
-            let width = self.written;
+        if self.width_chars > 0 {
+            let width = self.width_chars;
             let _ = write!(std::io::stderr(), "\r{:<width$}\r", "");
         }
     }

@@ -1,8 +1,10 @@
-//! `sizegate claim redrive`: brings back records whose objects are there again.
+//! `sizegate claim redrive`: writes records from the fallback topic back to their topic once their objects are
+//! available again.
 //!
-//! Invariants: a record is written again only when its object was read and is what its ticket says; it gets a new
-//! timestamp, so that it is kept as long as any other; whatever was written again before bears the place it came from,
-//! and is not written a second time.
+//! Invariants:
+//! * A record is redriven only after its object has been read and verified against its ticket.
+//! * It gets a new timestamp, so it is retained as long as any other new record.
+//! * It has a header with its original position, so it is never redriven twice.
 
 use std::collections::HashSet;
 use std::process::ExitCode;
@@ -18,15 +20,15 @@ use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_ticket::{Class, ObjectKey, OpenBatch, Ticket, Unopened};
 use tokio_util::sync::CancellationToken;
 
-use super::fallen::{self, Fallen, said, shown};
+use super::fallback::{self, FallbackRecord, describe, record_json};
 use super::progress::ProgressLine;
-use super::tickets::{MOST_BATCH_BYTES, worst};
-use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
+use super::tickets::MAX_DECODED_BATCH_BYTES;
+use super::{ClaimContext, CommandOutput, Common, exit_code, read_error, with_context};
 
-/// Says of a record that was written again where it was: topic, partition and offset.
-const FROM: &str = "x-claim-redriven-from";
-/// Records on their way at once: tickets, a kilobyte each.
-const ROOM_BYTES: u32 = 1 << 20;
+/// The header that holds a redriven record's original topic, partition and offset.
+const ORIGIN_HEADER: &str = "x-claim-redriven-from";
+/// The size of the producer's buffer. The records are tickets of about a kilobyte each.
+const BUFFER_BYTES: u32 = 1 << 20;
 
 /// Arguments of `claim redrive`.
 #[derive(Debug, Args)]
@@ -52,25 +54,25 @@ pub struct RedriveArgs {
     pub common: Common,
 }
 
-/// What becomes of a record.
-enum Redriven {
-    /// It came back before.
-    Before,
-    /// Its object is there.
+/// The outcome for one record.
+enum RedriveOutcome {
+    /// The record had already been redriven.
+    AlreadyRedriven,
+    /// The object is available, so `--apply` would redrive the record.
     Ready,
-    /// It came back now.
-    Back,
-    /// Why it cannot.
-    Not(String),
+    /// This run redrove the record.
+    Redriven,
+    /// The record cannot be redriven, for this reason.
+    Impossible(String),
 }
 
-impl Redriven {
+impl RedriveOutcome {
     const fn label(&self) -> &'static str {
         match self {
-            Self::Before => "back_before",
+            Self::AlreadyRedriven => "back_before",
             Self::Ready => "ready",
-            Self::Back => "back",
-            Self::Not(_) => "not",
+            Self::Redriven => "back",
+            Self::Impossible(_) => "not",
         }
     }
 }
@@ -78,8 +80,8 @@ impl Redriven {
 pub(super) fn run(args: &RedriveArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let shutdown = CancellationToken::new();
-        let producer = cluster.producer(ROOM_BYTES);
-        // Records are written by the control plane.
+        let producer = cluster.producer(BUFFER_BYTES);
+        // The producer runs on the control plane.
         tokio::select! {
             outcome = redrive(args, context, cluster, commands, &producer) => outcome,
             () = cluster.run(shutdown.clone()) => Err("the control plane has ended".to_owned()),
@@ -96,56 +98,60 @@ async fn redrive(
 ) -> Result<CommandOutput, String> {
     let mut progress = ProgressLine::new();
     let topic = &args.topic;
-    let (mut all, _) = fallen::read(topic, context, cluster, commands, &mut progress).await?;
-    // In the order in which they were: what is missing falls later than what is corrupt.
+    let (mut all, _) = fallback::read(topic, context, cluster, commands, &mut progress).await?;
+    // Restore the original order: records with missing objects reach the fallback topic later than those with corrupt
+    // ones.
     all.sort_by(|a, b| a.original.cmp(&b.original));
     let (before, partitions) = match all.is_empty() {
         true => (HashSet::new(), Vec::new()),
-        false => redriven(topic, cluster, commands, &mut progress).await?,
+        false => read_redriven(topic, cluster, commands, &mut progress).await?,
     };
-    let mut fates = Vec::new();
-    let mut begun = HashSet::new();
-    for fallen in all {
-        let place = from(&fallen);
-        // One record may lie there twice.
-        let is_before = before.contains(&place) || !begun.insert(place);
-        let (_, partition, _) = fallen.original;
-        let fate = match is_before {
-            true => Redriven::Before,
-            false if !partitions.contains(&partition) => Redriven::Not(format!(
+    let mut statuses = Vec::new();
+    let mut seen = HashSet::new();
+    for entry in all {
+        let position = origin(&entry);
+        // The fallback topic may hold a record twice.
+        let is_before = before.contains(&position) || !seen.insert(position);
+        let (_, partition, _) = entry.original;
+        let status = match is_before {
+            true => RedriveOutcome::AlreadyRedriven,
+            false if !partitions.contains(&partition) => RedriveOutcome::Impossible(format!(
                 "topic {topic} has no partition {partition} any more"
             )),
-            false => one(args, context, &fallen, producer).await?,
+            false => redrive_record(args, context, &entry, producer).await?,
         };
-        progress.say(|| counted(fates.len() as u64, "record"));
-        fates.push((fallen, fate));
+        progress.update(|| counted(statuses.len() as u64, "record"));
+        statuses.push((entry, status));
     }
     drop(progress);
-    Ok(outcome(args, &fates))
+    Ok(outcome(args, &statuses))
 }
 
-fn from(fallen: &Fallen) -> String {
-    let (topic, partition, offset) = &fallen.original;
+fn origin(entry: &FallbackRecord) -> String {
+    let (topic, partition, offset) = &entry.original;
     format!("{topic}/{partition}/{offset}")
 }
 
-/// Returns where the records were that have come back to a topic, and the topic's partitions.
-async fn redriven(
+/// Returns the original positions of the records already redriven to a topic, and the topic's partitions.
+async fn read_redriven(
     topic: &str,
     cluster: &Cluster,
     commands: &Commands,
     progress: &mut ProgressLine,
 ) -> Result<(HashSet<String>, Vec<i32>), String> {
-    let told = |error| read_error(&error, commands);
-    let mut reader = cluster.reader(topic).await.map_err(told)?;
+    let describe_error = |error| read_error(&error, commands);
+    let mut reader = cluster.reader(topic).await.map_err(describe_error)?;
     let mut decoders = Decoders::new();
     let mut found = HashSet::new();
     for partition in reader.partitions() {
-        let (start, end) = reader.start_and_end(partition).await.map_err(told)?;
+        let (start, end) = reader
+            .start_and_end(partition)
+            .await
+            .map_err(describe_error)?;
         let mut batches = reader.batches(partition, start, end);
-        while let Some(stored) = batches.next().await.map_err(told)? {
-            match OpenBatch::open(&stored.bytes, MOST_BATCH_BYTES, &mut decoders) {
-                Ok(batch) => places(&batch, &mut found),
+        while let Some(stored) = batches.next().await.map_err(describe_error)? {
+            match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
+                Ok(batch) => collect_origins(&batch, &mut found),
                 Err(Unopened::Control | Unopened::NoRecords) => {}
                 Err(why) => {
                     return Err(format!(
@@ -154,7 +160,7 @@ async fn redriven(
                     ));
                 }
             }
-            progress.say(|| {
+            progress.update(|| {
                 format!(
                     "{topic}-{partition}: offset {} of {end}",
                     stored.last_offset
@@ -165,12 +171,12 @@ async fn redriven(
     Ok((found, reader.partitions()))
 }
 
-fn places(batch: &OpenBatch, found: &mut HashSet<String>) {
+fn collect_origins(batch: &OpenBatch, found: &mut HashSet<String>) {
     for (_, parts) in batch.parts() {
         let headers = Headers::of(&parts, batch.records());
         let bytes = headers.clone();
         for header in headers {
-            if bytes.bytes(&header.name) == FROM.as_bytes()
+            if bytes.bytes(&header.name) == ORIGIN_HEADER.as_bytes()
                 && let Some(value) = &header.value
             {
                 found.insert(String::from_utf8_lossy(bytes.bytes(value)).into_owned());
@@ -179,66 +185,72 @@ fn places(batch: &OpenBatch, found: &mut HashSet<String>) {
     }
 }
 
-async fn one(
+async fn redrive_record(
     args: &RedriveArgs,
     context: &ClaimContext<'_>,
-    fallen: &Fallen,
+    entry: &FallbackRecord,
     producer: &Producer,
-) -> Result<Redriven, String> {
-    let Some((ticket, place)) = &fallen.ticket else {
-        return Ok(Redriven::Not("its ticket is none of ours".to_owned()));
+) -> Result<RedriveOutcome, String> {
+    let Some((ticket, object_key)) = &entry.ticket else {
+        return Ok(RedriveOutcome::Impossible(
+            "its ticket is none of ours".to_owned(),
+        ));
     };
-    match context.store.value(ticket, place).await {
+    match context.store.value(ticket, object_key).await {
         Ok(_) => {}
         Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
-            return Ok(Redriven::Not(failure.to_string()));
+            return Ok(RedriveOutcome::Impossible(failure.to_string()));
         }
         Err(failure) => return Err(format!("the store: {failure}")),
     }
     if !args.apply {
-        return Ok(Redriven::Ready);
+        return Ok(RedriveOutcome::Ready);
     }
-    renew(context, ticket, place).await?;
-    let mut headers = fallen.headers.clone();
-    headers.push((FROM.to_owned(), Some(Bytes::from(from(fallen)))));
-    let (_, partition, _) = fallen.original;
+    renew(context, ticket, object_key).await?;
+    let mut headers = entry.headers.clone();
+    headers.push((ORIGIN_HEADER.to_owned(), Some(Bytes::from(origin(entry)))));
+    let (_, partition, _) = entry.original;
     let written = producer.write_to(
         partition,
         NewRecord {
             topic: args.topic.as_str().into(),
-            key: fallen.key.clone(),
-            value: Some(fallen.value.clone()),
+            key: entry.key.clone(),
+            value: Some(entry.value.clone()),
             headers,
         },
     );
     written
         .await
         .map_err(|error| format!("{}: {error}", args.topic))?;
-    Ok(Redriven::Back)
+    Ok(RedriveOutcome::Redriven)
 }
 
-/// The object must outlive a record that begins again.
+/// Renews the object, which must outlive the redriven record.
 async fn renew(
     context: &ClaimContext<'_>,
     ticket: &Ticket,
-    place: &ObjectKey,
+    object_key: &ObjectKey,
 ) -> Result<(), String> {
-    let told = |failure| format!("the store: {failure}");
+    let describe_error = |failure| format!("the store: {failure}");
     let bytes = ticket.object_bytes.unwrap_or(ticket.size);
-    let object = context.store.object(place, bytes).await.map_err(told)?;
+    let object = context
+        .store
+        .object(object_key, bytes)
+        .await
+        .map_err(describe_error)?;
     context
         .store
-        .put(place, &object, context.claim.renew_after())
+        .put(object_key, &object, context.claim.renew_after())
         .await
-        .map_err(told)?;
+        .map_err(describe_error)?;
     Ok(())
 }
 
-fn outcome(args: &RedriveArgs, fates: &[(Fallen, Redriven)]) -> CommandOutput {
+fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) -> CommandOutput {
     let count = |label: &str| {
-        fates
+        statuses
             .iter()
-            .filter(|(_, fate)| fate.label() == label)
+            .filter(|(_, status)| status.label() == label)
             .count() as u64
     };
     let (before, ready, back, not) = (
@@ -256,7 +268,7 @@ fn outcome(args: &RedriveArgs, fates: &[(Fallen, Redriven)]) -> CommandOutput {
             "CANNOT",
         ]),
         row([
-            &grouped(fates.len() as u64),
+            &grouped(statuses.len() as u64),
             &grouped(before),
             &grouped(ready),
             &grouped(back),
@@ -264,9 +276,9 @@ fn outcome(args: &RedriveArgs, fates: &[(Fallen, Redriven)]) -> CommandOutput {
         ]),
     ];
     let mut text = table(&rows);
-    for (fallen, fate) in fates {
-        if let Redriven::Not(why) = fate {
-            text.push_str(&format!("cannot: {} (now: {why})\n", said(fallen)));
+    for (entry, status) in statuses {
+        if let RedriveOutcome::Impossible(why) = status {
+            text.push_str(&format!("cannot: {} (now: {why})\n", describe(entry)));
         }
     }
     if ready > 0 {
@@ -275,11 +287,11 @@ fn outcome(args: &RedriveArgs, fates: &[(Fallen, Redriven)]) -> CommandOutput {
             args.topic
         ));
     }
-    let records = fates.iter().map(|(fallen, fate)| {
-        let mut record = shown(fallen);
+    let records = statuses.iter().map(|(entry, status)| {
+        let mut record = record_json(entry);
         if let Value::Object(fields) = &mut record {
-            fields.insert("fate".to_owned(), json!(fate.label()));
-            if let Redriven::Not(why) = fate {
+            fields.insert("fate".to_owned(), json!(status.label()));
+            if let RedriveOutcome::Impossible(why) = status {
                 fields.insert("why".to_owned(), json!(why));
             }
         }
@@ -296,6 +308,6 @@ fn outcome(args: &RedriveArgs, fates: &[(Fallen, Redriven)]) -> CommandOutput {
             "not": not,
             "records": records.collect::<Vec<Value>>(),
         }),
-        exit: worst(not > 0 || ready > 0, false),
+        exit: exit_code(not > 0 || ready > 0, false),
     }
 }

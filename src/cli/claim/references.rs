@@ -1,4 +1,4 @@
-//! Collects which objects are named by tickets: what `orphans` and `gc` go by.
+//! Collects the objects that tickets reference, for `orphans` and `gc`.
 //!
 //! Invariant: any value that contains an object's key protects that object, whatever store address precedes the key,
 //! whoever signed it and whether or not its transaction was committed. Only the digests of keys are held.
@@ -18,22 +18,22 @@ use sizegate_ticket::{Digest, Namespace, OpenBatch, Ticket, Unopened, prefix_of}
 use super::doubt::Doubt;
 use super::progress::ProgressLine;
 use super::sources::{Selection, Sources};
-use super::tickets::{MOST_BATCH_BYTES, mark_of};
+use super::tickets::{MAX_DECODED_BATCH_BYTES, mark_of};
 use super::{ClaimContext, cluster_namespace, read_error};
 
-/// No object key is longer: a cluster id, a topic name, a date and a digest.
+/// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a date and a digest.
 const MAX_KEY_BYTES: usize = 1024;
 
-/// What was read of a cluster before its objects are looked at.
+/// The references read from a cluster, before its objects are listed.
 pub(super) struct References {
-    /// Topics whose tickets were read.
+    /// The topics whose tickets were read.
     pub topics: BTreeSet<String>,
-    /// Topics that the cluster shows.
+    /// The topics that the cluster lists.
     pub known: Vec<Arc<str>>,
-    /// Where objects lie.
+    /// The cluster's namespace in the store.
     pub namespace: Namespace,
-    /// What is named.
-    pub tickets: Tickets,
+    /// The referenced object keys.
+    pub tickets: ReferencedKeys,
     /// The prefixes of the topics for whose objects every possible holder was read.
     covered: BTreeSet<String>,
     /// Offloaded topics that show large values and no ticket, by prefix.
@@ -68,7 +68,7 @@ impl References {
                 .map(|topic| namespace.prefix(topic))
                 .collect(),
             namespace,
-            tickets: Tickets::default(),
+            tickets: ReferencedKeys::default(),
             without_tickets: BTreeMap::new(),
             doubts: sources.doubts,
         };
@@ -150,10 +150,10 @@ impl References {
     }
 }
 
-/// Which topic a key is of.
-pub(super) struct Names(BTreeMap<String, String>);
+/// A map from key prefixes to topic names.
+pub(super) struct TopicNames(BTreeMap<String, String>);
 
-impl Names {
+impl TopicNames {
     pub(super) fn new<'a>(namespace: &Namespace, topics: impl Iterator<Item = &'a str>) -> Self {
         Self(
             topics
@@ -162,13 +162,13 @@ impl Names {
         )
     }
 
-    /// Its name, if there is such a topic.
+    /// Returns the topic of an object key, if the topic exists.
     fn known(&self, key: &str) -> Option<&str> {
         self.0.get(prefix_of(key)).map(String::as_str)
     }
 
-    /// Its name; its part of the key, where there is no such topic any more.
-    pub(super) fn of(&self, key: &str) -> String {
+    /// Returns the topic of an object key for display. For a deleted topic, uses the topic's segment of the key.
+    pub(super) fn topic_of(&self, key: &str) -> String {
         self.known(key).map_or_else(
             || {
                 let part = prefix_of(key).split('/').nth(1).unwrap_or_default();
@@ -179,7 +179,7 @@ impl Names {
     }
 }
 
-/// The first half of a key's digest: enough to tell keys apart, and all that is held of a ticket.
+/// The first half of a key's digest, which is enough to tell keys apart. Nothing else of a ticket is kept.
 type KeyHash = [u8; 16];
 
 fn hash(key: &[u8]) -> KeyHash {
@@ -191,17 +191,17 @@ fn hash(key: &[u8]) -> KeyHash {
     half
 }
 
-/// What is named.
+/// The set of referenced object keys.
 #[derive(Default)]
-pub(super) struct Tickets {
+pub(super) struct ReferencedKeys {
     hashes: HashSet<KeyHash>,
-    /// Batches that cannot be opened: what they name is not known.
+    /// The number of batches that could not be opened, and whose references are therefore unknown.
     pub unreadable_batches: u64,
 }
 
-impl Tickets {
-    /// Some ticket names the object with this key.
-    pub(super) fn name(&self, key: &str) -> bool {
+impl ReferencedKeys {
+    /// Returns whether a ticket references the object with this key.
+    pub(super) fn contains(&self, key: &str) -> bool {
         self.hashes.contains(&hash(key.as_bytes()))
     }
 }
@@ -231,11 +231,11 @@ impl<'a> TopicScan<'a> {
         }
     }
 
-    /// Reads each partition to where it ends when its turn comes.
+    /// Reads each partition up to the end offset that it has when its scan starts.
     async fn read(
         &mut self,
         cluster: &Cluster,
-        tickets: &mut Tickets,
+        tickets: &mut ReferencedKeys,
         progress: &mut ProgressLine,
     ) -> Result<(), ReadError> {
         let topic = self.topic;
@@ -251,7 +251,7 @@ impl<'a> TopicScan<'a> {
             let (from, end) = reader.start_and_end(partition).await?;
             let mut batches = reader.batches(partition, from, end);
             while let Some(batch) = batches.next().await? {
-                match OpenBatch::open(&batch.bytes, MOST_BATCH_BYTES, &mut decoders) {
+                match OpenBatch::open(&batch.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
                     Ok(open) => open
                         .parts()
                         .for_each(|(_, parts)| self.note(&open, &parts, tickets)),
@@ -261,7 +261,7 @@ impl<'a> TopicScan<'a> {
                     }
                 }
                 let (at, count) = (batch.last_offset, tickets.hashes.len());
-                progress.say(|| {
+                progress.update(|| {
                     format!(
                         "{topic}-{partition}: offset {} of {}, {}",
                         grouped(at.unsigned_abs()),
@@ -274,7 +274,7 @@ impl<'a> TopicScan<'a> {
         Ok(())
     }
 
-    fn note(&mut self, batch: &OpenBatch, parts: &RecordParts, tickets: &mut Tickets) {
+    fn note(&mut self, batch: &OpenBatch, parts: &RecordParts, tickets: &mut ReferencedKeys) {
         let Some(value) = parts
             .value
             .clone()

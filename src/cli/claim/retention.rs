@@ -1,4 +1,5 @@
-//! `sizegate claim retention-check`: compares how long objects are kept with how long every topic keeps their tickets.
+//! `sizegate claim retention-check`: compares the retention of objects with the time that each topic keeps their
+//! tickets.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -84,10 +85,9 @@ fn outcome(holders: &[Holder<'_>], facts: &ClusterFacts, retention: Duration) ->
     let unseen = facts.unseen.iter().map(|unseen| &unseen.what);
     let exit = if unread {
         FAILED
-    } else if holders
-        .iter()
-        .any(|holder| verdict(holder) != Cover::Enough.label())
-    {
+    } else if holders.iter().any(|holder| {
+        holder.is_compacted() || holder.need.is_none_or(|need| need.cover() != Cover::Enough)
+    }) {
         FINDINGS
     } else {
         FINE

@@ -13,19 +13,19 @@ use sizegate_ticket::{Keys, Namespace, OpenBatch, Ticket};
 
 use super::tickets::{key_id_of, mark_of};
 
-/// The time for all topics together.
+/// The time limit for all topics together.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The time that one partition may be without a leader.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENT_TOPICS: usize = 8;
 const MAX_PARTITIONS: usize = 8;
-/// The offsets at either end of a partition that are searched. The smaller window usually finds the newest ticket.
+/// The number of offsets searched at either end of a partition. The smaller window usually finds the newest ticket.
 const WINDOWS: [i64; 2] = [16, 1_000];
-/// The bytes after which the search of a window ends.
+/// The maximum number of bytes read per window.
 const MAX_WINDOW_BYTES: usize = 4 << 20;
 const FETCH_BYTES: u32 = 256 << 10;
 const MAX_BATCH_BYTES: u32 = 16 << 20;
-/// No configured key has a longer id.
+/// The maximum length of a configured key id.
 const MAX_KEY_ID_CHARS: usize = 32;
 
 /// A sampled ticket.

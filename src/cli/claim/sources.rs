@@ -1,7 +1,7 @@
 //! Determines which topics must be read before an object may be called unreferenced.
 //!
-//! A topic that is missing from the cluster's list may only be hidden from our credentials. It counts as absent only
-//! if the broker answers a request for its name with UNKNOWN_TOPIC_OR_PARTITION.
+//! A topic that is missing from the cluster's list may only be hidden from our credentials. It counts as absent only if
+//! the broker answers a request for its name with `UNKNOWN_TOPIC_OR_PARTITION (3)`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const USUAL_MEMBERS: [&str; 6] = [
     "dlq.{main}",
 ];
 
-/// Which topics' objects a command examines, in addition to those of topics that a rule offloads or redeems.
+/// The topics whose objects a command examines, in addition to those that a rule offloads or redeems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     /// Only the topics named on the command line.
@@ -50,7 +50,7 @@ pub(super) struct Selection<'a> {
 
 /// The topics to read.
 pub(super) struct Sources {
-    /// Existing topics whose objects may be judged once `read` has been read.
+    /// Existing topics whose objects may be classified once the topics in `read` have been read.
     pub owners: BTreeSet<String>,
     /// Topics that have objects and that the broker confirms do not exist.
     pub deleted: BTreeSet<String>,
@@ -87,13 +87,13 @@ impl Sources {
             candidates.into_iter().partition(exists);
 
         let samples = member_samples(&owners, comparison, context);
-        let asked: Vec<String> = unlisted
+        let requested: Vec<String> = unlisted
             .iter()
             .chain(samples.difference(&unlisted))
             .cloned()
             .collect();
         let commands = comparison.commands();
-        let answers = cluster.survey(Wanted::Named(&asked), commands).await;
+        let answers = cluster.survey(Wanted::Named(&requested), commands).await;
         let answers = answers.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let absent: BTreeSet<&String> = answers.absent.iter().collect();
         check_named(selection, &absent, &stored)?;

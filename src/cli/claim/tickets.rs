@@ -21,10 +21,10 @@ use sizegate_ticket::{
 
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
 use crate::cli::check::Format;
-use crate::cli::{FAILED, FINDINGS, FINE};
+use crate::cli::{FINDINGS, FINE};
 
-/// The most that is decompressed of a batch.
-pub(super) const MOST_BATCH_BYTES: u64 = 256 << 20;
+/// The maximum decompressed size of a batch.
+pub(super) const MAX_DECODED_BATCH_BYTES: u64 = 256 << 20;
 
 /// Which record.
 #[derive(Debug, Args)]
@@ -78,11 +78,11 @@ pub struct RedeemArgs {
     pub config: crate::cli::ConfigArgs,
 }
 
-/// A record that was found.
+/// A record read from a topic.
 struct StoredRecord {
     batch: OpenBatch,
     parts: RecordParts,
-    /// `None`: it does not bear the mark.
+    /// The result of verifying the ticket, or `None` if the record has no marker header.
     ticket: Option<Result<(Ticket, ObjectKey), Refuted>>,
 }
 
@@ -90,10 +90,10 @@ pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let found = find(&args.record, context, cluster, commands).await?;
         let object = match &found.ticket {
-            Some(Ok((_, place))) => Some(
+            Some(Ok((_, object_key))) => Some(
                 context
                     .store
-                    .look(place)
+                    .look(object_key)
                     .await
                     .map_err(|failure| format!("the store: {failure}"))?,
             ),
@@ -110,7 +110,7 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
     };
     with_context(&common, async |context, cluster, commands| {
         let found = find(&args.record, context, cluster, commands).await?;
-        let nothing = |why: String| CommandOutput {
+        let no_value = |why: String| CommandOutput {
             text: String::new(),
             json: json!({"error": why}),
             exit: {
@@ -121,17 +121,17 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
         let value = match &found.ticket {
             None => match found.parts.value.clone() {
                 Some(range) => found.batch.records().slice(range),
-                None => return Ok(nothing("the record's value is null".to_owned())),
+                None => return Ok(no_value("the record's value is null".to_owned())),
             },
             Some(Err(why)) => {
-                return Ok(nothing(format!(
+                return Ok(no_value(format!(
                     "the record bears the mark of a ticket and is none of ours: {why}"
                 )));
             }
-            Some(Ok((ticket, place))) => match context.store.value(ticket, place).await {
+            Some(Ok((ticket, object_key))) => match context.store.value(ticket, object_key).await {
                 Ok(value) => value,
                 Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
-                    return Ok(nothing(format!("{}: {failure}", ticket.uri)));
+                    return Ok(no_value(format!("{}: {failure}", ticket.uri)));
                 }
                 Err(failure) => return Err(format!("the store: {failure}")),
             },
@@ -145,13 +145,13 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
     })
 }
 
-/// All of it, or an error.
+/// Writes the whole value to a file or to standard output.
 fn write(out: Option<&Path>, value: &Bytes) -> Result<(), String> {
     let Some(path) = out else {
         let mut out = std::io::stdout().lock();
         let written = out.write_all(value).and_then(|()| out.flush());
         return match written {
-            // Whoever read it has enough.
+            // A closed pipe means that the reader needs no more.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 Err(format!("cannot write to standard output: {error}"))
             }
@@ -167,28 +167,31 @@ async fn find(
     cluster: &Cluster,
     commands: &Commands,
 ) -> Result<StoredRecord, String> {
-    let told = |error| read_error(&error, commands);
+    let describe_error = |error| read_error(&error, commands);
     let Record {
         topic,
         partition,
         offset,
     } = wanted;
-    let mut reader = cluster.reader(topic).await.map_err(told)?;
-    let (start, end) = reader.start_and_end(*partition).await.map_err(told)?;
+    let mut reader = cluster.reader(topic).await.map_err(describe_error)?;
+    let (start, end) = reader
+        .start_and_end(*partition)
+        .await
+        .map_err(describe_error)?;
     if !(start..end).contains(offset) {
         return Err(format!(
             "{topic}-{partition} holds offsets from {start} up to, not including, {end}"
         ));
     }
     let mut batches = reader.batches(*partition, *offset, offset.saturating_add(1));
-    let batch = batches.next().await.map_err(told)?;
+    let batch = batches.next().await.map_err(describe_error)?;
     let gone = || {
         format!(
             "{topic}-{partition} has no record at offset {offset}: it was compacted away, or is a gap"
         )
     };
     let batch = batch.ok_or_else(gone)?;
-    let open = OpenBatch::open(&batch.bytes, MOST_BATCH_BYTES, &mut Decoders::new());
+    let open = OpenBatch::open(&batch.bytes, MAX_DECODED_BATCH_BYTES, &mut Decoders::new());
     let batch = open.map_err(|why| match why {
         Unopened::Control => format!("offset {offset} is the mark of a transaction's end"),
         why => format!("the batch at offset {offset} cannot be read: {why}"),
@@ -226,7 +229,7 @@ pub(super) fn mark_of<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> Option<&
     batch.records().get(marks.next()?.value?)
 }
 
-/// Returns the id of the key that a mark names.
+/// Returns the key id in a marker header's value.
 pub(super) fn key_id_of(mark: &[u8]) -> Option<&str> {
     std::str::from_utf8(mark).ok()?.split(';').nth(1)
 }
@@ -292,7 +295,7 @@ fn inspected(
                 "ticket",
                 serde_json::from_slice(&ticket.to_json()).unwrap_or_default(),
             );
-            let (verdict, about, exit) = of_object(ticket, object.flatten(), context);
+            let (verdict, about, exit) = describe_object(ticket, object.flatten(), context);
             rows.push(row(["object", &verdict]));
             put("object", about);
             exit
@@ -323,7 +326,7 @@ fn ticket_rows(ticket: &Ticket, key_id: Option<&str>) -> Vec<Vec<String>> {
     ]
 }
 
-fn of_object(
+fn describe_object(
     ticket: &Ticket,
     object: Option<Listed>,
     context: &ClaimContext<'_>,
@@ -365,13 +368,4 @@ fn of_object(
         rfc3339(object.written)
     );
     (text, about, FINE)
-}
-
-/// For callers that only want to know that nothing failed.
-pub(super) const fn worst(found: bool, unknown: bool) -> u8 {
-    match (found, unknown) {
-        (_, true) => FAILED,
-        (true, false) => FINDINGS,
-        (false, false) => FINE,
-    }
 }

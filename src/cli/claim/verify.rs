@@ -1,5 +1,4 @@
-//! `sizegate claim verify`: looks at every ticket of a topic and its object: there, as long as it should be, with the
-//! right checksum.
+//! `sizegate claim verify`: checks that every ticket of a topic has an object with the right size and checksum.
 
 use std::process::ExitCode;
 
@@ -15,15 +14,17 @@ use sizegate_store::Failure;
 use sizegate_ticket::{Class, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
 
 use super::progress::ProgressLine;
-use super::tickets::{MOST_BATCH_BYTES, worst};
-use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
+use super::tickets::MAX_DECODED_BATCH_BYTES;
+use super::{ClaimContext, CommandOutput, Common, exit_code, read_error, with_context};
 
-/// Objects that are read at once, and the most bytes of them: a larger one is read alone.
-const AT_ONCE: usize = 8;
-const AT_ONCE_BYTES: u64 = 256 << 20;
-/// Findings that are kept one by one, and shown in a table; the rest are counted.
-const KEPT: usize = 1_000;
-const SHOWN: usize = 20;
+/// The maximum number of objects that are read concurrently.
+const MAX_CONCURRENT_READS: usize = 8;
+/// The maximum total size of the objects that are read concurrently. A larger object is read alone.
+const MAX_IN_FLIGHT_BYTES: u64 = 256 << 20;
+/// The maximum number of findings in the JSON output. The rest are only counted.
+const MAX_KEPT: usize = 1_000;
+/// The maximum number of findings in the text output.
+const MAX_SHOWN: usize = 20;
 
 /// Arguments of `claim verify`.
 #[derive(Debug, Args)]
@@ -48,9 +49,9 @@ pub struct VerifyArgs {
     pub common: Common,
 }
 
-/// A record whose value cannot be had.
+/// A record whose value cannot be retrieved.
 #[derive(Debug, Serialize)]
-struct Bad {
+struct BadRecord {
     partition: i32,
     offset: i64,
     class: &'static str,
@@ -66,17 +67,17 @@ struct Tally {
     missing: u64,
     corrupt: u64,
     forged: u64,
-    /// The store did not say.
+    /// The tickets for which the store gave no definite answer.
     unknown: u64,
-    /// Batches that cannot be opened.
+    /// The batches that could not be opened.
     unreadable_batches: u64,
     #[serde(skip)]
-    bad: Vec<Bad>,
+    bad: Vec<BadRecord>,
 }
 
 impl Tally {
-    fn note(&mut self, bad: Bad) {
-        if self.bad.len() < KEPT {
+    fn note(&mut self, bad: BadRecord) {
+        if self.bad.len() < MAX_KEPT {
             self.bad.push(bad);
         }
     }
@@ -84,10 +85,10 @@ impl Tally {
 
 pub(super) fn run(args: &VerifyArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let told = |error: ReadError| read_error(&error, commands);
-        let mut reader = cluster.reader(&args.topic).await.map_err(told)?;
+        let describe_error = |error: ReadError| read_error(&error, commands);
+        let mut reader = cluster.reader(&args.topic).await.map_err(describe_error)?;
         let namespace = context.namespace(&reader)?;
-        let mut verifying = Verifying {
+        let mut verifier = Verifier {
             context,
             namespace,
             args,
@@ -95,16 +96,16 @@ pub(super) fn run(args: &VerifyArgs) -> ExitCode {
             progress: ProgressLine::new(),
         };
         for partition in reader.partitions() {
-            let read = verifying.partition(&mut reader, partition).await;
-            read.map_err(told)?;
+            let read = verifier.partition(&mut reader, partition).await;
+            read.map_err(describe_error)?;
         }
-        let tally = std::mem::take(&mut verifying.tally);
-        drop(verifying);
+        let tally = std::mem::take(&mut verifier.tally);
+        drop(verifier);
         Ok(outcome(&args.topic, &tally))
     })
 }
 
-struct Verifying<'a> {
+struct Verifier<'a> {
     context: &'a ClaimContext<'a>,
     namespace: Namespace,
     args: &'a VerifyArgs,
@@ -112,15 +113,15 @@ struct Verifying<'a> {
     progress: ProgressLine,
 }
 
-/// What became of one ticket.
-struct Looked {
+/// The result of checking one ticket.
+struct TicketCheck {
     partition: i32,
     offset: i64,
     bytes: u64,
     found: Result<(), Failure>,
 }
 
-impl Verifying<'_> {
+impl Verifier<'_> {
     async fn partition(
         &mut self,
         reader: &mut TopicReader,
@@ -129,22 +130,25 @@ impl Verifying<'_> {
         let (from, end) = reader.start_and_end(partition).await?;
         let context = self.context;
         let sizes_only = self.args.sizes_only;
-        let mut looking = FuturesUnordered::new();
-        let mut held = 0u64;
+        let mut in_flight = FuturesUnordered::new();
+        let mut in_flight_bytes = 0u64;
         let mut decoders = Decoders::new();
         let mut batches = reader.batches(partition, from, end);
         while let Some(batch) = batches.next().await? {
-            for (offset, ticket, place) in self.tickets(&batch.bytes, partition, &mut decoders) {
+            for (offset, ticket, object_key) in self.tickets(&batch.bytes, partition, &mut decoders)
+            {
                 let bytes = if sizes_only { 0 } else { ticket.size };
-                while !looking.is_empty()
-                    && (looking.len() >= AT_ONCE || held.saturating_add(bytes) > AT_ONCE_BYTES)
+                while !in_flight.is_empty()
+                    && (in_flight.len() >= MAX_CONCURRENT_READS
+                        || in_flight_bytes.saturating_add(bytes) > MAX_IN_FLIGHT_BYTES)
                 {
-                    held = held.saturating_sub(self.take(looking.next().await));
+                    in_flight_bytes =
+                        in_flight_bytes.saturating_sub(self.take(in_flight.next().await));
                 }
-                held = held.saturating_add(bytes);
-                looking.push(async move {
-                    let found = look(context, &ticket, &place, sizes_only).await;
-                    Looked {
+                in_flight_bytes = in_flight_bytes.saturating_add(bytes);
+                in_flight.push(async move {
+                    let found = check_object(context, &ticket, &object_key, sizes_only).await;
+                    TicketCheck {
                         partition,
                         offset,
                         bytes,
@@ -153,7 +157,7 @@ impl Verifying<'_> {
                 });
             }
             let (tally, topic, at) = (&self.tally, &self.args.topic, batch.last_offset);
-            self.progress.say(|| {
+            self.progress.update(|| {
                 format!(
                     "{topic}-{partition}: offset {} of {}, {} looked at, {} without an object",
                     grouped(at.unsigned_abs()),
@@ -163,22 +167,22 @@ impl Verifying<'_> {
                 )
             });
         }
-        while let Some(looked) = looking.next().await {
-            self.take(Some(looked));
+        while let Some(check) = in_flight.next().await {
+            self.take(Some(check));
         }
         Ok(())
     }
 
-    /// The tickets of a batch, with their offsets.
+    /// Returns the genuine tickets of a batch with their offsets, and counts the forged ones.
     fn tickets(
         &mut self,
         batch: &bytes::Bytes,
         partition: i32,
         decoders: &mut Decoders,
     ) -> Vec<(i64, Ticket, ObjectKey)> {
-        let batch = match OpenBatch::open(batch, MOST_BATCH_BYTES, decoders) {
+        let batch = match OpenBatch::open(batch, MAX_DECODED_BATCH_BYTES, decoders) {
             Ok(batch) => batch,
-            // No client's records, or all of them gone by compaction.
+            // A control batch, or one that compaction has emptied.
             Err(Unopened::Control | Unopened::NoRecords) => return Vec::new(),
             Err(_) => {
                 self.tally.unreadable_batches = self.tally.unreadable_batches.saturating_add(1);
@@ -202,10 +206,10 @@ impl Verifying<'_> {
             self.tally.tickets = self.tally.tickets.saturating_add(1);
             let offset = offsets.get(found.record as usize).copied().unwrap_or(-1);
             match found.ticket {
-                Ok((ticket, place)) => sound.push((offset, ticket, place)),
+                Ok((ticket, object_key)) => sound.push((offset, ticket, object_key)),
                 Err(why) => {
                     self.tally.forged = self.tally.forged.saturating_add(1);
-                    self.tally.note(Bad {
+                    self.tally.note(BadRecord {
                         partition,
                         offset,
                         class: "forged",
@@ -217,15 +221,15 @@ impl Verifying<'_> {
         sound
     }
 
-    /// Counts what became of one, and returns the bytes it no longer holds.
-    fn take(&mut self, looked: Option<Looked>) -> u64 {
-        let Some(looked) = looked else {
+    /// Counts a finished check, and returns the number of bytes that it releases.
+    fn take(&mut self, check: Option<TicketCheck>) -> u64 {
+        let Some(check) = check else {
             return 0;
         };
-        match looked.found {
+        match check.found {
             Ok(()) => {
                 self.tally.sound = self.tally.sound.saturating_add(1);
-                self.tally.sound_bytes = self.tally.sound_bytes.saturating_add(looked.bytes);
+                self.tally.sound_bytes = self.tally.sound_bytes.saturating_add(check.bytes);
             }
             Err(failure) => {
                 let counted = match failure.class {
@@ -234,29 +238,29 @@ impl Verifying<'_> {
                     Class::Transient | Class::Config => &mut self.tally.unknown,
                 };
                 *counted = counted.saturating_add(1);
-                self.tally.note(Bad {
-                    partition: looked.partition,
-                    offset: looked.offset,
+                self.tally.note(BadRecord {
+                    partition: check.partition,
+                    offset: check.offset,
                     class: failure.class.label(),
                     why: failure.to_string(),
                 });
             }
         }
-        looked.bytes
+        check.bytes
     }
 }
 
-async fn look(
+async fn check_object(
     context: &ClaimContext<'_>,
     ticket: &Ticket,
-    place: &ObjectKey,
+    object_key: &ObjectKey,
     sizes_only: bool,
 ) -> Result<(), Failure> {
     if !sizes_only {
-        return context.store.value(ticket, place).await.map(drop);
+        return context.store.value(ticket, object_key).await.map(drop);
     }
     let expected = ticket.object_bytes.unwrap_or(ticket.size);
-    match context.store.look(place).await? {
+    match context.store.look(object_key).await? {
         None => Err(Failure::new(
             Class::Missing,
             "NoSuchKey",
@@ -276,7 +280,7 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
         .missing
         .saturating_add(tally.corrupt)
         .saturating_add(tally.forged);
-    let exit = worst(bad > 0, tally.unknown > 0 || tally.unreadable_batches > 0);
+    let exit = exit_code(bad > 0, tally.unknown > 0 || tally.unreadable_batches > 0);
     let mut text = table(&[
         row(["records", &grouped(tally.records)]),
         row(["tickets", &grouped(tally.tickets)]),
@@ -289,7 +293,7 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
     ]);
     if !tally.bad.is_empty() {
         let mut rows = vec![row(["PARTITION", "OFFSET", "CLASS", "WHY"])];
-        rows.extend(tally.bad.iter().take(SHOWN).map(|bad| {
+        rows.extend(tally.bad.iter().take(MAX_SHOWN).map(|bad| {
             row([
                 &bad.partition.to_string(),
                 &bad.offset.to_string(),
@@ -299,7 +303,7 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
         }));
         text.push_str(&format!("\n{}", table(&rows)));
         let all = bad.saturating_add(tally.unknown);
-        if let Some(more @ 1..) = all.checked_sub(SHOWN as u64) {
+        if let Some(more @ 1..) = all.checked_sub(MAX_SHOWN as u64) {
             text.push_str(&format!("and {} more\n", grouped(more)));
         }
     }

@@ -1,4 +1,4 @@
-//! Reads a record out of files: `--value-file`, `--key-file`, and what a codec makes of it.
+//! Reads a record from `--value-file` and `--key-file`, and computes its compressed size.
 
 use std::path::Path;
 
@@ -8,39 +8,40 @@ use sizegate_protocol::codec::{Encoder, Encoding};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::record_batch::BATCH_HEADER_BYTES;
 
-/// No record is larger, and a mistyped device never ends.
-const MOST_BYTES: u64 = i32::MAX as u64;
+/// The maximum size of a record. The limit also stops a read from an endless device.
+const MAX_RECORD_BYTES: u64 = i32::MAX as u64;
 
-/// What a record holds.
+/// A record's key and value.
 #[derive(Debug, Default)]
 pub(super) struct Content {
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
 }
 
-/// All of a file.
+/// Reads a whole file.
 ///
 /// # Errors
-/// In words.
+/// Returns a message if the file is unreadable or too large.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     use std::io::Read;
     let named = |error: std::io::Error| format!("{}: {error}", path.display());
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(named)?;
-    file.take(MOST_BYTES.saturating_add(1))
+    file.take(MAX_RECORD_BYTES.saturating_add(1))
         .read_to_end(&mut bytes)
         .map_err(named)?;
-    if bytes.len() as u64 > MOST_BYTES {
+    if bytes.len() as u64 > MAX_RECORD_BYTES {
         return Err(format!("{}: no record is that large", path.display()));
     }
     Ok(bytes)
 }
 
-/// Bytes of a batch of so many such records, compressed as the library's producer does it: snappy's framing differs, and
-/// some send uncompressed what does not shrink.
+/// Returns the size of a batch of `records` copies of the record, compressed as `library` would, or `None` if it would
+/// be sent uncompressed. Libraries differ in their snappy framing, and some skip compression that does not shrink a
+/// batch.
 ///
 /// # Errors
-/// In words.
+/// Returns a message if the encoder fails.
 pub(super) fn compressed_bytes(
     content: &Content,
     records: u32,
@@ -70,10 +71,10 @@ pub(super) fn compressed_bytes(
     Ok(Some(compressed.saturating_add(BATCH_HEADER_BYTES as u64)))
 }
 
-/// A record without headers.
+/// Encodes a record without headers.
 fn encoded(content: &Content, delta: u32) -> Vec<u8> {
     let int32 = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
-    // Attributes, a timestamp delta of 0.
+    // The attributes and the timestamp delta are both 0.
     let mut body = vec![0, 0];
     put_varint(&mut body, i32::try_from(delta).unwrap_or(i32::MAX));
     for part in [&content.key, &content.value] {

@@ -1,4 +1,4 @@
-//! `sizegate explain TOPIC --set KEY=VALUE`: tells what would become of a request that sets these configs.
+//! `sizegate explain TOPIC --set KEY=VALUE`: predicts the verdict on a request that sets these topic configs.
 
 use std::process::ExitCode;
 
@@ -16,10 +16,10 @@ use sizegate_protocol::vocabulary::Action;
 use crate::cli::check::Format;
 use crate::cli::{FAILED, FINDINGS, FINE, print};
 
-/// What is to be set, by config; of one that nobody governs its name alone.
+/// The requested changes by config name. A config that is not governed has no operation.
 pub(super) type Ops = Vec<(String, Option<(GovernedKey, Op)>)>;
 
-/// Reads `KEY=VALUE`s; an empty value deletes.
+/// Parses `KEY=VALUE` arguments. An empty value deletes the config.
 pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
     let one = |text: &String| {
         let (key, value) = text
@@ -38,15 +38,31 @@ pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
     set.iter().map(one).collect()
 }
 
-/// What becomes of it.
+/// The predicted verdict.
 struct ConfigVerdict {
-    /// `passes`, `refused` or `observed`.
-    verdict: &'static str,
-    /// Why not.
+    verdict: Outcome,
+    /// The refusal's text, unless the change passes.
     text: Option<String>,
 }
 
-/// Judges and shows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Passes,
+    Refused,
+    Observed,
+}
+
+impl Outcome {
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Passes => "passes",
+            Self::Refused => "refused",
+            Self::Observed => "observed",
+        }
+    }
+}
+
+/// Evaluates the change and prints the verdict.
 pub(super) fn run(
     config: &Config,
     facts: &ClusterFacts,
@@ -86,14 +102,14 @@ pub(super) fn run(
             json!({
                 "topic": topic,
                 "creates": is_new,
-                "verdict": outcome.verdict,
+                "verdict": outcome.verdict.label(),
                 "text": outcome.text,
                 "not_governed": ungoverned,
             })
         )),
         Format::Table => {
             let mut text = match &outcome.text {
-                Some(text) => format!("{}: {text}\n", outcome.verdict),
+                Some(text) => format!("{}: {text}\n", outcome.verdict.label()),
                 None => "passes: no rule and no family is against it.\n".to_owned(),
             };
             if !ungoverned.is_empty() {
@@ -105,7 +121,7 @@ pub(super) fn run(
             print(&text);
         }
     }
-    ExitCode::from(if outcome.verdict == "refused" {
+    ExitCode::from(if outcome.verdict == Outcome::Refused {
         FINDINGS
     } else {
         FINE
@@ -155,16 +171,20 @@ fn judge(config: &Config, facts: &ClusterFacts, change: &Change) -> Result<Confi
         }
     }
     Ok(ConfigVerdict {
-        verdict: "passes",
+        verdict: Outcome::Passes,
         text: None,
     })
 }
 
 fn outcome(is_observed: bool, refusal: &Refusal) -> ConfigVerdict {
-    // Nothing was refused: there is no id.
+    // No real request was refused, so there is no refusal id.
     let text = refusal.text.replace(" id=]", "]");
     ConfigVerdict {
-        verdict: if is_observed { "observed" } else { "refused" },
+        verdict: if is_observed {
+            Outcome::Observed
+        } else {
+            Outcome::Refused
+        },
         text: Some(text),
     }
 }

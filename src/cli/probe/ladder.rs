@@ -1,4 +1,4 @@
-//! Makes the rungs: for every limit in force a record that is just within it, and one that is just above.
+//! Builds the probe's steps: for each effective limit, a record just within it and one just above it.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use sizegate_protocol::vocabulary::{Codec, Gate, Limit, Source};
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_AT, LOG_OVERHEAD_BYTES};
 use sizegate_proxy::Shared;
 
-/// A larger limit is not probed: each rung travels several times.
-const MOST_BYTES: u64 = 64 << 20;
-/// The gates that one record can be just within and just above.
+/// The largest limit that is probed, because each step is sent several times.
+const MAX_LIMIT_BYTES: u64 = 64 << 20;
+/// The gates whose limits a single record can meet exactly.
 const GATES: [Gate; 7] = [
     Gate::Batch,
     Gate::Uncompressed,
@@ -23,8 +23,8 @@ const GATES: [Gate; 7] = [
     Gate::Headers,
 ];
 
-/// One batch of one record.
-pub(super) struct Rung {
+/// One step of the probe: a batch with a single record.
+pub(super) struct Step {
     pub(super) gate: Gate,
     pub(super) size_bytes: u64,
     pub(super) limit_bytes: u64,
@@ -33,28 +33,28 @@ pub(super) struct Rung {
     record: Record,
 }
 
-/// Sizes of a record's parts; what they hold is noise, or the same letter where it is to be compressed.
+/// The sizes of a record's parts. The content is random, or one repeated letter if the batch is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Record {
     key_bytes: usize,
     value_bytes: usize,
-    /// Of the value of the header [`HEADER_NAME`]; `None`: the record has no header.
+    /// The size of the value of the [`HEADER_NAME`] header, or `None` if the record has no header.
     header_bytes: Option<usize>,
 }
 
-/// The limits in force on a topic that can be probed.
+/// Returns the effective limits of a topic that can be probed.
 pub(super) fn limits(shared: &Arc<Shared>, topic: &str, known: &Lookup) -> Vec<Limit> {
     let known: Option<&Arc<Topic>> = match known {
         Lookup::Found(topic) => Some(topic),
         Lookup::Absent | Lookup::Hidden | Lookup::Unreachable => None,
     };
     let mut limits = shared.limits_in_force(topic, known);
-    limits.retain(|limit| GATES.contains(&limit.gate) && limit.value <= MOST_BYTES);
+    limits.retain(|limit| GATES.contains(&limit.gate) && limit.value <= MAX_LIMIT_BYTES);
     limits
 }
 
-/// Just within, just above, and just above where compression helps, for each limit.
-pub(super) fn rungs(limits: &[Limit]) -> Vec<Rung> {
+/// Returns three steps per limit: at the limit, one byte above it, and one byte above it but compressed.
+pub(super) fn steps(limits: &[Limit]) -> Vec<Step> {
     // A limit too small for the header would refuse every rung and hide all other limits.
     let forbids_header =
         |limit: &Limit| limit.gate == Gate::Headers && limit.value < NAME.len() as u64;
@@ -62,13 +62,13 @@ pub(super) fn rungs(limits: &[Limit]) -> Vec<Rung> {
         header_bytes: (!limits.iter().any(forbids_header)).then_some(0),
         ..Record::default()
     };
-    let mut rungs = Vec::new();
+    let mut steps = Vec::new();
     for limit in limits {
         for (more, codec) in [(0, Codec::None), (1, Codec::None), (1, Codec::Zstd)] {
             let size_bytes = limit.value.saturating_add(more);
-            // A length of some sizes takes a byte more: they do not exist.
+            // Some sizes are impossible, because a varint length grows by a byte there.
             if let Some(record) = smallest.grown_to(limit.gate, size_bytes) {
-                rungs.push(Rung {
+                steps.push(Step {
                     gate: limit.gate,
                     size_bytes,
                     limit_bytes: limit.value,
@@ -79,7 +79,7 @@ pub(super) fn rungs(limits: &[Limit]) -> Vec<Rung> {
             }
         }
     }
-    rungs
+    steps
 }
 
 impl Record {
@@ -99,17 +99,17 @@ impl Record {
                 ..self
             },
         };
-        // Every size grows with the part: the first that reaches it.
-        let (mut least, mut most) = (0usize, usize::try_from(bytes).ok()?);
-        while least < most {
-            let middle = least.midpoint(most);
+        // Every size grows with the part, so binary search finds the smallest part that reaches `bytes`.
+        let (mut low, mut high) = (0usize, usize::try_from(bytes).ok()?);
+        while low < high {
+            let middle = low.midpoint(high);
             if with(middle).at(gate) < bytes {
-                least = middle.saturating_add(1);
+                low = middle.saturating_add(1);
             } else {
-                most = middle;
+                high = middle;
             }
         }
-        let record = with(least);
+        let record = with(low);
         (record.at(gate) == bytes).then_some(record)
     }
 
@@ -128,9 +128,9 @@ impl Record {
         }
     }
 
-    /// `AbstractRecords.estimateSizeInBytesUpperBound`.
+    /// Computes Kafka's `AbstractRecords.estimateSizeInBytesUpperBound`.
     fn estimate(self) -> u64 {
-        // The fields but attributes, timestamp delta and offset delta, one byte each, and the length in front.
+        // Count the body without the attributes, timestamp delta and offset delta (one byte each) or the length prefix.
         let body = self.body(Filling::None).len() as u64;
         sizegate_protocol::batch::ESTIMATE_OVERHEAD_BYTES.saturating_add(body.saturating_sub(3))
     }
@@ -167,14 +167,14 @@ impl Record {
 pub(super) const HEADER_NAME: &str = "sizegate-probe";
 const NAME: &[u8] = HEADER_NAME.as_bytes();
 
-/// What a record's parts hold.
+/// The content of a record's parts.
 #[derive(Clone, Copy)]
 enum Filling {
-    /// Zeros: only lengths are wanted.
+    /// Zeros, for computing lengths.
     None,
-    /// What no codec makes smaller.
+    /// Incompressible bytes.
     Noise,
-    /// What every codec does.
+    /// One repeated letter, which every codec compresses.
     Letter,
 }
 
@@ -197,7 +197,7 @@ impl Filling {
     }
 }
 
-impl Rung {
+impl Step {
     pub(super) fn batch(&self) -> Bytes {
         let (payload, codec) = match self.codec {
             Codec::None => (self.record.encoded(Filling::Noise), Codec::None),
@@ -278,13 +278,13 @@ mod tests {
                 limit(Gate::Record, 1_000),
                 limit(Gate::Headers, headers_bytes),
             ];
-            let rung = rungs(&limits).remove(0);
-            let has_header = memchr::memmem::find(&rung.batch(), b"sizegate-probe").is_some();
+            let step = steps(&limits).remove(0);
+            let has_header = memchr::memmem::find(&step.batch(), b"sizegate-probe").is_some();
             assert_eq!(has_header, is_marked, "{headers_bytes}");
         }
     }
 
-    /// As the product's own inspection measures them.
+    /// The sizes are measured with the proxy's own inspection.
     #[test]
     fn a_rung_has_exactly_its_size_at_its_gate() {
         let mut scratch = Scratch::new();
@@ -292,10 +292,10 @@ mod tests {
             .into_iter()
             .flat_map(|gate| [200, 1_000, 65_536, 1_048_588].map(|value| limit(gate, value)))
             .collect();
-        let rungs = rungs(&limits);
-        assert!(rungs.len() > limits.len() * 2);
-        for rung in rungs.iter().filter(|rung| rung.codec == Codec::None) {
-            let batch = rung.batch();
+        let steps = steps(&limits);
+        assert!(steps.len() > limits.len() * 2);
+        for step in steps.iter().filter(|step| step.codec == Codec::None) {
+            let batch = step.batch();
             let header = BatchHeader::read(&batch).unwrap();
             assert!(sizegate_protocol::batch::is_crc_right(&header, &batch));
             let inspection = inspect(
@@ -307,7 +307,7 @@ mod tests {
             );
             let largest = inspection.largest.unwrap();
             let sizes = scratch.sizes();
-            let measured = match rung.gate {
+            let measured = match step.gate {
                 Gate::Record => largest.record_bytes,
                 Gate::Key => sizes.largest.key_bytes,
                 Gate::Value => sizes.largest.value_bytes,
@@ -315,7 +315,7 @@ mod tests {
                 Gate::Estimate => sizes.estimate_bytes.largest_bytes(),
                 _ => header.wire_bytes(),
             };
-            assert_eq!(measured, rung.size_bytes, "{}", rung.gate);
+            assert_eq!(measured, step.size_bytes, "{}", step.gate);
         }
     }
 }

@@ -1,7 +1,10 @@
-//! Measures and judges batches on all cores, while the next ones are read.
+//! Measures and evaluates batches on all cores while the next ones are read. Each batch is decoded once, for both its
+//! sizes and its verdict.
 //!
-//! Invariants: of what was read no more than [`AHEAD_BYTES`], or one larger batch, waits or is looked at; of a batch's
-//! uncompressed bytes a worker holds one piece. The same is found however many workers there are.
+//! Invariants:
+//! * At most [`AHEAD_BYTES`], or one larger batch, is queued or being evaluated.
+//! * A worker holds only one piece of a batch's uncompressed bytes at a time.
+//! * The results do not depend on the number of workers.
 
 use std::sync::Arc;
 
@@ -17,38 +20,38 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::tally::TopicTally;
 
-/// Read and not yet judged, at most: four responses.
+/// The maximum number of bytes read but not yet evaluated: four Fetch responses.
 const AHEAD_BYTES: usize = 16 << 20;
-/// What a worker is given at once: so much that handing it over costs nothing beside it.
-const RUN_BYTES: usize = 256 << 10;
-/// Beyond, reading over one connection is what takes the time. Each has decoders of its own, of up to 12 MiB.
-const MOST_WORKERS: usize = 8;
+/// The size of a chunk of work, large enough to make the handover's cost negligible.
+const CHUNK_BYTES: usize = 256 << 10;
+/// With more workers, reading over one connection is the bottleneck. Each worker has its own decoders of up to 12 MiB.
+const MAX_WORKERS: usize = 8;
 
 const KIB: usize = 1024;
 
-/// Workers for one topic.
+/// The workers for one topic.
 pub(super) struct Pool {
-    runs: UnboundedSender<Run>,
+    chunks: UnboundedSender<Chunk>,
     workers: Vec<JoinHandle<TopicTally>>,
-    /// In KiB.
-    room: Arc<Semaphore>,
+    /// The remaining read-ahead capacity in KiB.
+    capacity: Arc<Semaphore>,
     next: Vec<StoredBatch>,
     next_bytes: usize,
-    /// Batches that were handed over.
-    handed_over: u64,
+    /// The number of batches sent to the workers.
+    dispatched: u64,
 }
 
-/// Batches of one partition that follow each other.
-struct Run {
+/// Consecutive batches of one partition.
+struct Chunk {
     partition: i32,
-    /// As many came before, so that which are measured does not depend on who gets them.
-    before: u64,
+    /// The number of preceding batches, so that sampling does not depend on which worker gets the chunk.
+    first_index: u64,
     batches: Vec<StoredBatch>,
-    /// Given back when they are judged.
-    _room: OwnedSemaphorePermit,
+    /// The read-ahead capacity, released once the batches are evaluated.
+    _capacity: OwnedSemaphorePermit,
 }
 
-type Runs = Arc<Mutex<UnboundedReceiver<Run>>>;
+type ChunkQueue = Arc<Mutex<UnboundedReceiver<Chunk>>>;
 
 impl Pool {
     pub(super) fn new(shared: &Arc<Shared>, topic: &str, tally: impl Fn() -> TopicTally) -> Self {
@@ -69,65 +72,65 @@ impl Pool {
                 runtime.block_on(worker.work(trial, waiting))
             })
         };
-        pool.workers = (0..workers.clamp(1, MOST_WORKERS)).map(start).collect();
+        pool.workers = (0..workers.clamp(1, MAX_WORKERS)).map(start).collect();
         pool
     }
 
-    fn without_workers() -> (Self, UnboundedReceiver<Run>) {
-        let (runs, waiting) = unbounded_channel();
+    fn without_workers() -> (Self, UnboundedReceiver<Chunk>) {
+        let (chunks, waiting) = unbounded_channel();
         let pool = Self {
-            runs,
+            chunks,
             workers: Vec::new(),
-            room: Arc::new(Semaphore::new(AHEAD_BYTES / KIB)),
+            capacity: Arc::new(Semaphore::new(AHEAD_BYTES / KIB)),
             next: Vec::new(),
             next_bytes: 0,
-            handed_over: 0,
+            dispatched: 0,
         };
         (pool, waiting)
     }
 
-    /// The next batch of a partition; waits where the workers are behind.
-    pub(super) async fn look_at(&mut self, partition: i32, batch: StoredBatch) {
+    /// Queues the next batch of a partition. Waits if the workers are behind.
+    pub(super) async fn submit(&mut self, partition: i32, batch: StoredBatch) {
         self.next_bytes.increase_by(batch.bytes.len());
         self.next.push(batch);
-        if self.next_bytes >= RUN_BYTES {
-            self.hand_over(partition).await;
+        if self.next_bytes >= CHUNK_BYTES {
+            self.dispatch(partition).await;
         }
     }
 
-    /// All batches of this partition came.
+    /// Flushes the queued batches at the end of a partition.
     pub(super) async fn end_partition(&mut self, partition: i32) {
         if !self.next.is_empty() {
-            self.hand_over(partition).await;
+            self.dispatch(partition).await;
         }
     }
 
-    async fn hand_over(&mut self, partition: i32) {
+    async fn dispatch(&mut self, partition: i32) {
         let batches = std::mem::take(&mut self.next);
         let bytes = std::mem::take(&mut self.next_bytes);
-        // A batch that is larger than all the room takes all of it.
+        // A batch larger than the whole capacity takes all of it.
         let kib = bytes.min(AHEAD_BYTES).div_ceil(KIB);
-        let room = Arc::clone(&self.room);
-        let Ok(room) = room
+        let capacity = Arc::clone(&self.capacity);
+        let Ok(capacity) = capacity
             .acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX))
             .await
         else {
             return;
         };
-        let before = self.handed_over;
-        self.handed_over.increase_by(batches.len() as u64);
-        // Without a worker that takes it, `finish` says so.
-        let _ = self.runs.send(Run {
+        let first_index = self.dispatched;
+        self.dispatched.increase_by(batches.len() as u64);
+        // If no worker is left, `finish` reports the error.
+        let _ = self.chunks.send(Chunk {
             partition,
-            before,
+            first_index,
             batches,
-            _room: room,
+            _capacity: capacity,
         });
     }
 
-    /// What all of them found.
+    /// Waits for the workers and merges their results.
     pub(super) async fn finish(self) -> Result<TopicTally, String> {
-        drop(self.runs);
+        drop(self.chunks);
         let mut all: Option<TopicTally> = None;
         for worker in self.workers {
             let found = worker.await.map_err(|error| error.to_string())?;
@@ -140,7 +143,7 @@ impl Pool {
     }
 }
 
-/// Looks at one batch after the other.
+/// A worker that evaluates one batch at a time.
 struct Worker {
     topic: String,
     tally: TopicTally,
@@ -148,21 +151,21 @@ struct Worker {
 }
 
 impl Worker {
-    async fn work(mut self, mut trial: Trial, runs: Runs) -> TopicTally {
-        while let Some(run) = next(&runs).await {
-            for (batch, nth) in run.batches.iter().zip(run.before..) {
-                self.look(run.partition, batch, nth, &mut trial).await;
+    async fn work(mut self, mut trial: Trial, chunks: ChunkQueue) -> TopicTally {
+        while let Some(chunk) = next(&chunks).await {
+            for (batch, nth) in chunk.batches.iter().zip(chunk.first_index..) {
+                self.evaluate(chunk.partition, batch, nth, &mut trial).await;
             }
         }
         self.tally
     }
 
-    async fn look(&mut self, partition: i32, batch: &StoredBatch, nth: u64, trial: &mut Trial) {
+    async fn evaluate(&mut self, partition: i32, batch: &StoredBatch, nth: u64, trial: &mut Trial) {
         let tally = &mut self.tally;
         let header = BatchHeader::read(&batch.bytes).ok();
-        // Messages of the old formats: brokers take them no longer.
+        // Skip the legacy message formats, which brokers do not accept.
         let Some(header) = header.filter(|header| header.magic == 2) else {
-            tally.left_batches.increment();
+            tally.unevaluated_batches.increment();
             return;
         };
         if header.is_control() {
@@ -173,12 +176,12 @@ impl Worker {
         let tried = trial
             .judge(&self.topic, partition, &batch.bytes, measured)
             .await;
-        tally.judged(&tried, partition, batch.base_offset);
+        tally.record_verdict(&tried, partition, batch.base_offset);
     }
 }
 
-async fn next(runs: &Runs) -> Option<Run> {
-    runs.lock().await.recv().await
+async fn next(chunks: &ChunkQueue) -> Option<Chunk> {
+    chunks.lock().await.recv().await
 }
 
 #[cfg(test)]
@@ -196,42 +199,42 @@ mod tests {
         }
     }
 
-    fn takes(pool: &mut Pool, bytes: usize) -> bool {
-        pool.look_at(0, batch(bytes)).now_or_never().is_some()
+    fn accepts(pool: &mut Pool, bytes: usize) -> bool {
+        pool.submit(0, batch(bytes)).now_or_never().is_some()
     }
 
     #[test]
     fn no_more_is_read_than_there_is_room_for() {
         let (mut pool, mut waiting) = Pool::without_workers();
-        let runs = AHEAD_BYTES / RUN_BYTES;
-        assert!((0..runs).all(|_| takes(&mut pool, RUN_BYTES)));
-        assert!(!takes(&mut pool, RUN_BYTES));
+        let chunks = AHEAD_BYTES / CHUNK_BYTES;
+        assert!((0..chunks).all(|_| accepts(&mut pool, CHUNK_BYTES)));
+        assert!(!accepts(&mut pool, CHUNK_BYTES));
         drop(waiting.try_recv().unwrap());
-        assert!(takes(&mut pool, RUN_BYTES), "what is judged makes room");
-        assert!(!takes(&mut pool, RUN_BYTES));
+        assert!(accepts(&mut pool, CHUNK_BYTES), "what is judged makes room");
+        assert!(!accepts(&mut pool, CHUNK_BYTES));
     }
 
     #[test]
     fn a_batch_larger_than_the_room_is_alone_in_it() {
         let (mut pool, mut waiting) = Pool::without_workers();
-        assert!(takes(&mut pool, RUN_BYTES));
-        assert!(!takes(&mut pool, 3 * AHEAD_BYTES));
+        assert!(accepts(&mut pool, CHUNK_BYTES));
+        assert!(!accepts(&mut pool, 3 * AHEAD_BYTES));
         drop(waiting);
         (pool, waiting) = Pool::without_workers();
-        assert!(takes(&mut pool, 3 * AHEAD_BYTES));
-        assert!(!takes(&mut pool, RUN_BYTES));
+        assert!(accepts(&mut pool, 3 * AHEAD_BYTES));
+        assert!(!accepts(&mut pool, CHUNK_BYTES));
         drop(waiting.try_recv().unwrap());
-        assert!(takes(&mut pool, RUN_BYTES));
+        assert!(accepts(&mut pool, CHUNK_BYTES));
     }
 
     #[test]
     fn small_batches_of_a_partition_are_handed_over_together_and_none_is_left() {
         let (mut pool, mut waiting) = Pool::without_workers();
-        assert!((0..100).all(|_| takes(&mut pool, RUN_BYTES / 40)));
+        assert!((0..100).all(|_| accepts(&mut pool, CHUNK_BYTES / 40)));
         pool.end_partition(0).now_or_never().unwrap();
         pool.end_partition(1).now_or_never().unwrap();
-        let runs: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).collect();
-        let batches: Vec<usize> = runs.iter().map(|run| run.batches.len()).collect();
+        let chunks: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).collect();
+        let batches: Vec<usize> = chunks.iter().map(|chunk| chunk.batches.len()).collect();
         assert_eq!(batches, [41, 41, 18]);
     }
 }

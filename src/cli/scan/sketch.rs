@@ -1,38 +1,38 @@
-//! Quantiles of sizes in bounded memory: each size to within a sixty-fourth of itself, the largest exactly.
+//! Estimates size quantiles in bounded memory, with a relative error of at most 1/64. The maximum is exact.
 
 use sizegate_protocol::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};
 
-/// Buckets for each doubling: the bound of a bucket is at most 1/64 above what is in it.
+/// The base-2 logarithm of the number of buckets per doubling. A bucket's bound is at most 1/64 above any size in it.
 const STEPS_BITS: u32 = 6;
 const STEPS: u64 = 1 << STEPS_BITS;
 
-/// How many sizes there were, of which size.
+/// A log-linear histogram of sizes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sketch {
-    /// By [`place`]; as long as the largest needs: under 2,000.
+    /// The counts by [`bucket_index`]. The vector grows as far as the largest size requires.
     counts: Vec<u64>,
     count: u64,
     largest: u64,
-    /// How many are within each of [`SIZE_BOUNDS_BYTES`] and no smaller one; exact, for `suggest` goes by these.
+    /// The exact, non-cumulative counts for [`SIZE_BOUNDS_BYTES`], which `suggest` needs.
     bounded: [u64; SIZE_BOUNDS_BYTES.len()],
 }
 
-/// Below 128 each size has a bucket; above, each doubling has 64.
-fn place(bytes: u64) -> usize {
+/// Returns the bucket of a size. Each size below 128 has its own bucket; above that, each doubling has 64.
+fn bucket_index(bytes: u64) -> usize {
     let bits = u64::BITS.saturating_sub(bytes.leading_zeros());
     let shift = bits.saturating_sub(STEPS_BITS.saturating_add(1));
     let step = bytes.wrapping_shr(shift);
-    let place = u64::from(shift).saturating_mul(STEPS).saturating_add(step);
-    usize::try_from(place).unwrap_or(usize::MAX)
+    let bucket_index = u64::from(shift).saturating_mul(STEPS).saturating_add(step);
+    usize::try_from(bucket_index).unwrap_or(usize::MAX)
 }
 
-/// The largest size of a bucket.
-fn bound(place: u64) -> u64 {
-    if place < STEPS.saturating_mul(2) {
-        return place;
+/// Returns the largest size in a bucket.
+fn bound(bucket_index: u64) -> u64 {
+    if bucket_index < STEPS.saturating_mul(2) {
+        return bucket_index;
     }
-    let shift = (place / STEPS).saturating_sub(1);
-    let step = place.saturating_sub(shift.saturating_mul(STEPS));
+    let shift = (bucket_index / STEPS).saturating_sub(1);
+    let step = bucket_index.saturating_sub(shift.saturating_mul(STEPS));
     let next = step.saturating_add(1);
     let shift = u32::try_from(shift).unwrap_or(u32::MAX);
     next.checked_shl(shift)
@@ -41,8 +41,8 @@ fn bound(place: u64) -> u64 {
 
 impl Sketch {
     pub(super) fn add(&mut self, bytes: u64) {
-        // No batch or record is larger than what a length field says; what is decoded may be.
-        let at = place(bytes.min(1 << 40));
+        // Cap the number of buckets: length fields bound batches and records, but not decoded sizes.
+        let at = bucket_index(bytes.min(1 << 40));
         if at >= self.counts.len() {
             self.counts.resize(at.saturating_add(1), 0);
         }
@@ -56,7 +56,7 @@ impl Sketch {
         self.largest = self.largest.max(bytes);
     }
 
-    /// The sizes of another, too.
+    /// Adds the sizes of another sketch.
     pub(super) fn merge(&mut self, other: &Self) {
         if self.counts.len() < other.counts.len() {
             self.counts.resize(other.counts.len(), 0);
@@ -78,20 +78,20 @@ impl Sketch {
         self.largest
     }
 
-    /// A size that so many in a thousand are at most: at most 1/64 too large.
+    /// Returns the quantile for `per_mille` thousandths, overestimated by at most 1/64.
     pub(super) fn per_mille(&self, per_mille: u64) -> u64 {
         let wanted = self.count.saturating_mul(per_mille).div_ceil(1000).max(1);
         let mut seen = 0u64;
-        for (place, count) in (0..).zip(&self.counts) {
+        for (bucket_index, count) in (0..).zip(&self.counts) {
             seen = seen.saturating_add(*count);
             if seen >= wanted {
-                return bound(place).min(self.largest);
+                return bound(bucket_index).min(self.largest);
             }
         }
         self.largest
     }
 
-    /// How many are at most each of [`SIZE_BOUNDS_BYTES`].
+    /// Returns each of [`SIZE_BOUNDS_BYTES`] with its cumulative count.
     pub(super) fn at_most(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let running = self.bounded.iter().scan(0u64, |sum, count| {
             *sum = sum.saturating_add(*count);
@@ -112,13 +112,13 @@ mod tests {
             let power = 1u64 << bits;
             [power - 1, power, power + 1, power + power / 3]
         })) {
-            let bound = bound(place(bytes) as u64);
+            let bound = bound(bucket_index(bytes) as u64);
             assert!(
                 bound >= bytes && bound - bytes <= bytes / 64,
                 "{bytes} {bound}"
             );
-            assert!(place(bytes) < 2_500);
-            assert!(place(bytes) >= place(last));
+            assert!(bucket_index(bytes) < 2_500);
+            assert!(bucket_index(bytes) >= bucket_index(last));
             last = bytes;
         }
     }

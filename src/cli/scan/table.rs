@@ -1,4 +1,4 @@
-//! Shows people what a scan found.
+//! Formats the results of a scan as text.
 
 use std::fmt::Write;
 
@@ -6,9 +6,9 @@ use sizegate_policy::Size;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_protocol::vocabulary::Source;
 
-use super::tally::{Example, Occurrences, ScanFinding, TopicTally, What};
+use super::tally::{Example, FindingKind, Occurrences, ScanFinding, TopicTally};
 
-/// One topic.
+/// Formats the results for one topic.
 pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
     let mut out = String::new();
     line(
@@ -30,20 +30,23 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
         );
     }
     out.push_str(&sizes(tally));
-    for (what, title) in [
-        (What::Refused, "would be refused"),
-        (What::Observed, "over a limit, observed only"),
-        (What::Offloaded, "values would go to the object store"),
-        (What::Near, "near a limit"),
+    for (kind, title) in [
+        (FindingKind::Refused, "would be refused"),
+        (FindingKind::Observed, "over a limit, observed only"),
+        (
+            FindingKind::Offloaded,
+            "values would go to the object store",
+        ),
+        (FindingKind::Near, "near a limit"),
     ] {
         for (finding, found) in tally
             .found
             .iter()
-            .filter(|(finding, _)| finding.what == what)
+            .filter(|(finding, _)| finding.kind == kind)
         {
             line(
                 &mut out,
-                format_args!("  {title}: {}", told(finding, found)),
+                format_args!("  {title}: {}", describe(finding, found)),
             );
         }
     }
@@ -55,14 +58,14 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
     if !tally.refuses() && tally.batches > 0 {
         line(&mut out, format_args!("  nothing would be refused"));
     }
-    for (count, what, left) in [
+    for (count, noun, reason) in [
         (
-            tally.left_batches,
+            tally.unevaluated_batches,
             "batch",
             "not judged by size: an old format, damaged, or the broker's to judge",
         ),
         (
-            tally.unread_batches,
+            tally.unmeasured_batches,
             "batch",
             "with records that could not be measured to the end",
         ),
@@ -78,7 +81,10 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
         ),
     ] {
         if count > 0 {
-            line(&mut out, format_args!("  {} {left}", counted(count, what)));
+            line(
+                &mut out,
+                format_args!("  {} {reason}", counted(count, noun)),
+            );
         }
     }
     out.push('\n');
@@ -101,41 +107,41 @@ fn sizes(tally: &TopicTally) -> String {
     table(&rows)
 }
 
-fn told(finding: &ScanFinding, found: &Occurrences) -> String {
+fn describe(finding: &ScanFinding, found: &Occurrences) -> String {
     let batches = counted(found.batches, "batch");
-    let mut told = format!("{batches} at gate {}", finding.gate);
+    let mut description = format!("{batches} at gate {}", finding.gate);
     if let Some(limit) = found.limit_bytes {
-        let _ = write!(told, ", limit {}", grouped(limit));
+        let _ = write!(description, ", limit {}", grouped(limit));
     }
     match &finding.source {
         Some((Source::Rule, Some(rule))) => {
-            let _ = write!(told, " (rule \"{rule}\")");
+            let _ = write!(description, " (rule \"{rule}\")");
         }
         Some((Source::Family, Some(member))) => {
-            let _ = write!(told, " (family member {member})");
+            let _ = write!(description, " (family member {member})");
         }
         Some((source, _)) => {
-            let _ = write!(told, " ({source})");
+            let _ = write!(description, " ({source})");
         }
         None => {}
     }
     if let Some(size) = found.largest {
-        let _ = write!(told, ", the largest {}", size_text(size));
+        let _ = write!(description, ", the largest {}", size_text(size));
     }
-    let places: Vec<String> = found.examples.iter().map(place).collect();
-    if !places.is_empty() {
-        let _ = write!(told, "; at {}", places.join(", "));
+    let locations: Vec<String> = found.examples.iter().map(location).collect();
+    if !locations.is_empty() {
+        let _ = write!(description, "; at {}", locations.join(", "));
     }
-    told
+    description
 }
 
-/// `PARTITION@OFFSET`, and the record's place in its batch.
-fn place(example: &Example) -> String {
-    let mut place = format!("{}@{}", example.partition, example.offset);
+/// Formats `PARTITION@OFFSET`, followed by the record's position in its batch if it is known.
+fn location(example: &Example) -> String {
+    let mut location = format!("{}@{}", example.partition, example.offset);
     if let Some(record) = example.record {
-        let _ = write!(place, " (record {record})");
+        let _ = write!(location, " (record {record})");
     }
-    place
+    location
 }
 
 fn size_text(size: Size) -> String {
@@ -145,6 +151,6 @@ fn size_text(size: Size) -> String {
     }
 }
 
-fn line(out: &mut String, what: std::fmt::Arguments<'_>) {
-    let _ = writeln!(out, "{what}");
+fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
+    let _ = writeln!(out, "{text}");
 }

@@ -1,5 +1,5 @@
-//! Counts what a scan finds in one topic: sizes by gate, and what would become of its batches. In bounded memory:
-//! sketches, and a few examples of each finding.
+//! Accumulates the results of scanning one topic: sizes by gate, and the verdicts on its batches. Memory is bounded,
+//! because only sketches and a few examples of each finding are kept.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,10 +16,10 @@ use sizegate_proxy::{Fate, Tried};
 use super::sketch::Sketch;
 use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
 
-/// Uncompressed bytes of one batch that are measured.
-const MOST_DECODED_BYTES: u64 = 1 << 30;
+/// The maximum number of uncompressed bytes measured per batch.
+const MAX_DECODED_BYTES: u64 = 1 << 30;
 
-/// The gates whose sizes are shown, in this order, which [`Walk`] goes by.
+/// The gates whose sizes are reported, in display order. [`RecordMeter`] relies on this order.
 pub(super) const MEASURED: [Gate; 7] = [
     Gate::Batch,
     Gate::Uncompressed,
@@ -30,25 +30,25 @@ pub(super) const MEASURED: [Gate; 7] = [
     Gate::Headers,
 ];
 
-/// One finding: what is over which limit, or near it.
+/// A kind of finding: a limit that batches exceed or come near.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScanFinding {
-    pub(super) what: What,
+    pub(super) kind: FindingKind,
     pub(super) gate: Gate,
-    /// Where the limit comes from, and its rule or family member; of what is near, none of it is told.
+    /// The limit's source with its rule or family member. `None` for near-limit and offload findings.
     pub(super) source: Option<(Source, Option<String>)>,
 }
 
-/// What would be done about it.
+/// The proxy's reaction to a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum What {
+pub(super) enum FindingKind {
     Refused,
     Observed,
     Offloaded,
     Near,
 }
 
-impl What {
+impl FindingKind {
     pub(super) const fn label(self) -> &'static str {
         match self {
             Self::Refused => "refused",
@@ -59,7 +59,7 @@ impl What {
     }
 }
 
-/// How often something was found, and where. A batch is counted once for each finding.
+/// The count and first examples of a finding. A batch is counted once per finding.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Occurrences {
     pub(super) batches: u64,
@@ -68,53 +68,53 @@ pub(super) struct Occurrences {
     pub(super) examples: Vec<Example>,
 }
 
-/// Where one is: never what is in it.
+/// The location and size of an example, never its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Example {
     pub(super) partition: i32,
     pub(super) offset: i64,
-    /// Of the record at fault in its batch, from 1.
+    /// The position of the offending record in its batch, starting at 1.
     pub(super) record: Option<u32>,
     pub(super) size: Option<Size>,
 }
 
-/// One topic.
+/// The results for one topic.
 #[derive(Debug, Default)]
 pub(super) struct TopicTally {
     pub(super) batches: u64,
     pub(super) records: u64,
     pub(super) bytes: u64,
-    /// Markers of transactions' ends: the broker's own.
+    /// The transaction markers, which the broker writes itself.
     pub(super) control_batches: u64,
-    /// Not judged: of a format that brokers take no longer, damaged, or the broker's to judge.
-    pub(super) left_batches: u64,
-    /// Whose records could not be measured.
-    pub(super) unread_batches: u64,
-    /// Gone between reading where the topic begins and getting there (retention).
+    /// The batches not evaluated: in a legacy format, corrupt, or left for the broker to decide.
+    pub(super) unevaluated_batches: u64,
+    /// The batches whose records could not be measured.
+    pub(super) unmeasured_batches: u64,
+    /// The offsets that retention deleted during the scan, before they were read.
     pub(super) deleted_offsets: u64,
-    pub(super) fates: BTreeMap<&'static str, u64>,
+    pub(super) verdicts: BTreeMap<&'static str, u64>,
     pub(super) offloaded_records: u64,
     pub(super) offloaded_bytes: u64,
-    /// In the order of [`MEASURED`].
+    /// The sketches, in the order of [`MEASURED`].
     sizes: [Sketch; MEASURED.len()],
     pub(super) found: BTreeMap<ScanFinding, Occurrences>,
-    /// What is inside one batch in so many is measured.
+    /// The sampling interval: the records of one batch in this many are measured.
     pub(super) sample: u64,
     /// An upper bound on the uncompressed size of the batches that `sample` skipped; infinite if one was compressed.
     skipped_max_bytes: f64,
-    most_examples: usize,
+    max_examples: usize,
 }
 
 impl TopicTally {
-    pub(super) fn new(most_examples: usize, sample: u64) -> Self {
+    pub(super) fn new(max_examples: usize, sample: u64) -> Self {
         Self {
             sample,
-            most_examples,
+            max_examples,
             ..Self::default()
         }
     }
 
-    /// A batch that its producer sent: its sizes. Says the largest, where all of it could be read.
+    /// Records the sizes of the `nth` data batch. Returns its largest sizes if it was sampled and fully decoded.
     pub(super) fn measure(
         &mut self,
         header: &BatchHeader,
@@ -127,7 +127,7 @@ impl TopicTally {
         self.bytes.increase_by(wire_bytes);
         self.sketch(Gate::Batch, wire_bytes);
         let (Some(codec), Ok(count)) = (header.codec(), u32::try_from(header.records_count)) else {
-            self.unread_batches.increment();
+            self.unmeasured_batches.increment();
             return None;
         };
         if !nth.is_multiple_of(self.sample.max(1)) {
@@ -140,7 +140,7 @@ impl TopicTally {
             return None;
         }
         let payload = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
-        let mut walk = Walk {
+        let mut meter = RecordMeter {
             stream: RecordStream::new(count),
             decoded: 0,
             is_broken: false,
@@ -148,22 +148,22 @@ impl TopicTally {
             tally: self,
         };
         if codec == Codec::None {
-            let _ = walk.piece(payload);
+            let _ = meter.piece(payload);
         } else {
             let decoded = decoders
-                .decoder(codec, MOST_DECODED_BYTES)
-                .decode(payload, &mut walk);
-            walk.is_broken |= decoded.is_err();
+                .decoder(codec, MAX_DECODED_BYTES)
+                .decode(payload, &mut meter);
+            meter.is_broken |= decoded.is_err();
         }
-        let is_whole = !walk.is_broken && walk.stream.is_complete();
-        let records = u64::from(walk.stream.complete_records());
+        let is_whole = !meter.is_broken && meter.stream.is_complete();
+        let records = u64::from(meter.stream.complete_records());
         let measures = Measures {
-            uncompressed_bytes: walk.decoded.saturating_add(BATCH_HEADER_BYTES as u64),
-            ..walk.measures
+            uncompressed_bytes: meter.decoded.saturating_add(BATCH_HEADER_BYTES as u64),
+            ..meter.measures
         };
         self.records.increase_by(records);
         if !is_whole {
-            self.unread_batches.increment();
+            self.unmeasured_batches.increment();
             return None;
         }
         self.sketch(Gate::Uncompressed, measures.uncompressed_bytes);
@@ -177,21 +177,21 @@ impl TopicTally {
         }
     }
 
-    /// The gates of which there are sizes.
+    /// Returns the sketches that are not empty, with their gates.
     pub(super) fn sizes(&self) -> impl Iterator<Item = (Gate, &Sketch)> {
         let sizes = MEASURED.into_iter().zip(&self.sizes);
         sizes.filter(|(_, sketch)| sketch.count() > 0)
     }
 
-    /// What another found in other batches of the same topic.
+    /// Adds the results for other batches of the same topic.
     pub(super) fn merge(&mut self, other: Self) {
         for (ours, theirs) in [
             (&mut self.batches, other.batches),
             (&mut self.records, other.records),
             (&mut self.bytes, other.bytes),
             (&mut self.control_batches, other.control_batches),
-            (&mut self.left_batches, other.left_batches),
-            (&mut self.unread_batches, other.unread_batches),
+            (&mut self.unevaluated_batches, other.unevaluated_batches),
+            (&mut self.unmeasured_batches, other.unmeasured_batches),
             (&mut self.deleted_offsets, other.deleted_offsets),
             (&mut self.offloaded_records, other.offloaded_records),
             (&mut self.offloaded_bytes, other.offloaded_bytes),
@@ -199,63 +199,70 @@ impl TopicTally {
             ours.increase_by(theirs);
         }
         self.skipped_max_bytes = self.skipped_max_bytes.max(other.skipped_max_bytes);
-        for (word, count) in other.fates {
-            self.fates.entry(word).or_default().increase_by(count);
+        for (label, count) in other.verdicts {
+            self.verdicts.entry(label).or_default().increase_by(count);
         }
         for (ours, theirs) in self.sizes.iter_mut().zip(&other.sizes) {
             ours.merge(theirs);
         }
         for (finding, found) in other.found {
             let ours = self.found.entry(finding).or_default();
-            ours.merge(found, self.most_examples);
+            ours.merge(found, self.max_examples);
         }
     }
 
-    /// What would become of it.
-    pub(super) fn judged(&mut self, tried: &Tried, partition: i32, offset: i64) {
-        let (word, what) = match tried.fate {
+    /// Records the verdict on a batch.
+    pub(super) fn record_verdict(&mut self, evaluation: &Tried, partition: i32, offset: i64) {
+        let (label, kind) = match evaluation.fate {
             Fate::Forwarded => ("forwarded", None),
-            Fate::Refused => ("refused", Some(What::Refused)),
-            Fate::Observed => ("observed", Some(What::Observed)),
+            Fate::Refused => ("refused", Some(FindingKind::Refused)),
+            Fate::Observed => ("observed", Some(FindingKind::Observed)),
             Fate::Offloaded => ("offloaded", None),
             Fate::LeftToBroker => {
-                self.left_batches.increment();
+                self.unevaluated_batches.increment();
                 return;
             }
         };
-        let count = self.fates.entry(word).or_default();
+        let count = self.verdicts.entry(label).or_default();
         count.increment();
-        if let Some(what) = what {
-            for violation in &tried.over {
-                self.over(what, violation, partition, offset);
+        if let Some(kind) = kind {
+            for violation in &evaluation.over {
+                self.record_violation(kind, violation, partition, offset);
             }
         }
-        for gate in &tried.near {
-            let place = Example {
+        for gate in &evaluation.near {
+            let example = Example {
                 partition,
                 offset,
                 record: None,
                 size: None,
             };
-            self.note(What::Near, *gate, None, None, place);
+            self.note(FindingKind::Near, *gate, None, None, example);
         }
-        if tried.fate == Fate::Offloaded {
-            self.offloaded_records.increase_by(tried.offloaded_records);
-            self.offloaded_bytes.increase_by(tried.offloaded_bytes);
-            let place = Example {
+        if evaluation.fate == Fate::Offloaded {
+            self.offloaded_records
+                .increase_by(evaluation.offloaded_records);
+            self.offloaded_bytes.increase_by(evaluation.offloaded_bytes);
+            let example = Example {
                 partition,
                 offset,
                 record: None,
                 size: None,
             };
-            self.note(What::Offloaded, Gate::Value, None, None, place);
+            self.note(FindingKind::Offloaded, Gate::Value, None, None, example);
         }
     }
 
-    fn over(&mut self, what: What, violation: &Violation, partition: i32, offset: i64) {
+    fn record_violation(
+        &mut self,
+        kind: FindingKind,
+        violation: &Violation,
+        partition: i32,
+        offset: i64,
+    ) {
         let limit = &violation.limit;
         let source = (limit.source, limit.name.as_deref().map(str::to_owned));
-        let place = Example {
+        let example = Example {
             partition,
             offset,
             record: violation
@@ -263,20 +270,20 @@ impl TopicTally {
                 .map(|record| record.index.saturating_add(1)),
             size: Some(violation.size),
         };
-        self.note(what, limit.gate, Some(source), Some(limit.value), place);
+        self.note(kind, limit.gate, Some(source), Some(limit.value), example);
     }
 
     fn note(
         &mut self,
-        what: What,
+        kind: FindingKind,
         gate: Gate,
         source: Option<(Source, Option<String>)>,
         limit_bytes: Option<u64>,
-        place: Example,
+        example: Example,
     ) {
         let found = self
             .found
-            .entry(ScanFinding { what, gate, source })
+            .entry(ScanFinding { kind, gate, source })
             .or_default();
         found.batches.increment();
         found.limit_bytes = limit_bytes.or(found.limit_bytes);
@@ -285,20 +292,20 @@ impl TopicTally {
                 .largest
                 .is_none_or(|largest| size.bytes() > largest.bytes())
         };
-        if let Some(size) = place.size.filter(is_larger) {
+        if let Some(size) = example.size.filter(is_larger) {
             found.largest = Some(size);
         }
-        if found.examples.len() < self.most_examples {
-            found.examples.push(place);
+        if found.examples.len() < self.max_examples {
+            found.examples.push(example);
         }
     }
 
-    /// Something would be refused.
+    /// Returns whether any batch would be refused.
     pub(super) fn refuses(&self) -> bool {
-        self.fates.get("refused").is_some_and(|count| *count > 0)
+        self.verdicts.get("refused").is_some_and(|count| *count > 0)
     }
 
-    /// For `suggest`.
+    /// Converts the sizes to the histograms that `suggest` uses.
     pub(super) fn measured(&self) -> MeasuredTopic {
         let of = |gate: Gate| {
             let Some((_, sketch)) = self.sizes().find(|(of, _)| *of == gate) else {
@@ -341,17 +348,17 @@ impl TopicTally {
         json!({
             "batches": self.batches, "records": self.records, "bytes": self.bytes,
             "measured_one_in": self.sample,
-            "control_batches": self.control_batches, "not_judged": self.left_batches,
-            "not_measured": self.unread_batches, "deleted_offsets": self.deleted_offsets,
-            "verdicts": self.fates, "offloaded_records": self.offloaded_records,
+            "control_batches": self.control_batches, "not_judged": self.unevaluated_batches,
+            "not_measured": self.unmeasured_batches, "deleted_offsets": self.deleted_offsets,
+            "verdicts": self.verdicts, "offloaded_records": self.offloaded_records,
             "offloaded_bytes": self.offloaded_bytes, "sizes": sizes, "found": found,
         })
     }
 }
 
 impl Occurrences {
-    /// Each has the first places of those it saw, so that the first of both are among them.
-    fn merge(&mut self, other: Self, most_examples: usize) {
+    /// Merges two sets of occurrences. Each holds its earliest examples, so the earliest overall are among them.
+    fn merge(&mut self, other: Self, max_examples: usize) {
         self.batches.increase_by(other.batches);
         self.limit_bytes = self.limit_bytes.or(other.limit_bytes);
         let bytes = |size: Option<Size>| size.map(Size::bytes);
@@ -361,7 +368,7 @@ impl Occurrences {
         self.examples.extend(other.examples);
         self.examples
             .sort_by_key(|example| (example.partition, example.offset));
-        self.examples.truncate(most_examples);
+        self.examples.truncate(max_examples);
     }
 
     fn to_json(&self, finding: &ScanFinding) -> Value {
@@ -376,7 +383,7 @@ impl Occurrences {
             None => (None, None),
         };
         json!({
-            "verdict": finding.what.label(), "gate": finding.gate.label(), "source": source, "name": name,
+            "verdict": finding.kind.label(), "gate": finding.gate.label(), "source": source, "name": name,
             "limit_bytes": self.limit_bytes, "largest_bytes": self.largest.map(Size::bytes),
             "batches": self.batches, "examples": examples,
         })
@@ -393,8 +400,8 @@ impl Example {
     }
 }
 
-/// Follows the records of a batch as a decoder gives them.
-struct Walk<'a> {
+/// A decoder output that measures the records of a batch as they are decoded.
+struct RecordMeter<'a> {
     stream: RecordStream,
     decoded: u64,
     is_broken: bool,
@@ -402,7 +409,7 @@ struct Walk<'a> {
     tally: &'a mut TopicTally,
 }
 
-impl Output for Walk<'_> {
+impl Output for RecordMeter<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded.increase_by(bytes.len() as u64);
         let [_, _, record, estimate, key, value, headers] = &mut self.tally.sizes;

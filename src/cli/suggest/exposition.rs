@@ -1,4 +1,4 @@
-//! Reads the histograms of sizes from a text of Prometheus' format: `/metrics` of a running proxy, or a file of it.
+//! Parses size histograms in Prometheus' text format, from a running proxy's `/metrics` or from a saved copy.
 //!
 //! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
 //! combined.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use sizegate_protocol::text::first_chars;
 
-/// What was measured of one topic.
+/// The measured sizes of one topic.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct MeasuredTopic {
     /// `batch_wire_bytes`
@@ -23,13 +23,13 @@ pub(crate) struct MeasuredTopic {
 /// Upper bounds in bytes on sizes that passed but are in no histogram: zero if there are none, infinite if unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Unmeasured {
-    /// On wire sizes of batches.
+    /// The bound on the wire sizes of batches.
     pub batch: f64,
-    /// On record sizes.
+    /// The bound on record sizes.
     pub record: f64,
-    /// On uncompressed sizes of batches.
+    /// The bound on the uncompressed sizes of batches.
     pub uncompressed: f64,
-    /// The histograms hold the sizes of tickets instead of the values that producers sent.
+    /// Whether the histograms hold the sizes of tickets instead of the values that producers sent.
     pub is_offloaded: bool,
 }
 
@@ -40,33 +40,33 @@ struct Traffic {
     is_compressed: bool,
 }
 
-/// How many sizes were at most so many bytes.
+/// A cumulative histogram of sizes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Histogram {
-    /// By inclusive upper bound.
+    /// The cumulative counts by inclusive upper bound.
     pub at_most: BTreeMap<u64, f64>,
-    /// All of them (`le="+Inf"`).
+    /// The total count (`le="+Inf"`).
     pub count: f64,
 }
 
-/// Why a text holds nothing to go by.
+/// The error for a line that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: `{text}` is no sample of Prometheus' text format")]
-pub(super) struct NoSample {
+pub(super) struct MalformedSample {
     line: usize,
     text: String,
 }
 
-/// By topic.
+/// Parses the histograms and groups them by topic.
 ///
 /// # Errors
-/// A line that begins like one of our histograms and cannot be read.
-pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, NoSample> {
+/// Fails on a malformed line that starts with the name of one of our histograms.
+pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, MalformedSample> {
     let mut topics: BTreeMap<String, MeasuredTopic> = BTreeMap::new();
     let mut unmeasured: HashMap<String, Unmeasured> = HashMap::new();
     let mut traffic: HashMap<String, Traffic> = HashMap::new();
     for (number, line) in (1..).zip(text.lines()) {
-        let malformed = || NoSample {
+        let malformed = || MalformedSample {
             line: number,
             text: first_chars(line, 200).to_owned(),
         };
@@ -126,7 +126,7 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, NoSamp
             &mut measured.record,
             &mut measured.uncompressed,
         ] {
-            // With no bound but `+Inf` nothing is known of sizes.
+            // A histogram with only the `+Inf` bucket says nothing about sizes.
             if histogram.at_most.is_empty() {
                 histogram.count = 0.0;
             }
@@ -207,7 +207,7 @@ fn sample(line: &str, label_name: &str) -> Option<Sample> {
     })
 }
 
-/// A label's value up to its closing quote, and what follows it.
+/// Parses a label value up to its closing quote. Returns the value and the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.chars();

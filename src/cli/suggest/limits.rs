@@ -1,7 +1,7 @@
-//! Limits that follow from what was measured. Pure.
+//! Derives limits from size histograms. Performs no I/O.
 //!
-//! A histogram knows how many sizes lie on either side of its bounds and nothing in between, so only bounds are
-//! suggested: of these it is known exactly what they would have refused. They are powers of two, a person's numbers.
+//! A histogram has exact counts only at its bucket bounds, so only bounds are suggested: for them, the number of
+//! refusals is known exactly. The bounds are powers of two, which are also easy to read.
 //!
 //! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes that they miss.
 
@@ -9,14 +9,15 @@ use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
 use super::exposition::{Histogram, MeasuredTopic};
 
-/// The broker's default `message.max.bytes`: a bound of the histograms, and no power of two.
+/// The broker's default `message.max.bytes`. It is a histogram bound, but not a power of two.
 const BROKER_DEFAULT_BYTES: u64 = 1_048_588;
-/// Java's default `batch.size`: what fits it goes out with others, and a limit below it protects nobody.
-const LEAST_RECORD_BYTES: u64 = 16_384;
-/// A request is no larger (`listener.frame_bytes`), so no limit makes sense beyond.
-const MOST_BYTES: u64 = 64 << 20;
+/// The lowest record limit to suggest: Java's default `batch.size`. Smaller records are batched with others, so a lower
+/// limit protects nothing.
+const MIN_RECORD_BYTES: u64 = 16_384;
+/// The highest limit to suggest. No request is larger (`listener.frame_bytes`).
+const MAX_LIMIT_BYTES: u64 = 64 << 20;
 
-/// What is suggested for one topic.
+/// The proposals for one topic.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct TopicLimits {
     /// `record_bytes`
@@ -27,87 +28,83 @@ pub(super) struct TopicLimits {
     pub batch: Proposal,
 }
 
-/// What is suggested for one limit.
+/// The proposal for one limit.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Proposal {
-    /// Too little was measured.
+    /// Too few sizes were measured.
     TooFew {
-        /// So many.
+        /// The number of measured sizes.
         measured: f64,
     },
-    /// The topic's own limit is better (batch), or there is no bound above what was measured.
+    /// No limit should be set: the topic's own batch limit is better, or no bound lies above the measured sizes.
     Leave {
-        /// So many.
+        /// The number of measured sizes.
         measured: f64,
-        /// All of them were at most so large; `None` where that is beyond every bound.
+        /// The lowest bound that covers all sizes, or `None` if some exceed every bound.
         all_within: Option<u64>,
     },
     /// Any limit might refuse traffic that passed.
     Withheld {
         /// The number of measured sizes.
         measured: f64,
-        /// Why the sizes that passed are unknown.
-        reason: Unknown,
+        /// The reason why the sizes that passed are unknown.
+        reason: WithheldReason,
     },
-    /// This.
+    /// A limit to set.
     Limit(Suggestion),
 }
 
 /// The reason why nothing bounds the sizes that passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unknown {
+pub(super) enum WithheldReason {
     /// Some compressed batches were not decompressed.
     Compressed,
     /// Tickets were measured instead of the original values.
     Offloaded,
 }
 
-/// A limit, what it would have refused, and one that is tighter.
+/// A suggested limit, with its effect and a tighter alternative.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Suggestion {
-    /// Bytes.
+    /// The limit.
     pub bytes: u64,
-    /// So many were measured.
+    /// The number of measured sizes.
     pub measured: f64,
-    /// So many of them were larger.
+    /// The number of measured sizes above the limit.
     pub refuses: f64,
-    /// The limit at p99.9 and margin, and what it would have refused, where it is lower.
+    /// The limit at p99.9 plus the margin and the number of sizes above it, if that limit is lower.
     pub tighter: Option<(u64, f64)>,
     /// The upper bound on unmeasured sizes, if it raised the limit.
     pub raised_for: Option<u64>,
 }
 
-/// How much is to pass.
+/// The options that determine how much traffic a limit must accept.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Target {
-    /// Suggest the limit at p99.9 and margin instead of one that refuses nothing.
+    /// Whether to suggest the limit at p99.9 plus the margin instead of one that refuses nothing.
     pub tight: bool,
-    /// Added to the largest, and to p99.9: 0.25 is a quarter.
+    /// The fraction added to the largest size and to p99.9, such as 0.25.
     pub margin: f64,
-    /// With fewer measured, nothing is suggested.
-    pub least_measured: f64,
+    /// The minimum number of measured sizes for a suggestion.
+    pub min_measured: f64,
 }
 
-/// For one topic.
-pub(super) fn suggest(measured: &MeasuredTopic, wish: &Target) -> TopicLimits {
+/// Proposes the limits for one topic.
+pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits {
     let unmeasured = &measured.unmeasured;
-    let propose = |histogram: &Histogram, bound: f64, least: u64, inherits: bool| match of(
-        histogram, wish, least, inherits,
-    ) {
-        Proposal::Limit(found) if unmeasured.is_offloaded => Proposal::Withheld {
-            measured: found.measured,
-            reason: Unknown::Offloaded,
-        },
-        Proposal::Limit(found) => covering(found, histogram, bound, wish),
-        other => other,
-    };
+    let propose =
+        |histogram: &Histogram, bound: f64, floor: u64, inherits: bool| match propose_limit(
+            histogram, target, floor, inherits,
+        ) {
+            Proposal::Limit(found) if unmeasured.is_offloaded => Proposal::Withheld {
+                measured: found.measured,
+                reason: WithheldReason::Offloaded,
+            },
+            Proposal::Limit(found) => covering(found, histogram, bound, target),
+            other => other,
+        };
     TopicLimits {
-        record: propose(
-            &measured.record,
-            unmeasured.record,
-            LEAST_RECORD_BYTES,
-            false,
-        ),
+        record: propose(&measured.record, unmeasured.record, MIN_RECORD_BYTES, false),
         uncompressed: propose(
             &measured.uncompressed,
             unmeasured.uncompressed,
@@ -119,21 +116,21 @@ pub(super) fn suggest(measured: &MeasuredTopic, wish: &Target) -> TopicLimits {
 }
 
 /// Raises a limit until it accepts unmeasured sizes of up to `bound` bytes, plus the margin.
-fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, wish: &Target) -> Proposal {
+fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, target: &Target) -> Proposal {
     let measured = found.measured;
     if bound.is_infinite() {
         return Proposal::Withheld {
             measured,
-            reason: Unknown::Compressed,
+            reason: WithheldReason::Compressed,
         };
     }
-    // Nobody can count how many unmeasured sizes a tighter limit would refuse.
+    // The number of unmeasured sizes that a tighter limit would refuse is unknown.
     found.tighter = found.tighter.filter(|(bytes, _)| *bytes as f64 >= bound);
-    let needed = (bound * (1.0 + wish.margin)).ceil() as u64;
+    let needed = (bound * (1.0 + target.margin)).ceil() as u64;
     if needed <= found.bytes {
         return Proposal::Limit(found);
     }
-    if needed > MOST_BYTES {
+    if needed > MAX_LIMIT_BYTES {
         return Proposal::Leave {
             measured,
             all_within: None,
@@ -148,33 +145,38 @@ fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, wish: &Tar
     })
 }
 
-/// `least`: no lower limit makes sense. `inherits`: below it the topic's own limit does.
-fn of(histogram: &Histogram, wish: &Target, least: u64, inherits: bool) -> Proposal {
+/// Proposes a limit of at least `floor` from one histogram. If `inherits`, the topic's own limit is preferred to one at
+/// the floor.
+fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: bool) -> Proposal {
     let measured = histogram.count;
-    if measured < wish.least_measured.max(1.0) {
+    if measured < target.min_measured.max(1.0) {
         return Proposal::TooFew { measured };
     }
     let all_within = bound_for(histogram, measured);
-    // The broker's default is every topic's already.
+    // Every topic already has the broker's default limit.
     let is_ordinary = inherits && all_within.is_some_and(|bytes| bytes <= BROKER_DEFAULT_BYTES);
-    let generous = all_within.map(|bytes| with_room(histogram, bytes, wish.margin).max(least));
-    let wanted = quantile(histogram, 0.999) * (1.0 + wish.margin);
+    let generous = all_within.map(|bytes| with_margin(histogram, bytes, target.margin).max(floor));
+    let wanted = quantile(histogram, 0.999) * (1.0 + target.margin);
     let tight = bound_above(histogram, wanted.ceil() as u64)
         .or(all_within)
-        .map(|bytes| bytes.max(least));
-    let chosen = if wish.tight { tight } else { generous };
-    let Some(bytes) = chosen
-        .filter(|bytes| *bytes <= MOST_BYTES && !is_ordinary && !(inherits && *bytes <= least))
-    else {
+        .map(|bytes| bytes.max(floor));
+    let chosen = if target.tight { tight } else { generous };
+    let Some(bytes) = chosen.filter(|bytes| {
+        *bytes <= MAX_LIMIT_BYTES && !is_ordinary && !(inherits && *bytes <= floor)
+    }) else {
         return Proposal::Leave {
             measured,
             all_within,
         };
     };
-    let bytes = if inherits { bytes } else { persons(bytes) };
+    let bytes = if inherits {
+        bytes
+    } else {
+        skip_broker_default(bytes)
+    };
     let tighter = tight
-        .map(persons)
-        .filter(|tight| !wish.tight && *tight < bytes)
+        .map(skip_broker_default)
+        .filter(|tight| !target.tight && *tight < bytes)
         .map(|tight| (tight, refused(histogram, tight)));
     Proposal::Limit(Suggestion {
         bytes,
@@ -185,8 +187,8 @@ fn of(histogram: &Histogram, wish: &Target, least: u64, inherits: bool) -> Propo
     })
 }
 
-/// The broker's default is a number for batches only.
-fn persons(bytes: u64) -> u64 {
+/// Replaces the broker's default, which is meaningful only for batches, with the next power of two.
+fn skip_broker_default(bytes: u64) -> u64 {
     if bytes == BROKER_DEFAULT_BYTES {
         2 << 20
     } else {
@@ -194,7 +196,7 @@ fn persons(bytes: u64) -> u64 {
     }
 }
 
-/// The least bound with so many at most it.
+/// Returns the lowest bound that covers `count` sizes.
 fn bound_for(histogram: &Histogram, count: f64) -> Option<u64> {
     let mut bounds = histogram.at_most.iter();
     bounds
@@ -202,9 +204,9 @@ fn bound_for(histogram: &Histogram, count: f64) -> Option<u64> {
         .map(|(bytes, _)| *bytes)
 }
 
-/// The least bound with room above what was measured: of the largest only its bucket is known, and it may be as large
-/// as its bound.
-fn with_room(histogram: &Histogram, bytes: u64, margin: f64) -> u64 {
+/// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of the largest size is known, so the
+/// caller passes that bucket's bound.
+fn with_margin(histogram: &Histogram, bytes: u64, margin: f64) -> u64 {
     let wanted = (bytes as f64 * (1.0 + margin)).ceil() as u64;
     bound_above(histogram, wanted).unwrap_or_else(|| wanted.next_power_of_two())
 }
@@ -217,13 +219,13 @@ fn bound_above(histogram: &Histogram, bytes: u64) -> Option<u64> {
         .map(|(bytes, _)| *bytes)
 }
 
-/// How many were larger than a bound.
+/// Returns the number of sizes above a bound.
 fn refused(histogram: &Histogram, bytes: u64) -> f64 {
     let at_most = histogram.at_most.range(..=bytes).next_back();
     (histogram.count - at_most.map_or(0.0, |(_, at_most)| *at_most)).max(0.0)
 }
 
-/// Interpolated inside its bucket, as Prometheus does.
+/// Estimates a quantile by interpolating within its bucket, as Prometheus does.
 fn quantile(histogram: &Histogram, share: f64) -> f64 {
     let rank = histogram.count * share;
     let (mut below_bytes, mut below) = (0, 0.0);
@@ -249,10 +251,10 @@ mod tests {
         256, 512, 1_024, 2_048, 4_096, 8_192, 16_384, 65_536, 262_144, 524_288, 1_048_576,
         1_048_588, 2_097_152, 4_194_304,
     ];
-    const WISH: Target = Target {
+    const TARGET: Target = Target {
         tight: false,
         margin: 0.25,
-        least_measured: 100.0,
+        min_measured: 100.0,
     };
 
     fn histogram(sizes: &[(u64, u32)]) -> Histogram {
@@ -266,26 +268,26 @@ mod tests {
         }
     }
 
-    fn record(sizes: &[(u64, u32)], wish: &Target) -> Proposal {
+    fn record(sizes: &[(u64, u32)], target: &Target) -> Proposal {
         let measured = MeasuredTopic {
             record: histogram(sizes),
             ..MeasuredTopic::default()
         };
-        suggest(&measured, wish).record
+        suggest(&measured, target).record
     }
 
-    fn batch(sizes: &[(u64, u32)], wish: &Target) -> Proposal {
+    fn batch(sizes: &[(u64, u32)], target: &Target) -> Proposal {
         let measured = MeasuredTopic {
             batch: histogram(sizes),
             ..MeasuredTopic::default()
         };
-        suggest(&measured, wish).batch
+        suggest(&measured, target).batch
     }
 
     #[test]
     fn what_refuses_nothing_is_suggested_and_what_the_tighter_one_would_refuse_is_said() {
-        // p99.9 lies among the small ones, in the bucket from 512 to 1,024: 1,023; with a quarter more 1,279.
-        let found = record(&[(900, 99_990), (60_000, 10)], &WISH);
+        // p99.9 is 1,023, in the bucket from 512 to 1,024. With a margin of 25% it is 1,279.
+        let found = record(&[(900, 99_990), (60_000, 10)], &TARGET);
         assert_eq!(
             found,
             Proposal::Limit(Suggestion {
@@ -298,7 +300,7 @@ mod tests {
         );
         let tight = Target {
             tight: true,
-            ..WISH
+            ..TARGET
         };
         assert_eq!(
             record(&[(900, 99_990), (60_000, 10)], &tight),
@@ -323,12 +325,12 @@ mod tests {
         ];
         for margin in [0.0, 0.25, 1.0, 10.0] {
             for tight in [false, true] {
-                let wish = Target {
+                let target = Target {
                     tight,
                     margin,
-                    ..WISH
+                    ..TARGET
                 };
-                let Proposal::Limit(found) = record(&sizes, &wish) else {
+                let Proposal::Limit(found) = record(&sizes, &target) else {
                     panic!("enough was measured");
                 };
                 for (bytes, refuses) in [(found.bytes, found.refuses)]
@@ -336,8 +338,8 @@ mod tests {
                     .chain(found.tighter)
                 {
                     let larger = sizes.iter().filter(|(size, _)| *size > bytes);
-                    let truly: f64 = larger.map(|(_, times)| f64::from(*times)).sum();
-                    assert_eq!(refuses, truly, "{bytes}");
+                    let actual: f64 = larger.map(|(_, times)| f64::from(*times)).sum();
+                    assert_eq!(refuses, actual, "{bytes}");
                 }
                 assert!(tight || found.refuses == 0.0);
             }
@@ -346,7 +348,7 @@ mod tests {
 
     #[test]
     fn a_batch_limit_is_never_below_what_batching_clients_need() {
-        let small = batch(&[(5_000, 1_000)], &WISH);
+        let small = batch(&[(5_000, 1_000)], &TARGET);
         assert_eq!(
             small,
             Proposal::Leave {
@@ -354,7 +356,7 @@ mod tests {
                 all_within: Some(8_192)
             }
         );
-        let Proposal::Limit(large) = batch(&[(5_000, 1_000), (1_500_000, 3)], &WISH) else {
+        let Proposal::Limit(large) = batch(&[(5_000, 1_000), (1_500_000, 3)], &TARGET) else {
             panic!("above 1 MiB");
         };
         assert_eq!((large.bytes, large.refuses), (4_194_304, 0.0));
@@ -366,7 +368,7 @@ mod tests {
             uncompressed: histogram(&[(5_000, 1_000)]),
             ..MeasuredTopic::default()
         };
-        let Proposal::Limit(found) = suggest(&measured, &WISH).uncompressed else {
+        let Proposal::Limit(found) = suggest(&measured, &TARGET).uncompressed else {
             panic!("enough was measured");
         };
         assert_eq!(found.bytes, BATCHING_BYTES);
@@ -376,21 +378,20 @@ mod tests {
     fn the_brokers_default_is_a_number_for_batches_only() {
         let sizes = [(1_048_580, 1_000)];
         assert_eq!(
-            batch(&sizes, &WISH),
+            batch(&sizes, &TARGET),
             Proposal::Leave {
                 measured: 1_000.0,
                 all_within: Some(1_048_588)
             },
             "the topic's own limit is that already"
         );
-        let Proposal::Limit(found) = record(&sizes, &WISH) else {
+        let Proposal::Limit(found) = record(&sizes, &TARGET) else {
             panic!("enough was measured");
         };
         assert_eq!(found.bytes, 2_097_152);
     }
 
-    /// Whatever was measured, it is not near the limit that is suggested (`near_limit: 0.8`), and no limit is so small
-    /// that it protects nobody.
+    /// No measured size is near the suggested limit (`near_limit: 0.8`), and no limit is too small to be useful.
     #[test]
     fn a_suggestion_leaves_room_and_has_a_floor() {
         for (largest, expected) in [
@@ -402,7 +403,7 @@ mod tests {
             (2_000_000, 4_194_304),
             (4_000_000, 8_388_608),
         ] {
-            let Proposal::Limit(found) = record(&[(largest, 1_000)], &WISH) else {
+            let Proposal::Limit(found) = record(&[(largest, 1_000)], &TARGET) else {
                 panic!("enough was measured");
             };
             assert_eq!((found.bytes, found.refuses), (expected, 0.0), "{largest}");
@@ -425,12 +426,12 @@ mod tests {
         ] {
             for tight in [false, true] {
                 measured.unmeasured.record = bound;
-                let wish = Target {
+                let target = Target {
                     tight,
                     margin,
-                    ..WISH
+                    ..TARGET
                 };
-                let Proposal::Limit(found) = suggest(&measured, &wish).record else {
+                let Proposal::Limit(found) = suggest(&measured, &target).record else {
                     panic!("{bound} is a bound");
                 };
                 assert_eq!((found.bytes, found.tighter), (expected, None), "{bound}");
@@ -442,25 +443,25 @@ mod tests {
         };
         measured.unmeasured.record = f64::INFINITY;
         assert_eq!(
-            suggest(&measured, &WISH).record,
-            withheld(Unknown::Compressed)
+            suggest(&measured, &TARGET).record,
+            withheld(WithheldReason::Compressed)
         );
         measured.unmeasured.is_offloaded = true;
         assert_eq!(
-            suggest(&measured, &WISH).record,
-            withheld(Unknown::Offloaded)
+            suggest(&measured, &TARGET).record,
+            withheld(WithheldReason::Offloaded)
         );
     }
 
     #[test]
     fn too_little_or_too_large_suggests_nothing() {
         assert_eq!(
-            record(&[(900, 99)], &WISH),
+            record(&[(900, 99)], &TARGET),
             Proposal::TooFew { measured: 99.0 }
         );
-        assert_eq!(record(&[], &WISH), Proposal::TooFew { measured: 0.0 });
+        assert_eq!(record(&[], &TARGET), Proposal::TooFew { measured: 0.0 });
         assert_eq!(
-            record(&[(9_000_000, 100)], &WISH),
+            record(&[(9_000_000, 100)], &TARGET),
             Proposal::Leave {
                 measured: 100.0,
                 all_within: None

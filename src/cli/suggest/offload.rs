@@ -1,30 +1,30 @@
-//! Estimates what a topic would gain from a claim check: how much of it lies in few, large records. Pure.
+//! Estimates how much of a topic's data a claim check would offload. Performs no I/O.
 //!
-//! A histogram knows no sizes but its bounds: what is large counts at the bound below it, what is small at the bound above, so
-//! the share is one that is reached at least.
+//! A histogram has only bucket bounds, so large records count at their bucket's lower bound and small ones at its upper
+//! bound. The resulting share is a lower bound.
 
 use sizegate_config::OFFLOAD_ABOVE_BYTES;
 
 use super::exposition::Histogram;
 
-/// Below this share a topic's size is in its small records, which no claim check takes.
-const LEAST_SHARE: f64 = 0.25;
+/// The minimum share worth reporting. Below it, the topic consists mostly of small records, which are not offloaded.
+const MIN_SHARE: f64 = 0.25;
 
-/// What would go to the store.
+/// The part of a topic that would be offloaded.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Gain {
-    /// Records larger than [`OFFLOAD_ABOVE_BYTES`].
+    /// The number of records larger than [`OFFLOAD_ABOVE_BYTES`].
     pub records: f64,
-    /// Of so many.
+    /// The number of measured records.
     pub measured: f64,
-    /// Their bytes, at least.
+    /// A lower bound on the bytes of the large records.
     pub bytes: f64,
-    /// Of all of the topic's bytes, uncompressed, at least.
+    /// A lower bound on their share of the topic's uncompressed bytes.
     pub share: f64,
 }
 
-/// `None`: little, or too little was measured.
-pub(super) fn gain(records: &Histogram, least_measured: f64) -> Option<Gain> {
+/// Estimates the gain. Returns `None` if it is small or too few records were measured.
+pub(super) fn gain(records: &Histogram, min_measured: f64) -> Option<Gain> {
     let (mut small, mut large) = (0.0, 0.0);
     let (mut below, mut counted) = (0, 0.0);
     for (&bound, &at_most) in &records.at_most {
@@ -44,8 +44,8 @@ pub(super) fn gain(records: &Histogram, least_measured: f64) -> Option<Gain> {
         bytes: large,
         share: large / (small + large).max(1.0),
     };
-    let is_enough = records.count >= least_measured.max(1.0) && gain.records > 0.0;
-    (is_enough && gain.share >= LEAST_SHARE).then_some(gain)
+    let is_enough = records.count >= min_measured.max(1.0) && gain.records > 0.0;
+    (is_enough && gain.share >= MIN_SHARE).then_some(gain)
 }
 
 #[cfg(test)]

@@ -16,17 +16,17 @@ pub(super) fn list(context: &ClaimContext<'_>, checks: &mut Checks) {
         .map(|key| format!("{} (fingerprint {})", key.id(), key.fingerprint()))
         .collect();
     let first = keys.first().map_or("", |key| key.id());
-    let said = format!("`{first}` signs; accepted: {}", shown.join(", "));
+    let message = format!("`{first}` signs; accepted: {}", shown.join(", "));
     let secrets: BTreeSet<String> = keys.iter().map(|key| key.fingerprint()).collect();
     if secrets.len() < keys.len() {
         checks.push(
             "keys",
             Diagnosis::Warning,
-            format!("two keys have the same secret; {said}"),
+            format!("two keys have the same secret; {message}"),
             Some("A key is rotated by a new secret under a new id".to_owned()),
         );
     } else {
-        checks.add("keys", Diagnosis::Fine, said);
+        checks.add("keys", Diagnosis::Fine, message);
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn verify(
     audit: Audit,
     checks: &mut Checks,
 ) {
-    let is_quiet = audit.findings.is_empty() && audit.unread.is_none();
+    let has_no_findings = audit.findings.is_empty() && audit.unread.is_none();
     for finding in audit.findings {
         checks.push(
             "tickets",
@@ -55,7 +55,7 @@ pub(super) async fn verify(
         .filter(|sample| sample.seen.verified == Some(Ok(())));
     match genuine.max_by_key(|sample| sample.ticket.at_ms) {
         Some(newest) => redeem(context, namespace, newest, checks).await,
-        None if is_quiet => checks.add(
+        None if has_no_findings => checks.add(
             "tickets",
             Diagnosis::Fine,
             "no recent ticket was found to verify",
@@ -76,24 +76,30 @@ async fn redeem(
         seen.position(),
         seen.key_id
     );
-    let Ok(place) = namespace.find(&seen.topic, &ticket.uri, ticket.form, &ticket.sha256) else {
-        let said = format!("{signed}, but names another store: {}", ticket.uri);
+    let Ok(object_key) = namespace.find(&seen.topic, &ticket.uri, ticket.form, &ticket.sha256)
+    else {
+        let message = format!("{signed}, but names another store: {}", ticket.uri);
         let remedy = "Set claim_check.store to the address that the tickets name";
-        return checks.push("tickets", Diagnosis::Error, said, Some(remedy.to_owned()));
+        return checks.push(
+            "tickets",
+            Diagnosis::Error,
+            message,
+            Some(remedy.to_owned()),
+        );
     };
-    match context.store.value(ticket, &place).await {
+    match context.store.value(ticket, &object_key).await {
         Ok(_) => checks.add(
             "tickets",
             Diagnosis::Fine,
             format!("{signed}, and its value is intact"),
         ),
         Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
-            let said = format!("{signed}, but its object is lost: {failure}");
+            let message = format!("{signed}, but its object is lost: {failure}");
             let remedy = format!(
                 "Run `sizegate claim verify {}`, and check the store's lifecycle rules",
                 seen.topic
             );
-            checks.push("tickets", Diagnosis::Error, said, Some(remedy));
+            checks.push("tickets", Diagnosis::Error, message, Some(remedy));
         }
         Err(failure) => checks.failed("tickets", Diagnosis::Error, &failure, "s3:GetObject"),
     }

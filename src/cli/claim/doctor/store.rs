@@ -1,4 +1,4 @@
-//! Tries every store operation that the proxy and `gc` use, on trial objects.
+//! Tests every store operation that the proxy and `gc` use, on trial objects.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,19 +8,19 @@ use sizegate_ticket::{Class, Namespace, ObjectKey};
 
 use super::{Checks, ClaimContext, Diagnosis, remedy};
 
-/// A trial object's age is told by the store's clock.
-const CLOCKS: Duration = Duration::from_secs(300);
+/// The maximum tolerated clock skew. An object's age is computed from the store's timestamp.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
-/// Everything that a session will ask of the store.
+/// Runs all checks of the store.
 pub(super) async fn try_store(
     context: &ClaimContext<'_>,
     namespace: &Namespace,
     checks: &mut Checks,
 ) {
-    let place = namespace.trial();
-    let object = Bytes::from(format!("a trial of sizegate's, {}", place.key()));
+    let object_key = namespace.trial();
+    let object = Bytes::from(format!("a trial of sizegate's, {}", object_key.key()));
     let bytes = object.len() as u64;
-    let written = context.store.put(&place, &object, Duration::MAX).await;
+    let written = context.store.put(&object_key, &object, Duration::MAX).await;
     if let Err(failure) = written {
         checks.failed("write", Diagnosis::Error, &failure, "s3:PutObject");
         for name in [
@@ -41,9 +41,9 @@ pub(super) async fn try_store(
     checks.add(
         "write",
         Diagnosis::Fine,
-        format!("{} was written", namespace.uri(&place)),
+        format!("{} was written", namespace.uri(&object_key)),
     );
-    match context.store.get(&place, bytes).await {
+    match context.store.get(&object_key, bytes).await {
         Ok(read) if read == object => {
             checks.add("read", Diagnosis::Fine, "what was written is read, at once")
         }
@@ -58,15 +58,15 @@ pub(super) async fn try_store(
         ),
         Err(failure) => checks.failed("read", Diagnosis::Error, &failure, "s3:GetObject"),
     }
-    again(context, &place, &object, checks).await;
-    renew(context, &place, checks).await;
+    rewrite(context, &object_key, &object, checks).await;
+    renew(context, &object_key, checks).await;
     missing(context, &namespace.trial(), checks).await;
-    clock_and_list(context, &place, checks).await;
+    clock_and_list(context, &object_key, checks).await;
     let target = namespace.trial();
-    copy(context, (&place, &target), checks).await;
-    let version = context.store.version(&place).await;
+    copy(context, (&object_key, &target), checks).await;
+    let version = context.store.version(&object_key).await;
     let deleted = [
-        context.store.delete(&place).await,
+        context.store.delete(&object_key).await,
         context.store.delete(&target).await,
     ];
     if let Some(failure) = deleted.into_iter().find_map(Result::err) {
@@ -76,25 +76,28 @@ pub(super) async fn try_store(
     }
     checks.add("delete", Diagnosis::Fine, "the trial objects were deleted");
     match version {
-        Ok(version) => versioning(context, &place, version, checks).await,
+        Ok(version) => versioning(context, &object_key, version, checks).await,
         Err(failure) => checks.failed("versioning", Diagnosis::Warning, &failure, "s3:GetObject"),
     }
 }
 
 /// Overwrites the trial object, as the proxy does when a value is sent again and its object is old.
-async fn renew(context: &ClaimContext<'_>, place: &ObjectKey, checks: &mut Checks) {
+async fn renew(context: &ClaimContext<'_>, object_key: &ObjectKey, checks: &mut Checks) {
     // Another size forces the overwrite, whatever the store's clock says.
     let object = Bytes::from_static(b"renewed");
     let renewed = async {
-        context.store.put(place, &object, Duration::MAX).await?;
-        context.store.get(place, object.len() as u64).await
+        context
+            .store
+            .put(object_key, &object, Duration::MAX)
+            .await?;
+        context.store.get(object_key, object.len() as u64).await
     };
     match renewed.await {
         Ok(_) => checks.add("renew", Diagnosis::Fine, "an old object can be overwritten"),
         Err(failure) => {
-            let right = "permission to overwrite objects: storage.objects.delete on GCS, s3:PutObject without a \
+            let permission = "permission to overwrite objects: storage.objects.delete on GCS, s3:PutObject without a \
                          condition on S3";
-            checks.failed("renew", Diagnosis::Error, &failure, right);
+            checks.failed("renew", Diagnosis::Error, &failure, permission);
         }
     }
 }
@@ -117,8 +120,8 @@ async fn copy(
             "the copy of an object is missing, so claim gc cannot work",
         ),
         Err(failure) => {
-            let right = "s3:GetObject and s3:PutObject for CopyObject, which claim gc needs";
-            checks.failed("copy", Diagnosis::Warning, &failure, right);
+            let permission = "s3:GetObject and s3:PutObject for CopyObject, which claim gc needs";
+            checks.failed("copy", Diagnosis::Warning, &failure, permission);
         }
     }
 }
@@ -135,7 +138,7 @@ async fn versioning(
         Some(version) => context.store.has_version(deleted, &version).await,
         None => Ok(false),
     };
-    let said = match kept {
+    let message = match kept {
         Ok(false) => {
             return checks.add("versioning", Diagnosis::Fine, "the store keeps no old version of a deleted object");
         }
@@ -147,14 +150,19 @@ async fn versioning(
     checks.push(
         "versioning",
         Diagnosis::Warning,
-        said,
+        message,
         Some(remedy.to_owned()),
     );
 }
 
-/// A second write of the same object must find the first.
-async fn again(context: &ClaimContext<'_>, place: &ObjectKey, object: &Bytes, checks: &mut Checks) {
-    match context.store.put(place, object, Duration::MAX).await {
+/// Checks that a second write of the same object finds the first one instead of uploading again.
+async fn rewrite(
+    context: &ClaimContext<'_>,
+    object_key: &ObjectKey,
+    object: &Bytes,
+    checks: &mut Checks,
+) {
+    match context.store.put(object_key, object, Duration::MAX).await {
         Ok(Put::There) => checks.add("again", Diagnosis::Fine, "an object that is there is not written twice"),
         Ok(put) => checks.push(
             "again",
@@ -166,15 +174,16 @@ async fn again(context: &ClaimContext<'_>, place: &ObjectKey, object: &Bytes, ch
     }
 }
 
-/// Without the right to list, S3 says 403 for what is not there: a lost object would look like a lost right.
-async fn missing(context: &ClaimContext<'_>, nowhere: &ObjectKey, checks: &mut Checks) {
-    match context.store.get(nowhere, 1).await {
+/// Checks that a missing object is reported as missing. Without permission to list, S3 answers 403, so a lost object
+/// would look like a missing permission.
+async fn missing(context: &ClaimContext<'_>, absent_key: &ObjectKey, checks: &mut Checks) {
+    match context.store.get(absent_key, 1).await {
         Err(failure) if failure.class == Class::Missing => {
-            let said = format!(
+            let message = format!(
                 "an object that is not there is said to be missing ({})",
                 failure.code
             );
-            checks.add("missing", Diagnosis::Fine, said);
+            checks.add("missing", Diagnosis::Fine, message);
         }
         Ok(_) => checks.add(
             "missing",
@@ -182,33 +191,33 @@ async fn missing(context: &ClaimContext<'_>, nowhere: &ObjectKey, checks: &mut C
             "the store gives an object that nobody wrote",
         ),
         Err(failure) => {
-            let mut said = format!("asked for an object that is not there: {failure}");
-            said.push_str("; a lost object cannot be told from a missing permission");
-            let right = "s3:ListBucket on the bucket itself";
+            let mut message = format!("asked for an object that is not there: {failure}");
+            message.push_str("; a lost object cannot be told from a missing permission");
+            let permission = "s3:ListBucket on the bucket itself";
             checks.push(
                 "missing",
                 Diagnosis::Error,
-                said,
-                Some(remedy(&failure, right)),
+                message,
+                Some(remedy(&failure, permission)),
             );
         }
     }
 }
 
-async fn clock_and_list(context: &ClaimContext<'_>, place: &ObjectKey, checks: &mut Checks) {
-    match context.store.head(place).await {
+async fn clock_and_list(context: &ClaimContext<'_>, object_key: &ObjectKey, checks: &mut Checks) {
+    match context.store.head(object_key).await {
         Ok(Some(object)) => {
             let now = SystemTime::now();
-            let apart = now
+            let skew = now
                 .duration_since(object.written)
                 .unwrap_or_else(|ahead| ahead.duration());
-            if apart <= CLOCKS {
+            if skew <= MAX_CLOCK_SKEW {
                 checks.add("clock", Diagnosis::Fine, "the store's clock is ours");
             } else {
                 checks.push(
                     "clock",
                     Diagnosis::Warning,
-                    format!("the store's clock and ours are {} s apart", apart.as_secs()),
+                    format!("the store's clock and ours are {} s apart", skew.as_secs()),
                     Some(
                         "Set both by NTP: an object's age decides whether it is written again"
                             .to_owned(),
@@ -223,14 +232,14 @@ async fn clock_and_list(context: &ClaimContext<'_>, place: &ObjectKey, checks: &
         ),
         Err(failure) => checks.failed("clock", Diagnosis::Error, &failure, "s3:GetObject"),
     }
-    let folder = place
+    let folder = object_key
         .key()
         .rsplit_once('/')
         .map_or("", |(folder, _)| folder);
     let mut is_listed = false;
     let listed = context
         .store
-        .list(folder, |object| is_listed |= object.key == place.key())
+        .list(folder, |object| is_listed |= object.key == object_key.key())
         .await;
     match listed {
         Ok(()) if is_listed => checks.add("list", Diagnosis::Fine, "objects can be listed"),

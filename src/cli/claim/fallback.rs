@@ -1,4 +1,4 @@
-//! `sizegate claim fallback`: shows what lies in a fallback topic, records whose tickets could not be redeemed.
+//! `sizegate claim fallback`: lists the records in a fallback topic, whose tickets could not be redeemed.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -19,11 +19,11 @@ use sizegate_ticket::{
 };
 
 use super::progress::ProgressLine;
-use super::tickets::{MOST_BATCH_BYTES, worst};
-use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
+use super::tickets::MAX_DECODED_BATCH_BYTES;
+use super::{ClaimContext, CommandOutput, Common, exit_code, read_error, with_context};
 
-/// Records that are shown one by one.
-const SHOWN: usize = 20;
+/// The maximum number of records listed per topic.
+const MAX_SHOWN: usize = 20;
 
 /// Arguments of `claim fallback`.
 #[derive(Debug, Args)]
@@ -43,42 +43,46 @@ pub struct FallbackArgs {
 }
 
 /// A record in a fallback topic.
-pub(super) struct Fallen {
-    /// Where it lies.
+pub(super) struct FallbackRecord {
+    /// The partition and offset in the fallback topic.
     pub at: (i32, i64),
-    /// Where it was: topic, partition, offset.
+    /// The original topic, partition and offset.
     pub original: (String, i32, i64),
     /// `missing` or `corrupt`.
     pub class: String,
     pub message: String,
     pub key: Option<Bytes>,
-    /// The ticket, as it travels.
+    /// The encoded ticket.
     pub value: Bytes,
-    /// The record's own, the ticket's mark included.
+    /// The record's own headers, including the ticket's marker header.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// The ticket and its place; `None`: none of ours.
+    /// The ticket and its object key, or `None` if the ticket cannot be verified.
     pub ticket: Option<(Ticket, ObjectKey)>,
 }
 
-/// What lies in the fallback topic of `topic`; other topics' records are left out.
+/// Reads the fallback topic of `topic`, skipping records that came from other topics.
 pub(super) async fn read(
     topic: &str,
     context: &ClaimContext<'_>,
     cluster: &Cluster,
     commands: &Commands,
     progress: &mut ProgressLine,
-) -> Result<(Vec<Fallen>, Namespace), String> {
-    let told = |error: ReadError| read_error(&error, commands);
+) -> Result<(Vec<FallbackRecord>, Namespace), String> {
+    let describe_error = |error: ReadError| read_error(&error, commands);
     let name = context.claim.fallback_of(topic);
-    let mut reader = cluster.reader(&name).await.map_err(told)?;
+    let mut reader = cluster.reader(&name).await.map_err(describe_error)?;
     let namespace = context.namespace(&reader)?;
     let mut decoders = Decoders::new();
     let mut all = Vec::new();
     for partition in reader.partitions() {
-        let (from, end) = reader.start_and_end(partition).await.map_err(told)?;
+        let (from, end) = reader
+            .start_and_end(partition)
+            .await
+            .map_err(describe_error)?;
         let mut batches = reader.batches(partition, from, end);
-        while let Some(stored) = batches.next().await.map_err(told)? {
-            let batch = match OpenBatch::open(&stored.bytes, MOST_BATCH_BYTES, &mut decoders) {
+        while let Some(stored) = batches.next().await.map_err(describe_error)? {
+            let batch = match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders)
+            {
                 Ok(batch) => batch,
                 Err(Unopened::Control | Unopened::NoRecords) => continue,
                 Err(why) => {
@@ -91,7 +95,7 @@ pub(super) async fn read(
             let found = batch.parts().filter_map(|(record, parts)| {
                 let delta = offset_delta(batch.records(), &parts)?;
                 let offset = stored.base_offset.saturating_add(i64::from(delta));
-                fallen(
+                parse_record(
                     &batch,
                     (record, &parts),
                     (partition, offset),
@@ -101,37 +105,37 @@ pub(super) async fn read(
                 )
             });
             all.extend(found);
-            progress.say(|| format!("{name}-{partition}: offset {}", stored.last_offset));
+            progress.update(|| format!("{name}-{partition}: offset {}", stored.last_offset));
         }
     }
     Ok((all, namespace))
 }
 
-fn fallen(
+fn parse_record(
     batch: &OpenBatch,
     (record, parts): (u32, &RecordParts),
     at: (i32, i64),
     topic: &str,
     namespace: &Namespace,
     context: &ClaimContext<'_>,
-) -> Option<Fallen> {
+) -> Option<FallbackRecord> {
     let records = batch.records();
     let copied = |range: std::ops::Range<usize>| records.get(range).map(Bytes::copy_from_slice);
     let headers = Headers::of(parts, records);
     let names = headers.clone();
-    let mut ours: BTreeMap<String, String> = BTreeMap::new();
-    let mut own = Vec::new();
+    let mut fallback_headers: BTreeMap<String, String> = BTreeMap::new();
+    let mut record_headers = Vec::new();
     for header in headers {
         let name = String::from_utf8_lossy(names.bytes(&header.name)).into_owned();
         let value = header.value.and_then(copied);
         if FALLEN_HEADERS.contains(&name.as_str()) {
             let text = String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned();
-            ours.insert(name, text);
+            fallback_headers.insert(name, text);
         } else {
-            own.push((name, value));
+            record_headers.push((name, value));
         }
     }
-    let mut take = |name: &str| ours.remove(name).unwrap_or_default();
+    let mut take = |name: &str| fallback_headers.remove(name).unwrap_or_default();
     let original = (
         take(ORIGINAL_TOPIC),
         take(ORIGINAL_PARTITION).parse().unwrap_or(-1),
@@ -144,14 +148,14 @@ fn fallen(
         .take(1)
         .find(|found| found.record == record)
         .and_then(|found| found.ticket.ok());
-    Some(Fallen {
+    Some(FallbackRecord {
         at,
         original,
         class: take(ERROR),
         message: take(ERROR_MESSAGE),
         key: parts.key.clone().and_then(copied),
         value: parts.value.clone().and_then(copied).unwrap_or_default(),
-        headers: own,
+        headers: record_headers,
         ticket,
     })
 }
@@ -159,17 +163,20 @@ fn fallen(
 pub(super) fn run(args: &FallbackArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let mut progress = ProgressLine::new();
-        let mut of_topics = Vec::new();
+        let mut by_topic = Vec::new();
         for topic in &args.topics {
             let (all, _) = read(topic, context, cluster, commands, &mut progress).await?;
-            of_topics.push((topic.clone(), all));
+            by_topic.push((topic.clone(), all));
         }
         drop(progress);
-        Ok(outcome(context, &of_topics))
+        Ok(outcome(context, &by_topic))
     })
 }
 
-fn outcome(context: &ClaimContext<'_>, of_topics: &[(String, Vec<Fallen>)]) -> CommandOutput {
+fn outcome(
+    context: &ClaimContext<'_>,
+    by_topic: &[(String, Vec<FallbackRecord>)],
+) -> CommandOutput {
     let mut rows = vec![row([
         "TOPIC",
         "FALLBACK TOPIC",
@@ -179,11 +186,11 @@ fn outcome(context: &ClaimContext<'_>, of_topics: &[(String, Vec<Fallen>)]) -> C
     ])];
     let mut examples = String::new();
     let mut topics = Vec::new();
-    for (topic, all) in of_topics {
+    for (topic, all) in by_topic {
         let mut by_class: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-        for fallen in all {
-            let bytes = fallen.ticket.as_ref().map_or(0, |(ticket, _)| ticket.size);
-            let (records, total) = by_class.entry(&fallen.class).or_default();
+        for entry in all {
+            let bytes = entry.ticket.as_ref().map_or(0, |(ticket, _)| ticket.size);
+            let (records, total) = by_class.entry(&entry.class).or_default();
             *records = records.saturating_add(1);
             *total = total.saturating_add(bytes);
         }
@@ -200,13 +207,13 @@ fn outcome(context: &ClaimContext<'_>, of_topics: &[(String, Vec<Fallen>)]) -> C
         if by_class.is_empty() {
             rows.push(row([topic, &name, "-", "0", "0"]));
         }
-        for fallen in all.iter().take(SHOWN) {
-            examples.push_str(&format!("{}\n", said(fallen)));
+        for entry in all.iter().take(MAX_SHOWN) {
+            examples.push_str(&format!("{}\n", describe(entry)));
         }
-        if let Some(more @ 1..) = all.len().checked_sub(SHOWN) {
+        if let Some(more @ 1..) = all.len().checked_sub(MAX_SHOWN) {
             examples.push_str(&format!("and {} more of {topic}\n", grouped(more as u64)));
         }
-        let records: Vec<Value> = all.iter().map(shown).collect();
+        let records: Vec<Value> = all.iter().map(record_json).collect();
         topics.push(json!({"topic": topic, "fallback_topic": name, "records": records}));
     }
     let mut text = table(&rows);
@@ -215,35 +222,35 @@ fn outcome(context: &ClaimContext<'_>, of_topics: &[(String, Vec<Fallen>)]) -> C
             "\n{examples}\nPut the objects back, then: sizegate claim redrive TOPIC --apply\n"
         ));
     }
-    let is_any = of_topics.iter().any(|(_, all)| !all.is_empty());
+    let is_any = by_topic.iter().any(|(_, all)| !all.is_empty());
     CommandOutput {
         text,
         json: json!({"topics": topics}),
-        exit: worst(is_any, false),
+        exit: exit_code(is_any, false),
     }
 }
 
-/// One line for people.
-pub(super) fn said(fallen: &Fallen) -> String {
-    let (topic, partition, offset) = &fallen.original;
+/// Describes a record in one line.
+pub(super) fn describe(entry: &FallbackRecord) -> String {
+    let (topic, partition, offset) = &entry.original;
     format!(
         "{topic}-{partition} at offset {offset}, {}: {}",
-        fallen.class, fallen.message
+        entry.class, entry.message
     )
 }
 
-/// For programs; never a key or a value.
-pub(super) fn shown(fallen: &Fallen) -> Value {
-    let (topic, partition, offset) = &fallen.original;
-    let ticket = fallen.ticket.as_ref().map(|(ticket, _)| ticket);
+/// Describes a record as JSON, without its key or value.
+pub(super) fn record_json(entry: &FallbackRecord) -> Value {
+    let (topic, partition, offset) = &entry.original;
+    let ticket = entry.ticket.as_ref().map(|(ticket, _)| ticket);
     json!({
-        "partition": fallen.at.0,
-        "offset": fallen.at.1,
+        "partition": entry.at.0,
+        "offset": entry.at.1,
         "original_topic": topic,
         "original_partition": partition,
         "original_offset": offset,
-        "class": fallen.class,
-        "message": fallen.message,
+        "class": entry.class,
+        "message": entry.message,
         "uri": ticket.map(|ticket| &ticket.uri),
         "sha256": ticket.map(|ticket| ticket.sha256.hex()),
         "size": ticket.map(|ticket| ticket.size),

@@ -1,0 +1,132 @@
+//! Formats the result of `claim gc` as text and JSON.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use sizegate_protocol::text::{counted, grouped, row, table};
+use sizegate_store::Failure;
+
+use super::{GcArgs, TopicCounts};
+use crate::cli::claim::{CommandOutput, exit_code};
+
+/// The result of a run.
+pub(super) struct GcReport {
+    /// The reasons why nothing was trashed or removed.
+    pub doubts: Vec<String>,
+    pub counts: BTreeMap<String, TopicCounts>,
+    pub read: BTreeSet<String>,
+    pub unreadable: u64,
+    pub foreign: u64,
+    pub is_truncated: bool,
+    pub failures: Vec<(String, Failure)>,
+}
+
+impl GcReport {
+    pub(super) fn outcome(&self, args: &GcArgs) -> CommandOutput {
+        let counts = self.counts.values();
+        let is_any = counts
+            .clone()
+            .any(|counts| counts.into_trash > 0 || counts.restored > 0 || counts.removed > 0);
+        let topics = self.counts.iter().map(|(topic, counts)| {
+            let mut counts = serde_json::to_value(counts).unwrap_or_default();
+            if let Value::Object(fields) = &mut counts {
+                fields.insert("topic".to_owned(), json!(topic));
+            }
+            counts
+        });
+        let failures = self.failures.iter().map(|(key, failure)| {
+            let (class, code, text) = failure.told();
+            json!({"key": key, "class": class, "code": code, "text": text})
+        });
+        let is_left = self.is_truncated || (is_any && !args.apply);
+        CommandOutput {
+            text: self.text(args, is_any),
+            json: json!({
+                "applied": args.apply,
+                "topics": topics.collect::<Vec<Value>>(),
+                "tickets_read_from": self.read,
+                "unreadable_batches": self.unreadable,
+                "foreign_objects": self.foreign,
+                "doubts": self.doubts,
+                "more_is_left": self.is_truncated,
+                "failures": failures.collect::<Vec<Value>>(),
+            }),
+            exit: exit_code(
+                is_left,
+                self.unreadable > 0 || !self.doubts.is_empty() || !self.failures.is_empty(),
+            ),
+        }
+    }
+
+    fn text(&self, args: &GcArgs, is_any: bool) -> String {
+        let mut rows = vec![row([
+            "OBJECTS OF",
+            "OBJECTS",
+            "WITH TICKET",
+            "YOUNG",
+            "LEFT",
+            "INTO TRASH",
+            "BYTES",
+            "IN TRASH",
+            "RESTORED",
+            "REMOVED",
+            "BYTES",
+        ])];
+        for (topic, counts) in &self.counts {
+            rows.push(row([
+                topic,
+                &grouped(counts.objects),
+                &grouped(counts.with_ticket),
+                &grouped(counts.young),
+                &grouped(counts.left),
+                &grouped(counts.into_trash),
+                &grouped(counts.into_trash_bytes),
+                &grouped(counts.in_trash),
+                &grouped(counts.restored),
+                &grouped(counts.removed),
+                &grouped(counts.removed_bytes),
+            ]));
+        }
+        let read: Vec<&str> = self.read.iter().map(String::as_str).collect();
+        let mut text = format!(
+            "Tickets were read from: {}.\n\n{}",
+            read.join(" "),
+            table(&rows)
+        );
+        let mut push_paragraph = |line: String| text.push_str(&format!("\n{line}\n"));
+        let left: u64 = self
+            .counts
+            .values()
+            .map(|counts| counts.left)
+            .fold(0, u64::saturating_add);
+        if self.unreadable > 0 {
+            push_paragraph(format!(
+                "{} could not be read: what is named there is not known, so nothing goes.",
+                counted(self.unreadable, "batch")
+            ));
+        } else if !self.doubts.is_empty() {
+            push_paragraph("Nothing is trashed or removed, because it is uncertain which objects are still needed.".to_owned());
+        } else if left > 0 && !args.restore {
+            push_paragraph(format!(
+                "{} left alone, because the tickets of their topics were not read: name these topics, or --gone-topics.",
+                counted(left, "object")
+            ));
+        }
+        if self.foreign > 0 {
+            push_paragraph(format!(
+                "{} left alone, written by no sizegate.",
+                counted(self.foreign, "object")
+            ));
+        }
+        for (key, failure) in &self.failures {
+            push_paragraph(format!("{key}: {failure}"));
+        }
+        if self.is_truncated {
+            push_paragraph("More is left than one run moves: run it again.".to_owned());
+        }
+        if is_any && !args.apply {
+            push_paragraph("This is a plan. To do it: the same with --apply".to_owned());
+        }
+        text
+    }
+}
