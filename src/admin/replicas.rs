@@ -1,8 +1,10 @@
-//! Asks the admin servers of other replicas (`admin.peers`) the same as this one, and shows all together (`?peers=1`).
-//! The browser cannot do it: it asks nobody but the server that the page came from.
+//! Implements `?peers=1`: repeats a request on the admin servers of the other replicas (`admin.peers`) and merges the
+//! responses. The browser cannot do this, because the page only contacts the server that it came from.
 //!
-//! Invariants: a peer is asked for itself alone, never for its own peers; all of it takes at most [`PATIENCE`] and a
-//! little, and [`MOST_BYTES`] of each; what a peer says is data of known shapes, whatever it says (`merge`).
+//! Invariants:
+//! * A peer is asked only for its own data, never for that of its peers.
+//! * Each peer gets little more than [`PEER_TIMEOUT`] to respond, and at most [`MAX_RESPONSE_BYTES`] of its response are read.
+//! * Only data of known shapes is taken from a peer's response, whatever it contains (`merge`).
 
 mod merge;
 mod shapes;
@@ -23,8 +25,7 @@ use futures_util::future::join_all;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use sizegate_config::{HostPort, Secret};
-use sizegate_net::http;
-use sizegate_net::http::Get;
+use sizegate_net::http::{Get, HttpResponse, Server};
 use sizegate_protocol::text::printable;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
@@ -32,226 +33,221 @@ use uuid::Uuid;
 use self::merge::{Together, merged};
 use self::shapes::together_of;
 use super::Access;
-use super::renderer::{Failed, MIN_BODIES, Renderer, blocking};
+use super::renderer::{Failed, MIN_BODIES, Renderer};
 
-/// What asks for all replicas.
-const ASKS: &str = "peers=1";
-/// Every response says which process gave it: a name may lead back to this one.
+/// The query parameter that requests the data of all replicas.
+const PEERS_PARAMETER: &str = "peers=1";
+/// The response header that identifies the responding process. A peer's name may resolve to this one.
 pub(super) const INSTANCE: HeaderName = HeaderName::from_static("x-sizegate-instance");
-/// For one peer, its name looked up first.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Of one response: some ten thousand topics.
-const MOST_BYTES: usize = 8 * 1024 * 1024;
-/// Addresses that are asked.
-const MOST_PEERS: usize = 16;
-/// Requests to all peers at once: more wait. Each holds this replica's own body while it waits for the renderer, so there
-/// must be fewer of them than bodies that always fit its budget.
-const AT_ONCE: u32 = MIN_BODIES - 1;
-/// The one path whose response grows with the cluster. A request for it takes all turns.
+/// The timeout for resolving a peer's name, and then for its response.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum size of one response, enough for some ten thousand topics.
+const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
+/// The maximum number of addresses that are queried.
+const MAX_PEERS: usize = 16;
+/// The maximum number of concurrent fan-outs; further ones wait. Each holds this replica's own body while it waits for
+/// the renderer, so there must be fewer of them than the bodies that always fit the renderer's budget.
+const MAX_FAN_OUTS: u32 = MIN_BODIES - 1;
+/// The only path whose response grows with the cluster. A request for it takes all permits.
 const LARGEST_PATH: &str = "/api/v1/topics";
-/// A peer that did not answer in time is not waited for again this soon: a page asks several questions at a time.
-const SILENT: Duration = Duration::from_secs(15);
+/// How long a peer is skipped after a timeout. The page sends several requests at a time.
+const TIMEOUT_BACKOFF: Duration = Duration::from_secs(15);
 
-/// This process among its replicas.
+/// This process's identity and its view of the other replicas.
 #[derive(Clone)]
 pub struct Replicas {
-    /// Its name: host and admin port.
+    /// The name of this process: its host and admin port.
     instance: Arc<str>,
-    /// No other process has it.
-    run: Arc<str>,
+    /// A random id that no other process has.
+    process_id: Arc<str>,
     peers: Arc<dyn Fn() -> Vec<HostPort> + Send + Sync>,
-    turns: Arc<Semaphore>,
-    /// Those that did not answer in time, and when; no more than are asked.
-    silent: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
+    permits: Arc<Semaphore>,
+    /// The peers that timed out, and when. Only queried addresses are added.
+    timed_out: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
 }
 
-/// One request to all peers. Every task that works on it holds a reference, so that the turn outlasts a client that
+/// One request to all peers. Every task that works on it holds a reference, so that the permit outlasts a client that
 /// disconnects.
-struct Round {
+struct FanOut {
     path: String,
     token: Option<Secret>,
-    _turn: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-/// What one peer answered.
+/// The response of one peer.
 struct PeerResponse {
-    /// As the configuration or the name's look-up says.
+    /// The address as configured or as resolved.
     address: String,
     instance: Option<String>,
-    /// Its body, or why there is none.
+    /// The body, or the reason why there is none.
     body: Result<String, String>,
 }
 
 impl Replicas {
-    /// `peers` is asked each time: `admin.peers` of the configuration in force.
+    /// Creates the state. `peers` is called for every request and returns `admin.peers` of the current configuration.
     pub fn new(instance: &str, peers: impl Fn() -> Vec<HostPort> + Send + Sync + 'static) -> Self {
         Self {
             instance: instance.into(),
-            run: Uuid::new_v4().to_string().into(),
+            process_id: Uuid::new_v4().to_string().into(),
             peers: Arc::new(peers),
-            turns: Arc::new(Semaphore::new(AT_ONCE as usize)),
-            silent: Arc::default(),
+            permits: Arc::new(Semaphore::new(MAX_FAN_OUTS as usize)),
+            timed_out: Arc::default(),
         }
     }
 
-    /// What [`INSTANCE`] says with every response.
+    /// Returns the value of the [`INSTANCE`] header.
     pub(super) fn header(&self) -> HeaderValue {
-        HeaderValue::from_str(&format!("{} {}", self.run, self.instance))
+        HeaderValue::from_str(&format!("{} {}", self.process_id, self.instance))
             .unwrap_or_else(|_| HeaderValue::from_static("unnamed"))
     }
 
-    /// Every other replica's response, in the order of their addresses.
-    async fn ask(&self, round: &Arc<Round>) -> Vec<PeerResponse> {
+    /// Returns the responses of all other replicas, ordered by address.
+    async fn query_all(&self, fan_out: &Arc<FanOut>) -> Vec<PeerResponse> {
         let found = join_all((self.peers)().into_iter().map(addresses)).await;
-        let mut asked: BTreeSet<SocketAddr> = BTreeSet::new();
+        let mut targets: BTreeSet<SocketAddr> = BTreeSet::new();
         let mut responses = Vec::new();
         for (peer, addresses) in found {
             match addresses {
-                Ok(addresses) => asked.extend(addresses),
-                Err(why) => responses.push(PeerResponse {
+                Ok(addresses) => targets.extend(addresses),
+                Err(reason) => responses.push(PeerResponse {
                     address: peer.to_string(),
                     instance: None,
-                    body: Err(why),
+                    body: Err(reason),
                 }),
             }
         }
-        let left_out = asked.len().saturating_sub(MOST_PEERS);
+        let left_out = targets.len().saturating_sub(MAX_PEERS);
         if left_out > 0 {
             responses.push(PeerResponse {
                 address: format!("{left_out} more addresses"),
                 instance: None,
-                body: Err(format!("not asked: at most {MOST_PEERS} are")),
+                body: Err(format!("not asked: at most {MAX_PEERS} are")),
             });
         }
-        let asked = asked.into_iter().take(MOST_PEERS);
-        let all = join_all(asked.map(|address| self.ask_one(address, round))).await;
+        let targets = targets.into_iter().take(MAX_PEERS);
+        let all = join_all(targets.map(|address| self.query_one(address, fan_out))).await;
         let others = all
             .into_iter()
-            .filter(|(run, _)| run.as_deref() != Some(&*self.run));
+            .filter(|(process_id, _)| process_id.as_deref() != Some(&*self.process_id));
         others
             .map(|(_, response)| response)
             .chain(responses)
             .collect()
     }
 
-    /// The process that answered, and what.
-    async fn ask_one(
+    /// Queries one peer. Returns the id of the responding process and its response.
+    async fn query_one(
         &self,
         address: SocketAddr,
-        round: &Arc<Round>,
+        fan_out: &Arc<FanOut>,
     ) -> (Option<String>, PeerResponse) {
-        if self.is_silent(address) {
-            return (None, PeerResponse::none(address, no_response()));
+        if self.is_backed_off(address) {
+            return (None, PeerResponse::failed(address, no_response()));
         }
-        let round = Arc::clone(round);
-        let response = blocking(move || {
+        let fan_out = Arc::clone(fan_out);
+        let response = tokio::spawn(async move {
             let get = Get {
-                host: &address.to_string(),
-                path: &round.path,
-                silence: PATIENCE,
-                total: PATIENCE,
-                most_bytes: MOST_BYTES,
+                server: Server::Address(address),
+                path: &fan_out.path,
+                token: fan_out.token.as_ref(),
+                idle_timeout: PEER_TIMEOUT,
+                total_timeout: PEER_TIMEOUT,
+                max_body_bytes: MAX_RESPONSE_BYTES,
             };
-            get.ask_with_token(address, round.token.as_ref())
+            get.send().await
         });
         match response.await {
-            Ok(Ok(response)) => PeerResponse::of(address, response),
-            Ok(Err(error)) if is_late(&error) => {
-                self.silent().insert(address, Instant::now());
-                (None, PeerResponse::none(address, no_response()))
+            Ok(Ok(response)) => PeerResponse::from_http(address, response),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut => {
+                self.timed_out().insert(address, Instant::now());
+                (None, PeerResponse::failed(address, no_response()))
             }
-            Ok(Err(error)) => (None, PeerResponse::none(address, in_words(&error))),
+            Ok(Err(error)) => (None, PeerResponse::failed(address, describe(&error))),
             Err(_) => (
                 None,
-                PeerResponse::none(address, "it could not be asked".to_owned()),
+                PeerResponse::failed(address, "it could not be asked".to_owned()),
             ),
         }
     }
 
-    fn is_silent(&self, address: SocketAddr) -> bool {
-        let mut silent = self.silent();
-        silent.retain(|_, since| since.elapsed() < SILENT);
-        silent.contains_key(&address)
+    fn is_backed_off(&self, address: SocketAddr) -> bool {
+        let mut timed_out = self.timed_out();
+        timed_out.retain(|_, since| since.elapsed() < TIMEOUT_BACKOFF);
+        timed_out.contains_key(&address)
     }
 
-    fn silent(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+    fn timed_out(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
+        self.timed_out
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl PeerResponse {
-    fn none(address: SocketAddr, why: String) -> Self {
+    fn failed(address: SocketAddr, reason: String) -> Self {
         Self {
             address: address.to_string(),
             instance: None,
-            body: Err(why),
+            body: Err(reason),
         }
     }
 
-    /// With the process that gave it.
-    fn of(address: SocketAddr, response: http::HttpResponse) -> (Option<String>, Self) {
-        let named = response
-            .header(INSTANCE.as_str())
-            .and_then(|who| who.split_once(' '));
-        let (run, instance) = named.unzip();
-        let (run, instance) = (run.map(str::to_owned), instance.map(name));
+    /// Converts an HTTP response. Also returns the id of the process that sent it.
+    fn from_http(address: SocketAddr, response: HttpResponse) -> (Option<String>, Self) {
+        let header = response.header(INSTANCE.as_str());
+        let named = header.as_deref().and_then(|value| value.split_once(' '));
+        let (process_id, instance) = named.unzip();
+        let (process_id, instance) = (process_id.map(str::to_owned), instance.map(sanitize));
         let response = Self {
             address: address.to_string(),
             instance,
             body: body_of(response),
         };
-        (run, response)
+        (process_id, response)
     }
 }
 
-/// Looked up again each time.
+/// Resolves a peer's name. The result is not cached.
 async fn addresses(peer: HostPort) -> (HostPort, Result<Vec<SocketAddr>, String>) {
-    let looked_up = tokio::net::lookup_host((peer.host.as_str(), peer.port));
-    let found = match tokio::time::timeout(PATIENCE, looked_up).await {
+    let lookup = tokio::net::lookup_host((peer.host.as_str(), peer.port));
+    let found = match tokio::time::timeout(PEER_TIMEOUT, lookup).await {
         Ok(Ok(found)) => Ok(found.collect()),
         Ok(Err(error)) => Err(format!("its name is not found: {error}")),
         Err(_) => Err(format!(
             "its name is not found within {} s",
-            PATIENCE.as_secs()
+            PEER_TIMEOUT.as_secs()
         )),
     };
     (peer, found)
 }
 
-/// What another process calls itself.
-fn name(said: &str) -> String {
-    printable(said.as_bytes())
+/// Makes text from a peer safe to display.
+fn sanitize(text: &str) -> String {
+    printable(text.as_bytes())
 }
 
-fn body_of(response: http::HttpResponse) -> Result<String, String> {
+fn body_of(response: HttpResponse) -> Result<String, String> {
     match response.status {
         200 => Ok(response.body),
         401 => Err(
             "it answers 401 Unauthorized: all replicas need the same admin.token_file".to_owned(),
         ),
-        _ => Err(format!("it answers `{}`", name(&response.status_line))),
+        _ => Err(format!("it answers `{}`", sanitize(&response.status_line))),
     }
 }
 
-fn is_late(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-    )
-}
-
 fn no_response() -> String {
-    format!("no response within {} s", PATIENCE.as_secs())
+    format!("no response within {} s", PEER_TIMEOUT.as_secs())
 }
 
-fn in_words(error: &io::Error) -> String {
+fn describe(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::FileTooLarge => format!("it answers more than {MOST_BYTES} bytes"),
+        io::ErrorKind::FileTooLarge => format!("it answers more than {MAX_RESPONSE_BYTES} bytes"),
         _ => error.to_string(),
     }
 }
 
-/// `?peers=1`: the response of this process, and those of its peers, as one.
+/// Middleware for `?peers=1` that merges this process's response with those of its peers.
 pub(super) async fn together(
     State(replicas): State<Replicas>,
     Extension(renderer): Extension<Renderer>,
@@ -260,7 +256,7 @@ pub(super) async fn together(
     next: Next,
 ) -> Result<Response, Failed> {
     let uri = request.uri();
-    let rest = without_asking(uri.query().unwrap_or_default());
+    let rest = without_peers_parameter(uri.query().unwrap_or_default());
     let shape = together_of(uri.path()).filter(|_| request.method() == Method::GET);
     let (Some(rest), Some(shape)) = (rest, shape) else {
         return Ok(next.run(request).await);
@@ -270,40 +266,44 @@ pub(super) async fn together(
     } else {
         format!("{}?{rest}", uri.path())
     };
-    let turns = if uri.path() == LARGEST_PATH {
-        AT_ONCE
+    let permits = if uri.path() == LARGEST_PATH {
+        MAX_FAN_OUTS
     } else {
         1
     };
     *request.uri_mut() = Uri::try_from(&path).map_err(Failed::because)?;
-    let turn = Arc::clone(&replicas.turns).acquire_many_owned(turns).await;
-    let round = Arc::new(Round {
+    let permit = Arc::clone(&replicas.permits)
+        .acquire_many_owned(permits)
+        .await;
+    let fan_out = Arc::new(FanOut {
         path,
         token: access.token,
-        _turn: turn.map_err(Failed::because)?,
+        _permit: permit.map_err(Failed::because)?,
     });
     let own = next.run(request).await;
     if own.status() != StatusCode::OK {
         return Ok(own);
     }
-    let (own, responses) =
-        tokio::join!(to_bytes(own.into_body(), usize::MAX), replicas.ask(&round));
+    let (own, responses) = tokio::join!(
+        to_bytes(own.into_body(), usize::MAX),
+        replicas.query_all(&fan_out)
+    );
     let own = own.map_err(Failed::because)?;
     let merge = move || {
-        let _round = round;
-        all_as_one(shape, &own, &replicas.instance, responses)
+        let _fan_out = fan_out;
+        merge_responses(shape, &own, &replicas.instance, responses)
     };
     Ok(renderer.json(merge).await)
 }
 
-fn all_as_one(
+fn merge_responses(
     together: &Together,
     own: &[u8],
     instance: &str,
     responses: Vec<PeerResponse>,
 ) -> Value {
     let own = serde_json::from_slice(own).unwrap_or_default();
-    let mut told = vec![json!({"instance": instance, "address": null, "error": null})];
+    let mut statuses = vec![json!({"instance": instance, "address": null, "error": null})];
     let mut names = BTreeSet::from([instance.to_owned()]);
     let mut bodies = Vec::new();
     for PeerResponse {
@@ -314,7 +314,7 @@ fn all_as_one(
     {
         let mut name = instance.unwrap_or_else(|| address.clone());
         if !names.insert(name.clone()) {
-            // Two hosts that call themselves alike.
+            // Two hosts use the same name.
             name = format!("{name} ({address})");
         }
         let body = body.and_then(|body| match serde_json::from_str::<IgnoredAny>(&body) {
@@ -322,21 +322,24 @@ fn all_as_one(
             Err(_) => Err("it answers no JSON".to_owned()),
         });
         let error = body.as_ref().err();
-        told.push(json!({"instance": name, "address": address, "error": error}));
+        statuses.push(json!({"instance": name, "address": address, "error": error}));
         bodies.extend(body.ok().map(|body| (name, body)));
     }
     // Parsed one at a time: a parsed response takes over ten times the memory of its text.
     let bodies = bodies
         .into_iter()
         .map(|(name, body)| (name, serde_json::from_str(&body).unwrap_or_default()));
-    merged(together, (instance.to_owned(), own), bodies, told)
+    merged(together, (instance.to_owned(), own), bodies, statuses)
 }
 
-/// A query less [`ASKS`]; `None`: nobody asks for all.
-fn without_asking(query: &str) -> Option<String> {
+/// Returns the query without [`PEERS_PARAMETER`], or `None` if it does not contain that parameter.
+fn without_peers_parameter(query: &str) -> Option<String> {
     let pairs: Vec<&str> = query.split('&').collect();
-    pairs.contains(&ASKS).then(|| {
-        let rest: Vec<&str> = pairs.into_iter().filter(|pair| *pair != ASKS).collect();
+    pairs.contains(&PEERS_PARAMETER).then(|| {
+        let rest: Vec<&str> = pairs
+            .into_iter()
+            .filter(|pair| *pair != PEERS_PARAMETER)
+            .collect();
         rest.join("&")
     })
 }
@@ -354,7 +357,7 @@ mod tests {
             ("peers=10", None),
             ("", None),
         ] {
-            assert_eq!(without_asking(query).as_deref(), rest, "{query}");
+            assert_eq!(without_peers_parameter(query).as_deref(), rest, "{query}");
         }
     }
 }

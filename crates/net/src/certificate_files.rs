@@ -7,12 +7,13 @@ use sizegate_config::{Config, shown_path};
 
 use crate::expiry::expires_at;
 
-/// When the first certificate of each file ends. One that cannot be read has been told of elsewhere.
+/// Returns the earliest expiry in each configured certificate file, in seconds since the Unix epoch, with the file's
+/// configuration key. Unreadable files are skipped; they are reported when TLS is set up.
 pub fn certificate_expiries(config: &Config) -> Vec<(&'static str, u64)> {
-    let of = |(key, file)| Some((key, expires_at(file)?));
+    let expiry = |(key, file)| Some((key, expires_at(file)?));
     certificate_files(config)
         .into_iter()
-        .filter_map(of)
+        .filter_map(expiry)
         .collect()
 }
 
@@ -29,8 +30,10 @@ fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
                 .as_deref()
                 .map(|file| ("cluster.tls.ca_file", file)),
         );
-        let own = tls.identity.as_ref();
-        files.extend(own.map(|own| ("cluster.tls.cert_file", own.cert_file.as_path())));
+        let identity = tls.identity.as_ref();
+        files.extend(
+            identity.map(|identity| ("cluster.tls.cert_file", identity.cert_file.as_path())),
+        );
     }
     if let Some(tls) = &config.control_plane_tls {
         files.push((

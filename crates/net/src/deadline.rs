@@ -1,22 +1,29 @@
-//! Says when something must be done, from how long it may take.
+//! Converts timeouts into deadlines, and divides a timeout among attempts.
 
+use std::io;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The longest that anything waits: the configuration takes no longer times than a year.
-const YEAR: Duration = Duration::from_secs(366 * 86_400);
+/// The longest timeout. The configuration accepts no duration above a year.
+const MAX_TIMEOUT: Duration = Duration::from_secs(366 * 86_400);
 
-/// The moment at which `patience` ends, from now.
-pub fn deadline_in(patience: Duration) -> Instant {
+/// Returns the instant at which `timeout` expires if it starts now.
+#[inline]
+pub fn deadline_in(timeout: Duration) -> Instant {
     let now = Instant::now();
-    now.checked_add(patience.min(YEAR)).unwrap_or(now)
+    now.checked_add(timeout.min(MAX_TIMEOUT)).unwrap_or(now)
 }
 
-/// An even share of `left` for each of so many that have yet to be tried.
-pub fn share(left: Duration, untried: usize) -> Duration {
+/// Returns an equal share of the `remaining` time for each of the `untried` attempts.
+pub fn share(remaining: Duration, untried: usize) -> Duration {
     let untried = u32::try_from(untried).unwrap_or(u32::MAX);
-    left.checked_div(untried).unwrap_or(left)
+    remaining.checked_div(untried).unwrap_or(remaining)
+}
+
+/// Returns the error for an expired deadline.
+pub(crate) fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "timed out")
 }
 
 #[cfg(test)]
@@ -25,10 +32,10 @@ mod tests {
 
     #[test]
     fn what_is_left_is_shared_evenly_and_the_last_gets_all() {
-        let left = Duration::from_secs(9);
-        assert_eq!(share(left, 3), Duration::from_secs(3));
-        assert_eq!(share(left, 1), left);
-        assert_eq!(share(left, 0), left);
+        let remaining = Duration::from_secs(9);
+        assert_eq!(share(remaining, 3), Duration::from_secs(3));
+        assert_eq!(share(remaining, 1), remaining);
+        assert_eq!(share(remaining, 0), remaining);
     }
 
     #[test]

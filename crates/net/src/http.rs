@@ -1,129 +1,284 @@
-//! Asks an HTTP server for one page: all that `check --ready`, `suggest` and the page's look at other replicas need.
+//! A bounded HTTP GET, for `check --ready`, `suggest` and the admin server's requests to other replicas.
 //!
-//! Invariant: done within [`Get::total`] and a little, with at most [`Get::most_bytes`] kept, whatever answers.
+//! Invariants:
+//! * Whatever the server does, a request ends within [`Get::total_timeout`] and keeps at most [`Get::max_body_bytes`] of
+//!   the body. hyper bounds the size of the response head.
+//! * The token goes only to the named server: redirects are not followed, and proxy variables are ignored.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::borrow::Cow;
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
 
+use hyper::ext::ReasonPhrase;
+use reqwest::header::{CONNECTION, HOST, HeaderMap};
+use reqwest::{Client, ClientBuilder, Response, Url, redirect, retry};
+use rustls::{ClientConfig, RootCertStore};
 use sizegate_config::Secret;
-use sizegate_protocol::text::first_bytes;
 
-/// What is asked, and how long for.
-pub struct Get<'a> {
-    /// As the address is written.
-    pub host: &'a str,
-    /// With its slash.
-    pub path: &'a str,
-    /// How long the server may say nothing.
-    pub silence: Duration,
-    /// How long it may take for all of it.
-    pub total: Duration,
-    /// Head and body.
-    pub most_bytes: usize,
+use crate::deadline::timed_out;
+use crate::tls::{self, TlsConfigError};
+
+/// The host name in the URL of a [`Server::Address`], because a URL cannot hold the scope id of an IPv6 address. The
+/// name is neither looked up nor sent.
+const PLACEHOLDER_HOST: &str = "address.invalid";
+
+/// The scheme of a URL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scheme {
+    /// Plain HTTP.
+    Http,
+    /// HTTP over TLS. The server is verified with the CAs in `SSL_CERT_FILE`, or else with those of the system.
+    Https,
 }
 
-/// What the server said.
+/// The server that receives a request. Its address is sent in the `Host` header as written.
+#[derive(Debug, Clone, Copy)]
+pub enum Server<'a> {
+    /// A resolved address, reached over plain HTTP.
+    Address(SocketAddr),
+    /// A scheme and `HOST[:PORT]`.
+    Host(Scheme, &'a str),
+}
+
+/// A GET request and its limits.
+pub struct Get<'a> {
+    /// The server.
+    pub server: Server<'a>,
+    /// The path and query, starting with a slash.
+    pub path: &'a str,
+    /// The bearer token, if any.
+    pub token: Option<&'a Secret>,
+    /// The longest wait for the response head, and then for each part of the body.
+    pub idle_timeout: Duration,
+    /// The timeout of the whole request.
+    pub total_timeout: Duration,
+    /// The maximum size of the response body.
+    pub max_body_bytes: usize,
+}
+
+/// A complete response.
+#[derive(Debug)]
 pub struct HttpResponse {
-    /// `200`
+    /// The status code.
     pub status: u16,
-    /// `HTTP/1.0 200 OK`
+    /// The status line, such as `HTTP/1.1 200 OK`.
     pub status_line: String,
-    /// Status line and headers.
-    pub head: String,
-    /// What follows the head.
+    /// The body, with invalid UTF-8 replaced.
     pub body: String,
+    headers: HeaderMap,
 }
 
 impl Get<'_> {
-    /// Asks `address`. HTTP/1.0: the server closes after its response and does not cut it into chunks.
-    pub fn ask(&self, address: SocketAddr) -> io::Result<HttpResponse> {
-        self.ask_with_token(address, None)
+    /// Sends the request on a new connection and reads the response.
+    ///
+    /// # Errors
+    /// The kind is [`io::ErrorKind::TimedOut`] after either timeout, and [`io::ErrorKind::FileTooLarge`] if the body
+    /// exceeds the limit.
+    pub async fn send(&self) -> io::Result<HttpResponse> {
+        // Plain HTTP must work on a machine without CA certificates.
+        let roots = match self.server {
+            Server::Host(Scheme::Https, _) => system_roots()?,
+            Server::Host(Scheme::Http, _) | Server::Address(_) => RootCertStore::empty(),
+        };
+        self.send_trusting(roots).await
     }
 
-    /// Asks `address`, and presents `token` as a bearer token if there is one.
-    pub fn ask_with_token(
-        &self,
-        address: SocketAddr,
-        token: Option<&Secret>,
-    ) -> io::Result<HttpResponse> {
-        let began = Instant::now();
-        let mut stream = TcpStream::connect_timeout(&address, self.silence)?;
-        stream.set_write_timeout(Some(self.silence))?;
-        let authorization = token.map_or(String::new(), |token| {
-            format!("Authorization: Bearer {}\r\n", token.expose())
-        });
-        let request = format!(
-            "GET {} HTTP/1.0\r\nHost: {}\r\n{authorization}Connection: close\r\n\r\n",
-            self.path, self.host
-        );
-        // In one piece: who answers the first and hangs up would break what is still being written.
-        stream.write_all(request.as_bytes())?;
-        let mut response = Vec::new();
-        let mut chunk = vec![0; 64 * 1024];
-        loop {
-            let left = self.total.saturating_sub(began.elapsed());
-            if left.is_zero() {
-                return Err(io::ErrorKind::TimedOut.into());
+    /// Runs [`Get::send`] on a runtime of its own. Must not be called from async code.
+    pub fn send_blocking(&self) -> io::Result<HttpResponse> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let response = runtime.block_on(self.send());
+        // Dropping the runtime would wait for a name lookup that has timed out.
+        runtime.shutdown_background();
+        response
+    }
+
+    async fn send_trusting(&self, roots: RootCertStore) -> io::Result<HttpResponse> {
+        let client = self.client(roots)?;
+        let (client, url, host) = match self.server {
+            Server::Address(address) => {
+                let authority = format!("{PLACEHOLDER_HOST}:{}", address.port());
+                let client = client.resolve(PLACEHOLDER_HOST, address);
+                (
+                    client,
+                    url(Scheme::Http, &authority, self.path)?,
+                    address.to_string(),
+                )
             }
-            if response.len() > self.most_bytes {
-                return Err(io::ErrorKind::FileTooLarge.into());
-            }
-            stream.set_read_timeout(Some(left.min(self.silence)))?;
-            match stream.read(&mut chunk)? {
-                0 => break,
-                read => response.extend_from_slice(chunk.get(..read).unwrap_or_default()),
-            }
+            Server::Host(scheme, host) => (client, url(scheme, host, self.path)?, host.to_owned()),
+        };
+        let client = client.build().map_err(to_io_error)?;
+        let mut request = client
+            .get(url)
+            .header(HOST, host)
+            .header(CONNECTION, "close");
+        if let Some(token) = self.token {
+            request = request.bearer_auth(token.expose());
         }
-        HttpResponse::read(response).ok_or_else(|| io::Error::other("it does not speak HTTP"))
+        let response = request.send().await.map_err(to_io_error)?;
+        HttpResponse::read(response, self.max_body_bytes).await
+    }
+
+    fn client(&self, roots: RootCertStore) -> io::Result<ClientBuilder> {
+        let tls = ClientConfig::builder_with_provider(tls::provider())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Client::builder()
+            .tls_backend_preconfigured(tls)
+            .http1_only()
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            .connect_timeout(self.idle_timeout)
+            .read_timeout(self.idle_timeout)
+            .timeout(self.total_timeout))
     }
 }
 
 impl HttpResponse {
-    /// A header's value; `name` in lower case.
-    pub fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().skip(1).find_map(|line| {
-            let (key, value) = line.split_once(':')?;
-            key.eq_ignore_ascii_case(name).then(|| value.trim())
-        })
+    /// Returns the value of a header, with invalid UTF-8 replaced.
+    pub fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        Some(String::from_utf8_lossy(self.headers.get(name)?.as_bytes()))
     }
 
-    /// Parses a response. The body reuses the buffer, which may hold megabytes.
-    fn read(mut response: Vec<u8>) -> Option<Self> {
-        const HEAD_END: &[u8] = b"\r\n\r\n";
-        let head_bytes = memchr::memmem::find(&response, HEAD_END)?;
-        let head = String::from_utf8_lossy(response.get(..head_bytes)?).into_owned();
-        response.drain(..head_bytes.saturating_add(HEAD_END.len()));
-        response.shrink_to_fit();
-        let body = String::from_utf8(response)
+    async fn read(mut response: Response, max_body_bytes: usize) -> io::Result<Self> {
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(to_io_error)? {
+            if chunk.len() > max_body_bytes.saturating_sub(body.len()) {
+                return Err(io::ErrorKind::FileTooLarge.into());
+            }
+            body.extend_from_slice(&chunk);
+        }
+        // The string reuses the buffer, which may hold megabytes.
+        body.shrink_to_fit();
+        let body = String::from_utf8(body)
             .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
-        let status_line = head.lines().next()?;
-        let (version, rest) = status_line.split_once(' ')?;
-        version.strip_prefix("HTTP/")?;
-        Some(Self {
-            status: first_bytes(rest, 3).parse().ok()?,
-            status_line: status_line.to_owned(),
-            head,
+        Ok(Self {
+            status: response.status().as_u16(),
+            status_line: status_line(&response),
             body,
+            headers: std::mem::take(response.headers_mut()),
         })
+    }
+}
+
+fn status_line(response: &Response) -> String {
+    let status = response.status();
+    // hyper keeps the reason phrase only if it is not the standard one.
+    let reason = match response.extensions().get::<ReasonPhrase>() {
+        Some(reason) => String::from_utf8_lossy(reason.as_bytes()),
+        None => status.canonical_reason().unwrap_or_default().into(),
+    };
+    format!("{:?} {} {reason}", response.version(), status.as_u16())
+}
+
+fn url(scheme: Scheme, authority: &str, path: &str) -> io::Result<Url> {
+    // The URL parser is lenient: it would take another part of such a URL for the host.
+    if authority.trim().is_empty() || authority.contains(['/', '\\', '?', '#', '@']) {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid host"));
+    }
+    let scheme = match scheme {
+        Scheme::Http => "http",
+        Scheme::Https => "https",
+    };
+    Url::parse(&format!("{scheme}://{authority}{path}"))
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
+}
+
+fn system_roots() -> io::Result<RootCertStore> {
+    tls::platform_roots().map_err(|error| match error {
+        TlsConfigError::NoPlatformCas => {
+            io::Error::other("this system has no CA certificates; name a CA file in SSL_CERT_FILE")
+        }
+        error => io::Error::other(error.key_and_problem().1),
+    })
+}
+
+/// Reduces an error to its root cause. The outer layers only repeat the URL and the step that failed.
+fn to_io_error(error: reqwest::Error) -> io::Error {
+    if error.is_timeout() {
+        return timed_out();
+    }
+    let mut cause: &(dyn Error + 'static) = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    match cause.downcast_ref::<io::Error>() {
+        Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
+        None if error.is_request() && !error.is_connect() => {
+            io::Error::other("it does not speak HTTP")
+        }
+        None => io::Error::other(cause.to_string()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+
+    use rustls::ServerConfig;
+    use rustls::pki_types::PrivateKeyDer;
+    use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
     use super::*;
 
-    #[test]
-    fn a_response_has_a_status_and_a_body_or_is_none() {
-        let response =
-            HttpResponse::read(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot".to_vec())
-                .unwrap();
+    const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+    const MAX_BODY_BYTES: usize = 100;
+
+    fn get(server: Server<'_>) -> Get<'_> {
+        Get {
+            server,
+            path: "/metrics?histograms=all",
+            token: None,
+            idle_timeout: Duration::from_secs(60),
+            total_timeout: Duration::from_secs(60),
+            max_body_bytes: MAX_BODY_BYTES,
+        }
+    }
+
+    async fn listen() -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        (listener, address)
+    }
+
+    /// Reads one request, writes `response`, and returns the request.
+    async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, response: &[u8]) -> String {
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(stream.read_u8().await.unwrap());
+        }
+        stream.write_all(response).await.unwrap();
+        stream.flush().await.unwrap();
+        String::from_utf8(request).unwrap()
+    }
+
+    async fn receive(response: &[u8]) -> io::Result<HttpResponse> {
+        let (listener, address) = listen().await;
+        let serve = async { respond(listener.accept().await.unwrap().0, response).await };
+        let get = get(Server::Address(address));
+        tokio::join!(get.send(), serve).0
+    }
+
+    #[tokio::test]
+    async fn a_response_has_a_status_and_a_body_or_is_none() {
+        let response = receive(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot")
+            .await
+            .unwrap();
         assert_eq!(response.status, 503);
         assert_eq!(response.status_line, "HTTP/1.0 503 Not Ready");
         assert_eq!(response.body, "why\r\n\r\nnot");
         assert_eq!(
             (response.header("a"), response.header("b")),
-            (Some("b"), None)
+            (Some("b".into()), None)
         );
         for foreign in [
             &b"HTTP/1.0 200 OK\r\n"[..],
@@ -132,10 +287,132 @@ mod tests {
             b"\x15\x03\x03\x00\x02\x02\x32",
             b"",
         ] {
+            let error = receive(foreign).await.unwrap_err();
+            assert_eq!(error.to_string(), "it does not speak HTTP", "{foreign:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_names_the_host_as_written_and_carries_a_token_only_if_given_one() {
+        let (listener, address) = listen().await;
+        let name = format!("LocalHost:{}", address.port());
+        let secret = Secret::new("s3cret");
+        for (server, host, token) in [
+            (Server::Address(address), address.to_string(), None),
+            (
+                Server::Host(Scheme::Http, &name),
+                name.clone(),
+                Some(&secret),
+            ),
+        ] {
+            let get = Get {
+                token,
+                ..get(server)
+            };
+            let serve = async { respond(listener.accept().await.unwrap().0, OK).await };
+            let (response, request) = tokio::join!(get.send(), serve);
+            assert_eq!(response.unwrap().status_line, "HTTP/1.1 200 OK");
             assert!(
-                HttpResponse::read(foreign.to_vec()).is_none(),
-                "{foreign:?}"
+                request.starts_with("GET /metrics?histograms=all HTTP/1.1\r\n"),
+                "{request}"
+            );
+            assert!(
+                request.contains(&format!("\r\nhost: {host}\r\n")),
+                "{request}"
+            );
+            assert_eq!(
+                request.contains("authorization: Bearer s3cret\r\n"),
+                token.is_some()
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_not_followed() {
+        let response = receive(b"HTTP/1.0 302 Found\r\nLocation: /elsewhere\r\n\r\n").await;
+        assert_eq!(response.unwrap().status, 302);
+    }
+
+    #[tokio::test]
+    async fn a_body_above_the_limit_is_an_error() {
+        for (bytes, expected) in [
+            (MAX_BODY_BYTES - 1, Ok(MAX_BODY_BYTES - 1)),
+            (MAX_BODY_BYTES, Ok(MAX_BODY_BYTES)),
+            (MAX_BODY_BYTES + 1, Err(io::ErrorKind::FileTooLarge)),
+        ] {
+            let response = format!("HTTP/1.0 200 OK\r\n\r\n{}", "x".repeat(bytes));
+            let received = receive(response.as_bytes()).await;
+            let received = received.map(|response| response.body.len());
+            assert_eq!(received.map_err(|error| error.kind()), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn either_timeout_ends_a_stalled_response() {
+        let (short, long) = (Duration::from_millis(100), Duration::from_secs(600));
+        for sent in [&b""[..], b"HTTP/1.0 200 OK\r\n\r\npartial"] {
+            for (idle_timeout, total_timeout) in [(short, long), (long, short)] {
+                let (listener, address) = listen().await;
+                let server = tokio::spawn(async move {
+                    let (mut tcp, _) = listener.accept().await.unwrap();
+                    respond(&mut tcp, sent).await;
+                    std::future::pending::<()>().await;
+                });
+                let get = Get {
+                    idle_timeout,
+                    total_timeout,
+                    ..get(Server::Address(address))
+                };
+                let result = tokio::time::timeout(Duration::from_secs(60), get.send()).await;
+                assert_eq!(result.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+                server.abort();
+            }
+        }
+    }
+
+    #[test]
+    fn a_malformed_host_is_not_reinterpreted() {
+        for host in [
+            "",
+            "\t",
+            "a.test\\b",
+            "a.test?b",
+            "a.test@b.test",
+            "a.test:port",
+        ] {
+            assert!(url(Scheme::Http, host, "/metrics").is_err(), "{host:?}");
+        }
+        let valid = url(Scheme::Https, "[::1]:9644", "/metrics?a=b").unwrap();
+        assert_eq!(valid.as_str(), "https://[::1]:9644/metrics?a=b");
+    }
+
+    #[tokio::test]
+    async fn https_works_only_with_a_trusted_certificate() {
+        let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
+        let config = ServerConfig::builder_with_provider(tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![identity.cert.der().clone()], key)
+            .unwrap();
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let (listener, address) = listen().await;
+        let serve = async || {
+            let stream = acceptor.accept(listener.accept().await.unwrap().0).await;
+            Some(respond(stream.ok()?, OK).await)
+        };
+        let host = format!("localhost:{}", address.port());
+        let get = get(Server::Host(Scheme::Https, &host));
+
+        let mut roots = RootCertStore::empty();
+        roots.add(identity.cert.der().clone()).unwrap();
+        let (response, _) = tokio::join!(get.send_trusting(roots), serve());
+        assert_eq!(response.unwrap().body, "ok");
+
+        let (response, request) = tokio::join!(get.send_trusting(RootCertStore::empty()), serve());
+        let error = response.unwrap_err().to_string();
+        assert!(error.contains("UnknownIssuer"), "{error}");
+        assert_eq!(request, None);
     }
 }

@@ -1,7 +1,7 @@
-//! Makes byte streams to brokers and from clients: plain TCP, or TLS by rustls, behind one type.
+//! Byte streams to brokers and from clients, over plain TCP or TLS (rustls), behind one type.
 //!
-//! Invariant: whoever holds a [`Stream`] cannot tell TLS from plain TCP, but for one duty: TLS keeps bytes
-//! that the socket did not take, so a writer ends every burst with a flush.
+//! The holder of a [`Stream`] need not distinguish TLS from plain TCP, with one exception: TLS buffers the bytes that
+//! the socket did not accept, so a writer must end every burst with a flush.
 
 #![cfg_attr(
     test,
@@ -18,28 +18,30 @@
     )
 )]
 
+mod acceptor;
 mod certificate_files;
 mod connector;
 mod deadline;
 mod expiry;
 pub mod http;
 mod keepalive;
-mod own;
+mod loop_detection;
 mod pipe;
 mod race;
 mod read_ahead;
-mod reasons;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tls_errors;
 
+pub use acceptor::{Acceptor, NotAccepted};
 pub use certificate_files::{certificate_expiries, expired_certificates};
-pub use connector::{Acceptor, Connector, NotAccepted};
+pub use connector::Connector;
 pub use deadline::{deadline_in, share};
-pub use own::Own;
+pub use loop_detection::Own;
 pub use pipe::{Pipe, lend as lend_pipe, limit_pipes};
 pub use race::race;
-pub use reasons::{Side, explained, explained_with_key, tls_reason};
 pub use stream::Stream;
 pub use tls::TlsConfigError;
+pub use tls_errors::{Side, explained, explained_with_key, tls_reason};

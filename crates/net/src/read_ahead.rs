@@ -1,8 +1,8 @@
-//! Reads the socket of a TLS stream in large pieces: rustls asks for 4 KiB at a time, which would be four system calls
-//! and more for each of its records.
+//! Buffers reads from the socket of a TLS stream. rustls reads 4 KiB at a time, which would take at least four system
+//! calls per record.
 //!
-//! Invariant: a connection holds a buffer only while it has bytes in it that TLS has not taken yet. An idle one holds
-//! none; the worker's thread keeps a few for all its connections.
+//! Invariant: a connection holds a buffer only while it contains bytes that TLS has not consumed. An idle connection
+//! holds none; each worker thread keeps a small pool for all its connections.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,58 +13,62 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// One read: two TLS records (RFC 8446, section 5.1: 16 KiB each) and what surrounds them. It is also what a connection
-/// whose client sends and whose session does not read holds, so it is not larger.
+/// The size of one read: two TLS records (16 KiB each, RFC 8446, section 5.1) and their overhead. It is no larger
+/// because a connection holds this much while its client sends and its session does not read.
 const READ_BYTES: usize = 33 * 1024;
 
-/// Buffers kept by one thread.
-const KEPT: usize = 4;
+/// The maximum number of idle buffers per thread.
+const MAX_IDLE_BUFFERS: usize = 4;
 
 thread_local! {
     static BUFFERS: RefCell<Vec<Box<[u8]>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A socket, and what was read from it ahead of time.
+/// A socket and the bytes that were read from it ahead of time.
 #[derive(Debug)]
 pub struct ReadAhead {
     tcp: TcpStream,
-    ahead: Option<Ahead>,
+    buffered: Option<Buffered>,
 }
 
 #[derive(Debug)]
-struct Ahead {
+struct Buffered {
     buffer: Box<[u8]>,
-    /// Read and not taken.
-    left: Range<usize>,
+    /// The bytes that were read but not yet consumed.
+    unread: Range<usize>,
 }
 
 impl ReadAhead {
     pub(crate) const fn new(tcp: TcpStream) -> Self {
-        Self { tcp, ahead: None }
+        Self {
+            tcp,
+            buffered: None,
+        }
     }
 
-    /// The socket underneath.
+    /// Returns the underlying socket.
+    #[inline]
     pub(crate) const fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
-    /// Something to take, or `None` at the end of the peer's bytes.
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<&mut Ahead>>> {
-        if self.ahead.is_none() {
-            let mut buffer = borrow();
+    /// Returns the buffered bytes, reading more if there are none. Returns `None` at the end of the stream.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<&mut Buffered>>> {
+        if self.buffered.is_none() {
+            let mut buffer = take_buffer();
             let mut read = ReadBuf::new(&mut buffer);
             let polled = Pin::new(&mut self.tcp).poll_read(cx, &mut read);
-            let came = read.filled().len();
-            if came == 0 {
-                give_back(buffer);
+            let read_bytes = read.filled().len();
+            if read_bytes == 0 {
+                return_buffer(buffer);
                 return polled.map_ok(|()| None);
             }
-            self.ahead = Some(Ahead {
+            self.buffered = Some(Buffered {
                 buffer,
-                left: 0..came,
+                unread: 0..read_bytes,
             });
         }
-        Poll::Ready(Ok(self.ahead.as_mut()))
+        Poll::Ready(Ok(self.buffered.as_mut()))
     }
 }
 
@@ -75,23 +79,24 @@ impl AsyncRead for ReadAhead {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let Some(ahead) = ready!(this.poll_fill(cx))? else {
+        let Some(buffered) = ready!(this.poll_fill(cx))? else {
             return Poll::Ready(Ok(()));
         };
-        let here = ahead.left.len().min(buf.remaining());
-        let taken = ahead.left.start..ahead.left.start.saturating_add(here);
-        buf.put_slice(ahead.buffer.get(taken.clone()).unwrap_or_default());
-        ahead.left.start = taken.end;
-        if ahead.left.is_empty()
-            && let Some(Ahead { buffer, .. }) = this.ahead.take()
+        let count = buffered.unread.len().min(buf.remaining());
+        let taken = buffered.unread.start..buffered.unread.start.saturating_add(count);
+        buf.put_slice(buffered.buffer.get(taken.clone()).unwrap_or_default());
+        buffered.unread.start = taken.end;
+        if buffered.unread.is_empty()
+            && let Some(Buffered { buffer, .. }) = this.buffered.take()
         {
-            give_back(buffer);
+            return_buffer(buffer);
         }
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for ReadAhead {
+    #[inline]
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -100,6 +105,7 @@ impl AsyncWrite for ReadAhead {
         Pin::new(&mut self.get_mut().tcp).poll_write(cx, buf)
     }
 
+    #[inline]
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -108,10 +114,12 @@ impl AsyncWrite for ReadAhead {
         Pin::new(&mut self.get_mut().tcp).poll_write_vectored(cx, bufs)
     }
 
+    #[inline]
     fn is_write_vectored(&self) -> bool {
         self.tcp.is_write_vectored()
     }
 
+    #[inline]
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().tcp).poll_flush(cx)
     }
@@ -121,15 +129,15 @@ impl AsyncWrite for ReadAhead {
     }
 }
 
-fn borrow() -> Box<[u8]> {
+fn take_buffer() -> Box<[u8]> {
     BUFFERS
         .with_borrow_mut(Vec::pop)
         .unwrap_or_else(|| vec![0; READ_BYTES].into())
 }
 
-fn give_back(buffer: Box<[u8]>) {
+fn return_buffer(buffer: Box<[u8]>) {
     BUFFERS.with_borrow_mut(|buffers| {
-        if buffers.len() < KEPT {
+        if buffers.len() < MAX_IDLE_BUFFERS {
             buffers.push(buffer);
         }
     });

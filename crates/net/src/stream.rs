@@ -1,4 +1,4 @@
-//! Holds one connection, plain or TLS.
+//! The stream type that hides the difference between plain TCP and TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -8,29 +8,30 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 
-use crate::own::OwnConnection;
+use crate::loop_detection::OwnConnection;
 #[cfg(target_os = "linux")]
 use crate::pipe;
 use crate::read_ahead::ReadAhead;
 
-/// One connection, plain or TLS.
+/// A connection over plain TCP or TLS.
 ///
-/// Reading: the end of the peer's bytes is `Ok` with nothing read, with or without a TLS `close_notify`. Many
-/// Kafka clients close without one, and Kafka's length prefixes betray a cut stream anyway.
+/// A read returns `Ok` without bytes at the end of the stream, whether or not the peer sent a TLS `close_notify`. Many
+/// Kafka clients close without one, and Kafka's length prefixes reveal a truncated stream anyway.
 ///
-/// Writing: rustls may keep bytes that the socket did not take; [`AsyncWrite::poll_flush`] sends them.
+/// After a write, rustls may buffer bytes that the socket did not accept; [`AsyncWrite::poll_flush`] sends them.
 #[derive(Debug)]
 pub enum Stream {
-    /// Plain TCP; to a broker with the mark of a connection of ours.
+    /// Plain TCP. A connection to a broker carries its registration for loop detection.
     Plain(TcpStream, Option<OwnConnection>),
-    /// TLS, we are the client.
+    /// TLS with the proxy as the client.
     Tls(Box<client::TlsStream<ReadAhead>>, OwnConnection),
-    /// TLS, we are the server.
+    /// TLS with the proxy as the server.
     TlsServer(Box<server::TlsStream<ReadAhead>>),
 }
 
 impl Stream {
-    /// The socket underneath, for addresses and options.
+    /// Returns the underlying socket, for its addresses and options.
+    #[inline]
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(tcp, _) => tcp,
@@ -39,7 +40,8 @@ impl Stream {
         }
     }
 
-    /// The socket, where what passes it is what is read and written here.
+    /// Returns the socket if the stream is plain TCP, so that its bytes can be moved directly.
+    #[inline]
     pub const fn plain(&self) -> Option<&TcpStream> {
         match self {
             Self::Plain(tcp, _) => Some(tcp),
@@ -47,7 +49,8 @@ impl Stream {
         }
     }
 
-    /// Whether a read may find something; `Pending` sees to it that the task is woken. TLS has to be read to know.
+    /// Polls whether a read may return data. A TLS stream is always reported as readable, because only a read can tell.
+    #[inline]
     pub fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(tcp, _) => tcp.poll_read_ready(cx),
@@ -55,7 +58,9 @@ impl Stream {
         }
     }
 
-    /// As [`AsyncWrite::poll_write`]; more follows at once, and the system may let both leave together.
+    /// Writes like [`AsyncWrite::poll_write`], and tells the kernel that more data follows immediately and may share a
+    /// packet.
+    #[inline]
     pub fn poll_write_more(&mut self, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         #[cfg(target_os = "linux")]
         if let Self::Plain(tcp, _) = self {
@@ -64,7 +69,7 @@ impl Stream {
         Pin::new(self).poll_write(cx, buf)
     }
 
-    /// The name a client asked for in its TLS hello (SNI); `None` on other streams and without one.
+    /// Returns the server name (SNI) from a client's TLS hello, or `None` if there is none.
     pub fn server_name(&self) -> Option<&str> {
         match self {
             Self::TlsServer(tls) => tls.get_ref().1.server_name(),
@@ -74,7 +79,7 @@ impl Stream {
 }
 
 /// Runs an expression with `$inner` bound to the pinned stream in use.
-macro_rules! each {
+macro_rules! with_inner {
     ($stream:expr, $inner:ident => $body:expr) => {
         match $stream.get_mut() {
             Stream::Plain(tcp, _) => {
@@ -94,12 +99,13 @@ macro_rules! each {
 }
 
 impl Stream {
+    #[inline]
     fn poll_read_once(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match ready!(each!(self, inner => inner.poll_read(cx, buf))) {
+        match ready!(with_inner!(self, inner => inner.poll_read(cx, buf))) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             result => Poll::Ready(result),
         }
@@ -107,6 +113,7 @@ impl Stream {
 }
 
 impl AsyncRead for Stream {
+    #[inline]
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -117,12 +124,12 @@ impl AsyncRead for Stream {
         loop {
             let filled = buf.filled().len();
             let polled = Pin::new(&mut *this).poll_read_once(cx, buf);
-            let came = buf.filled().len() > filled;
-            let is_enough = matches!(this, Self::Plain(..)) || buf.remaining() == 0;
+            let has_read = buf.filled().len() > filled;
+            let is_done = matches!(this, Self::Plain(..)) || buf.remaining() == 0;
             match polled {
-                // TLS gives a record (16 KiB) at a time: as many as there are.
-                Poll::Ready(Ok(())) if came && !is_enough => {}
-                // What is wrong is said when it is polled again.
+                // TLS returns one record (16 KiB) at a time, so keep reading while more are available.
+                Poll::Ready(Ok(())) if has_read && !is_done => {}
+                // Return the bytes read so far. The next poll reports any error.
                 _ if filled > before => return Poll::Ready(Ok(())),
                 polled => return polled,
             }
@@ -131,31 +138,35 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
+    #[inline]
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        each!(self, inner => inner.poll_write(cx, buf))
+        with_inner!(self, inner => inner.poll_write(cx, buf))
     }
 
+    #[inline]
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        each!(self, inner => inner.poll_write_vectored(cx, bufs))
+        with_inner!(self, inner => inner.poll_write_vectored(cx, bufs))
     }
 
+    #[inline]
     fn is_write_vectored(&self) -> bool {
         true
     }
 
+    #[inline]
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        each!(self, inner => inner.poll_flush(cx))
+        with_inner!(self, inner => inner.poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        each!(self, inner => inner.poll_shutdown(cx))
+        with_inner!(self, inner => inner.poll_shutdown(cx))
     }
 }

@@ -1,4 +1,5 @@
-//! Streams over loopback: TLS both ways, names, client certificates, ends, and mistakes in PEM files.
+//! Tests of streams over loopback: TLS in both directions, server names, client certificates, shutdown, and errors in
+//! PEM files.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use tokio::net::TcpListener;
 
 use crate::{Acceptor, Connector, NotAccepted, Stream, TlsConfigError};
 
-/// An authority, and a leaf for `localhost` and `b1.kafka.test` that serves both ends.
+/// A CA and a leaf certificate for `localhost` and `b1.kafka.test`, which both ends use.
 struct Certs(TempDir);
 
 impl Certs {
@@ -49,10 +50,10 @@ impl Certs {
         }
     }
 
-    fn acceptor(&self, asks_for_certificate: bool) -> Acceptor {
+    fn acceptor(&self, requires_certificate: bool) -> Acceptor {
         Acceptor::new(Some(&ServerTls {
             identity: self.identity(),
-            client_ca_file: asks_for_certificate.then(|| self.path("ca.pem")),
+            client_ca_file: requires_certificate.then(|| self.path("ca.pem")),
         }))
         .unwrap()
     }
@@ -76,7 +77,7 @@ fn cluster(tls: Option<ClientTls>) -> Cluster {
     }
 }
 
-/// Both ends of one connection.
+/// Opens a connection and returns both ends.
 async fn pair(
     acceptor: &Acceptor,
     connector: &Connector,
@@ -104,7 +105,7 @@ async fn exchange_both_ways(mut client: Stream, mut server: Stream) {
     let receive = server.read_to_end(&mut received);
     let (_, got) = tokio::join!(send, receive);
     assert_eq!(got.unwrap(), sent.len());
-    // The other direction lives on after a half-close.
+    // The other direction stays open after a half-close.
     server.write_all(b"answer").await.unwrap();
     server.flush().await.unwrap();
     drop(server);
@@ -161,7 +162,7 @@ async fn a_certificate_for_another_name_is_refused_with_the_address_and_the_reas
 
 #[tokio::test]
 async fn a_refused_connection_names_the_address() {
-    // Bound, so that it is nobody else's, and not listening.
+    // The socket is bound but not listening, so no other process can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let to = HostPort {
@@ -192,7 +193,7 @@ fn mistakes_in_pem_files_name_the_key_and_the_file() {
         }
     };
     assert_eq!(client("ca.pem", "leaf.crt", "leaf.key"), "");
-    for (ca, cert, key, words) in [
+    for (ca, cert, key, expected) in [
         (
             "missing.pem",
             "leaf.crt",
@@ -219,7 +220,7 @@ fn mistakes_in_pem_files_name_the_key_and_the_file() {
         ),
     ] {
         let error = client(ca, cert, key);
-        assert!(words.iter().all(|word| error.contains(word)), "{error}");
+        assert!(expected.iter().all(|word| error.contains(word)), "{error}");
     }
     let named = ClientTls {
         ca_file: Some(certs.path("ca.pem")),

@@ -1,6 +1,6 @@
-//! Makes rustls configurations from PEM files.
+//! Builds rustls configurations from PEM files, at startup and whenever the files change.
 //!
-//! Invariant: built at start and again when files change; every error names the config key and the file.
+//! Invariant: every error names the configuration key and the file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,10 +14,9 @@ use sizegate_config::{
     read_private_key, shown_path, starts_with_byte_order_mark,
 };
 
-use crate::Connector;
-use crate::reasons::unusable_certificate;
+use crate::tls_errors::unusable_certificate;
 
-/// Where systems keep the CAs they trust: Debian and Alpine, Fedora and RHEL, SUSE, macOS and the BSDs.
+/// The locations of the system's CA bundle on Debian and Alpine, Fedora and RHEL, SUSE, and macOS and the BSDs.
 const PLATFORM_CA_FILES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -25,7 +24,7 @@ const PLATFORM_CA_FILES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Why no TLS configuration can be made of what the config names.
+/// An error in the TLS settings or in the files that they name.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsConfigError {
     /// A file cannot be read, is not PEM, or holds a certificate or key that cannot be used.
@@ -36,17 +35,18 @@ pub enum TlsConfigError {
         /// The problem, with the file's name and none of its content.
         problem: String,
     },
-    /// No longer returned, because the parser's error quotes the file: see [`TlsConfigError::File`].
+    /// Never returned, because the parser's error quotes the file; see [`TlsConfigError::File`]. Kept for
+    /// compatibility.
     #[error("{key} {}: is not PEM", path.display())]
     Pem {
         /// The config key that names the file.
         key: &'static str,
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The underlying error.
         source: rustls::pki_types::pem::Error,
     },
-    /// No longer returned: see [`TlsConfigError::File`].
+    /// Never returned; see [`TlsConfigError::File`]. Kept for compatibility.
     #[error("{key} {}: holds no certificate", path.display())]
     NoCertificate {
         /// The config key that names the file.
@@ -60,7 +60,7 @@ pub enum TlsConfigError {
         PLATFORM_CA_FILES.join(", ")
     )]
     NoPlatformCas,
-    /// A name that no certificate can bear.
+    /// The server name is not valid in any certificate.
     #[error("cluster.tls.server_name {name:?} is neither a DNS name nor an IP address")]
     ServerName {
         /// The name.
@@ -69,21 +69,21 @@ pub enum TlsConfigError {
     /// rustls refuses a certificate or a key.
     #[error("{key}: {source}")]
     Rustls {
-        /// The config key, or section.
+        /// The config key or section.
         key: &'static str,
-        /// What is wrong.
+        /// The underlying error.
         source: rustls::Error,
     },
     /// The CAs for client certificates cannot be used.
     #[error("listener.tls.client_ca_file: {source}")]
     ClientVerifier {
-        /// What is wrong.
+        /// The underlying error.
         source: rustls::server::VerifierBuilderError,
     },
 }
 
 impl TlsConfigError {
-    /// Splits the error into the config key at fault and the text of a mistake.
+    /// Splits the error into the config key at fault and a description of the problem.
     pub fn key_and_problem(&self) -> (&'static str, String) {
         match self {
             Self::File { key, problem } => (key, problem.clone()),
@@ -99,27 +99,8 @@ impl TlsConfigError {
     }
 }
 
-impl Connector {
-    /// Creates the connector for sizegate's own connections: those of the control plane and of commands. It presents
-    /// the certificate of `cluster.admin.tls` if there is one, so it must never carry a client's traffic.
-    pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
-        check_control_plane_identity(config)?;
-        let connector = Self::new(&config.control_plane())?;
-        Ok(match config.control_plane_tls {
-            Some(_) => connector.with_certificate_key("cluster.admin.tls.cert_file"),
-            None => connector,
-        })
-    }
-
-    /// Reads the files of a connector made by [`Connector::for_control_plane`] again.
-    pub fn reload_control_plane(&self, config: &Config) -> Result<(), TlsConfigError> {
-        check_control_plane_identity(config)?;
-        self.reload(&config.control_plane())
-    }
-}
-
-/// Reports a mistake under the keys of `cluster.admin.tls`; [`client`] would blame `cluster.tls`.
-fn check_control_plane_identity(config: &Config) -> Result<(), TlsConfigError> {
+/// Checks the files of `cluster.admin.tls` and reports errors under its keys; [`client`] would blame `cluster.tls`.
+pub(crate) fn check_control_plane_identity(config: &Config) -> Result<(), TlsConfigError> {
     if let Some(tls) = &config.control_plane_tls {
         load(
             &tls.identity,
@@ -130,7 +111,8 @@ fn check_control_plane_identity(config: &Config) -> Result<(), TlsConfigError> {
     Ok(())
 }
 
-/// TLS towards brokers, and the name to verify if it is not the host's.
+/// Builds the configuration for connections to brokers. Also returns the name to verify instead of the broker's host
+/// name, if one is set.
 pub(crate) fn client(
     tls: &ClientTls,
 ) -> Result<(Arc<ClientConfig>, Option<ServerName<'static>>), TlsConfigError> {
@@ -161,7 +143,7 @@ pub(crate) fn client(
     Ok((Arc::new(config), name))
 }
 
-/// TLS towards clients.
+/// Builds the configuration for connections from clients.
 pub(crate) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigError> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -187,9 +169,9 @@ pub(crate) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigErro
     Ok(Arc::new(config))
 }
 
-/// ring, not aws-lc-rs: benches/README.md says why.
+/// Returns the ring provider. benches/README.md explains why it is not aws-lc-rs.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -197,7 +179,8 @@ fn rustls_error(key: &'static str) -> impl Fn(rustls::Error) -> TlsConfigError {
     move |source| TlsConfigError::Rustls { key, source }
 }
 
-fn platform_roots() -> Result<RootCertStore, TlsConfigError> {
+/// Loads the CAs from `SSL_CERT_FILE`, or else from the system's bundle.
+pub(crate) fn platform_roots() -> Result<RootCertStore, TlsConfigError> {
     if let Some(path) = std::env::var_os("SSL_CERT_FILE") {
         return roots("SSL_CERT_FILE", Path::new(&path));
     }
@@ -242,7 +225,7 @@ fn load(
              or P-384, or Ed25519"
         )));
     };
-    let fits = |certificate: &CertificateDer<'static>| match CertifiedKey::new(
+    let matches_key = |certificate: &CertificateDer<'static>| match CertifiedKey::new(
         vec![certificate.clone()],
         Arc::clone(&signer),
     )
@@ -251,12 +234,12 @@ fn load(
         Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(()),
         checked => checked,
     };
-    let Some(Err(error)) = chain.first().map(fits) else {
+    let Some(Err(error)) = chain.first().map(matches_key) else {
         return Ok((chain, key));
     };
-    let (at, problem) = match chain
+    let (config_key, problem) = match chain
         .iter()
-        .position(|certificate| fits(certificate).is_ok())
+        .position(|certificate| matches_key(certificate).is_ok())
     {
         // Version 0.1 skipped a certificate behind a byte order mark, so such a file is in use and must keep loading.
         Some(1) if starts_with_byte_order_mark(&identity.cert_file) => {
@@ -283,7 +266,7 @@ fn load(
             ),
         ),
     };
-    Err(file_error(at)(problem))
+    Err(file_error(config_key)(problem))
 }
 
 fn certificates(

@@ -1,22 +1,22 @@
-//! `sizegate check --ready`: checks the health without curl, for images that hold nothing but sizegate.
+//! `sizegate check --ready`: a readiness check without curl, for images that contain only sizegate.
 //!
-//! Invariant: done within [`PATIENCE`] and a little, whatever answers at the port.
+//! Invariant: the check takes little more than [`TIMEOUT`], whatever listens on the port.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use sizegate_net::http::Get;
+use sizegate_net::http::{Get, Server};
 
 use crate::cli::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print, print_mistakes};
 
-/// For the whole of it. Container engines give a health check 30 s, kubelet 1 s unless told otherwise.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// `/readyz` says a few sentences.
-const LONGEST_RESPONSE: usize = 16 * 1024;
+/// The timeout of the whole check. Container engines allow a health check 30 s; kubelet allows 1 s by default.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum size of the response. `/readyz` returns a few sentences.
+const MAX_RESPONSE_BYTES: usize = 16 * 1024;
 
-/// Asks the proxy that runs with this configuration.
+/// Checks the proxy that runs with this configuration.
 pub(super) fn run(args: &ConfigArgs) -> ExitCode {
     let mut args = args.clone();
     // Only `admin.bind` matters: brokers may have been named on the command line of `run`.
@@ -29,7 +29,7 @@ pub(super) fn run(args: &ConfigArgs) -> ExitCode {
             return ExitCode::from(USAGE);
         }
     };
-    match ask(admin) {
+    match get_readiness(admin) {
         Ok((200, body)) => {
             print(&body);
             ExitCode::from(FINE)
@@ -41,24 +41,24 @@ pub(super) fn run(args: &ConfigArgs) -> ExitCode {
         Err(error) => {
             eprintln!(
                 "sizegate: no response from {admin} (admin.bind): {}",
-                in_words(&error)
+                describe(&error)
             );
             ExitCode::from(FAILED)
         }
     }
 }
 
-fn in_words(error: &io::Error) -> String {
+fn describe(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => format!(
+        io::ErrorKind::TimedOut => format!(
             "none within {} s: the process hangs, or another one listens there",
-            PATIENCE.as_secs()
+            TIMEOUT.as_secs()
         ),
         _ => error.to_string(),
     }
 }
 
-/// Every interface includes loopback.
+/// Returns an address at which a listener can be reached: loopback if it is bound to all interfaces.
 fn reachable(bind: SocketAddr) -> SocketAddr {
     let ip = match bind.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -68,16 +68,17 @@ fn reachable(bind: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, bind.port())
 }
 
-/// Status and body of `/readyz`.
-fn ask(admin: SocketAddr) -> io::Result<(u16, String)> {
+/// Returns the status and body of `/readyz`.
+fn get_readiness(admin: SocketAddr) -> io::Result<(u16, String)> {
     let get = Get {
-        host: &admin.to_string(),
+        server: Server::Address(admin),
         path: "/readyz",
-        silence: PATIENCE,
-        total: PATIENCE,
-        most_bytes: LONGEST_RESPONSE,
+        token: None,
+        idle_timeout: TIMEOUT,
+        total_timeout: TIMEOUT,
+        max_body_bytes: MAX_RESPONSE_BYTES,
     };
-    get.ask(admin)
+    get.send_blocking()
         .map(|response| (response.status, response.body))
 }
 
@@ -89,21 +90,21 @@ mod tests {
 
     #[test]
     fn every_interface_is_asked_over_loopback() {
-        for (bind, asked) in [
+        for (bind, expected) in [
             ("0.0.0.0:9644", "127.0.0.1:9644"),
             ("[::]:9644", "[::1]:9644"),
             ("127.0.0.2:1", "127.0.0.2:1"),
         ] {
-            assert_eq!(reachable(bind.parse().unwrap()), asked.parse().unwrap());
+            assert_eq!(reachable(bind.parse().unwrap()), expected.parse().unwrap());
         }
     }
 
     #[test]
     fn a_port_that_says_nothing_is_given_up() {
         let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let error = ask(silent.local_addr().unwrap()).unwrap_err();
+        let error = get_readiness(silent.local_addr().unwrap()).unwrap_err();
         assert_eq!(
-            in_words(&error),
+            describe(&error),
             "none within 2 s: the process hangs, or another one listens there"
         );
     }

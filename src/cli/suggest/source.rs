@@ -1,23 +1,23 @@
-//! Reads measurements: `/metrics` of a running proxy, or a file.
+//! Reads the metrics that `suggest` analyzes, from a running proxy or from a file.
 
 use std::io::{self, Read as _};
-use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::time::Duration;
 
 use sizegate_config::Secret;
-use sizegate_net::http::{Get, HttpResponse};
+use sizegate_net::http::{Get, Scheme, Server};
 
-/// How long a proxy may say nothing, and how long it may take for everything over a slow line.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PATIENCE_FOR_ALL: Duration = Duration::from_secs(600);
-/// A thousand topics have 20 MB.
-const MOST_BYTES: usize = 256 * 1024 * 1024;
+/// The longest time that a proxy may stay silent.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout of the whole download, which may be slow.
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The maximum size of the metrics text. A thousand topics produce about 20 MB.
+const MAX_BYTES: usize = 256 * 1024 * 1024;
 
-/// The text at `from`: an `http://` address or a path.
+/// Returns the text at `from`, which is an `http://` or `https://` URL or a file path.
 ///
 /// # Errors
-/// In words, with what to do.
+/// A message that says how to fix the problem.
 pub(super) fn read(from: &str, token: Option<&Secret>) -> Result<String, String> {
     let name = shown(from);
     if has_user_information(from) {
@@ -26,15 +26,15 @@ pub(super) fn read(from: &str, token: Option<&Secret>) -> Result<String, String>
                 .to_owned(),
         );
     }
-    if let Some(rest) = from.strip_prefix("http://") {
-        return over_http(rest, token).map_err(|error| format!("{name}: {error}"));
-    }
-    if from.contains("://") {
-        return Err(format!(
-            "{name}: only http:// addresses are read; save the text to a file (curl '{name}?histograms=all' > metrics.txt) and name that"
-        ));
-    }
-    read_file(Path::new(from)).map_err(|error| format!("{name}: {error}"))
+    let text = match from.split_once("://") {
+        Some(("http", rest)) => download(Scheme::Http, rest, token),
+        Some(("https", rest)) => download(Scheme::Https, rest, token),
+        Some(_) => Err(format!(
+            "only http:// and https:// addresses are read; save the text to a file (curl '{name}?histograms=all' > metrics.txt) and name that"
+        )),
+        None => read_file(Path::new(from)).map_err(|error| error.to_string()),
+    };
+    text.map_err(|error| format!("{name}: {error}"))
 }
 
 /// Formats `from` for output. Unless it is a file, anything before an `@` may be a credential and is hidden.
@@ -45,7 +45,8 @@ pub(super) fn shown(from: &str) -> String {
     }
 }
 
-/// Tells whether a URL has `user:password@` before its host. A token may contain `/`, and then looks like an invalid port.
+/// Returns whether a URL has `user:password@` before its host. A token may contain `/`, and then looks like an invalid
+/// port.
 fn has_user_information(from: &str) -> bool {
     let Some((_, rest)) = from.split_once("://") else {
         return false;
@@ -61,51 +62,32 @@ fn has_user_information(from: &str) -> bool {
 fn read_file(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     std::fs::File::open(path)?
-        .take(MOST_BYTES as u64)
+        .take(MAX_BYTES as u64)
         .read_to_string(&mut text)?;
     Ok(text)
 }
 
-/// `HOST:PORT[/PATH]`; if no path is given it is that of all histograms.
-fn over_http(rest: &str, token: Option<&Secret>) -> Result<String, String> {
+/// Downloads `HOST[:PORT][/PATH]`. The default path returns the metrics with all histograms.
+fn download(scheme: Scheme, rest: &str, token: Option<&Secret>) -> Result<String, String> {
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let path = if path.is_empty() {
         "metrics?histograms=all"
     } else {
         path
     };
-    let with_port = if host
-        .rsplit_once(':')
-        .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    {
-        host.to_owned()
-    } else {
-        format!("{host}:80")
-    };
     let get = Get {
-        host,
+        server: Server::Host(scheme, host),
         path: &format!("/{path}"),
-        silence: PATIENCE,
-        total: PATIENCE_FOR_ALL,
-        most_bytes: MOST_BYTES,
+        token,
+        idle_timeout: IDLE_TIMEOUT,
+        total_timeout: TOTAL_TIMEOUT,
+        max_body_bytes: MAX_BYTES,
     };
-    let response = ask(&with_port, &get, token).map_err(|error| error.to_string())?;
+    let response = get.send_blocking().map_err(|error| error.to_string())?;
     match response.status {
         200 => Ok(response.body),
         401 if token.is_some() => Err("401 Unauthorized: the token in --token-file does not match the proxy's admin.token_file".to_owned()),
         401 => Err("401 Unauthorized: pass the proxy's admin token with --token-file FILE".to_owned()),
         _ => Err(format!("the response is `{}`", response.status_line)),
     }
-}
-
-/// The first of the host's addresses that answers.
-fn ask(address: &str, get: &Get<'_>, token: Option<&Secret>) -> io::Result<HttpResponse> {
-    let mut last = io::Error::from(io::ErrorKind::NotFound);
-    for address in address.to_socket_addrs()? {
-        match get.ask_with_token(address, token) {
-            Ok(response) => return Ok(response),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }

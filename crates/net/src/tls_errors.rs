@@ -1,16 +1,16 @@
-//! Explains to a person why there is no TLS session: which side is at fault, what is wrong, and which key to look at.
+//! Explains a TLS failure: which side is at fault, what is wrong, and which configuration key to check.
 //!
-//! Invariant: rustls' own words stand at the end of every reason, in brackets, so that nothing is lost.
+//! Invariant: every explanation ends with rustls' own message in parentheses, so that no detail is lost.
 
 use std::io;
 
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// Who is on the other end.
+/// The kind of peer at the other end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// A client of ours.
+    /// A client of the proxy.
     Client,
     /// A broker.
     Broker,
@@ -24,16 +24,16 @@ impl Side {
         }
     }
 
-    /// Our own certificate towards this peer.
-    pub(crate) const fn our_certificate(self) -> &'static str {
+    /// Returns the configuration key of the certificate that the proxy presents to this peer.
+    pub(crate) const fn certificate_key(self) -> &'static str {
         match self {
             Self::Client => "listener.tls.cert_file",
             Self::Broker => "cluster.tls.cert_file",
         }
     }
 
-    /// What we verify this peer with.
-    const fn our_authorities(self) -> &'static str {
+    /// Returns the configuration key of the CAs that verify this peer.
+    const fn ca_key(self) -> &'static str {
         match self {
             Self::Client => "listener.tls.client_ca_file",
             Self::Broker => "cluster.tls.ca_file",
@@ -41,132 +41,144 @@ impl Side {
     }
 }
 
-/// The reason in an error of a TLS stream or handshake; `None` where TLS is not to blame.
+/// Explains an error of a TLS stream or handshake. Returns `None` if it is not a TLS error.
 pub fn tls_reason(error: &io::Error, peer: Side) -> Option<String> {
-    reason(error, peer, peer.our_certificate())
+    reason(error, peer, peer.certificate_key())
 }
 
-fn reason(error: &io::Error, peer: Side, ours: &str) -> Option<String> {
+fn reason(error: &io::Error, peer: Side, certificate_key: &str) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    Some(format!("{} ({error})", in_words(error, peer, ours)))
+    Some(format!(
+        "{} ({error})",
+        describe(error, peer, certificate_key)
+    ))
 }
 
-/// The same error, with the reason in words where TLS is to blame. In TLS 1.3 a peer's refusal of our certificate comes
-/// with the first read, after the handshake.
+/// Replaces the message of a TLS error with an explanation, and returns other errors unchanged. In TLS 1.3, a peer's
+/// rejection of the proxy's certificate arrives with the first read after the handshake.
 pub fn explained(error: io::Error, peer: Side) -> io::Error {
-    explained_with_key(error, peer, peer.our_certificate())
+    explained_with_key(error, peer, peer.certificate_key())
 }
 
-/// Explains an error as [`explained`] does, on a connection whose certificate is configured by the key `ours`.
-pub fn explained_with_key(error: io::Error, peer: Side, ours: &str) -> io::Error {
-    match reason(&error, peer, ours) {
+/// Explains an error as [`explained`] does, on a connection whose certificate is configured by `certificate_key`.
+pub fn explained_with_key(error: io::Error, peer: Side, certificate_key: &str) -> io::Error {
+    match reason(&error, peer, certificate_key) {
         Some(reason) => io::Error::new(error.kind(), reason),
         None => error,
     }
 }
 
-fn in_words(error: &Error, peer: Side, ours: &str) -> String {
-    let who = peer.name();
+fn describe(error: &Error, peer: Side, certificate_key: &str) -> String {
+    let peer_name = peer.name();
     match error {
-        Error::AlertReceived(alert) => alert_in_words(*alert, peer, ours),
-        Error::InvalidCertificate(why) => certificate_in_words(why, peer),
+        Error::AlertReceived(alert) => describe_alert(*alert, peer, certificate_key),
+        Error::InvalidCertificate(error) => describe_certificate_error(error, peer),
         Error::NoCertificatesPresented => format!(
-            "{who} brings no certificate, and {} asks for one",
-            peer.our_authorities()
+            "{peer_name} brings no certificate, and {} asks for one",
+            peer.ca_key()
         ),
-        Error::InvalidMessage(_) => format!("{who} speaks no TLS here: is it the plaintext port?"),
-        Error::PeerIncompatible(_) => {
-            format!("{who} and sizegate have no TLS version (1.2, 1.3) or cipher in common")
+        Error::InvalidMessage(_) => {
+            format!("{peer_name} speaks no TLS here: is it the plaintext port?")
         }
-        _ => format!("{who} and sizegate do not come to terms"),
+        Error::PeerIncompatible(_) => {
+            format!("{peer_name} and sizegate have no TLS version (1.2, 1.3) or cipher in common")
+        }
+        _ => format!("{peer_name} and sizegate do not come to terms"),
     }
 }
 
-/// What the peer says of us (RFC 8446, section 6.2). Java says `certificate_unknown` for nearly everything.
-fn alert_in_words(alert: AlertDescription, peer: Side, ours: &str) -> String {
-    let who = peer.name();
+/// Explains an alert from the peer (RFC 8446, section 6.2). Java sends `certificate_unknown` for nearly everything.
+fn describe_alert(alert: AlertDescription, peer: Side, certificate_key: &str) -> String {
+    let peer_name = peer.name();
     match alert {
         AlertDescription::CertificateExpired => {
-            format!("{who} says that our certificate has expired: {ours}")
+            format!("{peer_name} says that our certificate has expired: {certificate_key}")
         }
         AlertDescription::UnknownCA => {
-            format!("{who} does not trust the authority of our certificate: {ours}")
+            format!(
+                "{peer_name} does not trust the authority of our certificate: {certificate_key}"
+            )
         }
         AlertDescription::CertificateRequired | AlertDescription::BadCertificate
             if peer == Side::Broker =>
         {
-            format!("the broker asks for a certificate that it trusts: {ours}")
+            format!("the broker asks for a certificate that it trusts: {certificate_key}")
         }
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateRevoked
         | AlertDescription::CertificateUnknown => format!(
-            "{who} does not accept our certificate (its authority, its names or its dates): {ours}"
+            "{peer_name} does not accept our certificate (its authority, its names or its dates): {certificate_key}"
         ),
         AlertDescription::ProtocolVersion
         | AlertDescription::HandshakeFailure
         | AlertDescription::InsufficientSecurity => {
-            format!("{who} and sizegate have no TLS version (1.2, 1.3) or cipher in common")
+            format!("{peer_name} and sizegate have no TLS version (1.2, 1.3) or cipher in common")
         }
         AlertDescription::UnrecognisedName => {
-            format!("{who} has no certificate for the name asked for")
+            format!("{peer_name} has no certificate for the name asked for")
         }
-        _ => format!("{who} ended the handshake"),
+        _ => format!("{peer_name} ended the handshake"),
     }
 }
 
-fn certificate_in_words(why: &CertificateError, peer: Side) -> String {
-    let whose = match peer {
+fn describe_certificate_error(error: &CertificateError, peer: Side) -> String {
+    let subject = match peer {
         Side::Client => "the client's certificate",
         Side::Broker => "the broker's certificate",
     };
-    match why {
+    match error {
         CertificateError::ExpiredContext { time, not_after } => {
             let ago = time.as_secs().saturating_sub(not_after.as_secs());
-            format!("{whose} expired {} ago", span(ago))
+            format!("{subject} expired {} ago", format_duration(ago))
         }
         CertificateError::NotValidYetContext { time, not_before } => {
             let ahead = not_before.as_secs().saturating_sub(time.as_secs());
-            format!("{whose} is not valid before {} from now", span(ahead))
+            format!(
+                "{subject} is not valid before {} from now",
+                format_duration(ahead)
+            )
         }
-        CertificateError::Expired => format!("{whose} has expired"),
+        CertificateError::Expired => format!("{subject} has expired"),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            format!("{whose} is by no authority in {}", peer.our_authorities())
+            format!("{subject} is by no authority in {}", peer.ca_key())
         }
         CertificateError::NotValidForNameContext {
             expected,
             presented,
         } if presented.is_empty() => format!(
-            "{whose} has no subjectAltName, and a common name (CN) is not enough: {}",
+            "{subject} has no subjectAltName, and a common name (CN) is not enough: {}",
             reissue(&subject_alt_name(expected))
         ),
-        CertificateError::Other(_) if has_cause(why, &webpki::Error::UnsupportedCertVersion) => {
+        CertificateError::Other(_) if has_cause(error, &webpki::Error::UnsupportedCertVersion) => {
             format!(
-                "{whose} is X.509 version 1, and only version 3 is supported: {}",
+                "{subject} is X.509 version 1, and only version 3 is supported: {}",
                 reissue(ANY_NAME)
             )
         }
-        CertificateError::Other(_) if has_cause(why, &webpki::Error::CaUsedAsEndEntity) => format!(
-            "{whose} is marked as a CA (CA:TRUE), as `openssl req -x509` does by default: reissue it with `openssl req \
+        CertificateError::Other(_) if has_cause(error, &webpki::Error::CaUsedAsEndEntity) => {
+            format!(
+                "{subject} is marked as a CA (CA:TRUE), as `openssl req -x509` does by default: reissue it with `openssl req \
              -x509 -key server.key -subj /CN=HOST -days 365 -addext basicConstraints=CA:FALSE -addext \
              subjectAltName={ANY_NAME} -out server.pem`, and put the new certificate in {}",
-            peer.our_authorities()
-        ),
+                peer.ca_key()
+            )
+        }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            format!("{whose} is for another name: see cluster.tls.server_name")
+            format!("{subject} is for another name: see cluster.tls.server_name")
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            format!("{whose} is for another purpose (its extended key usage)")
+            format!("{subject} is for another purpose (its extended key usage)")
         }
-        _ => format!("{whose} is not acceptable"),
+        _ => format!("{subject} is not acceptable"),
     }
 }
 
-/// Says why a certificate in one of our own files cannot be used; the text continues "the certificate".
+/// Explains why a certificate in one of the proxy's own files is unusable. The text follows "the certificate".
 pub(crate) fn unusable_certificate(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(why)
-            if has_cause(why, &webpki::Error::UnsupportedCertVersion) =>
+        Error::InvalidCertificate(error)
+            if has_cause(error, &webpki::Error::UnsupportedCertVersion) =>
         {
             format!(
                 "is X.509 version 1, and only version 3 is supported: {}",
@@ -177,12 +189,12 @@ pub(crate) fn unusable_certificate(error: &Error) -> String {
     }
 }
 
-/// Tells whether rustls passes on this error of its verifier, for which it has no variant of its own.
-fn has_cause(why: &CertificateError, cause: &webpki::Error) -> bool {
-    matches!(why, CertificateError::Other(other) if other.0.downcast_ref() == Some(cause))
+/// Returns whether the error wraps `cause`, an error of the verifier for which rustls has no variant.
+fn has_cause(error: &CertificateError, cause: &webpki::Error) -> bool {
+    matches!(error, CertificateError::Other(other) if other.0.downcast_ref() == Some(cause))
 }
 
-/// Stands for the subjectAltName where the host is not known.
+/// The placeholder for the subjectAltName when the host is unknown.
 const ANY_NAME: &str = "DNS:HOST";
 
 fn subject_alt_name(name: &ServerName<'_>) -> String {
@@ -200,8 +212,8 @@ fn reissue(subject_alt_name: &str) -> String {
     )
 }
 
-/// A time span as people say it.
-fn span(seconds: u64) -> String {
+/// Formats a duration in a suitable unit.
+fn format_duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} minutes", seconds / 60),
@@ -220,7 +232,7 @@ mod tests {
 
     #[test]
     fn who_is_at_fault_and_which_key_to_look_at_is_said() {
-        for (error, peer, words) in [
+        for (error, peer, expected) in [
             (
                 Error::NoCertificatesPresented,
                 Side::Client,
@@ -243,7 +255,7 @@ mod tests {
             ),
         ] {
             let text = reason(error.clone(), peer);
-            assert!(text.starts_with(words), "{text}");
+            assert!(text.starts_with(expected), "{text}");
             assert!(text.ends_with(&format!("({error})")), "{text}");
         }
     }
@@ -262,7 +274,7 @@ mod tests {
             (7_200, "2 hours"),
             (864_000, "10 days"),
         ] {
-            assert_eq!(span(seconds), text);
+            assert_eq!(format_duration(seconds), text);
         }
     }
 }

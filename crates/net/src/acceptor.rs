@@ -1,0 +1,113 @@
+//! Sets up plain or TLS streams on the connections that clients open.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use arc_swap::ArcSwap;
+use rustls::ServerConfig;
+use sizegate_config::ServerTls;
+use sizegate_protocol::wire::api;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+use crate::deadline::timed_out;
+use crate::read_ahead::ReadAhead;
+use crate::stream::Stream;
+use crate::tls::TlsConfigError;
+use crate::tls_errors::{Side, tls_reason};
+use crate::{keepalive, tls};
+
+/// The timeout for a client's TLS handshake, which bounds how long a silent peer can hold a connection slot.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The TLS settings for connections from clients. Clones are cheap, and [`Acceptor::reload`] applies to all of them.
+#[derive(Clone)]
+pub struct Acceptor {
+    tls: Option<Arc<ArcSwap<ServerConfig>>>,
+}
+
+/// The reason why an accepted connection could not be set up.
+#[derive(Debug)]
+pub enum NotAccepted {
+    /// The client used no TLS on a TLS port. The value is its protocol: `kafka`, `http`, `proxy_protocol` or `unknown`.
+    Plaintext(&'static str),
+    /// The TLS handshake failed for this reason.
+    Tls(String),
+    /// The connection broke or timed out.
+    Io(io::Error),
+}
+
+impl Acceptor {
+    /// Creates an acceptor, reading the PEM files of `listener.tls`. Without that section, streams are plain TCP.
+    pub fn new(tls: Option<&ServerTls>) -> Result<Self, TlsConfigError> {
+        let tls = match tls {
+            None => None,
+            Some(tls) => Some(Arc::new(ArcSwap::from(tls::server(tls)?))),
+        };
+        Ok(Self { tls })
+    }
+
+    /// Reloads the PEM files for future connections. On an error, the previous files stay in effect.
+    pub fn reload(&self, tls: Option<&ServerTls>) -> Result<(), TlsConfigError> {
+        if let (Some(config), Some(tls)) = (&self.tls, tls) {
+            config.store(tls::server(tls)?);
+        }
+        Ok(())
+    }
+
+    /// Sets up an accepted connection and completes its TLS handshake, within 10 s.
+    ///
+    /// This waits for the peer, so await it in the connection's own task.
+    pub async fn accept(&self, tcp: TcpStream) -> Result<Stream, NotAccepted> {
+        tcp.set_nodelay(true)?;
+        keepalive::enable(&tcp);
+        let Some(config) = &self.tls else {
+            return Ok(Stream::Plain(tcp, None));
+        };
+        let acceptor = TlsAcceptor::from(config.load_full());
+        let handshake = async {
+            if let Some(protocol) = plaintext_protocol(&tcp).await? {
+                return Err(NotAccepted::Plaintext(protocol));
+            }
+            let stream = acceptor.accept(ReadAhead::new(tcp)).await?;
+            Ok(Stream::TlsServer(Box::new(stream)))
+        };
+        timeout(ACCEPT_TIMEOUT, handshake)
+            .await
+            .unwrap_or_else(|_| Err(NotAccepted::Io(timed_out())))
+    }
+}
+
+impl From<io::Error> for NotAccepted {
+    fn from(error: io::Error) -> Self {
+        match tls_reason(&error, Side::Client) {
+            Some(reason) => Self::Tls(reason),
+            None => Self::Io(error),
+        }
+    }
+}
+
+/// Returns the client's protocol if it is not TLS. Peeks at the first bytes without consuming them.
+async fn plaintext_protocol(tcp: &TcpStream) -> io::Result<Option<&'static str>> {
+    let mut first = [0; 4];
+    let peeked = tcp.peek(&mut first).await?;
+    Ok(match (peeked, first) {
+        (0, _) => return Err(io::ErrorKind::UnexpectedEof.into()),
+        // A handshake record.
+        (_, [0x16, ..]) => None,
+        // The length of a request below 16 MiB.
+        (_, [0, ..]) => Some("kafka"),
+        (4, first) => api::foreign_protocol(first).or(Some("unknown")),
+        _ => Some("unknown"),
+    })
+}
+
+impl fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Acceptor")
+            .field("tls", &self.tls.is_some())
+            .finish()
+    }
+}
