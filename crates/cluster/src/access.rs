@@ -1,4 +1,5 @@
-//! Reads what decides whether clients reach the right brokers with the right permissions, for `check --cluster`.
+//! Collects the facts that `check --cluster` needs to tell whether clients reach the right brokers with the right
+//! permissions.
 
 use std::sync::Arc;
 
@@ -8,10 +9,10 @@ use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
 use sizegate_policy::findings::access::{AccessFacts, HostAcl};
 
-use crate::Cluster;
 use crate::call_error::CallError;
-use crate::health::greet;
-use crate::survey::{CALL_DEADLINE, OPEN_DEADLINE};
+use crate::handle::Cluster;
+use crate::health::connect_anonymously;
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
 const ANY: i8 = 1;
@@ -24,7 +25,7 @@ impl Cluster {
     /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
     /// answer, and ACLs that sizegate's principal may not describe. Works without [`Cluster::run`].
     pub async fn survey_access(&self) -> AccessFacts {
-        let servers = self.0.shared.bootstrap_servers.iter();
+        let servers = self.0.control_plane.bootstrap_servers.iter();
         let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
         let (ids, acls) = tokio::join!(join_all(ids), self.host_acls());
         AccessFacts {
@@ -36,22 +37,29 @@ impl Cluster {
 
     /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no broker answers.
     pub async fn client_connection_error(&self, connector: Connector) -> Option<String> {
-        let shared = &self.0.shared;
-        let connector = connector.with_own(Arc::clone(shared.connector.own()));
-        let answered = race(shared.candidates(), |to| greet(&connector, to)).await;
-        Some(CallError::of_all(answered.err()?).to_string())
+        let control_plane = &self.0.control_plane;
+        let connector = connector.with_own(Arc::clone(control_plane.connector.own()));
+        let answered = race(control_plane.candidates(), |to| {
+            connect_anonymously(&connector, to)
+        })
+        .await;
+        Some(CallError::combine(answered.err()?).to_string())
     }
 
     async fn id_at(&self, server: &HostPort) -> Option<String> {
-        let deadline = deadline_in(OPEN_DEADLINE);
-        let mut link = self.0.shared.open(server, deadline).await.ok()?;
+        let deadline = deadline_in(OPEN_TIMEOUT);
+        let mut link = self.0.control_plane.open(server, deadline).await.ok()?;
         let metadata = link.brokers(deadline).await.ok()?;
         metadata.cluster_id().map(str::to_owned)
     }
 
     /// Lists the ACLs that name a host. A broker without an authorizer, or one that denies the request, lists none.
     async fn host_acls(&self) -> Result<Vec<HostAcl>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY)
             .with_resource_name_filter(None)
@@ -60,7 +68,7 @@ impl Cluster {
             .with_host_filter(None)
             .with_operation(ANY)
             .with_permission_type(ANY);
-        let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
         let resources = response.resources.iter();
         let acls = resources.flat_map(|resource| {
             let by_host = resource.acls.iter();

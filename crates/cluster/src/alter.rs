@@ -1,6 +1,6 @@
-//! Changes topics' settings: what `align --apply` asks for, and nothing else does.
+//! Changes topic configs for `align --apply`, the only command that does so.
 //!
-//! Invariant: all of one topic's changes go in one request, and what was not made is named.
+//! Invariant: all changes to one topic go in one request, and every topic that was not changed is reported.
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -9,49 +9,54 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::protocol::StrBytes;
 use sizegate_net::deadline_in;
 
-use crate::Cluster;
 use crate::call_error::CallError;
-use crate::describe::PAGE;
+use crate::describe::TOPICS_PER_REQUEST;
+use crate::handle::Cluster;
 use crate::responses::failure_name;
-use crate::survey::{CALL_DEADLINE, FORBIDDEN, OPEN_DEADLINE, RESOURCE_TOPIC};
+use crate::survey::{AUTHORIZATION_ERRORS, RESOURCE_TOPIC};
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// `AlterConfigOp.OpType.SET`
 const SET: i8 = 0;
 
-/// One config of a topic to be set.
+/// A new value for one config of a topic.
 #[derive(Debug, Clone, Copy)]
 pub struct Alteration<'a> {
     /// The topic.
     pub topic: &'a str,
-    /// The config.
+    /// The config's name.
     pub key: &'a str,
-    /// Its new value.
+    /// The new value.
     pub value: u64,
 }
 
-/// Why a topic was not altered.
+/// A topic that could not be altered, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotAltered {
     /// The topic.
     pub topic: String,
-    /// The broker's error and its own words.
+    /// The broker's error name and message.
     pub why: String,
-    /// A right is missing.
+    /// Whether a permission is missing.
     pub is_forbidden: bool,
 }
 
 impl Cluster {
-    /// Sets configs of topics, all of one topic at once; `validate_only` changes nothing. What was not altered is
-    /// returned.
+    /// Sets topic configs, each topic's in one request, and returns the topics that were not altered. With
+    /// `validate_only`, nothing is changed.
     ///
     /// # Errors
-    /// No broker answered, or the one that did stopped: what was changed is then not known.
+    /// No broker responded, or the connection failed. It is then unknown which changes were made.
     pub async fn alter_topics(
         &self,
         changes: &[Alteration<'_>],
         validate_only: bool,
     ) -> Result<Vec<NotAltered>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let mut by_topic: Vec<(&str, Vec<AlterableConfig>)> = Vec::new();
         for change in changes {
             let config = AlterableConfig::default()
@@ -67,7 +72,7 @@ impl Cluster {
             }
         }
         let mut failed = Vec::new();
-        for page in by_topic.chunks(PAGE) {
+        for page in by_topic.chunks(TOPICS_PER_REQUEST) {
             let resources = page.iter().map(|(topic, configs)| {
                 AlterConfigsResource::default()
                     .with_resource_type(RESOURCE_TOPIC)
@@ -77,22 +82,24 @@ impl Cluster {
             let request = IncrementalAlterConfigsRequest::default()
                 .with_resources(resources.collect())
                 .with_validate_only(validate_only);
-            let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+            let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
             for (topic, _) in page {
                 let response = response
                     .responses
                     .iter()
                     .find(|response| response.resource_name.as_str() == *topic);
-                let (code, words) = match response {
+                let (code, message) = match response {
                     Some(response) => (response.error_code, response.error_message.as_ref()),
                     None => (-1, None),
                 };
                 if let Some(error) = failure_name(code) {
-                    let words = words.map(|words| format!(": {words}")).unwrap_or_default();
+                    let message = message
+                        .map(|message| format!(": {message}"))
+                        .unwrap_or_default();
                     failed.push(NotAltered {
                         topic: (*topic).to_owned(),
-                        why: format!("{error}{words}"),
-                        is_forbidden: FORBIDDEN.contains(&code),
+                        why: format!("{error}{message}"),
+                        is_forbidden: AUTHORIZATION_ERRORS.contains(&code),
                     });
                 }
             }

@@ -1,4 +1,4 @@
-//! Explains why a call to a broker failed, in words that say where to look.
+//! The errors of requests to a broker. Their messages point to the likely cause.
 
 use std::io;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use kafka_protocol::messages::ApiKey;
 use sizegate_config::HostPort;
 use sizegate_protocol::wire::{Malformed, Reason};
 
-/// Why a call to a broker failed.
+/// The reason why a request to a broker failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// No connection. The text names the broker and the step.
+    /// The connection could not be opened. The message names the broker and the failed step.
     #[error("{0}")]
     Connect(io::Error),
     /// The connection broke.
@@ -20,7 +20,7 @@ pub enum CallError {
         peer: HostPort,
         /// The request.
         api: ApiKey,
-        /// What broke.
+        /// The underlying error.
         source: io::Error,
     },
     /// The broker closed the connection instead of answering.
@@ -30,34 +30,34 @@ pub enum CallError {
         peer: HostPort,
         /// The request.
         api: ApiKey,
-        /// What usually makes a broker do that; may be empty.
+        /// The usual cause; may be empty.
         hint: &'static str,
     },
-    /// No response in time.
+    /// The broker did not respond in time.
     #[error("{peer} did not answer {api:?} within {} s{hint}", waited.as_secs_f64().round())]
     Timeout {
         /// The broker.
         peer: HostPort,
         /// The request.
         api: ApiKey,
-        /// How long it was waited for.
+        /// The time spent waiting.
         waited: Duration,
-        /// What usually keeps a broker silent; may be empty.
+        /// The usual cause; may be empty.
         hint: &'static str,
     },
-    /// The response is not what the protocol says.
+    /// The response violates the protocol.
     #[error("{peer} answered {api:?} with bytes that are not the Kafka protocol ({what}){hint}")]
     Malformed {
         /// The broker.
         peer: HostPort,
         /// The request.
         api: ApiKey,
-        /// What is wrong with it.
+        /// The violation.
         what: Malformed,
-        /// What it may be instead; may be empty.
+        /// A guess at which protocol it is instead; may be empty.
         hint: &'static str,
     },
-    /// No version of this API that both speak.
+    /// The broker and sizegate support no common version of this API.
     #[error("{peer} does not speak {api:?} in a version that sizegate does")]
     Unsupported {
         /// The broker.
@@ -65,35 +65,39 @@ pub enum CallError {
         /// The API.
         api: ApiKey,
     },
-    /// The broker does not know us.
+    /// Authentication failed.
     #[error("{peer}: authentication failed: {reason}")]
     Authentication {
         /// The broker.
         peer: HostPort,
-        /// User, mechanism and the broker's own words.
+        /// The user, the mechanism and the broker's message.
         reason: String,
     },
-    /// The broker refuses the whole request.
+    /// The broker refused the whole request.
     #[error("{peer} refused {api:?}: {error}")]
     Refused {
         /// The broker.
         peer: HostPort,
         /// The request.
         api: ApiKey,
-        /// Its error, by name.
+        /// The name of the Kafka error.
         error: String,
     },
-    /// Every broker that was tried, each with its own reason.
-    #[error("{}", each(.0))]
+    /// Several brokers were tried, and each failed with its own error.
+    #[error("{}", join_errors(.0))]
     Every(Vec<CallError>),
 }
 
-/// Errors of so many brokers are shown.
-const SHOWN: usize = 5;
+/// The maximum number of errors in the message of [`CallError::Every`].
+const MAX_LISTED_ERRORS: usize = 5;
 
-fn each(errors: &[CallError]) -> String {
-    let mut texts: Vec<String> = errors.iter().take(SHOWN).map(ToString::to_string).collect();
-    if let Some(more @ 1..) = errors.len().checked_sub(SHOWN) {
+fn join_errors(errors: &[CallError]) -> String {
+    let mut texts: Vec<String> = errors
+        .iter()
+        .take(MAX_LISTED_ERRORS)
+        .map(ToString::to_string)
+        .collect();
+    if let Some(more @ 1..) = errors.len().checked_sub(MAX_LISTED_ERRORS) {
         texts.push(format!("and {more} more"));
     }
     texts.join("; ")
@@ -101,7 +105,7 @@ fn each(errors: &[CallError]) -> String {
 
 impl CallError {
     /// Combines the errors of all brokers that were tried.
-    pub(crate) fn of_all(mut errors: Vec<Self>) -> Self {
+    pub(crate) fn combine(mut errors: Vec<Self>) -> Self {
         match errors.len() {
             0 => Self::Connect(io::Error::other("cluster.bootstrap_servers is empty")),
             1 => errors.remove(0),
@@ -109,7 +113,7 @@ impl CallError {
         }
     }
 
-    /// A fixed word for logs and metrics.
+    /// Returns a stable label for logs and metrics.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Connect(_) => "connect",
@@ -124,12 +128,32 @@ impl CallError {
         }
     }
 
-    /// A connection kept over a pause ends like this when the broker closed it meanwhile: a new one may do.
+    /// Returns whether the broker may have closed an idle connection, in which case a new connection may succeed.
     pub(crate) const fn may_be_stale(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Closed { .. })
     }
 
-    /// More came, or was announced, than is taken.
+    /// Returns the server that ended the connection instead of answering Metadata, as a listener does before a login.
+    pub(crate) fn closed_at_metadata(&self) -> Option<&HostPort> {
+        match self {
+            Self::Closed { peer, api, .. } | Self::Io { peer, api, .. } => {
+                (*api == ApiKey::Metadata).then_some(peer)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the server that offered Metadata and then answered it late, or with an error.
+    pub(crate) fn failed_at_metadata(&self) -> Option<&HostPort> {
+        match self {
+            Self::Timeout { peer, api, .. }
+            | Self::Malformed { peer, api, .. }
+            | Self::Refused { peer, api, .. } => (*api == ApiKey::Metadata).then_some(peer),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the response, or its declared length, exceeded the size limit.
     pub(crate) const fn is_too_long(&self) -> bool {
         matches!(
             self,

@@ -1,61 +1,63 @@
-//! Holds the state that the tasks of the control plane share: what is known, how it fares, and how to reach a broker.
+//! The state that the control plane's tasks share: the metadata cache, the status, and the means to reach a broker.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use sizegate_config::{Config, HostPort, Sasl};
-use sizegate_net::{Connector, deadline_in};
+use sizegate_net::{Connector, deadline_in, race};
 use tokio::sync::Notify;
 
+use crate::anonymous::AnonymousBroker;
 use crate::call_error::CallError;
-use crate::candidates::Ranking;
-use crate::health::Health;
+use crate::health_state::Health;
 use crate::identity::ClusterIdentity;
 use crate::link::Link;
-use crate::registry::{LookupKey, Registry, Word};
+use crate::ranking::Ranking;
+use crate::registry::{LookupKey, LookupStatus, Registry};
 use crate::responses::Metadata;
-use crate::status::{Condition, OwnNode};
+use crate::status::{OwnNode, StatusTracker};
 
-/// For a name's look-up, and for a look at one broker beside the work.
-const LOOKUP: Duration = Duration::from_secs(5);
+/// The timeout for resolving a name, and for re-testing an address that looped back.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the tasks of the control plane share.
+/// The state shared by the control plane's tasks.
 pub(crate) struct ControlPlane {
     pub(crate) registry: Registry,
-    pub(crate) condition: Condition,
+    pub(crate) status: StatusTracker,
     pub(crate) connector: Connector,
     pub(crate) bootstrap_servers: Vec<HostPort>,
     pub(crate) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(crate) refresh_interval: Duration,
-    pub(crate) ranking: Mutex<Ranking>,
+    pub(crate) ranking: Ranking,
     pub(crate) identity: ClusterIdentity,
     /// Starts the next refresh early, on a new connection.
     pub(crate) refresh_now: Notify,
     pub(crate) health: Health,
-    /// The control plane presents the same TLS identity as the sessions.
+    /// Whether the control plane presents the same TLS identity as the sessions.
     shares_certificate: bool,
-    /// The broker that last served a new connection like a session's without a login.
-    pub(crate) anonymous_broker: ArcSwapOption<HostPort>,
+    pub(crate) anonymous_broker: AnonymousBroker,
 }
 
 impl ControlPlane {
     pub(crate) fn new(config: &Config, connector: Connector) -> Self {
         Self {
             registry: Registry::default(),
-            condition: Condition::new(config),
+            status: StatusTracker::new(config),
             connector,
             bootstrap_servers: config.cluster.bootstrap_servers.clone(),
             sasl: Arc::new(ArcSwapOption::from_pointee(
                 config.cluster.admin_sasl.clone(),
             )),
             refresh_interval: config.cluster.refresh_interval,
-            ranking: Mutex::default(),
+            ranking: Ranking::default(),
             identity: ClusterIdentity::default(),
             refresh_now: Notify::new(),
             health: Health::default(),
             shares_certificate: config.control_plane_tls.is_none(),
-            anonymous_broker: ArcSwapOption::empty(),
+            anonymous_broker: AnonymousBroker::default(),
         }
     }
 
@@ -66,7 +68,51 @@ impl ControlPlane {
     ) -> Result<Link, CallError> {
         let sasl = self.sasl.load_full();
         let link = Link::open(&self.connector, to, sasl.as_deref(), deadline).await?;
-        Ok(link.following(&self.sasl))
+        Ok(link.with_credentials(&self.sasl))
+    }
+
+    /// Lists where a broker may be found: the last good address, the bootstrap servers in order, then the known brokers.
+    /// Demoted addresses come last.
+    pub(crate) fn candidates(&self) -> Vec<HostPort> {
+        let known = self.registry.addresses();
+        self.ranking.order(&self.bootstrap_servers, &known)
+    }
+
+    /// Races `attempt`, which must end with a Metadata request, over the candidates. The winner becomes the last good
+    /// address, and the candidates before it are demoted.
+    ///
+    /// An answer to ApiVersions proves little: a controller, a listener that requires a login, and a broker whose request
+    /// handlers hang all send one.
+    pub(crate) async fn find_serving<T, F>(
+        &self,
+        attempt: impl Fn(HostPort) -> F,
+    ) -> Result<T, Vec<CallError>>
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
+        let candidates = self.candidates();
+        let needs_login = &AtomicBool::new(false);
+        let attempts = race(candidates.clone(), |to| {
+            // A cluster that requires a login would otherwise count a failed one on every broker, every few seconds.
+            let is_skipped = needs_login.load(Relaxed) && !self.bootstrap_servers.contains(&to);
+            let started = (!is_skipped).then(|| attempt(to.clone()));
+            async move {
+                let found = started.ok_or(None)?.await.inspect_err(|error| {
+                    needs_login.fetch_or(error.closed_at_metadata().is_some(), Relaxed);
+                });
+                found.map(|found| (to, found)).map_err(Some)
+            }
+        });
+        match attempts.await {
+            Ok((winner, found)) => {
+                for loser in candidates.iter().take_while(|to| **to != winner) {
+                    self.ranking.demote(loser);
+                }
+                self.ranking.confirm(&winner);
+                Ok(found)
+            }
+            Err(errors) => Err(errors.into_iter().flatten().collect()),
+        }
     }
 
     /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata first. The error lists why each one
@@ -79,13 +125,24 @@ impl ControlPlane {
                 let mut link = self.open(&to, deadline).await?;
                 link.brokers(deadline).await.map(|_| link)
             };
-            self.find_serving(open).await.map_err(CallError::of_all)?
+            self.find_serving(open).await.map_err(CallError::combine)?
         };
-        self.condition.reached();
+        self.status.reached();
         Ok(link)
     }
 
-    /// Learns the cluster's id and its live brokers, which every Metadata response names.
+    /// Records the id in a Metadata response, and empties the cache if the id has changed. Call it before recording the
+    /// response's topics.
+    pub(crate) fn learn_cluster_id(&self, id: Option<&str>) {
+        if let Some(id) = id.filter(|id| !id.is_empty()) {
+            self.identity.record(id, || {
+                self.registry.forget_cluster();
+                self.refresh_now.notify_one();
+            });
+        }
+    }
+
+    /// Records the cluster id and the live brokers, which every Metadata response lists.
     pub(crate) fn learn_nodes(&self, metadata: &Metadata) {
         self.learn_cluster_id(metadata.cluster_id());
         let nodes = metadata.nodes();
@@ -95,31 +152,31 @@ impl ControlPlane {
         }
     }
 
-    /// Reacts to a broker that came, went or moved.
+    /// Reacts to a broker that joined, left or changed its address.
     pub(crate) fn brokers_changed(&self) {
-        self.condition.nodes(&self.registry.node_ids());
+        self.status.nodes(&self.registry.node_ids());
         self.health.check_now.notify_one();
     }
 
-    /// Records that a new connection of the control plane was served. Without credentials of its own, any client would
-    /// have been.
+    /// Records that a broker served a new connection of the control plane. If the control plane has no credentials of
+    /// its own, the broker would have served any client.
     pub(crate) fn served(&self, address: &HostPort, metadata: &Metadata) {
-        self.confirm(address);
+        self.ranking.confirm(address);
         if self.shares_certificate && self.sasl.load().is_none() {
-            self.served_anonymously(address, metadata);
+            self.anonymous_broker.record(address, metadata);
         }
     }
 
-    /// The brokers whose advertised addresses lead to ourselves.
+    /// Lists the brokers whose advertised addresses lead to this proxy.
     pub(crate) async fn own_nodes(&self, nodes: &[(i32, HostPort)]) -> Vec<OwnNode> {
         let own = self.connector.own();
         let mut found = Vec::new();
         for (node_id, address) in nodes {
             let mut key = own.key_of(address);
-            // A name is looked up only where the port is one of ours.
+            // Resolve the name only if the proxy listens on that port.
             if key.is_none() && own.has_port(address.port) {
                 let lookup = tokio::net::lookup_host((address.host.as_str(), address.port));
-                if let Ok(Ok(addresses)) = tokio::time::timeout(LOOKUP, lookup).await {
+                if let Ok(Ok(addresses)) = tokio::time::timeout(PROBE_TIMEOUT, lookup).await {
                     key = addresses.into_iter().find_map(|to| own.key_of_socket(to));
                 }
             }
@@ -133,33 +190,33 @@ impl ControlPlane {
         found
     }
 
-    /// Whether connections that came back to us still do.
-    pub(crate) async fn look_for_loops(&self) {
+    /// Tests whether the addresses that looped back to this proxy still do.
+    pub(crate) async fn retest_loops(&self) {
         for to in self.connector.own().loops() {
-            let deadline = deadline_in(LOOKUP);
+            let deadline = deadline_in(PROBE_TIMEOUT);
             if let Err(error) = self.open(&to, deadline).await {
                 tracing::debug!(%error, "a connection that came back before");
             }
         }
     }
 
-    /// The broker that is asked where this one is meant: any, where it is not known.
-    pub(crate) fn queue_of(&self, node_id: Option<i32>) -> Option<i32> {
+    /// Returns the lookup queue for a broker: its own if the broker is known, otherwise `None`, which uses any broker.
+    pub(crate) fn queue_for(&self, node_id: Option<i32>) -> Option<i32> {
         node_id.filter(|id| self.registry.node(*id).is_some())
     }
 
-    /// What need not be asked: without `since` what is known, or was just now said not to be there; else this broker's
-    /// own word, if it is no older.
-    pub(crate) fn found(
+    /// Answers a lookup from the cache, if possible. With `since`, only this broker's own answer from that time or
+    /// later counts. Without it, any known entry counts, and so does a recent negative answer.
+    pub(crate) fn cached_answer(
         &self,
         node_id: Option<i32>,
         key: &LookupKey,
         since: Option<Instant>,
-    ) -> Option<Word> {
+    ) -> Option<LookupStatus> {
         match since {
             Some(_) => self.registry.word(node_id, key, since),
-            None if self.registry.is_known(key) => Some(Word::Here),
-            None => self.registry.absence(node_id, key),
+            None if self.registry.is_known(key) => Some(LookupStatus::Present),
+            None => self.registry.negative_answer(node_id, key),
         }
     }
 }

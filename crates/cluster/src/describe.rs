@@ -1,4 +1,4 @@
-//! Reads the limits of a page of topics from one broker.
+//! Reads the size limits of a page of topics from one broker with DescribeConfigs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,10 +23,11 @@ use crate::limits::{LearnedLimit, Origin};
 use crate::link::Link;
 use crate::registry::Registry;
 use crate::responses::failure_name;
-use crate::topic::{Topic, TopicConfigs};
+use crate::topic::Topic;
+use crate::topic_configs::TopicConfigs;
 
-/// Topics in one request: the response stays under 1 MiB.
-pub(crate) const PAGE: usize = 500;
+/// The maximum number of topics in one request, which keeps the response under 1 MiB.
+pub(crate) const TOPICS_PER_REQUEST: usize = 500;
 
 /// `ConfigResource.Type.TOPIC`
 const RESOURCE_TOPIC: i8 = 2;
@@ -34,27 +35,27 @@ const RESOURCE_TOPIC: i8 = 2;
 /// `DescribeConfigsResponse.ConfigSource.TOPIC_CONFIG`
 const SOURCE_TOPIC: i8 = 1;
 
-/// What a broker said of one topic.
+/// The result of DescribeConfigs for one topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Described {
-    /// The topic has learned.
+pub(crate) enum DescribeOutcome {
+    /// The topic's limits were read and stored.
     Read,
-    /// We may not describe it.
+    /// The principal may not describe the topic.
     Forbidden,
-    /// The broker does not know it.
+    /// The broker does not know the topic.
     Gone,
-    /// Another error, or no word of it.
+    /// The broker returned another error or left the topic out.
     Failed,
 }
 
-/// Asks one broker for the limits of `topics` (at most [`PAGE`]); they learn, and so does the broker's node.
-/// Outcomes are in the order of `topics`.
+/// Reads the limits of `topics` (at most [`TOPICS_PER_REQUEST`]) from one broker. Stores them in the topics, and the broker's
+/// defaults in its node. The outcomes are in the order of `topics`.
 pub(crate) async fn describe(
     link: &mut Link,
     registry: &Registry,
     topics: &[Arc<Topic>],
     deadline: Instant,
-) -> Result<Vec<Described>, CallError> {
+) -> Result<Vec<DescribeOutcome>, CallError> {
     let sent_at = std::time::Instant::now();
     let request = DescribeConfigsRequest::default()
         .with_include_synonyms(true)
@@ -70,12 +71,12 @@ pub(crate) async fn describe(
     let mut outcomes = Vec::with_capacity(topics.len());
     for topic in topics {
         let Some(result) = by_name.remove(&*topic.name) else {
-            outcomes.push(Described::Failed);
+            outcomes.push(DescribeOutcome::Failed);
             continue;
         };
         let outcome = outcome(result);
-        if outcome == Described::Read {
-            let (own, inherited) = read(&result.configs);
+        if outcome == DescribeOutcome::Read {
+            let (own, inherited) = parse_configs(&result.configs);
             topic.learn(&own, sent_at);
             if let Some(node) = &node {
                 node.learn(&inherited, sent_at);
@@ -99,24 +100,25 @@ fn resource(topic: &Topic) -> DescribeConfigsResource {
         .with_configuration_keys(Some(keys.map(StrBytes::from_static_str).to_vec()))
 }
 
-fn outcome(result: &DescribeConfigsResult) -> Described {
+fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
     match result.error_code {
-        0 => Described::Read,
-        TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED => Described::Forbidden,
-        UNKNOWN_TOPIC_OR_PARTITION => Described::Gone,
+        0 => DescribeOutcome::Read,
+        TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED => DescribeOutcome::Forbidden,
+        UNKNOWN_TOPIC_OR_PARTITION => DescribeOutcome::Gone,
         code => {
             tracing::debug!(
                 topic = %result.resource_name,
                 error = failure_name(code).unwrap_or_default(),
                 "a topic's configs cannot be read"
             );
-            Described::Failed
+            DescribeOutcome::Failed
         }
     }
 }
 
-/// The topic's configs, and what it would inherit without overrides: the first synonym that is not its own.
-fn read(configs: &[DescribeConfigsResourceResult]) -> (TopicConfigs, TopicConfigs) {
+/// Returns the topic's configs, and the values that it would inherit without overrides. An inherited value is the first
+/// synonym that is not set on the topic.
+fn parse_configs(configs: &[DescribeConfigsResourceResult]) -> (TopicConfigs, TopicConfigs) {
     let mut own = TopicConfigs::default();
     let mut inherited = TopicConfigs::default();
     for config in configs {
@@ -141,18 +143,18 @@ fn read(configs: &[DescribeConfigsResourceResult]) -> (TopicConfigs, TopicConfig
     (own, inherited)
 }
 
-fn set(reading: &mut TopicConfigs, config: &str, value: Option<&str>, origin: Origin) {
+fn set(configs: &mut TopicConfigs, config: &str, value: Option<&str>, origin: Origin) {
     let Some(value) = value else { return };
     let limit = || {
         let bytes = value.parse().ok()?;
         Some(LearnedLimit { bytes, origin })
     };
     match config {
-        MAX_MESSAGE_BYTES => reading.max_message_bytes = limit(),
-        SEGMENT_BYTES => reading.segment_bytes = limit(),
-        MAX_DECOMPRESSED_MESSAGE_BYTES => reading.max_decompressed_message_bytes = limit(),
+        MAX_MESSAGE_BYTES => configs.max_message_bytes = limit(),
+        SEGMENT_BYTES => configs.segment_bytes = limit(),
+        MAX_DECOMPRESSED_MESSAGE_BYTES => configs.max_decompressed_message_bytes = limit(),
         COMPRESSION_TYPE => {
-            reading.compression_type =
+            configs.compression_type =
                 CompressionType::from_label(value).map(|compression| (compression, origin));
         }
         _ => {}

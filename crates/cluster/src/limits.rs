@@ -1,36 +1,37 @@
-//! Holds what DescribeConfigs says of sizes: the values a topic has, and where each comes from.
+//! The size limits that DescribeConfigs reports for a topic, with the origin of each, and the atomic cells that store
+//! them.
 //!
-//! Invariant: reading is one atomic load per value, without a lock, and a number never parts from its origin.
+//! Invariant: reading a value takes one atomic load and no lock, and a value is always read together with its origin.
 
-use std::sync::OnceLock;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::time::{Duration, Instant};
 
 use sizegate_protocol::vocabulary::{Codec, CompressionType, Source};
 
-/// Where a learned value comes from.
+/// The origin of a config value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// The topic's own config (`DYNAMIC_TOPIC_CONFIG`).
     TopicOverride,
-    /// What the topic inherits from the broker asked: its per-broker, cluster-wide, static or built-in value.
+    /// Inherited from the queried broker: its per-broker, cluster-wide, static or built-in value.
     BrokerDefault,
 }
 
-/// A number and its origin.
+/// A size limit and its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LearnedLimit {
     /// The value.
     pub bytes: u64,
-    /// Where it comes from.
+    /// The origin of the value.
     pub origin: Origin,
 }
 
-/// One topic's limits as one broker applies them, at one moment. `None`: not read, or the broker has no such config.
+/// A snapshot of a topic's limits as one broker applies them. A field is `None` if it was not read or the broker has no
+/// such config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicLimit {
-    /// The request that brought this was sent at this moment: changes acknowledged before it are in.
+    /// The time at which the request was sent. Changes that were acknowledged earlier are included.
     pub read_at: Instant,
     /// `max.message.bytes`
     pub max_message_bytes: Option<LearnedLimit>,
@@ -43,19 +44,21 @@ pub struct TopicLimit {
 }
 
 impl TopicLimit {
-    /// The largest batch the broker takes, and the source that says so: `segment` where `segment.bytes` is below
-    /// `max.message.bytes`.
+    /// Returns the size of the largest batch that the broker accepts, and the source of that limit. The source is
+    /// `segment` if `segment.bytes` is below `max.message.bytes`.
+    #[inline]
     pub fn batch_limit(&self) -> Option<(u64, Source)> {
         batch_limit(self.max_message_bytes, self.segment_bytes)
     }
 
-    /// How old the knowledge is.
+    /// Returns the age of the snapshot.
     pub fn age(&self) -> Duration {
         self.read_at.elapsed()
     }
 }
 
-/// The smaller of `max.message.bytes` and `segment.bytes`, and what says so.
+/// Returns the smaller of `max.message.bytes` and `segment.bytes`, and its source.
+#[inline]
 pub(crate) fn batch_limit(
     max_message_bytes: Option<LearnedLimit>,
     segment_bytes: Option<LearnedLimit>,
@@ -75,7 +78,7 @@ pub(crate) fn batch_limit(
     }
 }
 
-/// A `LearnedLimit` in one atomic word: bit 63 known, bit 62 inherited, the number below.
+/// A `LearnedLimit` in one atomic word: bit 63 means known, bit 62 means inherited, and the lower bits hold the value.
 #[derive(Debug, Default)]
 pub(crate) struct LimitCell(AtomicU64);
 
@@ -83,6 +86,7 @@ const KNOWN: u64 = 1 << 63;
 const INHERITED: u64 = 1 << 62;
 
 impl LimitCell {
+    #[inline]
     pub(crate) fn get(&self) -> Option<LearnedLimit> {
         let word = self.0.load(Relaxed);
         (word & KNOWN != 0).then_some(LearnedLimit {
@@ -107,13 +111,15 @@ impl LimitCell {
     }
 }
 
-/// The batch limit in one atomic word: bit 63 known, bits 61–62 the source, the number below.
+/// The batch limit in one atomic word: bit 63 means known, bits 61–62 hold the source, and the lower bits hold the
+/// value.
 #[derive(Debug, Default)]
-pub(crate) struct BatchCell(AtomicU64);
+pub(crate) struct BatchLimitCell(AtomicU64);
 
 const SOURCE_SHIFT: u32 = 61;
 
-impl BatchCell {
+impl BatchLimitCell {
+    #[inline]
     pub(crate) fn get(&self) -> Option<(u64, Source)> {
         let word = self.0.load(Relaxed);
         let source = match word >> SOURCE_SHIFT {
@@ -147,6 +153,7 @@ const COMPRESSION_PRODUCER: u8 = 1;
 const COMPRESSION_FIRST_CODEC: u8 = 2;
 
 impl CompressionCell {
+    #[inline]
     pub(crate) fn get(&self) -> Option<(CompressionType, Origin)> {
         let byte = self.0.load(Relaxed);
         let origin = if byte & COMPRESSION_INHERITED == 0 {
@@ -182,33 +189,4 @@ impl CompressionCell {
         });
         self.0.store(byte, Relaxed);
     }
-}
-
-/// A moment in one atomic word: nanoseconds since this process first asked, plus one; 0 is never.
-///
-/// Whoever sees a moment also sees what was stored before it (release, acquire).
-#[derive(Debug, Default)]
-pub(crate) struct MomentCell(AtomicU64);
-
-impl MomentCell {
-    pub(crate) fn get(&self) -> Option<Instant> {
-        let nanos = self.0.load(Acquire).checked_sub(1)?;
-        epoch().checked_add(Duration::from_nanos(nanos))
-    }
-
-    pub(crate) fn set(&self, at: Instant) {
-        let nanos = at.saturating_duration_since(epoch()).as_nanos();
-        let word = u64::try_from(nanos).unwrap_or(u64::MAX).saturating_add(1);
-        self.0.store(word, Release);
-    }
-}
-
-/// Starts the clock of [`MomentCell`]s: moments before it count as it.
-pub(crate) fn start_clock() {
-    epoch();
-}
-
-fn epoch() -> Instant {
-    static EPOCH: OnceLock<Instant> = OnceLock::new();
-    *EPOCH.get_or_init(Instant::now)
 }

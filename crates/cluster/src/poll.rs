@@ -1,6 +1,6 @@
-//! Reads all topics and their limits, again and again.
+//! Periodically refreshes all topics and their limits.
 //!
-//! Invariant: a failed refresh takes nothing away: what was learned stays, and grows old.
+//! Invariant: a failed refresh removes nothing. Cached values stay and grow older.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,90 +8,96 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest};
 use sizegate_net::{deadline_in, share};
+use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
 use tokio::time::{sleep, timeout};
-use uuid::Uuid;
 
 use crate::call_error::CallError;
 use crate::control_plane::ControlPlane;
 use crate::describe;
-use crate::describe::Described;
+use crate::describe::DescribeOutcome;
 use crate::link::Link;
 use crate::responses::METADATA_BY_ID;
+use crate::timeouts::REQUEST_TIMEOUT;
 use crate::topic::Topic;
 
-/// For one call of a refresh: a list of a million partitions takes seconds.
-const CALL_DEADLINE: Duration = Duration::from_secs(30);
+/// The first delay after a failed refresh, and the minimum interval between early refreshes.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// The longest delay after a failed refresh, unless the refresh interval is shorter.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The jitter of every delay, so that many proxies do not refresh at the same moment.
+const JITTER: Jitter = Jitter::Fifth;
 
-/// First and longest pause after a failed refresh.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
-
-/// Refreshes for ever.
-pub(crate) async fn run(shared: Arc<ControlPlane>) {
+/// Refreshes the cache periodically. Never returns.
+pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
     let mut link = None;
-    let mut failures = 0u32;
-    let mut pace = Pace::AtOnce;
+    let max_backoff = MAX_BACKOFF.min(control_plane.refresh_interval);
+    let mut backoff = Backoff::new(INITIAL_BACKOFF.min(max_backoff), max_backoff);
+    let mut pace = Pace::Immediate;
     loop {
-        let began = Instant::now();
-        let pause = match refresh_even_by_a_new_link(&shared, &mut link, pace).await {
+        let started = Instant::now();
+        let delay = match refresh_with_reconnect(&control_plane, &mut link, pace).await {
             Ok(()) => {
-                if shared.condition.refreshed() {
-                    // There may be no topic: who waits for them is told all the same.
-                    shared.registry.announce_topics();
+                if control_plane.status.refreshed() {
+                    // Wake the waiter even if the cluster has no topics.
+                    control_plane.registry.notify_topics_changed();
                 }
-                failures = 0;
+                backoff.reset();
                 pace = Pace::Spread;
-                jittered(shared.refresh_interval).saturating_sub(began.elapsed())
+                JITTER
+                    .apply(control_plane.refresh_interval)
+                    .saturating_sub(started.elapsed())
             }
             Err(error) => {
-                shared.condition.failed(&error);
+                control_plane.status.failed(&error);
                 if let Some(failed) = link.take() {
-                    shared.demote(failed.peer());
+                    control_plane.ranking.demote(failed.peer());
                 }
-                shared.health.check_now.notify_one();
-                let doubled = BACKOFF.0.saturating_mul(1 << failures.min(10));
-                failures = failures.saturating_add(1);
-                jittered(doubled.min(BACKOFF.1).min(shared.refresh_interval))
+                control_plane.health.check_now.notify_one();
+                backoff.next_jittered(JITTER)
             }
         };
-        if timeout(pause, shared.refresh_now.notified()).await.is_ok() {
-            (link, pace) = (None, Pace::AtOnce);
+        if timeout(delay, control_plane.refresh_now.notified())
+            .await
+            .is_ok()
+        {
+            (link, pace) = (None, Pace::Immediate);
             // Limits the rate of early refreshes.
-            sleep(BACKOFF.0.saturating_sub(began.elapsed())).await;
+            sleep(INITIAL_BACKOFF.saturating_sub(started.elapsed())).await;
         }
     }
 }
 
-/// How the pages of a refresh follow each other.
+/// The pacing of the DescribeConfigs pages of a refresh.
 #[derive(Debug, Clone, Copy)]
 enum Pace {
-    /// The first time: limits are needed.
-    AtOnce,
-    /// Later: over half the interval, so that many topics are no burst of work for the broker.
+    /// No delay between pages, because the limits are needed now.
+    Immediate,
+    /// Pages are spread over half the refresh interval, so that many topics cause no burst of load on the broker.
     Spread,
 }
 
-/// A refresh over the kept link, or a new one where that has gone stale during the pause.
-async fn refresh_even_by_a_new_link(
-    shared: &ControlPlane,
+/// Refreshes over the existing link, or over a new one if the broker has closed it since the last refresh.
+async fn refresh_with_reconnect(
+    control_plane: &ControlPlane,
     link: &mut Option<Link>,
     pace: Pace,
 ) -> Result<(), CallError> {
-    if let Some(kept) = link {
-        match refresh(shared, kept, pace, false).await {
+    if let Some(existing_link) = link {
+        match refresh(control_plane, existing_link, pace, false).await {
             Err(error) if error.may_be_stale() => {}
             result => return result,
         }
     }
-    let deadline = deadline_in(CALL_DEADLINE);
-    let link = link.insert(shared.open_any(deadline).await?);
-    refresh(shared, link, pace, true).await
+    let deadline = deadline_in(REQUEST_TIMEOUT);
+    let link = link.insert(control_plane.open_any(deadline).await?);
+    refresh(control_plane, link, pace, true).await
 }
 
-/// Reads all topics and their limits. `is_new`: the link was opened for this refresh.
+/// Reads all topics and their limits. `is_new` is true if the link was opened for this refresh.
 async fn refresh(
-    shared: &ControlPlane,
+    control_plane: &ControlPlane,
     link: &mut Link,
     pace: Pace,
     is_new: bool,
@@ -100,66 +106,66 @@ async fn refresh(
     let request = MetadataRequest::default()
         .with_topics(None)
         .with_allow_auto_topic_creation(false);
-    let deadline = deadline_in(CALL_DEADLINE);
+    let deadline = deadline_in(REQUEST_TIMEOUT);
     let metadata = link.metadata(&request, deadline).await?;
-    shared.condition.reached();
+    control_plane.status.reached();
     if is_new {
-        shared.served(link.peer(), &metadata);
+        control_plane.served(link.peer(), &metadata);
     }
-    shared.learn_nodes(&metadata);
-    let own = shared.own_nodes(&metadata.nodes()).await;
-    shared.condition.own_nodes(own);
-    shared.look_for_loops().await;
-    shared.registry.reserve(metadata.topics_count());
-    metadata.each_topic(|entry| {
-        if let Some(observation) = entry.observation() {
-            shared.registry.see(&observation, sent_at);
+    control_plane.learn_nodes(&metadata);
+    let own = control_plane.own_nodes(&metadata.nodes()).await;
+    control_plane.status.own_nodes(own);
+    control_plane.retest_loops().await;
+    control_plane.registry.reserve(metadata.topics_count());
+    metadata.for_each_topic(|entry| {
+        if let Some(existing) = entry.existing() {
+            control_plane.registry.record(&existing, sent_at);
         }
     });
     drop(metadata);
-    let unnamed = shared.registry.unnamed(sent_at);
-    look_for_hidden(shared, link, &unnamed).await?;
-    shared.registry.sweep(&unnamed, sent_at);
+    let unlisted = control_plane.registry.unlisted(sent_at);
+    keep_hidden_topics(control_plane, link, &unlisted).await?;
+    control_plane.registry.remove_unlisted(&unlisted, sent_at);
 
-    let topics = shared.registry.topics();
-    let pages = topics.len().div_ceil(describe::PAGE);
-    let pause = match pace {
-        Pace::Spread if pages > 1 => share(shared.refresh_interval, pages.saturating_mul(2)),
+    let topics = control_plane.registry.topics();
+    let pages = topics.len().div_ceil(describe::TOPICS_PER_REQUEST);
+    let delay = match pace {
+        Pace::Spread if pages > 1 => share(control_plane.refresh_interval, pages.saturating_mul(2)),
         _ => Duration::ZERO,
     };
     let mut forbidden = 0usize;
-    for (turn, page) in topics.chunks(describe::PAGE).enumerate() {
-        if turn > 0 {
-            sleep(pause).await;
+    for (index, page) in topics.chunks(describe::TOPICS_PER_REQUEST).enumerate() {
+        if index > 0 {
+            sleep(delay).await;
         }
-        let deadline = deadline_in(CALL_DEADLINE);
-        let outcomes = describe::describe(link, &shared.registry, page, deadline).await?;
+        let deadline = deadline_in(REQUEST_TIMEOUT);
+        let outcomes = describe::describe(link, &control_plane.registry, page, deadline).await?;
         let hidden = outcomes
             .iter()
-            .filter(|outcome| **outcome == Described::Forbidden);
+            .filter(|outcome| **outcome == DescribeOutcome::Forbidden);
         forbidden.increase_by(hidden.count());
     }
-    shared
-        .condition
+    control_plane
+        .status
         .forbidden(forbidden, topics.len(), |topic| {
-            shared.registry.is_known(topic)
+            control_plane.registry.is_known(topic)
         });
     Ok(())
 }
 
-/// A list of all topics leaves out what we may not see (any more), and what is gone. By their ids a broker tells them
-/// apart: what is hidden stays known, as what clients are told of does. Once a topic: then it counts as metadata tap.
-async fn look_for_hidden(
-    shared: &ControlPlane,
+/// Distinguishes hidden topics from deleted ones. The list of all topics omits both, but a request by id tells them
+/// apart. A hidden topic stays cached like one that was learned from responses to clients, so it is checked only once.
+async fn keep_hidden_topics(
+    control_plane: &ControlPlane,
     link: &mut Link,
-    unnamed: &[Arc<Topic>],
+    unlisted: &[Arc<Topic>],
 ) -> Result<(), CallError> {
-    if !link.speaks(ApiKey::Metadata, METADATA_BY_ID) {
+    if !link.supports(ApiKey::Metadata, METADATA_BY_ID) {
         return Ok(());
     }
-    let ours = |topic: &&Arc<Topic>| !topic.is_from_clients() && !topic.id.is_nil();
-    let ours: Vec<&Arc<Topic>> = unnamed.iter().filter(ours).collect();
-    for page in ours.chunks(describe::PAGE) {
+    let candidates = |topic: &&Arc<Topic>| !topic.is_from_clients() && !topic.id.is_nil();
+    let candidates: Vec<&Arc<Topic>> = unlisted.iter().filter(candidates).collect();
+    for page in candidates.chunks(describe::TOPICS_PER_REQUEST) {
         let sent_at = Instant::now();
         let ids = page.iter().map(|topic| {
             MetadataRequestTopic::default()
@@ -169,27 +175,21 @@ async fn look_for_hidden(
         let request = MetadataRequest::default()
             .with_topics(Some(ids.collect()))
             .with_allow_auto_topic_creation(false);
-        let deadline = deadline_in(CALL_DEADLINE);
+        let deadline = deadline_in(REQUEST_TIMEOUT);
         let metadata = link.metadata(&request, deadline).await?;
-        metadata.each_topic(|entry| match entry.observation() {
-            Some(observation) => {
-                shared.registry.see(&observation, sent_at);
+        metadata.for_each_topic(|entry| match entry.existing() {
+            Some(existing) => {
+                control_plane.registry.record(&existing, sent_at);
             }
             None if entry.error_code == TOPIC_AUTHORIZATION_FAILED => {
                 let hidden = page.iter().find(|topic| topic.id == entry.id);
                 if let Some(hidden) = hidden {
                     hidden.set_from_clients(true);
-                    hidden.saw(sent_at, None);
+                    hidden.mark_seen(sent_at, None);
                 }
             }
             None => {}
         });
     }
     Ok(())
-}
-
-/// Between four and five fifths of it, so that many proxies do not ask in step.
-fn jittered(pause: Duration) -> Duration {
-    let [byte, ..] = Uuid::new_v4().into_bytes();
-    pause.mul_f64(0.8 + 0.2 * f64::from(byte) / 255.0)
 }

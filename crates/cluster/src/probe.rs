@@ -1,5 +1,5 @@
-//! Sends single requests for `probe`: a topic of its own, and batches whose response is what is wanted. Nothing is sent
-//! again that was answered.
+//! Sends the requests of `probe`: it creates a scratch topic, produces single batches and returns the broker's
+//! responses. A batch that the leader has accepted or rejected is never resent.
 
 use std::time::Duration;
 
@@ -20,14 +20,17 @@ use sizegate_protocol::error_code::{
 use tokio::time::sleep;
 
 use crate::call_error::CallError;
+use crate::handle::Cluster;
 use crate::link::Link;
+use crate::lookup::{LimitsUnread, Lookup};
 use crate::responses::failure_name;
-use crate::survey::{CALL_DEADLINE, OPEN_DEADLINE, RESOURCE_TOPIC};
-use crate::{Cluster, LimitsUnread, Lookup};
+use crate::survey::RESOURCE_TOPIC;
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
-/// A topic that was just created is not known everywhere, and a leader may not lead yet.
-const SETTLING: u32 = 100;
-const PAUSE: Duration = Duration::from_millis(100);
+/// The maximum number of attempts while a new topic propagates: not every broker knows it yet, and its leader may not
+/// be ready.
+const MAX_ATTEMPTS: u32 = 100;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 const TIMEOUT_MS: i32 = 15_000;
 
 /// The topic configs that decide whether a batch is accepted, and those that a rule checks when a topic is created.
@@ -48,18 +51,18 @@ type ConfigEntry = (StrBytes, Option<StrBytes>);
 /// The broker's response to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeResponse {
-    /// Kafka's error code; 0: stored.
+    /// The Kafka error code; 0 means that the batch was stored.
     pub error_code: i16,
-    /// The words that came with it.
+    /// The broker's error message.
     pub text: Option<String>,
 }
 
 impl Cluster {
-    /// Creates a topic of one partition with the cluster's defaults, and waits until it is known. `Err` inside: the
-    /// broker's error and words.
+    /// Creates a topic with one partition and the cluster's defaults, and waits until brokers know it. The inner error
+    /// is the broker's error name and message.
     ///
     /// # Errors
-    /// No broker answered.
+    /// No broker responded.
     pub async fn create_probe_topic(&self, name: &str) -> Result<Result<(), String>, CallError> {
         self.create_probe_topic_with(name, &[]).await
     }
@@ -69,13 +72,17 @@ impl Cluster {
         &self,
         model: &str,
     ) -> Result<Result<Vec<ConfigEntry>, String>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let resource = DescribeConfigsResource::default()
             .with_resource_type(RESOURCE_TOPIC)
             .with_resource_name(topic_name(model).0)
             .with_configuration_keys(Some(COPIED_CONFIGS.map(StrBytes::from_static_str).into()));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
         let result = response.results.into_iter().next();
         let code = result.as_ref().map_or(-1, |result| result.error_code);
         let configs = result.into_iter().flat_map(|result| result.configs);
@@ -93,7 +100,11 @@ impl Cluster {
         name: &str,
         configs: &[ConfigEntry],
     ) -> Result<Result<(), String>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let configs = configs.iter().cloned().map(|(name, value)| {
             CreatableTopicConfig::default()
                 .with_name(name)
@@ -107,20 +118,21 @@ impl Cluster {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(TIMEOUT_MS);
-        let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
         let found = response.topics.first();
         let code = found.map_or(-1, |topic| topic.error_code);
-        let words = found.and_then(|topic| topic.error_message.as_ref());
+        let message = found.and_then(|topic| topic.error_message.as_ref());
         if code == 0 {
             self.wait_until_known(name).await;
         }
-        Ok(outcome(code, words))
+        Ok(outcome(code, message))
     }
 
-    /// The cluster says yes before its brokers have heard of a topic: until then they deny it, or its configs.
+    /// Waits until brokers know a new topic. The cluster acknowledges its creation earlier, and until then brokers
+    /// report the topic or its configs as unknown.
     async fn wait_until_known(&self, name: &str) {
-        for _ in 0..SETTLING {
-            let is_denied = match self.find_topic(name).await {
+        for _ in 0..MAX_ATTEMPTS {
+            let is_unknown = match self.find_topic(name).await {
                 Lookup::Found(topic) => {
                     let limits = self.read_limits(&topic, None, Duration::ZERO).await;
                     limits == Err(LimitsUnread::Gone)
@@ -128,23 +140,27 @@ impl Cluster {
                 Lookup::Absent => true,
                 Lookup::Hidden | Lookup::Unreachable => false,
             };
-            if !is_denied {
+            if !is_unknown {
                 return;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Deletes it.
+    /// Deletes the scratch topic. The inner error is the broker's.
     ///
     /// # Errors
-    /// As for creating.
+    /// No broker responded.
     pub async fn delete_probe_topic(&self, name: &str) -> Result<Result<(), String>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![topic_name(name)])
             .with_timeout_ms(TIMEOUT_MS);
-        let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
         let code = response
             .responses
             .first()
@@ -152,19 +168,18 @@ impl Cluster {
         Ok(outcome(code, None))
     }
 
-    /// Sends one batch to partition 0, once: only where it met a broker that does not lead the partition, or does not know
-    /// the topic yet, it is sent again.
+    /// Sends one batch to partition 0. Retries only if the broker is not the leader or does not know the topic yet.
     ///
     /// # Errors
-    /// The connection: what became of the batch is not known.
+    /// The connection failed, so the outcome of the batch is unknown.
     pub async fn probe(&self, topic: &str, batch: &Bytes) -> Result<ProbeResponse, CallError> {
         let mut last = ProbeResponse {
             error_code: UNKNOWN_TOPIC_OR_PARTITION,
             text: None,
         };
-        for _ in 0..SETTLING {
+        for _ in 0..MAX_ATTEMPTS {
             if let Some(mut leader) = self.probe_leader(topic).await? {
-                last = ask(&mut leader, topic, batch).await?;
+                last = produce(&mut leader, topic, batch).await?;
                 if !matches!(
                     last.error_code,
                     UNKNOWN_TOPIC_OR_PARTITION | LEADER_NOT_AVAILABLE | NOT_LEADER_OR_FOLLOWER
@@ -172,23 +187,25 @@ impl Cluster {
                     return Ok(last);
                 }
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         Ok(last)
     }
 
-    /// A link to whoever leads partition 0; `None` while nobody does.
+    /// Opens a link to the leader of partition 0. Returns `None` if there is no leader.
     async fn probe_leader(&self, topic: &str) -> Result<Option<Link>, CallError> {
-        let shared = &self.0.shared;
-        let mut link = shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let control_plane = &self.0.control_plane;
+        let mut link = control_plane.open_any(deadline_in(OPEN_TIMEOUT)).await?;
         let request = MetadataRequest::default()
             .with_topics(Some(vec![
                 MetadataRequestTopic::default().with_name(Some(topic_name(topic))),
             ]))
             .with_allow_auto_topic_creation(false);
-        let metadata = link.metadata(&request, deadline_in(CALL_DEADLINE)).await?;
+        let metadata = link
+            .metadata(&request, deadline_in(REQUEST_TIMEOUT))
+            .await?;
         let mut leader_id = None;
-        metadata.each_topic(|entry| {
+        metadata.for_each_topic(|entry| {
             leader_id = entry
                 .leaders()
                 .find(|(partition, _)| *partition == 0)
@@ -201,8 +218,8 @@ impl Cluster {
             .next();
         match leader {
             Some(address) if address == *link.peer() => Ok(Some(link)),
-            Some(address) => shared
-                .open(&address, deadline_in(OPEN_DEADLINE))
+            Some(address) => control_plane
+                .open(&address, deadline_in(OPEN_TIMEOUT))
                 .await
                 .map(Some),
             None => Ok(None),
@@ -210,7 +227,7 @@ impl Cluster {
     }
 }
 
-async fn ask(link: &mut Link, topic: &str, batch: &Bytes) -> Result<ProbeResponse, CallError> {
+async fn produce(link: &mut Link, topic: &str, batch: &Bytes) -> Result<ProbeResponse, CallError> {
     let data = PartitionProduceData::default()
         .with_index(0)
         .with_records(Some(batch.clone()));
@@ -222,7 +239,7 @@ async fn ask(link: &mut Link, topic: &str, batch: &Bytes) -> Result<ProbeRespons
                 .with_name(topic_name(topic))
                 .with_partition_data(vec![data]),
         ]);
-    let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+    let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
     let mut found = response
         .responses
         .iter()
@@ -239,10 +256,10 @@ async fn ask(link: &mut Link, topic: &str, batch: &Bytes) -> Result<ProbeRespons
     ))
 }
 
-fn outcome(code: i16, words: Option<&StrBytes>) -> Result<(), String> {
+fn outcome(code: i16, message: Option<&StrBytes>) -> Result<(), String> {
     match failure_name(code) {
         None => Ok(()),
-        Some(error) => Err(words.map_or(error.clone(), |words| format!("{error}: {words}"))),
+        Some(error) => Err(message.map_or(error.clone(), |message| format!("{error}: {message}"))),
     }
 }
 

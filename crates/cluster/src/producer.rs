@@ -1,114 +1,46 @@
-//! Records of our own: what sizegate itself writes to topics, on the control plane's thread and with its credentials.
+//! A producer for sizegate's own records. It runs on the control plane's thread and uses its credentials.
 //!
-//! Each record is acknowledged by all replicas in sync (`acks=all`) and stored once, in the order in which it was
-//! offered to its partition (idempotent, KIP-98): one lane for each topic, one for each of its partitions, one request
-//! under way in each.
+//! Each record is acknowledged by all in-sync replicas (`acks=all`) and stored once, in the order in which it was
+//! offered to its partition (idempotence, KIP-98). Each topic and each of its partitions has a task, and each task has
+//! at most one request in flight.
 //!
-//! Invariant: whoever writes is never kept waiting. What a writer's room has no place for is refused at once, and every
-//! record that was accepted gets one outcome, [`DELIVERY`] after it was offered at the latest, give or take one request.
+//! Invariant: a writer never waits for buffer space. A record that does not fit is refused immediately. Every accepted
+//! record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus one request after it was offered.
 
-mod directory;
 mod encode;
+mod leader_cache;
 mod partition;
 mod partitioner;
+mod record;
 mod topic;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use sizegate_net::deadline_in;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
+use self::record::DELIVERY_TIMEOUT;
+pub(crate) use self::record::QueuedRecord;
+pub use self::record::{NewRecord, NotWritten, Written};
 use crate::control_plane::ControlPlane;
 
-/// How long a record is tried for: a broker that is restarted, or a topic that is created late, takes seconds.
-const DELIVERY: Duration = Duration::from_secs(30);
-
-/// What a waiting record takes beside its own bytes: its place in queues, its reply.
-const RECORD_OVERHEAD_BYTES: usize = 256;
-
-/// A record to be written.
-#[derive(Debug, Clone, Default)]
-pub struct NewRecord {
-    /// Where it goes.
-    pub topic: Arc<str>,
-    /// Its key, which chooses the partition as Java's producer does; without one the partitions take turns.
-    pub key: Option<Bytes>,
-    /// Its value.
-    pub value: Option<Bytes>,
-    /// Its headers, in order.
-    pub headers: Vec<(String, Option<Bytes>)>,
-}
-
-impl NewRecord {
-    fn room_bytes(&self) -> usize {
-        let of = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers = self
-            .headers
-            .iter()
-            .map(|(name, value)| name.len().saturating_add(of(value)));
-        headers
-            .chain([of(&self.key), of(&self.value), RECORD_OVERHEAD_BYTES])
-            .fold(0, usize::saturating_add)
-    }
-}
-
-/// Where a record is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
-    /// The partition.
-    pub partition: i32,
-    /// The offset; `None` where the broker only says that it has the record already.
-    pub offset: Option<i64>,
-}
-
-/// Why a record was not written.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotWritten {
-    /// Too much is waiting already.
-    #[error("too many records are waiting to be written")]
-    NoRoom,
-    /// A broker refused it for good.
-    #[error("{0}")]
-    Refused(String),
-    /// It was tried for [`DELIVERY`]. Whether it is stored is not known where a response was lost.
-    #[error("not acknowledged within {seconds} s: {0}", seconds = DELIVERY.as_secs())]
-    Expired(String),
-    /// The control plane has ended.
-    #[error("sizegate is going down")]
-    Ended,
-}
-
-impl NotWritten {
-    /// A fixed word for logs and metrics.
-    pub const fn label(&self) -> &'static str {
-        match self {
-            Self::NoRoom => "no_room",
-            Self::Refused(_) => "refused",
-            Self::Expired(_) => "expired",
-            Self::Ended => "ended",
-        }
-    }
-}
-
-/// A writer, with room of its own for what waits: one that writes in vain takes no other's. Clones share it.
+/// A producer with its own buffer, so that one whose writes fail cannot use up another's space. Clones share the
+/// buffer.
 #[derive(Debug, Clone)]
 pub struct Producer {
     queue: mpsc::UnboundedSender<QueuedRecord>,
-    room: Arc<Semaphore>,
+    buffer: Arc<Semaphore>,
     room_bytes: u32,
 }
 
-/// A record that was accepted, and is not written yet.
+/// A record that was accepted but not yet written.
 #[derive(Debug)]
 pub struct PendingWrite(oneshot::Receiver<Result<Written, NotWritten>>);
 
 impl PendingWrite {
-    /// Waits until it is written, or known not to be.
+    /// Waits for the outcome of the write.
     pub async fn wait(self) -> Result<Written, NotWritten> {
         self.0.await.unwrap_or(Err(NotWritten::Ended))
     }
@@ -118,15 +50,15 @@ impl Producer {
     pub(crate) fn new(queue: mpsc::UnboundedSender<QueuedRecord>, room_bytes: u32) -> Self {
         Self {
             queue,
-            room: Arc::new(Semaphore::new(room_bytes as usize)),
+            buffer: Arc::new(Semaphore::new(room_bytes as usize)),
             room_bytes,
         }
     }
 
-    /// Writes a record and waits until all replicas in sync have it. Does not wait for room.
+    /// Writes a record and waits until all in-sync replicas have it. Does not wait for buffer space.
     ///
     /// # Errors
-    /// Why it is not written, or not known to be.
+    /// The record was not written, or it is unknown whether it was.
     pub async fn write(&self, record: NewRecord) -> Result<Written, NotWritten> {
         self.offer(record)?.wait().await
     }
@@ -137,22 +69,22 @@ impl Producer {
     /// As [`Producer::write`].
     pub async fn write_to(&self, partition: i32, record: NewRecord) -> Result<Written, NotWritten> {
         let (reply, outcome) = oneshot::channel();
-        self.enqueue(record, Some(partition), |ended| drop(reply.send(ended)))?;
+        self.enqueue(record, Some(partition), |result| drop(reply.send(result)))?;
         PendingWrite(outcome).wait().await
     }
 
-    /// Accepts a record or refuses it, at once. Dropping what comes back does not call the record back.
+    /// Accepts or refuses a record immediately. Dropping the result does not cancel the write.
     ///
     /// # Errors
-    /// There is no room, or the control plane has ended.
+    /// The buffer is full, or the control plane has shut down.
     pub fn offer(&self, record: NewRecord) -> Result<PendingWrite, NotWritten> {
         let (reply, outcome) = oneshot::channel();
-        // Who offered it need not wait.
-        self.offer_then(record, |ended| drop(reply.send(ended)))?;
+        // The caller may have dropped the receiver.
+        self.offer_then(record, |result| drop(reply.send(result)))?;
         Ok(PendingWrite(outcome))
     }
 
-    /// As [`Producer::offer`], for those who do not wait: `then` is told the outcome, on the control plane's thread.
+    /// Accepts a record like [`Producer::offer`], and calls `then` with the outcome on the control plane's thread.
     ///
     /// # Errors
     /// As [`Producer::offer`]; `then` is not called.
@@ -170,21 +102,21 @@ impl Producer {
         partition: Option<i32>,
         then: impl FnOnce(Result<Written, NotWritten>) + Send + Sync + 'static,
     ) -> Result<(), NotWritten> {
-        // A record larger than all of the room takes all of it.
+        // A record that is larger than the buffer reserves all of it.
         let bytes = u32::try_from(record.room_bytes())
             .unwrap_or(u32::MAX)
             .min(self.room_bytes);
-        let room = Arc::clone(&self.room)
+        let buffer = Arc::clone(&self.buffer)
             .try_acquire_many_owned(bytes)
             .map_err(|_| NotWritten::NoRoom)?;
-        let pending = QueuedRecord {
+        let queued = QueuedRecord {
             record,
             partition,
-            deadline: deadline_in(DELIVERY),
+            deadline: deadline_in(DELIVERY_TIMEOUT),
             then: Some(Box::new(then)),
-            _room: room,
+            _reservation: buffer,
         };
-        self.queue.send(pending).map_err(|mut unsent| {
+        self.queue.send(queued).map_err(|mut unsent| {
             unsent.0.then = None;
             NotWritten::Ended
         })
@@ -192,75 +124,42 @@ impl Producer {
 
     /// Waits until every record accepted so far has its outcome.
     pub async fn finished(&self) {
-        // It is never closed.
-        let _ = self.room.acquire_many(self.room_bytes).await;
+        // The semaphore is never closed.
+        let _ = self.buffer.acquire_many(self.room_bytes).await;
     }
 }
 
-/// Who is told an outcome.
-type Then = Box<dyn FnOnce(Result<Written, NotWritten>) + Send + Sync>;
-
-/// A record that waits for its outcome; dropped without one, that is [`NotWritten::Ended`].
-pub(crate) struct QueuedRecord {
-    record: NewRecord,
-    /// Overrides the choice of the partition by key.
-    partition: Option<i32>,
-    deadline: Instant,
-    then: Option<Then>,
-    _room: OwnedSemaphorePermit,
-}
-
-impl QueuedRecord {
-    fn end(mut self, outcome: Result<Written, NotWritten>) {
-        if let Some(then) = self.then.take() {
-            then(outcome);
-        }
-    }
-
-    fn is_over(&self) -> bool {
-        self.deadline <= Instant::now()
-    }
-}
-
-impl Drop for QueuedRecord {
-    fn drop(&mut self) {
-        if let Some(then) = self.then.take() {
-            then(Err(NotWritten::Ended));
-        }
-    }
-}
-
-/// Hands each record to its topic's lane, for ever.
+/// Routes each record to its topic's task, until the queue closes.
 pub(crate) async fn run(
-    shared: Arc<ControlPlane>,
+    control_plane: Arc<ControlPlane>,
     mut queue: mpsc::UnboundedReceiver<QueuedRecord>,
 ) {
-    let mut lanes: HashMap<Arc<str>, mpsc::UnboundedSender<QueuedRecord>> = HashMap::new();
+    let mut senders: HashMap<Arc<str>, mpsc::UnboundedSender<QueuedRecord>> = HashMap::new();
     let mut tasks = JoinSet::new();
     loop {
-        let pending = tokio::select! {
-            pending = queue.recv() => pending,
+        let queued = tokio::select! {
+            queued = queue.recv() => queued,
             Some(_) = tasks.join_next() => {
-                lanes.retain(|_, lane| !lane.is_closed());
+                senders.retain(|_, sender| !sender.is_closed());
                 continue;
             }
         };
-        let Some(pending) = pending else { return };
-        let topic = Arc::clone(&pending.record.topic);
-        let unsent = match lanes.get(&topic) {
-            Some(lane) => lane.send(pending).err().map(|unsent| unsent.0),
-            None => Some(pending),
+        let Some(queued) = queued else { return };
+        let topic = Arc::clone(&queued.record.topic);
+        let unsent = match senders.get(&topic) {
+            Some(sender) => sender.send(queued).err().map(|unsent| unsent.0),
+            None => Some(queued),
         };
-        if let Some(pending) = unsent {
-            let (lane, records) = mpsc::unbounded_channel();
-            // The receiver is here.
-            let _ = lane.send(pending);
+        if let Some(queued) = unsent {
+            let (sender, records) = mpsc::unbounded_channel();
+            // This cannot fail, because the receiver is still in scope.
+            let _ = sender.send(queued);
             tasks.spawn(topic::serve(
-                Arc::clone(&shared),
+                Arc::clone(&control_plane),
                 Arc::clone(&topic),
                 records,
             ));
-            lanes.insert(topic, lane);
+            senders.insert(topic, sender);
         }
     }
 }

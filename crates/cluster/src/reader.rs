@@ -1,20 +1,20 @@
-//! Reads what is stored in a topic: raw record batches of a partition between two offsets, from whoever leads it.
+//! Reads the raw record batches of a partition between two offsets from its leader.
 //!
-//! For commands that look at stored records (`scan`, `claim verify`): no group, no fetch session, nothing committed.
-//! Batches come as the broker keeps them, of any magic and codec, control batches and aborted transactions included;
-//! nothing of them is decoded or checked here but where one ends and the next begins.
+//! Commands that inspect stored records (`scan`, `claim verify`) use this reader. It has no consumer group or fetch
+//! session and commits nothing. Batches are returned as the broker stores them, in any magic and codec, including
+//! control batches and aborted transactions. Only their boundaries are parsed.
 //!
-//! Invariants: one response is held at a time, and no more of it than [`TopicReader::largest_batch`] allows; an offset
-//! is passed only by a batch that was given out, or because the broker says that it is gone
-//! ([`Batches::deleted`]).
+//! Invariants: one response is held at a time, and it is no larger than [`TopicReader::largest_batch`] allows. The
+//! position passes an offset only if its batch was returned or the broker reports it as deleted ([`Batches::deleted`]).
 
+mod batch;
+mod error;
 mod response;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -22,39 +22,45 @@ use kafka_protocol::messages::{
     BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-pub(crate) use response::{FETCH_VERSION, Fetched};
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
+use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::error_code::{
-    OFFSET_OUT_OF_RANGE, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
+    LEADER_NOT_AVAILABLE, OFFSET_OUT_OF_RANGE, TOPIC_AUTHORIZATION_FAILED,
+    UNKNOWN_TOPIC_OR_PARTITION,
 };
 use tokio::time::{Instant, sleep};
 
-use crate::Cluster;
+pub use self::batch::StoredBatch;
+pub use self::error::ReadError;
+use self::response::{FETCH_VERSION, Fetched};
 use crate::call_error::CallError;
+use crate::connection::ResponseSize;
 use crate::control_plane::ControlPlane;
+use crate::handle::Cluster;
 use crate::link::Link;
 use crate::responses::failure_name;
-use crate::survey::{CALL_DEADLINE, OPEN_DEADLINE};
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
-/// Asked of a broker at once; a larger batch comes whole, and alone.
-pub(crate) const FETCH_BYTES: u32 = 4 << 20;
-/// Largest batch taken. Consumers break at about 100 MB a response.
-const LARGEST_BATCH_BYTES: u32 = 256 << 20;
-/// What stands in a response beside the records.
-pub(crate) const ENVELOPE_BYTES: u32 = 64 << 10;
-/// How long a broker may wait for data that it has not; there is some, so it does not.
+/// The default size of a fetch. A larger batch is returned whole, on its own.
+const FETCH_BYTES: u32 = 4 << 20;
+/// The default size of the largest batch that is accepted. Consumers fail at about 100 MB per response.
+const MAX_BATCH_BYTES: u32 = 256 << 20;
+/// The allowance for the parts of a Fetch response other than the records.
+const ENVELOPE_BYTES: u32 = 64 << 10;
+/// `max_wait_ms` of a Fetch. The requested data exists, so the broker normally does not wait.
 const MAX_WAIT_MS: i32 = 500;
-/// How long a partition may go without progress: an election, a broker that starts again.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two attempts: at first, and at most.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The default time that a partition may go without progress, which covers an election or a broker restart.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The first delay between attempts, which doubles up to the maximum.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// Errors that pass when there is another leader, or this one has found itself
+/// The errors that a new leader, or one that has finished starting, resolves
 /// (`Errors.exception() instanceof RetriableException`).
-const PASSING: [i16; 10] = [
+const RETRIABLE_ERRORS: [i16; 10] = [
     UNKNOWN_TOPIC_OR_PARTITION,
-    5,   // LEADER_NOT_AVAILABLE
+    LEADER_NOT_AVAILABLE,
     6,   // NOT_LEADER_OR_FOLLOWER
     7,   // REQUEST_TIMED_OUT
     9,   // REPLICA_NOT_AVAILABLE
@@ -65,105 +71,60 @@ const PASSING: [i16; 10] = [
     100, // UNKNOWN_TOPIC_ID
 ];
 
-/// Why stored records cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The cluster has no such topic.
-    #[error("there is no topic {0}")]
-    NoTopic(String),
-    /// The topic has fewer partitions.
-    #[error("topic {topic} has no partition {partition}")]
-    NoPartition {
-        /// The topic.
-        topic: String,
-        /// The partition.
-        partition: i32,
-    },
-    /// Our principal lacks Describe or Read on it.
-    #[error("topic {0} may not be read: Describe and Read on it are needed")]
-    Forbidden(String),
-    /// More bytes than [`TopicReader::largest_batch`] allows.
-    #[error("{place} holds a batch of more than {limit} bytes")]
-    BatchTooLarge {
-        /// Topic, partition and offset.
-        place: String,
-        /// The most that is taken.
-        limit: u32,
-    },
-    /// Without progress for too long, or with an error that does not pass.
-    #[error("{place} cannot be read: {why}")]
-    Stuck {
-        /// Topic, partition and, where there is one, offset.
-        place: String,
-        /// The last error.
-        why: String,
-    },
-    /// No broker answers, or not as the protocol says.
-    #[error(transparent)]
-    Call(#[from] CallError),
-}
-
-/// A place in a partition.
+/// A position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
-    /// The first offset that is kept.
+    /// The log start offset.
     Start,
-    /// Behind the last record: the high watermark.
+    /// The high watermark, just after the last record.
     End,
-    /// The first record that is no older than this, in milliseconds since 1970; the end, where there is none.
+    /// The first record at or after this time, in milliseconds since the Unix epoch, or the end if there is none.
     Time(i64),
 }
 
-/// One batch as it is stored.
-#[derive(Debug, Clone)]
-pub struct StoredBatch {
-    /// Offset of its first record (of an old message: its own, of a compressed one that of the last within).
-    pub base_offset: i64,
-    /// Offset of its last record; on a compacted topic that one may be gone.
-    pub last_offset: i64,
-    /// All of it, offset and length included. Shares its memory with the other batches of its response.
-    pub bytes: Bytes,
-}
-
-/// Reads one topic.
+/// A reader of one topic.
 ///
-/// ```text
-/// let mut reader = cluster.reader("orders").await?;
-/// for partition in reader.partitions() {
-///     let from = reader.offset(partition, At::Start).await?;
-///     let end = reader.offset(partition, At::End).await?;
-///     let mut batches = reader.batches(partition, from, end);
-///     while let Some(batch) = batches.next().await? {
-///         println!("{partition}: {}, {} bytes", batch.base_offset, batch.bytes.len());
+/// ```no_run
+/// use sizegate_cluster::{Cluster, ReadError};
+///
+/// async fn print_batch_sizes(cluster: &Cluster) -> Result<(), ReadError> {
+///     let mut reader = cluster.reader("orders").await?;
+///     for partition in reader.partitions() {
+///         let (start, end) = reader.start_and_end(partition).await?;
+///         let mut batches = reader.batches(partition, start, end);
+///         while let Some(batch) = batches.next().await? {
+///             println!("{partition}: {}, {} bytes", batch.base_offset, batch.bytes.len());
+///         }
 ///     }
+///     Ok(())
 /// }
 /// ```
 pub struct TopicReader {
-    shared: Arc<ControlPlane>,
+    control_plane: Arc<ControlPlane>,
     topic: String,
     cluster_id: Option<String>,
     fetch_bytes: u32,
-    largest_batch_bytes: u32,
+    max_batch_bytes: u32,
     patience: Duration,
-    /// Leader by partition; none at the moment: negative.
+    /// The leader's id by partition; negative if the partition has no leader.
     leaders: BTreeMap<i32, i32>,
     nodes: HashMap<i32, HostPort>,
     links: HashMap<i32, Link>,
 }
 
 impl Cluster {
-    /// Looks a topic up for reading. Works without [`Cluster::run`], with this cluster's TLS and SASL.
+    /// Creates a reader for a topic, with this cluster's TLS and SASL settings. Works without [`Cluster::run`].
     ///
     /// # Errors
-    /// There is no such topic, we may not see it, or no broker answers.
+    /// The topic does not exist or is hidden, or no broker responds.
     pub async fn reader(&self, topic: &str) -> Result<TopicReader, ReadError> {
         let mut reader = TopicReader {
-            shared: Arc::clone(&self.0.shared),
+            control_plane: Arc::clone(&self.0.control_plane),
             topic: topic.to_owned(),
             cluster_id: None,
             fetch_bytes: FETCH_BYTES,
-            largest_batch_bytes: LARGEST_BATCH_BYTES,
-            patience: PATIENCE,
+            max_batch_bytes: MAX_BATCH_BYTES,
+            patience: STALL_TIMEOUT,
             leaders: BTreeMap::new(),
             nodes: HashMap::new(),
             links: HashMap::new(),
@@ -173,51 +134,36 @@ impl Cluster {
     }
 }
 
-impl Cluster {
-    /// The cluster's own id, asked for now. Works without [`Cluster::run`].
-    ///
-    /// # Errors
-    /// No broker answers.
-    pub async fn read_cluster_id(&self) -> Result<Option<String>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
-        // No topics: the brokers and the cluster alone.
-        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-        let deadline = deadline_in(CALL_DEADLINE);
-        let metadata = link.metadata(&request, deadline).await?;
-        Ok(metadata.cluster_id().map(str::to_owned))
-    }
-}
-
 impl TopicReader {
-    /// So many bytes are asked for at once, instead of 4 MiB.
+    /// Sets the size of a fetch. The default is 4 MiB.
     pub fn fetch_bytes(mut self, bytes: u32) -> Self {
         self.fetch_bytes = bytes.clamp(1, i32::MAX.unsigned_abs());
         self
     }
 
-    /// The largest batch that is taken, instead of 256 MiB.
+    /// Sets the size of the largest batch that is accepted. The default is 256 MiB.
     pub fn largest_batch(mut self, bytes: u32) -> Self {
-        self.largest_batch_bytes = bytes;
+        self.max_batch_bytes = bytes;
         self
     }
 
-    /// How long a partition may go without progress, instead of 60 s.
+    /// Sets how long a partition may go without progress. The default is 60 s.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// The cluster's own id.
+    /// Returns the cluster's id.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
 
-    /// The topic's partitions, ascending.
+    /// Returns the topic's partitions in ascending order.
     pub fn partitions(&self) -> Vec<i32> {
         self.leaders.keys().copied().collect()
     }
 
-    /// The offsets at which a partition's log begins and ends.
+    /// Returns the start and end offsets of a partition's log.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -226,7 +172,7 @@ impl TopicReader {
         Ok((start, self.offset(partition, Position::End).await?))
     }
 
-    /// The offset of a place in a partition.
+    /// Returns the offset of a position in a partition.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -246,9 +192,9 @@ impl TopicReader {
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
-        let asked = self
-            .ask_leader(partition, None, async |link| {
-                let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+        let result = self
+            .call_leader(partition, None, async |link| {
+                let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
                 let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
                 Ok(match parts.next() {
                     Some(part) if part.error_code == 0 => Ok(part.offset),
@@ -257,22 +203,22 @@ impl TopicReader {
                 })
             })
             .await?;
-        match asked {
-            // Nothing is that young.
+        match result {
+            // No record is that recent.
             Ok(..0) if timestamp >= 0 => Box::pin(self.offset(partition, Position::End)).await,
             Ok(offset) => Ok(offset),
             Err(code) => Err(self.stuck(partition, None, code)),
         }
     }
 
-    /// The batches of a partition that hold offsets of `from` up to, not including, `end`, in order.
+    /// Returns the batches of a partition that contain offsets in `from..end`, in order.
     pub const fn batches(&mut self, partition: i32, from: i64, end: i64) -> Batches<'_> {
         Batches {
             reader: self,
             partition,
             next: from,
             end,
-            waiting: VecDeque::new(),
+            buffered: VecDeque::new(),
             deleted: 0,
         }
     }
@@ -300,11 +246,16 @@ impl TopicReader {
             .with_session_id(0)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
-        let most = self.fetch_bytes.max(self.largest_batch_bytes);
-        let most = most.saturating_add(ENVELOPE_BYTES);
-        self.ask_leader(partition, Some(offset), async |link| {
-            let deadline = deadline_in(CALL_DEADLINE);
-            let fetched = link.fetch(&request, most, deadline).await?;
+        let max_bytes = self.fetch_bytes.max(self.max_batch_bytes);
+        let size = ResponseSize {
+            max_bytes: max_bytes.saturating_add(ENVELOPE_BYTES),
+            expected_bytes: FETCH_BYTES + ENVELOPE_BYTES,
+        };
+        self.call_leader(partition, Some(offset), async |link| {
+            let deadline = deadline_in(REQUEST_TIMEOUT);
+            let fetched = link
+                .fetch(&request, FETCH_VERSION, size, Fetched::read, deadline)
+                .await?;
             Ok(match fetched.error_code {
                 0 => Ok(fetched),
                 code => Err(code),
@@ -313,48 +264,50 @@ impl TopicReader {
         .await
     }
 
-    /// Asks the partition's leader until it answers. The inner error is one that asking again does not mend.
-    async fn ask_leader<T>(
+    /// Sends a request to the partition's leader, retrying transient failures with backoff. The inner error is a Kafka
+    /// error code that is not retriable.
+    async fn call_leader<T>(
         &mut self,
         partition: i32,
         offset: Option<i64>,
-        mut ask: impl AsyncFnMut(&mut Link) -> Result<Result<T, i16>, CallError>,
+        mut call: impl AsyncFnMut(&mut Link) -> Result<Result<T, i16>, CallError>,
     ) -> Result<Result<T, i16>, ReadError> {
-        let began = Instant::now();
-        let mut pause = PAUSES.0;
+        let started = Instant::now();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            let asked = match self.link(partition).await {
-                Ok(link) => ask(link).await,
-                Err(Unreached::Call(error)) => Err(error),
-                Err(Unreached::NoPartition) => return Err(self.no_partition(partition)),
-                Err(Unreached::NoLeader) => Ok(Err(PASSING[1])),
+            let result = match self.link(partition).await {
+                Ok(link) => call(link).await,
+                Err(LeaderError::Call(error)) => Err(error),
+                Err(LeaderError::NoPartition) => return Err(self.no_partition(partition)),
+                Err(LeaderError::NoLeader) => Ok(Err(LEADER_NOT_AVAILABLE)),
             };
-            let why = match asked {
-                Ok(Err(code)) if PASSING.contains(&code) => failure_name(code).unwrap_or_default(),
+            let why = match result {
+                Ok(Err(code)) if RETRIABLE_ERRORS.contains(&code) => {
+                    failure_name(code).unwrap_or_default()
+                }
                 Ok(done) => return Ok(done),
-                Err(error) => self.bearable(partition, offset, error)?.to_string(),
+                Err(error) => self.retry_or_fail(partition, offset, error)?.to_string(),
             };
-            if began.elapsed() >= self.patience {
+            if started.elapsed() >= self.patience {
                 let place = self.place(partition, offset);
                 return Err(ReadError::Stuck { place, why });
             }
             tracing::debug!(topic = self.topic, partition, why, "asked again");
-            sleep(pause).await;
-            pause = PAUSES.1.min(pause.saturating_mul(2));
-            self.forget(partition);
+            sleep(backoff.next_delay()).await;
+            self.drop_link(partition);
             match self.learn_leaders().await {
                 // A broker that has just started may not know the topic yet.
                 Ok(()) | Err(ReadError::NoTopic(_)) => {}
                 Err(ReadError::Call(error)) => {
-                    self.bearable(partition, offset, error)?;
+                    self.retry_or_fail(partition, offset, error)?;
                 }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// An error of a connection, which another may not have; all others are final.
-    fn bearable(
+    /// Returns `Ok` with a connection error, which a new connection may not have, and `Err` for all others.
+    fn retry_or_fail(
         &self,
         partition: i32,
         offset: Option<i64>,
@@ -368,51 +321,51 @@ impl TopicReader {
             | CallError::Every(_) => Ok(error),
             error if offset.is_some() && error.is_too_long() => Err(ReadError::BatchTooLarge {
                 place: self.place(partition, offset),
-                limit: self.largest_batch_bytes,
+                limit: self.max_batch_bytes,
             }),
             error => Err(error.into()),
         }
     }
 
-    /// Kept, or made now.
-    async fn link(&mut self, partition: i32) -> Result<&mut Link, Unreached> {
+    /// Returns the link to the partition's leader, opening one if necessary.
+    async fn link(&mut self, partition: i32) -> Result<&mut Link, LeaderError> {
         let leader = self.leaders.get(&partition);
-        let leader = *leader.ok_or(Unreached::NoPartition)?;
-        let address = self.nodes.get(&leader).ok_or(Unreached::NoLeader)?;
+        let leader = *leader.ok_or(LeaderError::NoPartition)?;
+        let address = self.nodes.get(&leader).ok_or(LeaderError::NoLeader)?;
         let link = match self.links.remove(&leader) {
             Some(link) if link.peer() == address => link,
             _ => {
-                let deadline = deadline_in(OPEN_DEADLINE);
-                let opened = self.shared.open(address, deadline).await;
-                opened.map_err(Unreached::Call)?
+                let deadline = deadline_in(OPEN_TIMEOUT);
+                let opened = self.control_plane.open(address, deadline).await;
+                opened.map_err(LeaderError::Call)?
             }
         };
         Ok(self.links.entry(leader).or_insert(link))
     }
 
-    /// Whatever ails the connection, a new one has not.
-    fn forget(&mut self, partition: i32) {
+    /// Drops the link to the partition's leader, so that the next attempt uses a new connection.
+    fn drop_link(&mut self, partition: i32) {
         if let Some(leader) = self.leaders.get(&partition) {
             self.links.remove(leader);
         }
     }
 
     async fn learn_leaders(&mut self) -> Result<(), ReadError> {
-        let deadline = deadline_in(OPEN_DEADLINE);
-        let mut link = self.shared.open_any(deadline).await?;
+        let deadline = deadline_in(OPEN_TIMEOUT);
+        let mut link = self.control_plane.open_any(deadline).await?;
         let topic = MetadataRequestTopic::default().with_name(Some(self.topic_name()));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![topic]))
             .with_allow_auto_topic_creation(false);
-        let deadline = deadline_in(CALL_DEADLINE);
+        let deadline = deadline_in(REQUEST_TIMEOUT);
         let metadata = link.metadata(&request, deadline).await?;
-        self.shared.learn_nodes(&metadata);
+        self.control_plane.learn_nodes(&metadata);
         self.cluster_id = metadata.cluster_id().map(str::to_owned);
         let mut found = Err(ReadError::NoTopic(self.topic.clone()));
-        metadata.each_topic(|entry| {
+        metadata.for_each_topic(|entry| {
             if entry.error_code == TOPIC_AUTHORIZATION_FAILED {
                 found = Err(ReadError::Forbidden(self.topic.clone()));
-            } else if entry.observation().is_some() {
+            } else if entry.existing().is_some() {
                 found = Ok(entry.leaders().collect());
             }
         });
@@ -451,34 +404,34 @@ impl TopicReader {
     }
 }
 
-/// Why there is no connection to a leader.
-enum Unreached {
+/// The reason why there is no connection to a leader.
+enum LeaderError {
     NoPartition,
     NoLeader,
     Call(CallError),
 }
 
-/// Batches of one partition, one after the other.
+/// A cursor over the batches of one partition.
 pub struct Batches<'a> {
     reader: &'a mut TopicReader,
     partition: i32,
-    /// The offset to be read next.
+    /// The next offset to read.
     next: i64,
     end: i64,
-    waiting: VecDeque<StoredBatch>,
+    buffered: VecDeque<StoredBatch>,
     deleted: u64,
 }
 
 impl Batches<'_> {
-    /// The next batch; `None` at the end. The first may begin below the offset asked for, and the last reach beyond the
-    /// end: batches are given out whole. After an error it may be called again, and goes on where it stopped.
+    /// Returns the next batch, or `None` at the end. Batches are returned whole, so the first may start before the
+    /// requested range and the last may extend beyond it. After an error, another call resumes at the same position.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<StoredBatch>, ReadError> {
         let mut idle_since = Instant::now();
         while self.next < self.end {
-            if let Some(batch) = self.waiting.pop_front() {
+            if let Some(batch) = self.buffered.pop_front() {
                 if batch.base_offset >= self.end {
                     break;
                 }
@@ -487,7 +440,7 @@ impl Batches<'_> {
             }
             let before = self.next;
             self.fetch().await?;
-            if self.next != before || !self.waiting.is_empty() {
+            if self.next != before || !self.buffered.is_empty() {
                 idle_since = Instant::now();
             } else if idle_since.elapsed() >= self.reader.patience {
                 return Err(ReadError::Stuck {
@@ -496,16 +449,16 @@ impl Batches<'_> {
                 });
             }
         }
-        self.waiting.clear();
+        self.buffered.clear();
         Ok(None)
     }
 
-    /// The offset that is read next: everything below it was given out or is gone.
+    /// Returns the next offset to read. Every lower offset was returned or deleted.
     pub const fn position(&self) -> i64 {
         self.next
     }
 
-    /// Offsets that retention, or somebody, deleted before they were read.
+    /// Returns the number of offsets that retention or a user deleted before they were read.
     pub const fn deleted(&self) -> u64 {
         self.deleted
     }
@@ -518,24 +471,24 @@ impl Batches<'_> {
                     let why = format!("what the broker sends are no batches ({what})");
                     ReadError::Stuck { place, why }
                 })?;
-                self.waiting = batches;
+                self.buffered = batches;
                 Ok(())
             }
-            Err(OFFSET_OUT_OF_RANGE) => self.follow_the_start().await,
+            Err(OFFSET_OUT_OF_RANGE) => self.skip_to_log_start().await,
             Err(code) => Err(self.reader.stuck(self.partition, Some(self.next), code)),
         }
     }
 
-    /// The log no longer begins where it did.
-    async fn follow_the_start(&mut self) -> Result<(), ReadError> {
+    /// Handles `OFFSET_OUT_OF_RANGE` by skipping to the log's current start.
+    async fn skip_to_log_start(&mut self) -> Result<(), ReadError> {
         let start = self.reader.offset(self.partition, Position::Start).await?;
-        let gone = start.min(self.end).saturating_sub(self.next);
-        if let Ok(gone @ 1..) = u64::try_from(gone) {
-            self.deleted = self.deleted.saturating_add(gone);
-            self.next = self.next.saturating_add(gone.cast_signed());
+        let skipped = start.min(self.end).saturating_sub(self.next);
+        if let Ok(skipped @ 1..) = u64::try_from(skipped) {
+            self.deleted = self.deleted.saturating_add(skipped);
+            self.next = self.next.saturating_add(skipped.cast_signed());
         } else {
-            // Beyond its end, then: a leader that was behind, or a topic made again.
-            sleep(PAUSES.0).await;
+            // The offset is beyond the log's end: the leader is behind, or the topic was re-created.
+            sleep(INITIAL_BACKOFF).await;
         }
         Ok(())
     }

@@ -1,13 +1,13 @@
-//! Holds what is known of the cluster: nodes, topics by name and by id, and what was found absent a moment ago.
+//! The metadata cache: brokers, topics by name and by id, and the recent answers to lookups.
 //!
-//! Invariant: locks are held for one look-up or one change, never across an await; names are stored once.
+//! Invariants: a lock is held for one lookup or one change, never across an await. Each name is stored once.
 
 use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -15,22 +15,23 @@ use sizegate_config::HostPort;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::frame::FrameCell;
-use crate::limits::{MomentCell, Origin, TopicLimit};
-use crate::topic::{Settings, Topic, TopicConfigs};
+use crate::limits::TopicLimit;
+use crate::node::Node;
+use crate::topic::Topic;
+use crate::topic_configs::TopicConfigs;
 
-/// How long an absence is believed: new topics are usable within it, and a client that retries in a loop costs
-/// one request a second.
-pub(crate) const ABSENCE_TTL: Duration = Duration::from_secs(1);
+/// The time for which a negative answer is cached. A new topic is usable after at most this long, and a client that
+/// retries in a loop costs one request per second.
+pub(crate) const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// How long a topic that only clients are told of is kept without being named again. Clients ask for metadata every
+/// The time for which a topic that only responses to clients name stays cached. Clients refresh their metadata every
 /// five minutes (`metadata.max.age.ms`).
-const TOLD_TO_CLIENTS_TTL: Duration = Duration::from_secs(15 * 60);
+const CLIENT_TOPIC_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// Words of brokers kept at once. A client that asks for more names than this is not remembered, only served.
-const WORDS: usize = 4096;
+/// The maximum number of cached answers. Lookups beyond it are served but not cached.
+const MAX_CACHED_ANSWERS: usize = 4096;
 
-/// What a look-up asks for.
+/// The subject of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum LookupKey {
     Name(Arc<str>),
@@ -48,45 +49,46 @@ impl fmt::Display for LookupKey {
     }
 }
 
-/// What a broker said when it was asked for something.
+/// A broker's answer to a lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Word {
-    /// It is in the registry now.
-    Here,
-    /// The broker does not know it.
+pub(crate) enum LookupStatus {
+    /// The subject exists and is in the registry.
+    Present,
+    /// The broker does not know the subject.
     Absent,
-    /// We may not see it.
+    /// sizegate's principal may not describe the subject.
     Hidden,
 }
 
-/// See [`Registry::words`].
-type Words = HashMap<(Option<i32>, LookupKey), (Instant, Word)>;
+/// See [`Registry::answers`].
+type Answers = HashMap<(Option<i32>, LookupKey), (Instant, LookupStatus)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     topics: RwLock<Topics>,
     nodes: RwLock<HashMap<i32, Arc<Node>>>,
-    /// By who was asked (`None`: whichever broker) and for what; with the moment of the request. A broker may be
-    /// behind the others, so its word is its own.
-    words: Mutex<Words>,
-    /// A topic came or went.
+    /// Recent answers and the times of their requests, by broker (`None` for any) and subject. A broker may lag behind
+    /// the others, so an answer applies only to the broker that gave it.
+    answers: Mutex<Answers>,
+    /// Signals that a topic was added or removed.
     topics_changed: Notify,
-    /// One more than the smallest that any node takes of one request; 0: not known.
-    least_frame: AtomicU64,
+    /// One more than the smallest request size limit of any broker, or 0 if none is known.
+    min_frame_limit: AtomicU64,
 }
 
-/// Sets of the topics themselves, not maps: a key beside each would be 21 bytes more a topic and map.
+/// The topic indexes. They are sets rather than maps, because a separate key would cost 21 more bytes per topic and
+/// index.
 #[derive(Debug, Default)]
 struct Topics {
     by_name: HashSet<ByName>,
     by_id: HashSet<ById>,
 }
 
-/// A topic that is looked up by its name.
+/// A topic that is hashed and compared by its name.
 #[derive(Debug)]
 struct ByName(Arc<Topic>);
 
-/// A topic that is looked up by its id.
+/// A topic that is hashed and compared by its id.
 #[derive(Debug)]
 struct ById(Arc<Topic>);
 
@@ -129,51 +131,13 @@ impl PartialEq for ById {
 impl Eq for ByName {}
 impl Eq for ById {}
 
-/// One broker. Sessions that talk to it keep it.
-#[derive(Debug)]
-pub struct Node {
-    pub(crate) address: HostPort,
-    /// What a topic without overrides inherits there; brokers may differ.
-    inherited: Settings,
-    read_at: MomentCell,
-    /// What it takes of one request.
-    pub(crate) frame: FrameCell,
-    retired: AtomicBool,
-}
-
-impl Node {
-    /// The broker is gone, or has another address: nothing more is learned of it here. Look it up again.
-    pub fn is_retired(&self) -> bool {
-        self.retired.load(Relaxed)
-    }
-
-    fn retire(&self) {
-        self.retired.store(true, Relaxed);
-    }
-
-    pub(crate) fn learn(&self, inherited: &TopicConfigs, at: Instant) {
-        self.inherited.set(inherited);
-        self.read_at.set(at);
-    }
-
-    /// It was asked, at least once, what topics inherit from it.
-    pub fn is_read(&self) -> bool {
-        self.read_at.get().is_some()
-    }
-
-    /// What a topic without overrides inherits here; `None` until it was read.
-    pub(crate) fn inherited(&self) -> Option<TopicConfigs> {
-        self.is_read().then(|| self.inherited.get())
-    }
-}
-
-/// One topic as Metadata names it.
+/// A topic as a Metadata response describes it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TopicSeen<'a> {
+pub(crate) struct TopicMetadata<'a> {
     pub(crate) name: &'a str,
     pub(crate) id: Uuid,
     pub(crate) is_internal: bool,
-    /// `None` where the response does not say.
+    /// The partition count, or `None` if the response does not give it.
     pub(crate) partitions: Option<i32>,
 }
 
@@ -201,7 +165,7 @@ impl Registry {
         all.map(|ByName(topic)| Arc::clone(topic)).collect()
     }
 
-    /// Room for so many topics, so that a first refresh grows the maps once.
+    /// Reserves capacity for `topics` topics, so that the first refresh grows the indexes only once.
     pub(crate) fn reserve(&self, topics: usize) {
         let mut maps = self.write_topics();
         let more = topics.saturating_sub(maps.by_name.len());
@@ -209,33 +173,33 @@ impl Registry {
         maps.by_id.reserve(more);
     }
 
-    /// A response to a client names this topic, `at` now. It may come from a broker that is behind, so what our own
-    /// request found counts for more.
-    pub(crate) fn hear(&self, observation: &TopicSeen<'_>, at: Instant) {
-        match self.topic(observation.name) {
-            Some(known) if known.id == observation.id => known.saw(at, observation.partitions),
+    /// Records a topic that a response to a client named at `at`. That broker may be behind, so the results of the
+    /// control plane's own requests take precedence.
+    pub(crate) fn record_from_client(&self, metadata: &TopicMetadata<'_>, at: Instant) {
+        match self.topic(metadata.name) {
+            Some(known) if known.id == metadata.id => known.mark_seen(at, metadata.partitions),
             Some(known) if !known.is_from_clients() => {}
-            _ => self.see(observation, at).set_from_clients(true),
+            _ => self.record(metadata, at).set_from_clients(true),
         }
     }
 
-    /// A response to a request of ours, sent at `at`, names this topic. A topic of the same name with another id is
-    /// replaced, unless it was seen by a later request.
-    pub(crate) fn see(&self, observation: &TopicSeen<'_>, at: Instant) -> Arc<Topic> {
-        let known = self.topic(observation.name);
+    /// Records a topic from the response to a control plane request that was sent at `at`. A cached topic with the same
+    /// name and another id is replaced, unless a later request has seen it.
+    pub(crate) fn record(&self, metadata: &TopicMetadata<'_>, at: Instant) -> Arc<Topic> {
+        let known = self.topic(metadata.name);
         if let Some(known) = known {
-            if known.id == observation.id {
+            if known.id == metadata.id {
                 known.set_from_clients(false);
-                known.saw(at, observation.partitions);
+                known.mark_seen(at, metadata.partitions);
                 return known;
             }
             if known.seen_at().is_some_and(|seen| seen > at) {
                 return known;
             }
         }
-        let name: Arc<str> = Arc::from(observation.name);
-        let topic = Arc::new(Topic::new(name, observation.id, observation.is_internal));
-        topic.saw(at, observation.partitions);
+        let name: Arc<str> = Arc::from(metadata.name);
+        let topic = Arc::new(Topic::new(name, metadata.id, metadata.is_internal));
+        topic.mark_seen(at, metadata.partitions);
         self.insert(&topic);
         topic
     }
@@ -253,34 +217,34 @@ impl Registry {
         self.topics_changed.notify_one();
     }
 
-    /// As if a topic had come.
-    pub(crate) fn announce_topics(&self) {
+    /// Wakes the waiter of [`Registry::topics_changed`] although nothing has changed.
+    pub(crate) fn notify_topics_changed(&self) {
         self.topics_changed.notify_one();
     }
 
-    /// Waits until a topic has come or gone since the last time. One may wait.
+    /// Waits until a topic has been added or removed since the last call. Supports only one waiter.
     pub(crate) async fn topics_changed(&self) {
         self.topics_changed.notified().await;
     }
 
-    /// A list of all topics was asked for at `at`: these it did not name.
-    pub(crate) fn unnamed(&self, at: Instant) -> Vec<Arc<Topic>> {
+    /// Returns the cached topics that were missing from the full list requested at `at`.
+    pub(crate) fn unlisted(&self, at: Instant) -> Vec<Arc<Topic>> {
         let topics = self.read_topics();
         let all = topics.by_name.iter();
-        all.filter(|ByName(topic)| is_gone(topic, at))
+        all.filter(|ByName(topic)| is_expired(topic, at))
             .map(|ByName(topic)| Arc::clone(topic))
             .collect()
     }
 
-    /// Topics that [`Registry::unnamed`] gave are gone, unless somebody named them meanwhile.
-    pub(crate) fn sweep(&self, unnamed: &[Arc<Topic>], at: Instant) {
-        for topic in unnamed {
+    /// Removes the topics that [`Registry::unlisted`] returned, except those that have been seen since.
+    pub(crate) fn remove_unlisted(&self, unlisted: &[Arc<Topic>], at: Instant) {
+        for topic in unlisted {
             let mut maps = self.write_topics();
             let is_current = maps
                 .by_name
                 .get(&*topic.name)
                 .is_some_and(|ByName(known)| Arc::ptr_eq(known, topic));
-            if is_current && is_gone(topic, at) {
+            if is_current && is_expired(topic, at) {
                 topic.retire();
                 maps.by_name.remove(&*topic.name);
                 maps.by_id.remove(&topic.id);
@@ -300,8 +264,8 @@ impl Registry {
             node.retire();
             *node = Arc::new(Node::at(node.address.clone()));
         }
-        self.lock_words().clear();
-        self.set_least_frame_limit();
+        self.lock_answers().clear();
+        self.update_min_frame_limit();
         self.topics_changed.notify_one();
     }
 
@@ -328,20 +292,21 @@ impl Registry {
         ids
     }
 
-    /// The smallest that any node takes of one request; `u64::MAX` where none is known.
+    /// Returns the smallest request size limit of any broker, or `u64::MAX` if none is known.
+    #[inline]
     pub(crate) fn least_frame_limit(&self) -> u64 {
-        self.least_frame.load(Relaxed).wrapping_sub(1)
+        self.min_frame_limit.load(Relaxed).wrapping_sub(1)
     }
 
-    /// After a node's was read, and after nodes came or went.
-    pub(crate) fn set_least_frame_limit(&self) {
+    /// Recomputes that limit. Call it after a broker's limit or the set of brokers has changed.
+    pub(crate) fn update_min_frame_limit(&self) {
         let nodes = self.read_nodes();
         let least = nodes.values().filter_map(|node| node.frame.get()).min();
         let word = least.map_or(0, |bytes| bytes.saturating_add(1));
-        self.least_frame.store(word, Relaxed);
+        self.min_frame_limit.store(word, Relaxed);
     }
 
-    /// One node's address. True if it is news.
+    /// Records a broker's address. Returns whether it is new or changed.
     pub(crate) fn learn_node(&self, node_id: i32, address: HostPort) -> bool {
         let known = self.node(node_id);
         if known.is_some_and(|node| node.address == address) {
@@ -356,25 +321,26 @@ impl Registry {
         true
     }
 
-    /// All nodes of the cluster: others are gone. True if it is news.
+    /// Replaces the set of brokers. Returns whether anything changed.
     pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) -> bool {
         let before = self.node_ids();
         self.write_nodes().retain(|id, node| {
-            let is_here = all.iter().any(|(known, _)| known == id);
-            if !is_here {
+            let is_listed = all.iter().any(|(known, _)| known == id);
+            if !is_listed {
                 node.retire();
             }
-            is_here
+            is_listed
         });
-        let mut news = before.len() != self.read_nodes().len();
+        let mut has_changed = before.len() != self.read_nodes().len();
         for (node_id, address) in all {
-            news |= self.learn_node(node_id, address);
+            has_changed |= self.learn_node(node_id, address);
         }
-        self.set_least_frame_limit();
-        news
+        self.update_min_frame_limit();
+        has_changed
     }
 
-    /// The limits of a topic at a node (`None`: wherever was asked last), if read at or after `since`.
+    /// Returns a topic's limits at a broker (`None` for the one that was read last), if they were read at or after
+    /// `since`.
     pub(crate) fn limits(
         &self,
         topic: &Topic,
@@ -384,7 +350,7 @@ impl Registry {
         let read_at = topic.read_at().filter(|at| *at >= since)?;
         let own = topic.reading();
         let node = match node_id.and_then(|id| self.node(id)) {
-            Some(node) if !own.is_all_its_own() => node,
+            Some(node) if !own.overrides_batch_limits() => node,
             _ => return Some(own.learned(read_at)),
         };
         let node_read_at = node.read_at.get().filter(|at| *at >= since)?;
@@ -394,7 +360,7 @@ impl Registry {
         )
     }
 
-    /// What a topic without overrides inherits at the broker that was asked last.
+    /// Returns the topic defaults of the broker that was read last.
     pub(crate) fn inherited(&self) -> Option<TopicConfigs> {
         let nodes = self.read_nodes();
         let latest = nodes
@@ -412,42 +378,48 @@ impl Registry {
         }
     }
 
-    /// This broker said a moment ago that it is not there.
-    pub(crate) fn absence(&self, node_id: Option<i32>, key: &LookupKey) -> Option<Word> {
-        let a_moment_ago = Instant::now().checked_sub(ABSENCE_TTL);
-        let word = self.word(node_id, key, a_moment_ago)?;
-        (word != Word::Here).then_some(word)
+    /// Returns this broker's negative answer, if it is younger than [`NEGATIVE_CACHE_TTL`].
+    pub(crate) fn negative_answer(
+        &self,
+        node_id: Option<i32>,
+        key: &LookupKey,
+    ) -> Option<LookupStatus> {
+        let oldest = Instant::now().checked_sub(NEGATIVE_CACHE_TTL);
+        let word = self.word(node_id, key, oldest)?;
+        (word != LookupStatus::Present).then_some(word)
     }
 
-    /// What this broker said of it when it was asked at or after `since` (`None`: ever).
+    /// Returns this broker's cached answer if it was requested at or after `since` (`None` for any time).
     pub(crate) fn word(
         &self,
         node_id: Option<i32>,
         key: &LookupKey,
         since: Option<Instant>,
-    ) -> Option<Word> {
-        let words = self.lock_words();
-        let (asked_at, word) = words.get(&(node_id, key.clone()))?;
+    ) -> Option<LookupStatus> {
+        let answers = self.lock_answers();
+        let (requested_at, word) = answers.get(&(node_id, key.clone()))?;
         since
-            .is_none_or(|since| *asked_at >= since)
+            .is_none_or(|since| *requested_at >= since)
             .then_some(*word)
     }
 
-    /// A broker that was asked at `asked_at` said this.
-    pub(crate) fn keep_word(
+    /// Caches a broker's answer to a request that was sent at `requested_at`.
+    pub(crate) fn cache_answer(
         &self,
         node_id: Option<i32>,
         key: LookupKey,
-        asked_at: Instant,
-        word: Word,
+        requested_at: Instant,
+        word: LookupStatus,
     ) {
-        let mut words = self.lock_words();
-        if words.len() >= WORDS {
+        let mut answers = self.lock_answers();
+        if answers.len() >= MAX_CACHED_ANSWERS {
             let now = Instant::now();
-            words.retain(|_, (asked_at, _)| now.saturating_duration_since(*asked_at) < ABSENCE_TTL);
+            answers.retain(|_, (requested_at, _)| {
+                now.saturating_duration_since(*requested_at) < NEGATIVE_CACHE_TTL
+            });
         }
-        if words.len() < WORDS {
-            words.insert((node_id, key), (asked_at, word));
+        if answers.len() < MAX_CACHED_ANSWERS {
+            answers.insert((node_id, key), (requested_at, word));
         }
     }
 
@@ -467,40 +439,20 @@ impl Registry {
         self.nodes.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock_words(&self) -> MutexGuard<'_, Words> {
-        self.words.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_answers(&self) -> MutexGuard<'_, Answers> {
+        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Nobody has named it since `at`; what only clients are told of has some time.
-fn is_gone(topic: &Topic, at: Instant) -> bool {
+/// Returns whether no response has named the topic since `at`. A topic that was learned only from responses to clients
+/// has a grace period.
+fn is_expired(topic: &Topic, at: Instant) -> bool {
     let ttl = if topic.is_from_clients() {
-        TOLD_TO_CLIENTS_TTL
+        CLIENT_TOPIC_TTL
     } else {
         Duration::ZERO
     };
     topic
         .seen_at()
         .is_none_or(|seen| at.saturating_duration_since(seen) > ttl)
-}
-
-impl Node {
-    fn at(address: HostPort) -> Self {
-        Self {
-            address,
-            inherited: Settings::default(),
-            read_at: MomentCell::default(),
-            frame: FrameCell::default(),
-            retired: AtomicBool::new(false),
-        }
-    }
-}
-
-impl TopicConfigs {
-    /// Nothing that judges a batch is inherited, so every broker judges alike.
-    fn is_all_its_own(&self) -> bool {
-        let own = |origin: Option<Origin>| origin == Some(Origin::TopicOverride);
-        own(self.max_message_bytes.map(|limit| limit.origin))
-            && own(self.segment_bytes.map(|limit| limit.origin))
-    }
 }

@@ -1,5 +1,5 @@
-//! Responses that are read in place, without building a message of them: Metadata, because a cluster's whole
-//! list is large; ApiVersions, because it is read before a broker has shown anything of itself.
+//! Parsers that read responses in place instead of decoding them: Metadata, because the list of a whole cluster is
+//! large, and ApiVersions, because it arrives before anything is known about the peer.
 
 use std::collections::HashMap;
 
@@ -12,15 +12,16 @@ use sizegate_protocol::error_code::{
 use sizegate_protocol::wire::{Malformed, Reader, Reason};
 use uuid::Uuid;
 
-use crate::registry::TopicSeen;
+use crate::registry::TopicMetadata;
 
-/// v10 brings topic ids (Kafka 2.8), v12 look-ups by id; the newest is Kafka 4.4's.
+/// The supported Metadata versions. v10 adds topic ids (Kafka 2.8), v12 adds lookups by id, and v13 is the newest in
+/// Kafka 4.4.
 pub(crate) const METADATA_VERSIONS: (i16, i16) = (10, 13);
 
-/// First version that can ask for a topic by its id alone.
+/// The first version that can request a topic by its id alone.
 pub(crate) const METADATA_BY_ID: i16 = 12;
 
-/// An error code's name, such as `TOPIC_AUTHORIZATION_FAILED`; `None` for 0.
+/// Returns the name of an error code, such as `TOPIC_AUTHORIZATION_FAILED`, or `None` for 0.
 pub(crate) fn failure_name(code: i16) -> Option<String> {
     match error_name(code) {
         "other" => Some(format!("error code {code}")),
@@ -28,15 +29,16 @@ pub(crate) fn failure_name(code: i16) -> Option<String> {
     }
 }
 
-/// A broker that does not know our ApiVersions responses in v0 with this code.
+/// Returns whether the broker rejected the version of an ApiVersions request. It then responds in v0 with
+/// `UNSUPPORTED_VERSION`.
 pub(crate) fn is_unsupported_version(body: &[u8]) -> bool {
     body.starts_with(&UNSUPPORTED_VERSION.to_be_bytes())
 }
 
-/// (min, max) by API key.
+/// The minimum and maximum version by API key.
 pub(crate) type Versions = HashMap<i16, (i16, i16)>;
 
-/// ApiVersionsResponse v0 or v3: its error code, and (min, max) by API key. What follows the list is left alone.
+/// Parses the error code and the versions of an ApiVersions response, v0 or v3. Anything after the list is ignored.
 pub(crate) fn read_api_versions(body: &[u8], version: i16) -> Result<(i16, Versions), Malformed> {
     let r = &mut Reader::new(body);
     let flexible = version >= 3;
@@ -53,7 +55,7 @@ pub(crate) fn read_api_versions(body: &[u8], version: i16) -> Result<(i16, Versi
     Ok((error_code, versions))
 }
 
-/// A MetadataResponse that was read through once, so that it can be read again without surprises.
+/// A Metadata response that has been validated, so that reading it again cannot fail.
 #[derive(Debug)]
 pub(crate) struct Metadata {
     body: Bytes,
@@ -67,31 +69,32 @@ pub(crate) struct Metadata {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MetadataTopic<'a> {
     pub(crate) error_code: i16,
-    /// `None` when a topic asked for by id has no name that we may see.
+    /// The name, or `None` if the topic was requested by id and its name is unknown or hidden.
     pub(crate) name: Option<&'a str>,
     pub(crate) id: Uuid,
     pub(crate) is_internal: bool,
     pub(crate) partitions: i32,
-    /// From the first partition on.
-    listed: &'a [u8],
+    /// The bytes from the first partition onward.
+    partition_bytes: &'a [u8],
 }
 
 impl<'a> MetadataTopic<'a> {
-    /// Each partition with the id of its leader; negative where it has none now.
+    /// Returns each partition with the id of its leader, which is negative if there is none.
     pub(crate) fn leaders(&self) -> impl Iterator<Item = (i32, i32)> + use<'a> {
-        let mut r = Reader::new(self.listed);
-        // They have been read before, all of them.
+        let mut r = Reader::new(self.partition_bytes);
+        // The partitions have already been validated.
         (0..self.partitions).map_while(move |_| read_partition(&mut r).ok())
     }
 
-    /// The topic, if the entry says that there is one. Errors of its partitions (no leader now) do not matter.
-    pub(crate) fn observation(&self) -> Option<TopicSeen<'a>> {
+    /// Returns the topic if the entry shows that it exists. Errors of its partitions, such as a missing leader, are
+    /// ignored.
+    pub(crate) fn existing(&self) -> Option<TopicMetadata<'a>> {
         match self.error_code {
             UNKNOWN_TOPIC_OR_PARTITION
             | INVALID_TOPIC_EXCEPTION
             | TOPIC_AUTHORIZATION_FAILED
             | UNKNOWN_TOPIC_ID => None,
-            code => Some(TopicSeen {
+            code => Some(TopicMetadata {
                 name: self.name.filter(|name| !name.is_empty())?,
                 id: self.id,
                 is_internal: self.is_internal,
@@ -103,7 +106,7 @@ impl<'a> MetadataTopic<'a> {
 }
 
 impl Metadata {
-    /// Reads the whole response once.
+    /// Validates the whole response.
     pub(crate) fn check(body: Bytes, version: i16) -> Result<Self, Malformed> {
         let mut topics = 0usize;
         let mut cluster_id = None;
@@ -137,7 +140,7 @@ impl Metadata {
 
     pub(crate) fn nodes(&self) -> Vec<(i32, HostPort)> {
         let mut nodes = Vec::new();
-        // Checked before: it cannot fail now.
+        // The response has been validated, so this cannot fail.
         let _ = read_metadata(
             &self.body,
             self.version,
@@ -148,12 +151,12 @@ impl Metadata {
         nodes
     }
 
-    pub(crate) fn each_topic(&self, each: impl FnMut(MetadataTopic<'_>)) {
-        let _ = read_metadata(&self.body, self.version, |_, _| {}, |_| {}, each);
+    pub(crate) fn for_each_topic(&self, visit: impl FnMut(MetadataTopic<'_>)) {
+        let _ = read_metadata(&self.body, self.version, |_, _| {}, |_| {}, visit);
     }
 }
 
-/// MetadataResponse, versions 10 to 13. Returns its own error code (v13), else 0.
+/// Parses a Metadata response of versions 10 to 13. Returns its top-level error code (v13), or 0.
 fn read_metadata(
     body: &[u8],
     version: i16,
@@ -204,7 +207,7 @@ fn read_topic<'a>(r: &mut Reader<'a>) -> Result<MetadataTopic<'a>, Malformed> {
     let id = Uuid::from_bytes(r.array("topic_id")?);
     let is_internal = r.int8("is_internal")? != 0;
     let partitions = r.count(true, "partitions")?.unwrap_or(0);
-    let listed = r.rest();
+    let partition_bytes = r.rest();
     for _ in 0..partitions {
         read_partition(r)?;
     }
@@ -217,11 +220,11 @@ fn read_topic<'a>(r: &mut Reader<'a>) -> Result<MetadataTopic<'a>, Malformed> {
         is_internal,
         partitions: i32::try_from(partitions)
             .map_err(|_| Malformed::new("partitions", Reason::ImpossibleCount))?,
-        listed,
+        partition_bytes,
     })
 }
 
-/// A partition and the id of its leader.
+/// Parses a partition and returns its index and the id of its leader.
 fn read_partition(r: &mut Reader<'_>) -> Result<(i32, i32), Malformed> {
     r.int16("error_code")?;
     let partition = (r.int32("partition_index")?, r.int32("leader_id")?);

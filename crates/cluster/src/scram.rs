@@ -1,7 +1,7 @@
-//! Speaks SCRAM (RFC 5802, RFC 7677) as Kafka does: no channel binding, no SASLprep (Kafka's `ScramFormatter` takes the
-//! UTF-8 bytes as they are).
+//! A SCRAM client (RFC 5802, RFC 7677) that matches Kafka: no channel binding and no SASLprep, because Kafka's
+//! `ScramFormatter` uses the UTF-8 bytes unchanged.
 //!
-//! Invariant: the server must prove that it knows the password too, before anything else is sent to it.
+//! Invariant: the server must prove that it also knows the password before anything else is sent to it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,10 +13,10 @@ use sizegate_config::Secret;
 use sizegate_protocol::text::first_chars;
 use uuid::Uuid;
 
-/// Kafka's brokers and clients take no fewer (`ScramMechanism.minIterations`).
+/// The minimum that Kafka's brokers and clients accept (`ScramMechanism.minIterations`).
 const MIN_ITERATIONS: u32 = 4_096;
 
-/// Kafka's tools make at most 16,384; a server may not keep us computing for long.
+/// A bound on the computation that a server can demand. Kafka's tools use at most 16,384 iterations.
 const MAX_ITERATIONS: u32 = 131_072;
 
 /// The hash of a SCRAM mechanism.
@@ -26,7 +26,7 @@ pub(crate) enum Hash {
     Sha512,
 }
 
-/// What a server said wrong.
+/// An error in a message from the server.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ScramError {
     #[error("the broker's SCRAM message lacks {0}")]
@@ -60,7 +60,7 @@ pub(crate) struct ClientFinal {
 
 impl ClientFirst {
     pub(crate) fn new(hash: Hash, username: &str, password: &str) -> Self {
-        // A version 4 UUID is 122 random bits; RFC 5802 wants a nonce that does not repeat.
+        // RFC 5802 requires a unique nonce, and a version 4 UUID has 122 random bits.
         Self::with_nonce(
             hash,
             username,
@@ -79,7 +79,7 @@ impl ClientFirst {
         }
     }
 
-    /// `client-first-message`
+    /// Returns `client-first-message`.
     pub(crate) fn message(&self) -> String {
         format!("n,,{}", self.bare)
     }
@@ -120,7 +120,7 @@ impl ClientFirst {
 }
 
 impl ClientFinal {
-    /// Reads `server-final-message`: the server's proof, or its error.
+    /// Verifies `server-final-message`, which holds the server's proof or its error.
     pub(crate) fn verify(self, server_final: &str) -> Result<(), ScramError> {
         if let Some(error) = attribute(server_final, "e=") {
             return Err(ScramError::Server(first_chars(error, 200).to_owned()));
@@ -136,7 +136,7 @@ impl ClientFinal {
     }
 }
 
-/// The client's proof and the server's signature.
+/// Computes the client's proof and the server's signature.
 fn keys<D: Digest + BlockSizeUser>(salted: &[u8], signed: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let client_key = mac::<D>(salted, b"Client Key");
     let stored_key = D::digest(&client_key);
@@ -151,7 +151,7 @@ fn keys<D: Digest + BlockSizeUser>(salted: &[u8], signed: &[u8]) -> (Vec<u8>, Ve
 }
 
 fn mac<D: Digest + BlockSizeUser>(key: &[u8], data: &[u8]) -> Vec<u8> {
-    // HMAC takes keys of any length: this cannot fail, and an empty signature matches nothing.
+    // HMAC accepts keys of any length, so this cannot fail. An empty signature would match nothing.
     let Ok(mac) = <SimpleHmac<D> as KeyInit>::new_from_slice(key) else {
         return Vec::new();
     };

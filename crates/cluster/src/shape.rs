@@ -1,12 +1,12 @@
-//! Checks a response before kafka-protocol decodes it: that decoder allocates by declared counts.
+//! Validates a response before kafka-protocol decodes it, because that decoder allocates according to declared counts.
 //!
-//! Invariant: a response passes only if every array element and every byte it declares is there; nothing is
-//! allocated. An API without a shape here is not decoded.
+//! Invariant: a response passes only if every array element and byte that it declares is present. Validation allocates
+//! nothing. An API without a shape in this module is never decoded.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_protocol::wire::{Malformed, Reader, Reason};
 
-/// One field of a message: its kind, and the versions that have it.
+/// One field of a message, with its type and the versions that have it.
 struct ShapeField {
     name: &'static str,
     kind: FieldType,
@@ -20,7 +20,7 @@ enum FieldType {
     Array(&'static [ShapeField]),
 }
 
-/// The response of one API, its header excluded.
+/// The layout of one API's response, excluding the header.
 struct Shape {
     api: ApiKey,
     versions: (i16, i16),
@@ -40,8 +40,8 @@ const fn since(version: i16, name: &'static str, kind: FieldType) -> ShapeField 
     }
 }
 
-/// Responses with tagged fields that kafka-protocol knows have no place here: it decodes those without regard to
-/// their declared size, so passing over them proves nothing.
+/// The supported responses. Versions with tagged fields that kafka-protocol knows must not be listed: it decodes those
+/// fields regardless of their declared size, so skipping over them proves nothing.
 const SHAPES: &[Shape] = &[
     Shape {
         api: ApiKey::SaslHandshake,
@@ -250,12 +250,12 @@ const SHAPES: &[Shape] = &[
     },
 ];
 
-/// The versions of an API whose responses can be checked; `None` if the API has no shape here.
+/// Returns the versions of an API whose responses can be validated, or `None` if the API has no shape.
 pub(crate) fn versions(api: ApiKey) -> Option<(i16, i16)> {
     shape(api).map(|shape| shape.versions)
 }
 
-/// Every element and byte that this response's body declares is in it.
+/// Checks that the body contains every element and byte that it declares.
 pub(crate) fn check_shape(api: ApiKey, version: i16, body: &[u8]) -> Result<(), Malformed> {
     let unsupported = Malformed::new("api_version", Reason::UnsupportedVersion);
     let shape = shape(api).ok_or(unsupported)?;

@@ -1,6 +1,6 @@
-//! Reports how the control plane fares, for people, health checks and metrics.
+//! Tracks the control plane's status for logs, health checks and metrics.
 //!
-//! Invariant: a condition is logged when it begins, when it changes and when it ends, not while it lasts.
+//! Invariant: a condition is logged when it begins, changes or ends, and not repeatedly while it lasts.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -13,33 +13,33 @@ use kafka_protocol::messages::ApiKey;
 use sizegate_config::{Advertise, Config, HostPort};
 use sizegate_policy::findings::{AclResource, Commands};
 
+use crate::atomic_instant::AtomicInstant;
 use crate::call_error::CallError;
-use crate::limits::MomentCell;
 use crate::registry::LookupKey;
 
-/// How the control plane fares.
+/// A snapshot of the control plane's status.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Status {
-    /// A broker answered the last time one was asked, though it may have refused us.
+    /// Whether a broker responded to the last attempt, even if it refused the request.
     pub is_reached: bool,
-    /// The last refresh succeeded.
+    /// Whether the last refresh succeeded.
     pub is_up: bool,
-    /// Why the last refresh failed; `None` when it succeeded, or none was tried.
+    /// The error of the last refresh, or `None` if it succeeded or none was attempted.
     pub error: Option<String>,
-    /// What we may not see, and the ACL to grant; `None` when we see all.
+    /// A description of the missing permissions and the ACL to grant, or `None` if none is missing.
     pub missing_rights: Option<String>,
-    /// Time since the last refresh that succeeded; `None` before the first.
+    /// The time since the last successful refresh, or `None` before the first.
     pub refresh_age: Option<Duration>,
     /// Brokers that `listener.node_ports.node_ids` leaves out, so that clients cannot be sent to them.
     pub nodes_outside: Vec<i32>,
-    /// Brokers that are told to clients at an address of this proxy's own: who asks for one asks us.
+    /// Brokers that advertise one of this proxy's own addresses, so that a connection to them would reach the proxy.
     pub own_nodes: Vec<OwnNode>,
-    /// Addresses from which connections come back to this proxy, through another one.
+    /// Addresses that loop back to this proxy through another one.
     #[serde(skip)]
     pub loops: Vec<HostPort>,
-    /// Brokers known.
+    /// The number of known brokers.
     pub nodes: usize,
-    /// Topics known.
+    /// The number of known topics.
     pub topics: usize,
 }
 
@@ -48,10 +48,10 @@ pub struct Status {
 pub struct OwnNode {
     /// The broker.
     pub node_id: i32,
-    /// What it advertises.
+    /// The advertised address.
     #[serde(serialize_with = "as_text")]
     pub address: HostPort,
-    /// The key that makes it ours.
+    /// The configuration key that makes the address one of the proxy's.
     pub key: &'static str,
 }
 
@@ -74,52 +74,52 @@ impl fmt::Display for OwnNode {
     }
 }
 
-/// The parts that change.
+/// The mutable state behind [`Status`].
 #[derive(Debug)]
-pub(crate) struct Condition {
+pub(crate) struct StatusTracker {
     is_reached: AtomicBool,
-    refreshed_at: MomentCell,
-    pub(crate) failed_at: MomentCell,
-    said: Mutex<LastLogged>,
+    refreshed_at: AtomicInstant,
+    pub(crate) failed_at: AtomicInstant,
+    logged: Mutex<LastLogged>,
     /// The configured node ids; `None` when every node has an address for clients.
     node_ids: Option<HashSet<i32>>,
-    /// Writes the ACL to grant.
+    /// Formats the command that grants an ACL.
     commands: Commands,
 }
 
-/// What was logged last.
+/// The conditions that were logged last.
 #[derive(Debug, Default)]
 struct LastLogged {
     error: Option<(&'static str, String)>,
     was_up: bool,
-    /// DescribeConfigs.
+    /// The message about a missing DescribeConfigs permission.
     forbidden: Option<String>,
-    /// Describe.
-    hidden: Option<Hidden>,
+    /// The last topic that lacked the Describe permission.
+    hidden: Option<HiddenTopic>,
     was_hidden: bool,
     nodes_outside: Vec<i32>,
     own_nodes: Vec<OwnNode>,
 }
 
-/// A topic that a client uses and that we may not see.
+/// A topic that a client uses and that sizegate's principal may not describe.
 #[derive(Debug)]
-struct Hidden {
+struct HiddenTopic {
     topic: LookupKey,
     text: String,
-    /// The last look-up that met it.
+    /// The time of the last lookup that found it hidden.
     at: Instant,
 }
 
-/// Nobody asked for a hidden topic in so long: it may be gone, which looks the same from here.
-const HIDDEN_FOR: Duration = Duration::from_secs(600);
+/// The time after its last lookup at which a hidden topic is forgotten. It may have been deleted, which looks the same.
+const HIDDEN_TOPIC_TTL: Duration = Duration::from_secs(600);
 
-impl Condition {
+impl StatusTracker {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             is_reached: AtomicBool::new(false),
-            refreshed_at: MomentCell::default(),
-            failed_at: MomentCell::default(),
-            said: Mutex::default(),
+            refreshed_at: AtomicInstant::default(),
+            failed_at: AtomicInstant::default(),
+            logged: Mutex::default(),
             node_ids: match &config.listener.advertise {
                 Advertise::NodePorts { node_ids, .. } => Some(node_ids.iter().copied().collect()),
                 Advertise::Sni { .. } => None,
@@ -153,29 +153,29 @@ impl Condition {
         self.is_reached.store(true, Relaxed);
     }
 
-    /// A refresh succeeded. `true`: the first.
+    /// Records a successful refresh. Returns whether it was the first.
     pub(crate) fn refreshed(&self) -> bool {
         let is_first = self.refreshed_at.get().is_none();
         self.refreshed_at.set(Instant::now());
-        let mut said = self.lock();
-        let was_down = said.error.take().is_some();
-        if was_down || !said.was_up {
+        let mut logged = self.lock();
+        let was_down = logged.error.take().is_some();
+        if was_down || !logged.was_up {
             tracing::info!("control plane is up: topics and limits are read from Kafka");
         }
-        said.was_up = true;
+        logged.was_up = true;
         is_first
     }
 
     pub(crate) fn failed(&self, error: &CallError) {
-        self.is_reached.store(is_response(error), Relaxed);
+        self.is_reached.store(reached_a_broker(error), Relaxed);
         self.failed_at.set(Instant::now());
         let text = error.to_string();
-        let mut said = self.lock();
-        let is_news = said
+        let mut logged = self.lock();
+        let has_changed = logged
             .error
             .as_ref()
             .is_none_or(|(label, _)| *label != error.label());
-        if is_news {
+        if has_changed {
             tracing::warn!(
                 error = text,
                 kind = error.label(),
@@ -184,11 +184,12 @@ impl Condition {
         } else {
             tracing::debug!(error = text, "control plane is still down");
         }
-        said.error = Some((error.label(), text));
-        said.was_up = false;
+        logged.error = Some((error.label(), text));
+        logged.was_up = false;
     }
 
-    /// After a refresh: so many of all topics may not be described; and what is seen now is hidden no longer.
+    /// Records after a refresh that the configs of `forbidden` out of `topics` topics may not be read. Also forgets the
+    /// hidden topic if it has become visible or has expired.
     pub(crate) fn forbidden(
         &self,
         forbidden: usize,
@@ -201,39 +202,40 @@ impl Condition {
                 self.commands.allow(&["DescribeConfigs"], AclResource::Topic("*"))
             )
         });
-        let mut said = self.lock();
-        match (&text, &said.forbidden) {
+        let mut logged = self.lock();
+        match (&text, &logged.forbidden) {
             (Some(text), None) => tracing::warn!("{text}"),
             (None, Some(_)) => tracing::info!("the limits of all topics can be read now"),
             _ => {}
         }
-        said.forbidden = text;
-        let is_over = |hidden: &Hidden| hidden.at.elapsed() > HIDDEN_FOR || is_seen(&hidden.topic);
-        if said.hidden.as_ref().is_some_and(is_over) {
-            said.hidden = None;
+        logged.forbidden = text;
+        let is_resolved =
+            |hidden: &HiddenTopic| hidden.at.elapsed() > HIDDEN_TOPIC_TTL || is_seen(&hidden.topic);
+        if logged.hidden.as_ref().is_some_and(is_resolved) {
+            logged.hidden = None;
         }
     }
 
-    /// A client uses a topic that we may not even see.
+    /// Records that a client uses a topic that sizegate's principal may not describe.
     pub(crate) fn hidden(&self, topic: &LookupKey) {
         let text = format!(
             "topic {topic} is hidden from the proxy, and its limits with it; rules still hold. Grant: {}",
             self.commands
                 .allow(&["Describe", "DescribeConfigs"], AclResource::Topic("*"))
         );
-        let mut said = self.lock();
-        if !said.was_hidden {
+        let mut logged = self.lock();
+        if !logged.was_hidden {
             tracing::warn!("{text}");
         }
-        said.was_hidden = true;
-        said.hidden = Some(Hidden {
+        logged.was_hidden = true;
+        logged.hidden = Some(HiddenTopic {
             topic: topic.clone(),
             text,
             at: Instant::now(),
         });
     }
 
-    /// These nodes are known now.
+    /// Records the current brokers, and logs those that clients cannot be sent to.
     pub(crate) fn nodes(&self, known: &[i32]) {
         let Some(node_ids) = &self.node_ids else {
             return;
@@ -243,45 +245,45 @@ impl Condition {
             .copied()
             .filter(|id| !node_ids.contains(id))
             .collect();
-        let mut said = self.lock();
-        if !outside.is_empty() && outside != said.nodes_outside {
+        let mut logged = self.lock();
+        if !outside.is_empty() && outside != logged.nodes_outside {
             tracing::error!(
                 ?outside,
                 "brokers are outside listener.node_ports.node_ids: clients cannot be sent to them; add them there \
                  and restart"
             );
         }
-        if outside.is_empty() && !said.nodes_outside.is_empty() {
+        if outside.is_empty() && !logged.nodes_outside.is_empty() {
             tracing::info!("all brokers are within listener.node_ports.node_ids now");
         }
-        said.nodes_outside = outside;
+        logged.nodes_outside = outside;
     }
 
-    /// Of the brokers known now, these advertise addresses of ours.
+    /// Records the brokers that advertise one of this proxy's addresses.
     pub(crate) fn own_nodes(&self, own: Vec<OwnNode>) {
-        let mut said = self.lock();
-        for node in own.iter().filter(|node| !said.own_nodes.contains(node)) {
+        let mut logged = self.lock();
+        for node in own.iter().filter(|node| !logged.own_nodes.contains(node)) {
             tracing::error!("{node}");
         }
-        if own.is_empty() && !said.own_nodes.is_empty() {
+        if own.is_empty() && !logged.own_nodes.is_empty() {
             tracing::info!("no broker advertises an address of this sizegate any more");
         }
-        said.own_nodes = own;
+        logged.own_nodes = own;
     }
 
     pub(crate) fn status(&self, nodes: usize, topics: usize, loops: Vec<HostPort>) -> Status {
-        let said = self.lock();
+        let logged = self.lock();
         Status {
             is_reached: self.is_reached(),
-            is_up: said.was_up,
-            error: said.error.as_ref().map(|(_, text)| text.clone()),
-            missing_rights: match &said.hidden {
+            is_up: logged.was_up,
+            error: logged.error.as_ref().map(|(_, text)| text.clone()),
+            missing_rights: match &logged.hidden {
                 Some(hidden) => Some(hidden.text.clone()),
-                None => said.forbidden.clone(),
+                None => logged.forbidden.clone(),
             },
             refresh_age: self.refreshed_at.get().map(|at| at.elapsed()),
-            nodes_outside: said.nodes_outside.clone(),
-            own_nodes: said.own_nodes.clone(),
+            nodes_outside: logged.nodes_outside.clone(),
+            own_nodes: logged.own_nodes.clone(),
             loops,
             nodes,
             topics,
@@ -289,13 +291,13 @@ impl Condition {
     }
 
     fn lock(&self) -> MutexGuard<'_, LastLogged> {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// ApiVersions is answered before anyone is authenticated: who fails later has met a broker. So a cluster that gives us
-/// no credentials still counts as reached.
-fn is_response(error: &CallError) -> bool {
+/// Returns whether the error shows that a broker was reached. ApiVersions is answered before authentication, so any
+/// later failure comes from a broker. A cluster for which sizegate has no credentials therefore counts as reached.
+fn reached_a_broker(error: &CallError) -> bool {
     match error {
         CallError::Connect(_) => false,
         CallError::Io { api, .. }
@@ -305,6 +307,6 @@ fn is_response(error: &CallError) -> bool {
         CallError::Authentication { .. }
         | CallError::Refused { .. }
         | CallError::Unsupported { .. } => true,
-        CallError::Every(errors) => errors.iter().any(is_response),
+        CallError::Every(errors) => errors.iter().any(reached_a_broker),
     }
 }

@@ -1,22 +1,19 @@
-//! Reads everything that `check --cluster`, `align` and `explain` compare: all topics' and all brokers' settings of
-//! sizes, each with the chain it comes from (`settings.rs` reads it from a response).
+//! Reads the size settings of all topics and brokers for `check --cluster`, `align` and `explain`. Each setting comes
+//! with its chain of synonyms, which `settings` parses.
 //!
-//! Invariant: requests are paged; what could not be read is named, with the ACL where a right is missing, and is
-//! never taken for a default.
+//! Invariants: requests are paged. Anything that could not be read is reported, with the ACL to grant if a permission
+//! is missing, and is never mistaken for a default.
 
 mod settings;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeConfigsRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-pub(crate) use settings::known_facts;
-use settings::{BROKER, TOPIC};
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{
@@ -29,49 +26,50 @@ use sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::Cluster;
+use self::settings::{BROKER, TOPIC};
 use crate::call_error::CallError;
 use crate::control_plane::ControlPlane;
-use crate::describe::PAGE;
+use crate::describe::TOPICS_PER_REQUEST;
+use crate::handle::Cluster;
 use crate::link::Link;
 use crate::responses::failure_name;
-
-/// For finding a broker that answers.
-pub(crate) const OPEN_DEADLINE: Duration = Duration::from_secs(15);
-/// For one call: a list of a million partitions takes seconds.
-pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(30);
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
+use crate::topic::Topic;
 
 /// `ConfigResource.Type`
 pub(crate) const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
 
-/// `ClusterConfigNotAllowed` and such stand for themselves; these two say that a right is missing.
-pub(crate) const FORBIDDEN: [i16; 2] = [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
+/// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are reported as they are.
+pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
+    [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
 
-/// Which topics are read.
+/// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]
 pub enum Wanted<'a> {
-    /// All that we may see, and of these names those that we may not see or that do not exist are told apart.
+    /// All visible topics. Each of these names that is not among them is classified as hidden or absent.
     All(&'a [String]),
-    /// These alone.
+    /// Only these topics.
     Named(&'a [String]),
 }
 
 impl Cluster {
-    /// Reads the settings of topics and brokers now. Works without [`Cluster::run`].
+    /// Reads the current settings of topics and brokers. Works without [`Cluster::run`].
     ///
     /// # Errors
-    /// No broker answered, or the one that did stopped. That rights are missing is no error: it is told.
+    /// No broker responded, or the connection failed. Missing permissions are reported in the result instead.
     pub async fn survey(
         &self,
         wanted: Wanted<'_>,
         commands: &Commands,
     ) -> Result<ClusterFacts, CallError> {
-        let shared = &self.0.shared;
-        let mut link = shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let control_plane = &self.0.control_plane;
+        let mut link = control_plane.open_any(deadline_in(OPEN_TIMEOUT)).await?;
         let mut facts = ClusterFacts::default();
         let mut nodes = match wanted {
-            Wanted::Named(names) => named(&mut link, names, &mut facts, commands).await?,
+            Wanted::Named(names) => {
+                add_named_topics(&mut link, names, &mut facts, commands).await?
+            }
             Wanted::All(names) => {
                 let nodes = all(&mut link, &mut facts).await?;
                 let missed: Vec<String> = names
@@ -80,44 +78,74 @@ impl Cluster {
                     .cloned()
                     .collect();
                 if !missed.is_empty() {
-                    named(&mut link, &missed, &mut facts, commands).await?;
+                    add_named_topics(&mut link, &missed, &mut facts, commands).await?;
                 }
                 nodes
             }
         };
         describe_topics(&mut link, &mut facts, commands).await?;
         drop(link);
-        let own = shared.own_nodes(&nodes).await;
+        let own = control_plane.own_nodes(&nodes).await;
         nodes.retain(|(node_id, _)| own.iter().all(|own| own.node_id != *node_id));
         facts.unseen.extend(own.iter().map(|own| Unseen {
             what: own.to_string(),
             grant: None,
         }));
-        facts.brokers = describe_brokers(shared, nodes, &mut facts.unseen, commands).await;
+        facts.brokers = describe_brokers(control_plane, nodes, &mut facts.unseen, commands).await;
         Ok(facts)
     }
 
-    /// Whether a topic is compacted, asked for now; `None`: there is no such topic, or our principal may not know.
+    /// Returns a topic's cached settings.
+    pub fn known_facts(&self, topic: &Topic) -> TopicFacts {
+        settings::known_facts(topic, self.0.control_plane.registry.inherited())
+    }
+
+    /// Asks a broker whether a topic is compacted. Returns `None` if the topic does not exist or may not be described.
     ///
     /// # Errors
-    /// No broker answered, or the one that did stopped.
+    /// No broker responded, or the connection failed.
     pub async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let mut facts = ClusterFacts::default();
         let commands = Commands::default();
-        named(&mut link, &[topic.to_owned()], &mut facts, &commands).await?;
+        add_named_topics(&mut link, &[topic.to_owned()], &mut facts, &commands).await?;
         describe_topics(&mut link, &mut facts, &commands).await?;
         let kept = facts.topic(topic).map(|topic| &topic.kept);
         let cleanup = kept.and_then(|kept| kept.cleanup.as_ref());
         Ok(cleanup.map(|cleanup| cleanup.value().compacts))
     }
 
-    /// The names of all topics that we may see and that are not Kafka's own. Works without [`Cluster::run`].
+    /// Requests the cluster's id from a broker. Works without [`Cluster::run`].
     ///
     /// # Errors
-    /// No broker answered, or the one that did stopped.
+    /// No broker responds.
+    pub async fn read_cluster_id(&self) -> Result<Option<String>, CallError> {
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
+        // An empty topic list returns only the brokers and the cluster id.
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let deadline = deadline_in(REQUEST_TIMEOUT);
+        let metadata = link.metadata(&request, deadline).await?;
+        Ok(metadata.cluster_id().map(str::to_owned))
+    }
+
+    /// Lists the names of all visible topics except Kafka's internal ones. Works without [`Cluster::run`].
+    ///
+    /// # Errors
+    /// No broker responded, or the connection failed.
     pub async fn list_topics(&self) -> Result<Vec<Arc<str>>, CallError> {
-        let mut link = self.0.shared.open_any(deadline_in(OPEN_DEADLINE)).await?;
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let mut facts = ClusterFacts::default();
         all(&mut link, &mut facts).await?;
         let topics = facts.topics.into_iter();
@@ -130,14 +158,16 @@ impl Cluster {
 
 type Nodes = Vec<(i32, HostPort)>;
 
-/// Every topic that we may see.
+/// Adds every visible topic to `facts`, and returns the brokers.
 async fn all(link: &mut Link, facts: &mut ClusterFacts) -> Result<Nodes, CallError> {
     let request = MetadataRequest::default()
         .with_topics(None)
         .with_allow_auto_topic_creation(false);
-    let metadata = link.metadata(&request, deadline_in(CALL_DEADLINE)).await?;
-    metadata.each_topic(|entry| {
-        if let Some(seen) = entry.observation() {
+    let metadata = link
+        .metadata(&request, deadline_in(REQUEST_TIMEOUT))
+        .await?;
+    metadata.for_each_topic(|entry| {
+        if let Some(seen) = entry.existing() {
             facts
                 .topics
                 .push(TopicFacts::unknown(seen.name.into(), seen.is_internal));
@@ -147,8 +177,8 @@ async fn all(link: &mut Link, facts: &mut ClusterFacts) -> Result<Nodes, CallErr
     Ok(metadata.nodes())
 }
 
-/// These topics: known, absent, or hidden.
-async fn named(
+/// Adds these topics to `facts` as existing, absent or hidden, and returns the brokers.
+async fn add_named_topics(
     link: &mut Link,
     names: &[String],
     facts: &mut ClusterFacts,
@@ -156,8 +186,11 @@ async fn named(
 ) -> Result<Nodes, CallError> {
     let mut nodes = Vec::new();
     let hidden_before = facts.hidden.len();
-    // No topics would mean all topics in versions that we do not speak; here it asks for the brokers alone.
-    for page in names.chunks(PAGE).chain(names.is_empty().then_some(names)) {
+    // An empty list returns only the brokers. It means all topics only in versions that are not used here.
+    for page in names
+        .chunks(TOPICS_PER_REQUEST)
+        .chain(names.is_empty().then_some(names))
+    {
         let topics = page.iter().map(|name| {
             let name = TopicName(StrBytes::from_string(name.clone()));
             MetadataRequestTopic::default().with_name(Some(name))
@@ -165,11 +198,13 @@ async fn named(
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let metadata = link.metadata(&request, deadline_in(CALL_DEADLINE)).await?;
+        let metadata = link
+            .metadata(&request, deadline_in(REQUEST_TIMEOUT))
+            .await?;
         nodes = metadata.nodes();
-        metadata.each_topic(|entry| {
+        metadata.for_each_topic(|entry| {
             let name = entry.name.unwrap_or_default();
-            match (entry.observation(), entry.error_code) {
+            match (entry.existing(), entry.error_code) {
                 (Some(seen), _) => {
                     facts
                         .topics
@@ -200,7 +235,7 @@ async fn describe_topics(
 ) -> Result<(), CallError> {
     let all = facts.topics.len();
     let (mut forbidden, mut failed, mut deleted) = (Vec::new(), Vec::new(), HashSet::new());
-    for page in facts.topics.chunks_mut(PAGE) {
+    for page in facts.topics.chunks_mut(TOPICS_PER_REQUEST) {
         let resources = page
             .iter()
             .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &TOPIC.names()));
@@ -220,11 +255,11 @@ async fn describe_topics(
                         TOPIC.fill(topic, &result.configs);
                     }
                 }
-                // Deleted since it was listed.
+                // The topic was deleted after it was listed.
                 UNKNOWN_TOPIC_OR_PARTITION => {
                     deleted.insert(topic.name.clone());
                 }
-                code if FORBIDDEN.contains(&code) => forbidden.push(topic.name.clone()),
+                code if AUTHORIZATION_ERRORS.contains(&code) => forbidden.push(topic.name.clone()),
                 code => failed.push((topic.name.clone(), failure_name(code).unwrap_or_default())),
             }
         }
@@ -258,19 +293,19 @@ async fn describe_topics(
     Ok(())
 }
 
-/// Each broker answers for itself alone, so each is asked; all at once.
+/// Reads the settings of all brokers concurrently. Each broker reports only its own.
 async fn describe_brokers(
-    shared: &Arc<ControlPlane>,
+    control_plane: &Arc<ControlPlane>,
     nodes: Nodes,
     unseen: &mut Vec<Unseen>,
     commands: &Commands,
 ) -> Vec<BrokerFacts> {
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (node_id, address) in nodes {
-        let shared = Arc::clone(shared);
-        asked.spawn(async move {
-            let deadline = deadline_in(OPEN_DEADLINE);
-            let response = match shared.open(&address, deadline).await {
+        let control_plane = Arc::clone(control_plane);
+        requests.spawn(async move {
+            let deadline = deadline_in(OPEN_TIMEOUT);
+            let response = match control_plane.open(&address, deadline).await {
                 Ok(mut link) => {
                     let wanted = resource(RESOURCE_BROKER, &node_id.to_string(), &BROKER.names());
                     describe(&mut link, vec![wanted]).await
@@ -282,14 +317,16 @@ async fn describe_brokers(
     }
     let mut brokers = Vec::new();
     let mut forbidden = Vec::new();
-    while let Some(Ok((node_id, response))) = asked.join_next().await {
+    while let Some(Ok((node_id, response))) = requests.join_next().await {
         let mut broker = BrokerFacts {
             node_id,
             ..BrokerFacts::default()
         };
         match response.as_deref().map(<[_]>::first) {
             Ok(Some(result)) if result.error_code == 0 => BROKER.fill(&mut broker, &result.configs),
-            Ok(Some(result)) if FORBIDDEN.contains(&result.error_code) => forbidden.push(node_id),
+            Ok(Some(result)) if AUTHORIZATION_ERRORS.contains(&result.error_code) => {
+                forbidden.push(node_id)
+            }
             Ok(result) => unseen.push(Unseen {
                 what: format!(
                     "the settings of broker {node_id} could not be read: {}",
@@ -320,7 +357,7 @@ async fn describe_brokers(
     brokers
 }
 
-/// A broker's `socket.request.max.bytes`, asked of itself; `None`: it does not tell.
+/// Reads a broker's `socket.request.max.bytes` from that broker. Returns `None` if it does not report the value.
 pub(crate) async fn read_socket_limit(
     link: &mut Link,
     node_id: i32,
@@ -356,6 +393,6 @@ async fn describe(
     let request = DescribeConfigsRequest::default()
         .with_include_synonyms(true)
         .with_resources(resources);
-    let response = link.call(&request, deadline_in(CALL_DEADLINE)).await?;
+    let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
     Ok(response.results)
 }

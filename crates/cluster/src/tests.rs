@@ -1,4 +1,4 @@
-//! The control plane against scripted brokers: sharing, absences, brokers that differ or go away.
+//! Tests of the control plane against fake brokers: shared requests, negative caching, and brokers that differ or fail.
 
 mod last_value;
 mod rubbish;
@@ -15,16 +15,16 @@ use sizegate_protocol::vocabulary::Source;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::fake_broker::{FakeBroker, ReceivedRequest, Reply};
 use crate::link::Link;
-use crate::scripted::{ReceivedRequest, Reply, Scripted};
-use crate::{Cluster, LimitsUnread, Lookup, Origin, scripted};
+use crate::{Cluster, LimitsUnread, Lookup, Origin, fake_broker};
 
 const NOW: Duration = Duration::ZERO;
-/// Longer than any test takes.
-const LATELY: Duration = Duration::from_secs(60);
-/// A guard against hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Attempts at what a busy machine may be too slow for: one that was is no verdict.
+/// A maximum age that is longer than any test.
+const ANY_AGE: Duration = Duration::from_secs(60);
+/// A timeout that guards against hanging.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of attempts at a timing-dependent check. An attempt on a machine that was too slow does not count.
 const ATTEMPTS: usize = 50;
 
 /// A control plane that runs until dropped.
@@ -53,7 +53,7 @@ impl Running {
         let began = Instant::now();
         while !condition(&self.cluster) {
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TEST_TIMEOUT,
                 "waited in vain: {what}; {:?}",
                 self.cluster.status()
             );
@@ -65,10 +65,11 @@ impl Running {
         self.until("up", |cluster| cluster.status().is_up).await;
     }
 
-    /// Up, and every broker has been asked for its own settings: no DescribeConfigs comes by itself any more.
+    /// Waits until the control plane is up and has read every broker's settings, so that no background DescribeConfigs
+    /// follows.
     async fn until_quiet(&self) {
         self.until_up().await;
-        let registry = &self.cluster.0.shared.registry;
+        let registry = &self.cluster.0.control_plane.registry;
         let is_asked = |id| registry.node(id).is_some_and(|node| !node.frame.is_due());
         self.until("quiet", |_| registry.node_ids().into_iter().all(is_asked))
             .await;
@@ -76,12 +77,12 @@ impl Running {
 }
 
 fn when(api: ApiKey, reply: impl Fn() -> Reply) -> impl Fn(&ReceivedRequest) -> Option<Reply> {
-    move |asked| (asked.api == api).then(&reply)
+    move |received| (received.api == api).then(&reply)
 }
 
 #[tokio::test]
 async fn a_refresh_learns_topics_limits_and_nodes() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     broker.put("big", 2, Some(5_000_000));
     let running = run(&broker.config());
@@ -103,13 +104,13 @@ async fn a_refresh_learns_topics_limits_and_nodes() {
 
 #[tokio::test]
 async fn fifty_readers_of_a_stale_limit_cost_one_request() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
     running.until_quiet().await;
     let cluster = &running.cluster;
     let topic = cluster.topic("orders").unwrap();
-    // Too old for a reading of a second at most, which all fifty then ask for within one.
+    // Let the cached limit exceed the maximum age of one second. All fifty readers then ask within one second.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let before = broker.count(ApiKey::DescribeConfigs);
     broker.put("orders", 1, Some(100));
@@ -118,19 +119,19 @@ async fn fifty_readers_of_a_stale_limit_cost_one_request() {
     for reading in readings {
         assert_eq!(reading.unwrap().batch_limit(), Some((100, Source::Topic)));
     }
-    let asked = broker.count(ApiKey::DescribeConfigs) - before;
-    assert_eq!(asked, 1);
+    let received = broker.count(ApiKey::DescribeConfigs) - before;
+    assert_eq!(received, 1);
 }
 
 #[tokio::test]
 async fn a_limit_read_a_moment_ago_is_not_read_again() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
     running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
     let before = broker.count(ApiKey::DescribeConfigs);
-    let reading = running.cluster.read_limits(&topic, Some(1), LATELY);
+    let reading = running.cluster.read_limits(&topic, Some(1), ANY_AGE);
     assert_eq!(
         reading.await.unwrap().batch_limit(),
         Some((1_048_588, Source::Broker))
@@ -140,15 +141,15 @@ async fn a_limit_read_a_moment_ago_is_not_read_again() {
 
 #[tokio::test]
 async fn brokers_with_different_defaults_are_told_apart() {
-    let one = Scripted::start().await;
-    let two = Scripted::start().await;
+    let one = FakeBroker::start().await;
+    let two = FakeBroker::start().await;
     for broker in [&one, &two] {
         broker.put("orders", 1, None);
         broker.put("own", 2, Some(777));
-        broker.world.lock().unwrap().nodes =
+        broker.state.lock().unwrap().nodes =
             vec![(1, one.address.clone()), (2, two.address.clone())];
     }
-    two.world.lock().unwrap().default_bytes = 2_000;
+    two.state.lock().unwrap().default_bytes = 2_000;
     let running = run(&one.config());
     running.until_quiet().await;
     let before = two.count(ApiKey::DescribeConfigs);
@@ -156,20 +157,20 @@ async fn brokers_with_different_defaults_are_told_apart() {
     let orders = cluster.topic("orders").unwrap();
     for _ in 0..2 {
         for (node_id, limit) in [(1, 1_048_588), (2, 2_000)] {
-            let reading = cluster.read_limits(&orders, Some(node_id), LATELY);
+            let reading = cluster.read_limits(&orders, Some(node_id), ANY_AGE);
             let expected = Some((limit, Source::Broker));
             assert_eq!(reading.await.unwrap().batch_limit(), expected, "{node_id}");
         }
     }
     assert_eq!(two.count(ApiKey::DescribeConfigs), before + 1);
     let own = cluster.topic("own").unwrap();
-    let reading = cluster.read_limits(&own, Some(2), LATELY).await;
+    let reading = cluster.read_limits(&own, Some(2), ANY_AGE).await;
     assert_eq!(reading.unwrap().batch_limit(), Some((777, Source::Topic)));
 }
 
 #[tokio::test]
 async fn an_unknown_topic_is_looked_up_once_by_all_who_ask_and_its_limits_come_with_it() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     let running = run(&broker.config());
     running.until_up().await;
     let cluster = &running.cluster;
@@ -190,11 +191,11 @@ async fn an_unknown_topic_is_looked_up_once_by_all_who_ask_and_its_limits_come_w
 
 #[tokio::test]
 async fn an_absence_is_believed_for_a_second() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     let running = run(&broker.config());
     running.until_up().await;
     let cluster = &running.cluster;
-    let believes = async || {
+    let is_cached = async || {
         let (began, before) = (Instant::now(), broker.count(ApiKey::Metadata));
         for _ in 0..5 {
             assert!(matches!(cluster.find_topic("late").await, Lookup::Absent));
@@ -202,23 +203,23 @@ async fn an_absence_is_believed_for_a_second() {
             assert!(matches!(by_id, Lookup::Absent));
             assert_eq!(cluster.find_node(5).await, None);
         }
-        let asked = broker.count(ApiKey::Metadata) - before;
-        let was_in_time = began.elapsed() < crate::registry::ABSENCE_TTL;
-        assert!(asked <= 3 || !was_in_time, "asked {asked} times");
-        was_in_time && asked == 3
+        let received = broker.count(ApiKey::Metadata) - before;
+        let was_in_time = began.elapsed() < crate::registry::NEGATIVE_CACHE_TTL;
+        assert!(received <= 3 || !was_in_time, "asked {received} times");
+        was_in_time && received == 3
     };
     let mut attempts = 0..ATTEMPTS;
-    while !believes().await {
+    while !is_cached().await {
         attempts.next().expect("a machine that is fast enough");
     }
     broker.put("late", 8, None);
-    tokio::time::sleep(crate::registry::ABSENCE_TTL + Duration::from_millis(50)).await;
+    tokio::time::sleep(crate::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50)).await;
     assert!(matches!(cluster.find_topic("late").await, Lookup::Found(_)));
 }
 
 #[tokio::test]
 async fn names_that_no_topic_can_bear_are_not_asked_for() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     let running = run(&broker.config());
     running.until_up().await;
     let before = broker.count(ApiKey::Metadata);
@@ -233,7 +234,7 @@ async fn names_that_no_topic_can_bear_are_not_asked_for() {
 
 #[tokio::test]
 async fn a_deleted_topic_leaves_and_one_created_again_is_another() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     broker.put("gone", 2, None);
     let mut config = broker.config();
@@ -245,7 +246,7 @@ async fn a_deleted_topic_leaves_and_one_created_again_is_another() {
         cluster.topic("orders").unwrap(),
         cluster.topic("gone").unwrap(),
     );
-    broker.world.lock().unwrap().topics.remove("gone");
+    broker.state.lock().unwrap().topics.remove("gone");
     broker.put("orders", 11, Some(5));
     running
         .until("both changes", |cluster| {
@@ -261,15 +262,15 @@ async fn a_deleted_topic_leaves_and_one_created_again_is_another() {
     assert!(!again.is_retired());
     assert_eq!(again.batch_limit(), Some((5, Source::Topic)));
     assert_eq!(orders.batch_limit(), Some((1_048_588, Source::Broker)));
-    let reading = cluster.read_limits(&orders, None, LATELY).await;
+    let reading = cluster.read_limits(&orders, None, ANY_AGE).await;
     assert_eq!(reading, Err(LimitsUnread::Gone));
 }
 
 #[tokio::test]
 async fn without_the_right_to_describe_it_keeps_working_and_names_the_acl() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
-    broker.world.lock().unwrap().is_forbidden = true;
+    broker.state.lock().unwrap().is_forbidden = true;
     let mut config = broker.config();
     config.cluster.admin_sasl = Some(plain("gate"));
     let running = run(&config);
@@ -282,15 +283,15 @@ async fn without_the_right_to_describe_it_keeps_working_and_names_the_acl() {
     );
     let topic = cluster.topic("orders").unwrap();
     assert_eq!(topic.batch_limit(), None);
-    let reading = cluster.read_limits(&topic, Some(1), LATELY).await;
+    let reading = cluster.read_limits(&topic, Some(1), ANY_AGE).await;
     assert_eq!(reading, Err(LimitsUnread::Forbidden));
 }
 
 #[tokio::test]
 async fn a_broker_outside_the_node_ports_is_reported() {
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     let far = (12, broker.address.clone());
-    broker.world.lock().unwrap().nodes.push(far);
+    broker.state.lock().unwrap().nodes.push(far);
     let running = run(&broker.config());
     running.until_up().await;
     assert_eq!(running.cluster.status().nodes_outside, [12]);
@@ -298,7 +299,7 @@ async fn a_broker_outside_the_node_ports_is_reported() {
 
 #[tokio::test]
 async fn what_sessions_saw_is_known_too() {
-    let config = scripted::config(&[nowhere()]);
+    let config = fake_broker::config(&[unreachable_address()]);
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
     let address = HostPort {
         host: "b3".to_owned(),
@@ -320,11 +321,11 @@ async fn what_sessions_saw_is_known_too() {
 #[tokio::test]
 async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
     let breaks = Arc::new(AtomicBool::new(false));
-    let broker = Scripted::with_tricks({
+    let broker = FakeBroker::with_script({
         let breaks = Arc::clone(&breaks);
-        move |asked| {
+        move |received| {
             let is_next = || breaks.swap(false, Ordering::Relaxed);
-            (asked.api == ApiKey::DescribeConfigs && is_next()).then_some(Reply::Close)
+            (received.api == ApiKey::DescribeConfigs && is_next()).then_some(Reply::Close)
         }
     })
     .await;
@@ -334,7 +335,7 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
         let topic = cluster.topic("orders");
         topic.is_some_and(|topic| topic.limits_age().is_some())
     };
-    // The poll asks on a connection of its own, and is over.
+    // Wait until the refresh, which has its own connection, has finished.
     running.until("limits of orders", is_read).await;
     running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
@@ -348,13 +349,13 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
 
 #[tokio::test]
 async fn kafka_down_is_said_and_kafka_back_is_seen() {
-    // Bound without listening: the port is nobody else's while the broker is away.
+    // The socket is bound but not listening, so no other process can take the port while the broker is down.
     let kept = tokio::net::TcpSocket::new_v4().unwrap();
     kept.set_reuseaddr(true).unwrap();
     kept.bind((std::net::Ipv4Addr::LOCALHOST, 0).into())
         .unwrap();
     let port = kept.local_addr().unwrap().port();
-    let broker = Scripted::at(port, |_| None).await;
+    let broker = FakeBroker::at(port, |_| None).await;
     broker.put("orders", 1, None);
     let mut config = broker.config();
     config.cluster.refresh_interval = Duration::from_millis(50);
@@ -369,14 +370,14 @@ async fn kafka_down_is_said_and_kafka_back_is_seen() {
         .await;
     let error = running.cluster.status().error.unwrap();
     assert!(error.contains(&format!("127.0.0.1:{port}")), "{error}");
-    // What was learned stays.
+    // Cached values stay.
     let orders = running.cluster.topic("orders").unwrap();
     assert!(orders.batch_limit().is_some());
     assert_eq!(
         running.cluster.read_limits(&orders, Some(1), NOW).await,
         Err(LimitsUnread::Unreachable)
     );
-    let broker = Scripted::at(port, |_| None).await;
+    let broker = FakeBroker::at(port, |_| None).await;
     broker.put("orders", 1, None);
     running.until_up().await;
     assert!(running.cluster.is_reached());
@@ -384,7 +385,7 @@ async fn kafka_down_is_said_and_kafka_back_is_seen() {
 
 #[tokio::test]
 async fn silence_ends_at_the_deadline() {
-    let broker = Scripted::with_tricks(when(ApiKey::DescribeConfigs, || Reply::Silence)).await;
+    let broker = FakeBroker::with_script(when(ApiKey::DescribeConfigs, || Reply::Silence)).await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
     running
@@ -392,10 +393,10 @@ async fn silence_ends_at_the_deadline() {
         .await;
     let topic = running.cluster.topic("orders").unwrap();
     let began = Instant::now();
-    let reading = running.cluster.read_limits(&topic, Some(1), LATELY).await;
+    let reading = running.cluster.read_limits(&topic, Some(1), ANY_AGE).await;
     assert_eq!(reading, Err(LimitsUnread::Unreachable));
     let took = began.elapsed();
-    // Not a polled reading's thirty seconds.
+    // The lookup does not use the 30 s timeout of a refresh.
     assert!(
         took >= crate::ASK_DEADLINE && took < Duration::from_secs(25),
         "{took:?}"
@@ -404,10 +405,10 @@ async fn silence_ends_at_the_deadline() {
 
 #[tokio::test]
 async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
-    let silent = Scripted::with_tricks(|_| Some(Reply::Silence)).await;
-    let good = Scripted::start().await;
+    let silent = FakeBroker::with_script(|_| Some(Reply::Silence)).await;
+    let good = FakeBroker::start().await;
     good.put("orders", 1, None);
-    let config = scripted::config(&[silent.address.clone(), good.address.clone()]);
+    let config = fake_broker::config(&[silent.address.clone(), good.address.clone()]);
     let running = run(&config);
     let found = running.cluster.find_topic("orders").await;
     assert!(matches!(found, Lookup::Found(_)), "{found:?}");
@@ -415,11 +416,11 @@ async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
 
 #[tokio::test]
 async fn a_broker_that_fails_a_refresh_is_tried_last() {
-    let failing = Scripted::with_tricks(when(ApiKey::DescribeConfigs, || Reply::Close)).await;
-    let good = Scripted::start().await;
+    let failing = FakeBroker::with_script(when(ApiKey::DescribeConfigs, || Reply::Close)).await;
+    let good = FakeBroker::start().await;
     failing.put("orders", 1, None);
     good.put("orders", 1, None);
-    let running = run(&scripted::config(&[
+    let running = run(&fake_broker::config(&[
         failing.address.clone(),
         good.address.clone(),
     ]));
@@ -430,12 +431,12 @@ async fn a_broker_that_fails_a_refresh_is_tried_last() {
 
 #[tokio::test]
 async fn a_loop_is_over_when_a_broker_answers_and_not_when_a_connection_breaks() {
-    let closing = Scripted::with_tricks(|_| Some(Reply::Close)).await;
-    let answering = Scripted::start().await;
+    let closing = FakeBroker::with_script(|_| Some(Reply::Close)).await;
+    let answering = FakeBroker::start().await;
     let connector = Connector::new(&answering.config().cluster).unwrap();
     for (broker, stays) in [(closing, true), (answering, false)] {
         connector.own().set_loop(&broker.address, true);
-        let link = Link::open(&connector, &broker.address, None, deadline_in(PATIENCE)).await;
+        let link = Link::open(&connector, &broker.address, None, deadline_in(TEST_TIMEOUT)).await;
         assert_eq!(link.is_err(), stays);
         assert_eq!(connector.own().is_loop(&broker.address), stays);
     }
@@ -443,7 +444,7 @@ async fn a_loop_is_over_when_a_broker_answers_and_not_when_a_connection_breaks()
 
 #[tokio::test]
 async fn a_cluster_that_gives_us_no_credentials_counts_as_reached() {
-    let broker = Scripted::with_tricks(when(ApiKey::Metadata, || Reply::Close)).await;
+    let broker = FakeBroker::with_script(when(ApiKey::Metadata, || Reply::Close)).await;
     let running = run(&broker.config());
     running
         .until("an error", |cluster| cluster.status().error.is_some())
@@ -460,12 +461,12 @@ async fn a_session_is_authenticated_again_before_it_ends() {
     }
 }
 
-/// Whether what was asked before the session's end was asked in time, so that the rest says something.
+/// Returns `false` if the machine was too slow to send the early requests before the SASL session expired.
 async fn authenticates_again() -> bool {
     const LIFETIME: Duration = Duration::from_millis(400);
-    let broker = Scripted::start().await;
+    let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
-    broker.world.lock().unwrap().session_lifetime_ms = 400;
+    broker.state.lock().unwrap().session_lifetime_ms = 400;
     let mut config = broker.config();
     config.cluster.admin_sasl = Some(plain("gate"));
     let running = run(&config);
@@ -484,7 +485,7 @@ async fn authenticates_again() -> bool {
     tokio::time::sleep(LIFETIME).await;
     read().await.unwrap();
     assert_eq!(broker.count(ApiKey::SaslAuthenticate), before + 1);
-    // The same connection: no new greeting.
+    // The connection is the same, so there is no new ApiVersions request.
     assert_eq!(broker.count(ApiKey::ApiVersions), 3);
     true
 }
@@ -498,7 +499,7 @@ fn a_topic_takes_no_more_than_112_bytes_beside_its_name() {
 #[test]
 fn its_futures_may_cross_threads() {
     fn crosses(_: impl Send) {}
-    let config = scripted::config(&[nowhere()]);
+    let config = fake_broker::config(&[unreachable_address()]);
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
     let topic = Arc::new(crate::Topic::new(Arc::from("orders"), Uuid::nil(), false));
     crosses(cluster.run(CancellationToken::new()));
@@ -507,7 +508,7 @@ fn its_futures_may_cross_threads() {
     crosses(cluster.find_node(1));
 }
 
-fn nowhere() -> HostPort {
+fn unreachable_address() -> HostPort {
     HostPort {
         host: "127.0.0.1".to_owned(),
         port: 1,

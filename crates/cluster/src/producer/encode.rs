@@ -1,5 +1,5 @@
-//! Encodes a batch of our own records, magic 2 (`DefaultRecordBatch`), uncompressed: the topic's `compression.type` is
-//! the broker's to apply.
+//! Encodes sizegate's own records as an uncompressed batch of magic 2 (`DefaultRecordBatch`). The broker applies the
+//! topic's `compression.type`.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, Checksum, put_varint};
@@ -7,25 +7,25 @@ use sizegate_protocol::wire::record_batch::{
     ATTRIBUTES_AT, BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES,
 };
 
-use super::NewRecord;
+use super::record::NewRecord;
 
-/// Who a batch is from, and its place in the order: what the broker tells a repetition by.
+/// The producer id, epoch and sequence number, by which the broker detects duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProducerIdentity {
     pub(super) producer_id: i64,
     pub(super) producer_epoch: i16,
-    /// Of the next record.
+    /// The sequence number of the next record.
     pub(super) sequence: i32,
 }
 
 impl ProducerIdentity {
-    /// The sequence behind so many records; it begins again behind the largest (`DefaultRecordBatch.incrementSequence`).
+    /// Advances the sequence by `records`, wrapping to 0 after `i32::MAX` (`DefaultRecordBatch.incrementSequence`).
     pub(super) const fn advance(&mut self, records: i32) {
         self.sequence = self.sequence.wrapping_add(records) & i32::MAX;
     }
 }
 
-/// One batch of `records`, all of the same moment.
+/// Encodes `records` as one batch, all with the same timestamp.
 pub(super) fn encode<'a>(
     records: impl ExactSizeIterator<Item = &'a NewRecord>,
     identity: ProducerIdentity,

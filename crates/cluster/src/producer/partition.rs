@@ -1,8 +1,8 @@
-//! Writes one partition's records, in a lane of its own: one batch under way at a time, sent again until it is
-//! acknowledged or too late.
+//! The task that writes one partition's records. It has one batch in flight, which it retries until the batch is
+//! acknowledged or expires.
 //!
-//! Invariant: what is sent again is the same records under the same sequence, so that the broker stores them once. After
-//! a batch whose outcome is not known nothing is sent under that producer id.
+//! Invariant: a retry sends the same records with the same sequence number, so the broker stores them once. After a
+//! batch whose outcome is unknown, its producer id is not used again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,99 +14,99 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use sizegate_net::deadline_in;
+use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::error_code as code;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::directory::{Directory, NotFound};
 use super::encode::{ProducerIdentity, encode};
-use super::{NotWritten, QueuedRecord, Written};
+use super::leader_cache::{LeaderCache, LeaderError};
+use super::record::{NotWritten, QueuedRecord, Written};
 use crate::link::Link;
 use crate::responses::failure_name;
 
-/// First and longest pause before something is sent again.
-pub(super) const BACKOFF: (Duration, Duration) =
-    (Duration::from_millis(50), Duration::from_secs(1));
+/// The backoff between retries.
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
-/// Records and bytes of one batch at most; a record alone may be larger.
-const BATCH_RECORDS: usize = 1_000;
-const BATCH_BYTES: usize = 256 << 10;
+/// The maximum number of records and bytes in one batch. A single record may exceed the byte limit.
+const MAX_BATCH_RECORDS: usize = 1_000;
+const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// For one call, connecting aside. The broker is told to wait less for its replicas.
-const CALL: Duration = Duration::from_secs(10);
-const REPLICAS_MS: i32 = 8_000;
+/// The timeout of one request, excluding the connection. The broker is given less time to wait for its replicas.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLICATION_TIMEOUT_MS: i32 = 8_000;
 
-/// `InitProducerId` where none was before.
+/// The producer id in a first InitProducerId request.
 const NO_PRODUCER_ID: i64 = -1;
 
-/// Serves one partition until its topic's lane ends.
+/// Serves one partition until its topic's task ends.
 pub(super) async fn serve(
-    directory: Arc<Directory>,
+    leader_cache: Arc<LeaderCache>,
     partition: i32,
     mut records: mpsc::UnboundedReceiver<QueuedRecord>,
 ) {
-    let mut lane = Lane {
-        directory,
+    let mut writer = PartitionWriter {
+        leader_cache,
         partition,
         link: None,
         identity: None,
         since: Instant::now()
             .checked_sub(Duration::from_secs(60))
             .unwrap_or_else(Instant::now),
-        most_records: BATCH_RECORDS,
+        max_records: MAX_BATCH_RECORDS,
     };
     let mut waiting = VecDeque::new();
-    let mut taken = Vec::new();
+    let mut received = Vec::new();
     loop {
-        if waiting.is_empty() && records.recv_many(&mut taken, BATCH_RECORDS).await == 0 {
+        if waiting.is_empty() && records.recv_many(&mut received, MAX_BATCH_RECORDS).await == 0 {
             return;
         }
-        while taken.len() < BATCH_RECORDS
-            && let Ok(pending) = records.try_recv()
+        while received.len() < MAX_BATCH_RECORDS
+            && let Ok(queued) = records.try_recv()
         {
-            taken.push(pending);
+            received.push(queued);
         }
-        waiting.extend(taken.drain(..));
-        let batch = lane.take(&mut waiting);
-        for unsent in lane.deliver(batch).await.into_iter().rev() {
+        waiting.extend(received.drain(..));
+        let batch = writer.take(&mut waiting);
+        for unsent in writer.deliver(batch).await.into_iter().rev() {
             waiting.push_front(unsent);
         }
     }
 }
 
-struct Lane {
-    directory: Arc<Directory>,
+struct PartitionWriter {
+    leader_cache: Arc<LeaderCache>,
     partition: i32,
     link: Option<Link>,
     identity: Option<ProducerIdentity>,
-    /// What was known of the leader before this was wrong.
+    /// Leader metadata older than this is stale.
     since: Instant,
-    /// Fewer after a batch that was too large.
-    most_records: usize,
+    /// The maximum number of records in the next batch. It is halved after a batch that was too large.
+    max_records: usize,
 }
 
-/// How one attempt failed.
-enum FailedAttempt {
-    /// It may do a moment later. `may_be_stored`: a request left, and its outcome is not known.
-    Again { why: String, may_be_stored: bool },
-    /// The broker wants another producer id: this one's records were not stored now.
-    Forgotten(String),
-    /// The batch is over a limit of the topic.
+/// The reason why one attempt failed.
+enum AttemptError {
+    /// A retry may succeed. `may_be_stored` is true if a request was sent and its outcome is unknown.
+    Retriable { reason: String, may_be_stored: bool },
+    /// The broker requires a new producer id, and did not store the records in this attempt.
+    ProducerIdRejected(String),
+    /// The batch exceeds a limit of the topic.
     TooLarge(String),
-    /// It will not.
-    Final(String),
+    /// A retry will not succeed.
+    Permanent(String),
 }
 
-impl Lane {
-    /// The records of the next batch: one at least.
+impl PartitionWriter {
+    /// Takes the records of the next batch, at least one.
     fn take(&self, waiting: &mut VecDeque<QueuedRecord>) -> Vec<QueuedRecord> {
         let mut bytes = 0usize;
         let mut batch = Vec::new();
-        while batch.len() < self.most_records
+        while batch.len() < self.max_records
             && let Some(next) = waiting.front()
         {
             bytes = bytes.saturating_add(next.record.room_bytes());
-            if bytes > BATCH_BYTES && !batch.is_empty() {
+            if bytes > MAX_BATCH_BYTES && !batch.is_empty() {
                 break;
             }
             batch.extend(waiting.pop_front());
@@ -114,10 +114,10 @@ impl Lane {
         batch
     }
 
-    /// Sends a batch until its outcome is known or the first of its records is over; gives back what was not sent
-    /// because the batch has to be smaller.
+    /// Sends a batch until its outcome is known or its first record expires. Returns the records if they must be resent
+    /// in smaller batches.
     async fn deliver(&mut self, batch: Vec<QueuedRecord>) -> Vec<QueuedRecord> {
-        let mut pause = BACKOFF.0;
+        let mut backoff = BACKOFF;
         let mut is_uncertain = false;
         loop {
             let end = match self.attempt(&batch).await {
@@ -125,37 +125,39 @@ impl Lane {
                     self.acknowledge(batch, base_offset);
                     return Vec::new();
                 }
-                Err(FailedAttempt::TooLarge(_)) if batch.len() > 1 => {
-                    self.most_records = batch.len() / 2;
+                Err(AttemptError::TooLarge(_)) if batch.len() > 1 => {
+                    self.max_records = batch.len() / 2;
                     return batch;
                 }
-                Err(FailedAttempt::TooLarge(why) | FailedAttempt::Final(why)) => {
+                Err(AttemptError::TooLarge(reason) | AttemptError::Permanent(reason)) => {
                     is_uncertain = false;
-                    NotWritten::Refused(why)
+                    NotWritten::Refused(reason)
                 }
-                Err(FailedAttempt::Forgotten(why)) => {
+                Err(AttemptError::ProducerIdRejected(reason)) => {
                     self.identity = None;
-                    NotWritten::Expired(why)
+                    NotWritten::Expired(reason)
                 }
-                Err(FailedAttempt::Again { why, may_be_stored }) => {
+                Err(AttemptError::Retriable {
+                    reason,
+                    may_be_stored,
+                }) => {
                     is_uncertain |= may_be_stored;
                     self.since = Instant::now();
-                    NotWritten::Expired(why)
+                    NotWritten::Expired(reason)
                 }
             };
-            let is_over = batch.first().is_none_or(QueuedRecord::is_over);
-            if is_over || matches!(end, NotWritten::Refused(_)) {
+            let is_expired = batch.first().is_none_or(QueuedRecord::is_expired);
+            if is_expired || matches!(end, NotWritten::Refused(_)) {
                 if is_uncertain {
                     self.identity = None;
                 }
-                for pending in batch {
-                    pending.end(Err(end.clone()));
+                for queued in batch {
+                    queued.end(Err(end.clone()));
                 }
                 return Vec::new();
             }
-            tracing::debug!(topic = %self.directory.topic, partition = self.partition, reason = %end, "to be sent again");
-            sleep(pause).await;
-            pause = pause.saturating_mul(2).min(BACKOFF.1);
+            tracing::debug!(topic = %self.leader_cache.topic, partition = self.partition, reason = %end, "to be sent again");
+            sleep(backoff.next_delay()).await;
         }
     }
 
@@ -164,72 +166,72 @@ impl Lane {
         if let Some(identity) = &mut self.identity {
             identity.advance(records);
         }
-        self.most_records = self.most_records.saturating_mul(2).min(BATCH_RECORDS);
-        for (delta, pending) in (0..).zip(batch) {
-            pending.end(Ok(Written {
+        self.max_records = self.max_records.saturating_mul(2).min(MAX_BATCH_RECORDS);
+        for (delta, queued) in (0..).zip(batch) {
+            queued.end(Ok(Written {
                 partition: self.partition,
                 offset: base_offset.map(|base: i64| base.saturating_add(delta)),
             }));
         }
     }
 
-    /// The offset of the batch's first record.
-    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<i64>, FailedAttempt> {
+    /// Sends the batch once. Returns the offset of its first record, or `None` for a duplicate.
+    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<i64>, AttemptError> {
         self.connect().await?;
-        let identity = self.identify().await?;
-        let records = batch.iter().map(|pending| &pending.record);
+        let identity = self.ensure_producer_id().await?;
+        let records = batch.iter().map(|queued| &queued.record);
         let request = self.request(encode(records, identity, now_ms()));
         let Some(link) = &mut self.link else {
-            return Err(again("no connection", false));
+            return Err(retriable("no connection", false));
         };
-        match link.call(&request, deadline_in(CALL)).await {
+        match link.call(&request, deadline_in(CALL_TIMEOUT)).await {
             Ok(response) => self.read(&response),
             Err(error) => {
                 self.link = None;
-                Err(again(error, true))
+                Err(retriable(error, true))
             }
         }
     }
 
-    /// A link to the leader.
-    async fn connect(&mut self) -> Result<(), FailedAttempt> {
-        let leaders = match self.directory.leaders(self.since).await {
+    /// Ensures that there is a link to the leader.
+    async fn connect(&mut self) -> Result<(), AttemptError> {
+        let leaders = match self.leader_cache.leaders(self.since).await {
             Ok(leaders) => leaders,
-            Err(NotFound::Yet(why)) => return Err(again(why, false)),
-            Err(NotFound::Ever(why)) => return Err(FailedAttempt::Final(why)),
+            Err(LeaderError::Retriable(reason)) => return Err(retriable(reason, false)),
+            Err(LeaderError::Permanent(reason)) => return Err(AttemptError::Permanent(reason)),
         };
         let Some(leader) = leaders.of(self.partition) else {
-            let name = &self.directory.topic;
-            return Err(again(
+            let name = &self.leader_cache.topic;
+            return Err(retriable(
                 format!("{name}-{}: no leader", self.partition),
                 false,
             ));
         };
         if self.link.as_ref().is_none_or(|link| link.peer() != leader) {
-            let deadline = deadline_in(CALL);
-            let link = self.directory.shared.open(leader, deadline).await;
-            self.link = Some(link.map_err(|error| again(error, false))?);
+            let deadline = deadline_in(CALL_TIMEOUT);
+            let link = self.leader_cache.control_plane.open(leader, deadline).await;
+            self.link = Some(link.map_err(|error| retriable(error, false))?);
         }
         Ok(())
     }
 
-    async fn identify(&mut self) -> Result<ProducerIdentity, FailedAttempt> {
+    async fn ensure_producer_id(&mut self) -> Result<ProducerIdentity, AttemptError> {
         if let Some(identity) = self.identity {
             return Ok(identity);
         }
         let Some(link) = &mut self.link else {
-            return Err(again("no connection", false));
+            return Err(retriable("no connection", false));
         };
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX)
             .with_producer_id(ProducerId(NO_PRODUCER_ID))
             .with_producer_epoch(-1);
-        let response = match link.call(&request, deadline_in(CALL)).await {
+        let response = match link.call(&request, deadline_in(CALL_TIMEOUT)).await {
             Ok(response) => response,
             Err(error) => {
                 self.link = None;
-                return Err(again(error, false));
+                return Err(retriable(error, false));
             }
         };
         match failure_name(response.error_code) {
@@ -239,13 +241,13 @@ impl Lane {
                 sequence: 0,
             })),
             Some(error) if response.error_code == code::CLUSTER_AUTHORIZATION_FAILED => {
-                Err(FailedAttempt::Final(format!(
+                Err(AttemptError::Permanent(format!(
                     "no producer id: {error}; is Write on {} missing?",
-                    self.directory.topic
+                    self.leader_cache.topic
                 )))
             }
-            // A broker that has just started may not have any to give yet.
-            Some(error) => Err(again(format!("no producer id: {error}"), false)),
+            // A broker that has just started may not be able to assign ids yet.
+            Some(error) => Err(retriable(format!("no producer id: {error}"), false)),
         }
     }
 
@@ -255,60 +257,60 @@ impl Lane {
             .with_records(Some(records));
         let topic = TopicProduceData::default()
             .with_name(TopicName(StrBytes::from_string(
-                self.directory.topic.to_string(),
+                self.leader_cache.topic.to_string(),
             )))
             .with_partition_data(vec![data]);
         ProduceRequest::default()
             .with_acks(-1)
-            .with_timeout_ms(REPLICAS_MS)
+            .with_timeout_ms(REPLICATION_TIMEOUT_MS)
             .with_topic_data(vec![topic])
     }
 
-    fn read(&mut self, response: &ProduceResponse) -> Result<Option<i64>, FailedAttempt> {
+    fn read(&mut self, response: &ProduceResponse) -> Result<Option<i64>, AttemptError> {
         let found = response
             .responses
             .iter()
-            .filter(|topic| topic.name.0.as_str() == &*self.directory.topic)
+            .filter(|topic| topic.name.0.as_str() == &*self.leader_cache.topic)
             .flat_map(|topic| &topic.partition_responses)
             .find(|response| response.index == self.partition);
         let Some(found) = found else {
             self.link = None;
-            return Err(again("the response names another partition", true));
+            return Err(retriable("the response names another partition", true));
         };
         let Some(error) = failure_name(found.error_code) else {
             return Ok(Some(found.base_offset));
         };
-        let words = found
+        let message = found
             .error_message
             .as_ref()
-            .map(|words| format!(": {words}"));
-        let why = format!(
+            .map(|message| format!(": {message}"));
+        let reason = format!(
             "{}-{}: {error}{}",
-            self.directory.topic,
+            self.leader_cache.topic,
             self.partition,
-            words.unwrap_or_default()
+            message.unwrap_or_default()
         );
         match found.error_code {
             code::DUPLICATE_SEQUENCE_NUMBER => Ok(None),
             code::MESSAGE_TOO_LARGE | code::RECORD_LIST_TOO_LARGE => {
-                Err(FailedAttempt::TooLarge(why))
+                Err(AttemptError::TooLarge(reason))
             }
             code::OUT_OF_ORDER_SEQUENCE_NUMBER
             | code::INVALID_PRODUCER_EPOCH
             | code::INVALID_PRODUCER_ID_MAPPING
-            | code::UNKNOWN_PRODUCER_ID => Err(FailedAttempt::Forgotten(why)),
+            | code::UNKNOWN_PRODUCER_ID => Err(AttemptError::ProducerIdRejected(reason)),
             code::REQUEST_TIMED_OUT | code::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
-                Err(again(why, true))
+                Err(retriable(reason, true))
             }
-            error_code if code::is_retriable(error_code) => Err(again(why, false)),
-            _ => Err(FailedAttempt::Final(why)),
+            error_code if code::is_retriable(error_code) => Err(retriable(reason, false)),
+            _ => Err(AttemptError::Permanent(reason)),
         }
     }
 }
 
-fn again(why: impl ToString, may_be_stored: bool) -> FailedAttempt {
-    FailedAttempt::Again {
-        why: why.to_string(),
+fn retriable(reason: impl ToString, may_be_stored: bool) -> AttemptError {
+    AttemptError::Retriable {
+        reason: reason.to_string(),
         may_be_stored,
     }
 }

@@ -1,6 +1,6 @@
-//! Chooses a record's partition: the one that Java's producer chooses for its key.
+//! Chooses the same partition for a key as Java's producer.
 
-/// The partition of a key (`BuiltInPartitioner.partitionForKey`).
+/// Returns the partition for a key (`BuiltInPartitioner.partitionForKey`).
 pub(super) fn of_key(key: &[u8], partitions: usize) -> usize {
     let positive = murmur2(key).cast_unsigned() & 0x7fff_ffff;
     usize::try_from(positive)
@@ -9,7 +9,7 @@ pub(super) fn of_key(key: &[u8], partitions: usize) -> usize {
         .unwrap_or(0)
 }
 
-/// `org.apache.kafka.common.utils.Utils.murmur2`.
+/// Computes the hash of `org.apache.kafka.common.utils.Utils.murmur2`.
 fn murmur2(key: &[u8]) -> i32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;

@@ -1,4 +1,4 @@
-//! Takes one topic's records, in a lane of its own: finds its partitions, and hands each record to one.
+//! The task that looks up one topic's partitions and routes each record to the task of its partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,95 +8,100 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::directory::{Directory, NotFound};
+use super::leader_cache::{LeaderCache, LeaderError};
 use super::partition::{self, BACKOFF};
-use super::{NotWritten, QueuedRecord, partitioner};
+use super::partitioner;
+use super::record::{NotWritten, QueuedRecord};
 use crate::control_plane::ControlPlane;
 
-/// A lane that had nothing to do for so long ends; its partitions' connections with it.
-const IDLE: Duration = Duration::from_secs(300);
+/// The time after which an idle task ends and closes its partitions' connections.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How old the number of partitions may be (`metadata.max.age.ms` of Java's clients).
+/// The maximum age of the partition count (`metadata.max.age.ms` in Java clients).
 const MAX_AGE: Duration = Duration::from_secs(300);
 
-/// Records that are taken at once.
-const TAKEN: usize = 1_000;
+/// The maximum number of records that are received at once.
+const MAX_RECEIVED_RECORDS: usize = 1_000;
 
 /// Serves one topic until it is idle.
 pub(super) async fn serve(
-    shared: Arc<ControlPlane>,
+    control_plane: Arc<ControlPlane>,
     topic: Arc<str>,
     mut records: mpsc::UnboundedReceiver<QueuedRecord>,
 ) {
-    let directory = Arc::new(Directory::new(shared, topic));
-    let mut lanes: BTreeMap<i32, mpsc::UnboundedSender<QueuedRecord>> = BTreeMap::new();
+    let leader_cache = Arc::new(LeaderCache::new(control_plane, topic));
+    let mut senders: BTreeMap<i32, mpsc::UnboundedSender<QueuedRecord>> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     let mut waiting = Vec::new();
-    let mut turn = 0usize;
+    let mut round_robin = 0usize;
     loop {
-        match timeout(IDLE, records.recv_many(&mut waiting, TAKEN)).await {
+        match timeout(
+            IDLE_TIMEOUT,
+            records.recv_many(&mut waiting, MAX_RECEIVED_RECORDS),
+        )
+        .await
+        {
             Ok(0) => break,
             Ok(_) => {}
-            // Whoever sends now finds it closed; what was sent before is still here.
+            // New sends fail, and the records that are already queued are still processed.
             Err(_) => {
                 records.close();
                 continue;
             }
         }
-        let Some(partitions) = partitions(&directory, &mut waiting).await else {
+        let Some(partitions) = partitions(&leader_cache, &mut waiting).await else {
             continue;
         };
-        turn = turn.wrapping_add(1);
-        for pending in waiting.drain(..) {
-            let index = match &pending.record.key {
+        round_robin = round_robin.wrapping_add(1);
+        for queued in waiting.drain(..) {
+            let index = match &queued.record.key {
                 Some(key) => partitioner::of_key(key, partitions),
-                None => turn.checked_rem(partitions).unwrap_or(0),
+                None => round_robin.checked_rem(partitions).unwrap_or(0),
             };
-            let index = pending
+            let index = queued
                 .partition
                 .unwrap_or_else(|| i32::try_from(index).unwrap_or(0));
-            let lane = lanes.entry(index).or_insert_with(|| {
-                let (lane, records) = mpsc::unbounded_channel();
-                tasks.spawn(partition::serve(Arc::clone(&directory), index, records));
-                lane
+            let sender = senders.entry(index).or_insert_with(|| {
+                let (sender, records) = mpsc::unbounded_channel();
+                tasks.spawn(partition::serve(Arc::clone(&leader_cache), index, records));
+                sender
             });
-            // One that panicked loses what it held and is not asked again.
-            if let Err(unsent) = lane.send(pending) {
-                lanes.remove(&index);
+            // A task that panicked has lost its records. The next record starts a new one.
+            if let Err(unsent) = sender.send(queued) {
+                senders.remove(&index);
                 unsent.0.end(Err(NotWritten::Ended));
             }
         }
     }
-    // They end once they have sent what they hold.
-    drop(lanes);
+    // The tasks end once they have sent their records.
+    drop(senders);
     while tasks.join_next().await.is_some() {}
 }
 
-/// The topic's number of partitions, as soon as somebody knows it; `None` where none of `waiting` is left to ask for.
-async fn partitions(directory: &Directory, waiting: &mut Vec<QueuedRecord>) -> Option<usize> {
-    let mut pause = BACKOFF.0;
+/// Returns the topic's partition count, retrying until it is known. Returns `None` once all of `waiting` has failed.
+async fn partitions(leader_cache: &LeaderCache, waiting: &mut Vec<QueuedRecord>) -> Option<usize> {
+    let mut backoff = BACKOFF;
     let mut since = Instant::now()
         .checked_sub(MAX_AGE)
         .unwrap_or_else(Instant::now);
     loop {
-        let end = match directory.leaders(since).await {
+        let end = match leader_cache.leaders(since).await {
             Ok(leaders) => return Some(leaders.partitions()),
-            Err(NotFound::Ever(why)) => {
-                for pending in waiting.drain(..) {
-                    pending.end(Err(NotWritten::Refused(why.clone())));
+            Err(LeaderError::Permanent(reason)) => {
+                for queued in waiting.drain(..) {
+                    queued.end(Err(NotWritten::Refused(reason.clone())));
                 }
                 return None;
             }
-            Err(NotFound::Yet(why)) => NotWritten::Expired(why),
+            Err(LeaderError::Retriable(reason)) => NotWritten::Expired(reason),
         };
-        for pending in waiting.extract_if(.., |pending| pending.is_over()) {
-            pending.end(Err(end.clone()));
+        for queued in waiting.extract_if(.., |queued| queued.is_expired()) {
+            queued.end(Err(end.clone()));
         }
         if waiting.is_empty() {
             return None;
         }
-        sleep(pause).await;
-        pause = pause.saturating_mul(2).min(BACKOFF.1);
+        sleep(backoff.next_delay()).await;
         since = Instant::now();
     }
 }

@@ -1,6 +1,6 @@
-//! Names the settings of sizes that a topic and a broker have: which are asked for, and what their responses mean.
+//! Lists the size settings that are requested for topics and brokers, and parses their values.
 //!
-//! Invariant: a setting keeps the whole chain it was chosen from, as far as it is told.
+//! Invariant: a setting keeps its whole chain of synonyms, as far as the broker reports it.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use sizegate_protocol::vocabulary::{
     SOCKET_REQUEST_MAX_BYTES,
 };
 
-use crate::Topic;
 use crate::limits::{LearnedLimit, Origin};
-use crate::topic::TopicConfigs;
+use crate::topic::Topic;
+use crate::topic_configs::TopicConfigs;
 
-/// The configs that are asked of a topic or a broker: each by its name, with what it sets of the facts.
+/// The configs to request for a topic or a broker, each with the function that stores it in the facts.
 pub(super) struct Table<Facts: 'static>(&'static [Row<Facts>]);
 
 type Row<Facts> = (&'static str, fn(&mut Facts, &DescribeConfigsResourceResult));
@@ -31,9 +31,9 @@ pub(super) const TOPIC: Table<TopicFacts> = Table(&[
     (SEGMENT_BYTES, |topic, config| topic.segment_bytes = setting(config, number)),
     (COMPRESSION_TYPE, |topic, config| topic.compression_type = setting(config, CompressionType::from_label)),
     (MAX_DECOMPRESSED_MESSAGE_BYTES, |topic, config| topic.max_decompressed_message_bytes = setting(config, number)),
-    (RETENTION_MS, |topic, config| topic.kept.retention_ms = in_force(config, number)),
-    (SEGMENT_MS, |topic, config| topic.kept.segment_ms = in_force(config, number)),
-    (CLEANUP_POLICY, |topic, config| topic.kept.cleanup = in_force(config, Cleanup::read)),
+    (RETENTION_MS, |topic, config| topic.kept.retention_ms = effective(config, number)),
+    (SEGMENT_MS, |topic, config| topic.kept.segment_ms = effective(config, number)),
+    (CLEANUP_POLICY, |topic, config| topic.kept.cleanup = effective(config, Cleanup::read)),
 ]);
 
 #[rustfmt::skip]
@@ -48,12 +48,12 @@ pub(super) const BROKER: Table<BrokerFacts> = Table(&[
 ]);
 
 impl<Facts> Table<Facts> {
-    /// What is asked for.
+    /// Returns the names of the configs.
     pub(super) fn names(&self) -> Vec<&'static str> {
         self.0.iter().map(|(name, _)| *name).collect()
     }
 
-    /// Takes what a response says.
+    /// Stores the configs of a response in `facts`.
     pub(super) fn fill(&self, facts: &mut Facts, configs: &[DescribeConfigsResourceResult]) {
         for config in configs {
             if let Some((_, set)) = self
@@ -71,8 +71,9 @@ fn number<T: FromStr>(value: &str) -> Option<T> {
     value.parse().ok()
 }
 
-/// Only the value in force: brokers have times under names with other units, so their chain says nothing.
-fn in_force<T: Copy>(
+/// Parses only the effective value. A broker's synonyms for durations use other units, so their chain is not
+/// comparable.
+fn effective<T: Copy>(
     config: &DescribeConfigsResourceResult,
     read: fn(&str) -> Option<T>,
 ) -> Option<Setting<T>> {
@@ -81,7 +82,8 @@ fn in_force<T: Copy>(
     Some(Setting::of(value, source))
 }
 
-/// The synonyms are the chain; a config without any (a built-in default of old brokers) is its own.
+/// Parses a config with its chain of synonyms. A config without synonyms (a built-in default on old brokers) is its own
+/// chain.
 fn setting<T: Copy>(
     config: &DescribeConfigsResourceResult,
     read: fn(&str) -> Option<T>,
@@ -107,24 +109,24 @@ fn setting<T: Copy>(
     Setting::new(chain)
 }
 
-/// The facts of a topic as the running control plane knows them: without the chain behind the broker's value.
-pub(crate) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> TopicFacts {
+/// Converts a cached topic to facts. The cache does not hold the chain behind the broker's value.
+pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> TopicFacts {
     let own = topic.reading();
     let inherited = inherited.unwrap_or_default();
-    let setting = |limit: Option<LearnedLimit>, below: Option<LearnedLimit>| {
+    let setting = |limit: Option<LearnedLimit>, default: Option<LearnedLimit>| {
         let limit = limit?;
         if limit.origin == Origin::BrokerDefault {
             return Some(Setting::of(limit.bytes, SettingSource::Broker));
         }
-        let below = below.map(|below| Synonym {
-            value: below.bytes,
+        let default = default.map(|default| Synonym {
+            value: default.bytes,
             source: SettingSource::Broker,
         });
         let own = Synonym {
             value: limit.bytes,
             source: SettingSource::Topic,
         };
-        Setting::new(std::iter::once(own).chain(below).collect())
+        Setting::new(std::iter::once(own).chain(default).collect())
     };
     let codec = |(codec, origin): (CompressionType, Origin)| {
         let source = match origin {

@@ -1,4 +1,4 @@
-//! Whatever becomes of the broker: limits keep their last value, their age grows, and it is said.
+//! Tests that when a broker fails, limits keep their last value, their age grows, and the status reports it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -8,16 +8,16 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 
 use super::*;
-use crate::scripted::{Reply, Scripted};
+use crate::fake_broker::{FakeBroker, Reply};
 
-/// The reply to one API once the trick is on.
-type Trick = fn() -> Reply;
+/// The reply to one API while the fault is active.
+type Script = fn() -> Reply;
 
 #[tokio::test]
 async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
-    // A frame of 100 bytes of which 4 come: gone in the middle of a response.
-    let half: Trick = || Reply::Last(vec![0, 0, 0, 100, 0, 0, 0, 1]);
-    let tricks: [(&str, ApiKey, Trick); 6] = [
+    // Only 4 bytes of a 100-byte frame arrive before the connection closes.
+    let half: Script = || Reply::Last(vec![0, 0, 0, 100, 0, 0, 0, 1]);
+    let script: [(&str, ApiKey, Script); 6] = [
         ("closes at Metadata", ApiKey::Metadata, || Reply::Close),
         ("closes at the configs", ApiKey::DescribeConfigs, || {
             Reply::Close
@@ -33,12 +33,13 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
         }),
         ("is slow", ApiKey::Metadata, || Reply::Silence),
     ];
-    for (what, api, reply) in tricks {
+    for (what, api, reply) in script {
         let is_on = Arc::new(AtomicBool::new(false));
         let on = Arc::clone(&is_on);
-        let broker =
-            Scripted::with_tricks(move |asked| (asked.api == api && on.load(Relaxed)).then(reply))
-                .await;
+        let broker = FakeBroker::with_script(move |received| {
+            (received.api == api && on.load(Relaxed)).then(reply)
+        })
+        .await;
         broker.put("orders", 1, Some(5_000));
         let mut config = broker.config();
         config.cluster.refresh_interval = Duration::from_millis(30);
@@ -47,7 +48,7 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
         let topic = running.cluster.topic("orders").unwrap();
         assert_eq!(topic.batch_limit(), Some((5_000, Source::Topic)), "{what}");
         is_on.store(true, Relaxed);
-        // What the broker says from now on is not heard.
+        // The control plane cannot read this change.
         broker.put("orders", 1, Some(7_000));
         running
             .until("the age grows", |cluster| {
@@ -56,7 +57,7 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
             })
             .await;
         let status = running.cluster.status();
-        // Silence is given thirty seconds; until then it is only old.
+        // A silent broker has 30 s to respond; until then the data is merely old.
         assert!(!status.is_up || what == "is slow", "{what}: {status:?}");
         assert_eq!(topic.batch_limit(), Some((5_000, Source::Topic)), "{what}");
         assert!(

@@ -1,19 +1,19 @@
-//! Responses that no broker should give.
+//! Tests with malformed responses.
 
 use bytes::{BufMut, Bytes};
 use kafka_protocol::messages::ApiKey;
 
 use super::{run, when};
+use crate::fake_broker;
+use crate::fake_broker::{FakeBroker, ReceivedRequest, Reply};
 use crate::responses::Metadata;
-use crate::scripted;
-use crate::scripted::{ReceivedRequest, Reply, Scripted};
 use crate::shape::check_shape;
 
-/// Runs against a broker that plays `tricks`, and returns the first error.
+/// Runs the control plane against a broker that follows `script`, and returns the first error.
 async fn first_error(
-    tricks: impl Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync + 'static,
+    script: impl Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync + 'static,
 ) -> String {
-    let broker = Scripted::with_tricks(tricks).await;
+    let broker = FakeBroker::with_script(script).await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
     running
@@ -46,7 +46,7 @@ async fn impossible_counts_are_refused_before_anything_is_made_of_them() {
 #[test]
 fn every_cut_of_a_sound_response_is_refused() {
     for version in 1..=4 {
-        let response = scripted::describe_configs_response(version);
+        let response = fake_broker::describe_configs_response(version);
         let check = |body: &[u8]| check_shape(ApiKey::DescribeConfigs, version, body);
         assert_eq!(check(&response), Ok(()));
         for cut in 0..response.len() {
@@ -54,7 +54,7 @@ fn every_cut_of_a_sound_response_is_refused() {
         }
     }
     for version in 10..=13 {
-        let response = scripted::metadata_response(version);
+        let response = fake_broker::metadata_response(version);
         let whole = Metadata::check(response.clone(), version).unwrap();
         assert_eq!((whole.nodes().len(), whole.topics_count()), (1, 1));
         for cut in 0..response.len() {
@@ -74,10 +74,10 @@ async fn half_a_frame_is_a_closed_connection() {
 
 #[tokio::test]
 async fn a_response_to_another_request_is_refused() {
-    let error = first_error(|asked| {
-        (asked.api == ApiKey::Metadata).then(|| {
+    let error = first_error(|received| {
+        (received.api == ApiKey::Metadata).then(|| {
             let mut frame = vec![0, 0, 0, 5];
-            frame.put_i32(asked.correlation_id + 1);
+            frame.put_i32(received.correlation_id + 1);
             frame.push(0);
             Reply::Raw(frame)
         })

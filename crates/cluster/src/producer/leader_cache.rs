@@ -1,4 +1,4 @@
-//! Finds who leads a topic's partitions, once for all its lanes.
+//! Caches the leaders of a topic's partitions for all of its tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::control_plane::ControlPlane;
 use crate::link::Link;
 use crate::responses::{Metadata, failure_name};
 
-/// For one look at the cluster, connecting included.
-const LOOK: Duration = Duration::from_secs(10);
+/// The timeout of one Metadata lookup, including the connection.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A topic's partitions and who leads them.
+/// A topic's partitions and the addresses of their leaders.
 #[derive(Debug, Default)]
 pub(super) struct Leaders(BTreeMap<i32, Option<HostPort>>);
 
@@ -35,97 +35,99 @@ impl Leaders {
     }
 }
 
-/// Why nobody knows.
+/// The reason why the leaders are unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum NotFound {
-    /// It may be known a moment later.
-    Yet(String),
-    /// It will not.
-    Ever(String),
+pub(super) enum LeaderError {
+    /// A retry may succeed.
+    Retriable(String),
+    /// A retry will not succeed.
+    Permanent(String),
 }
 
-/// One topic's leaders, read when somebody needs them and shared by those who need them at once.
-pub(super) struct Directory {
-    pub(super) shared: Arc<ControlPlane>,
+/// The leaders of one topic, read on demand. Concurrent callers share a request.
+pub(super) struct LeaderCache {
+    pub(super) control_plane: Arc<ControlPlane>,
     pub(super) topic: Arc<str>,
-    known: Mutex<Known>,
+    cached: Mutex<Cached>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Cached {
     link: Option<Link>,
     leaders: Option<(Instant, Arc<Leaders>)>,
 }
 
-impl Directory {
-    pub(super) fn new(shared: Arc<ControlPlane>, topic: Arc<str>) -> Self {
+impl LeaderCache {
+    pub(super) fn new(control_plane: Arc<ControlPlane>, topic: Arc<str>) -> Self {
         Self {
-            shared,
+            control_plane,
             topic,
-            known: Mutex::default(),
+            cached: Mutex::default(),
         }
     }
 
-    /// The leaders as some broker told them at `since` or later.
-    pub(super) async fn leaders(&self, since: Instant) -> Result<Arc<Leaders>, NotFound> {
-        let mut known = self.known.lock().await;
-        if let Some((_, leaders)) = known.leaders.as_ref().filter(|(at, _)| *at >= since) {
+    /// Returns the leaders as a broker reported them at or after `since`.
+    pub(super) async fn leaders(&self, since: Instant) -> Result<Arc<Leaders>, LeaderError> {
+        let mut cached = self.cached.lock().await;
+        if let Some((_, leaders)) = cached.leaders.as_ref().filter(|(at, _)| *at >= since) {
             return Ok(Arc::clone(leaders));
         }
         let sent_at = Instant::now();
-        let metadata = match self.look(&mut known.link).await {
+        let metadata = match self.request_metadata(&mut cached.link).await {
             Ok(metadata) => metadata,
             Err(error) => {
-                known.link = None;
-                return Err(NotFound::Yet(error.to_string()));
+                cached.link = None;
+                return Err(LeaderError::Retriable(error.to_string()));
             }
         };
-        self.shared.learn_nodes(&metadata);
+        self.control_plane.learn_nodes(&metadata);
         let leaders = Arc::new(self.read(&metadata)?);
-        known.leaders = Some((sent_at, Arc::clone(&leaders)));
+        cached.leaders = Some((sent_at, Arc::clone(&leaders)));
         Ok(leaders)
     }
 
-    /// Over the kept link; over a new one where that has gone stale.
-    async fn look(&self, link: &mut Option<Link>) -> Result<Metadata, CallError> {
+    /// Requests Metadata over the existing link, or over a new one if that is stale.
+    async fn request_metadata(&self, link: &mut Option<Link>) -> Result<Metadata, CallError> {
         let name = TopicName(StrBytes::from_string(self.topic.to_string()));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![
                 MetadataRequestTopic::default().with_name(Some(name)),
             ]))
             .with_allow_auto_topic_creation(false);
-        let deadline = deadline_in(LOOK);
-        if let Some(kept) = link {
-            match kept.metadata(&request, deadline).await {
+        let deadline = deadline_in(METADATA_TIMEOUT);
+        if let Some(existing_link) = link {
+            match existing_link.metadata(&request, deadline).await {
                 Err(error) if error.may_be_stale() => {}
                 result => return result,
             }
         }
-        let link = link.insert(self.shared.open_any(deadline).await?);
+        let link = link.insert(self.control_plane.open_any(deadline).await?);
         link.metadata(&request, deadline).await
     }
 
-    fn read(&self, metadata: &Metadata) -> Result<Leaders, NotFound> {
+    fn read(&self, metadata: &Metadata) -> Result<Leaders, LeaderError> {
         let nodes: BTreeMap<i32, HostPort> = metadata.nodes().into_iter().collect();
         let (mut error_code, mut leaders) = (None, Leaders::default());
-        metadata.each_topic(|entry| {
+        metadata.for_each_topic(|entry| {
             if entry.name == Some(&*self.topic) {
                 error_code = Some(entry.error_code);
-                let led = entry
+                let addresses = entry
                     .leaders()
                     .map(|(partition, id)| (partition, nodes.get(&id).cloned()));
-                leaders.0.extend(led);
+                leaders.0.extend(addresses);
             }
         });
         if let Some(error) = failure_name(error_code.unwrap_or(0)) {
-            let words = format!("topic {}: {error}", self.topic);
+            let message = format!("topic {}: {error}", self.topic);
             return Err(match error_code {
-                Some(TOPIC_AUTHORIZATION_FAILED | INVALID_TOPIC_EXCEPTION) => NotFound::Ever(words),
-                _ => NotFound::Yet(words),
+                Some(TOPIC_AUTHORIZATION_FAILED | INVALID_TOPIC_EXCEPTION) => {
+                    LeaderError::Permanent(message)
+                }
+                _ => LeaderError::Retriable(message),
             });
         }
         match leaders.partitions() {
-            0 => Err(NotFound::Yet(format!(
+            0 => Err(LeaderError::Retriable(format!(
                 "topic {}: no partitions",
                 self.topic
             ))),

@@ -1,4 +1,4 @@
-//! Plays a broker in tests: it knows topics and limits like a small Kafka, and misbehaves on request.
+//! A fake broker for tests. It serves topics and limits like a small Kafka, and misbehaves on request.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -23,78 +23,78 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// What a broker does with one request.
+/// The broker's reaction to one request.
 pub(crate) enum Reply {
-    /// A whole response: correlation id, header and this body.
+    /// A complete response with this body.
     Body(Bytes),
-    /// These bytes, as they are.
+    /// These bytes, without framing.
     Raw(Vec<u8>),
-    /// These bytes, and the end.
+    /// These bytes, after which the connection closes.
     Last(Vec<u8>),
-    /// Nothing, ever.
+    /// No response at all.
     Silence,
     /// Closes the connection.
     Close,
 }
 
-/// One request, as it came.
+/// A request that the broker received.
 pub(crate) struct ReceivedRequest {
     pub(crate) api: ApiKey,
     pub(crate) correlation_id: i32,
 }
 
-type Trick = Box<dyn Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync>;
+type Script = Box<dyn Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync>;
 
-/// What the broker knows.
+/// The broker's view of the cluster.
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct FakeCluster {
     pub(crate) nodes: Vec<(i32, HostPort)>,
-    pub(crate) topics: HashMap<String, WorldTopic>,
+    pub(crate) topics: HashMap<String, FakeTopic>,
     /// `message.max.bytes` of this broker.
     pub(crate) default_bytes: u64,
-    /// DescribeConfigs responses TOPIC_AUTHORIZATION_FAILED.
+    /// Whether DescribeConfigs fails with `TOPIC_AUTHORIZATION_FAILED`.
     pub(crate) is_forbidden: bool,
     pub(crate) session_lifetime_ms: i64,
 }
 
 /// One topic.
 #[derive(Clone, Copy)]
-pub(crate) struct WorldTopic {
+pub(crate) struct FakeTopic {
     pub(crate) id: Uuid,
-    /// `max.message.bytes`, where the topic overrides it.
+    /// `max.message.bytes`, if the topic overrides it.
     pub(crate) max_message_bytes: Option<u64>,
 }
 
-/// A running scripted broker; ends when dropped.
-pub(crate) struct Scripted {
+/// A running fake broker, which stops when it is dropped.
+pub(crate) struct FakeBroker {
     pub(crate) address: HostPort,
-    pub(crate) world: Arc<Mutex<World>>,
-    asked: Arc<Mutex<Vec<ApiKey>>>,
+    pub(crate) state: Arc<Mutex<FakeCluster>>,
+    received: Arc<Mutex<Vec<ApiKey>>>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Scripted {
+impl Drop for FakeBroker {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Scripted {
-    /// A broker that behaves.
+impl FakeBroker {
+    /// Starts a broker that behaves normally.
     pub(crate) async fn start() -> Self {
-        Self::with_tricks(|_| None).await
+        Self::with_script(|_| None).await
     }
 
-    /// A broker that does as `tricks` say, and behaves where they say nothing.
-    pub(crate) async fn with_tricks(
-        tricks: impl Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync + 'static,
+    /// Starts a broker that replies as `script` says, and normally when it returns `None`.
+    pub(crate) async fn with_script(
+        script: impl Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync + 'static,
     ) -> Self {
-        Self::at(0, tricks).await
+        Self::at(0, script).await
     }
 
     pub(crate) async fn at(
         port: u16,
-        tricks: impl Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync + 'static,
+        script: impl Fn(&ReceivedRequest) -> Option<Reply> + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .await
@@ -103,31 +103,31 @@ impl Scripted {
             host: "127.0.0.1".to_owned(),
             port: listener.local_addr().unwrap().port(),
         };
-        let world = Arc::new(Mutex::new(World {
+        let state = Arc::new(Mutex::new(FakeCluster {
             nodes: vec![(1, address.clone())],
             default_bytes: 1_048_588,
-            ..World::default()
+            ..FakeCluster::default()
         }));
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let state = (Arc::clone(&world), Arc::clone(&asked));
-        let tricks: Arc<Trick> = Arc::new(Box::new(tricks));
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let shared = (Arc::clone(&state), Arc::clone(&received));
+        let script: Arc<Script> = Arc::new(Box::new(script));
         let task = tokio::spawn(async move {
-            // Connections end with the broker.
+            // Dropping the set closes the connections when the broker stops.
             let mut connections = tokio::task::JoinSet::new();
             loop {
                 let (tcp, _) = listener.accept().await.unwrap();
                 connections.spawn(serve(
                     tcp,
-                    Arc::clone(&state.0),
-                    Arc::clone(&state.1),
-                    Arc::clone(&tricks),
+                    Arc::clone(&shared.0),
+                    Arc::clone(&shared.1),
+                    Arc::clone(&script),
                 ));
             }
         });
         Self {
             address,
-            world,
-            asked,
+            state,
+            received,
             task,
         }
     }
@@ -135,26 +135,26 @@ impl Scripted {
     pub(crate) fn put(&self, topic: &str, id: u128, max_message_bytes: Option<u64>) {
         let topic = (
             topic.to_owned(),
-            WorldTopic {
+            FakeTopic {
                 id: Uuid::from_u128(id),
                 max_message_bytes,
             },
         );
-        self.world.lock().unwrap().topics.extend([topic]);
+        self.state.lock().unwrap().topics.extend([topic]);
     }
 
     pub(crate) fn count(&self, api: ApiKey) -> usize {
-        let asked = self.asked.lock().unwrap();
-        asked.iter().filter(|known| **known == api).count()
+        let received = self.received.lock().unwrap();
+        received.iter().filter(|known| **known == api).count()
     }
 
-    /// A configuration with this broker behind it, node ids 0 to 9, and a refresh every hour.
+    /// Returns a configuration for this broker, with node ids 0 to 9 and a refresh every hour.
     pub(crate) fn config(&self) -> Config {
         config(std::slice::from_ref(&self.address))
     }
 }
 
-/// As [`Scripted::config`], with other bootstrap servers.
+/// Returns a configuration like [`FakeBroker::config`], with these bootstrap servers.
 pub(crate) fn config(bootstrap_servers: &[HostPort]) -> Config {
     let servers: Vec<String> = bootstrap_servers.iter().map(HostPort::to_string).collect();
     let env = [
@@ -172,9 +172,9 @@ pub(crate) fn config(bootstrap_servers: &[HostPort]) -> Config {
 
 async fn serve(
     mut tcp: TcpStream,
-    world: Arc<Mutex<World>>,
+    state: Arc<Mutex<FakeCluster>>,
     log: Arc<Mutex<Vec<ApiKey>>>,
-    tricks: Arc<Trick>,
+    script: Arc<Script>,
 ) {
     while let Ok(length) = tcp.read_u32().await {
         let mut frame = vec![0; length as usize];
@@ -183,13 +183,13 @@ async fn serve(
         let header = decode_request_header_from_buffer(&mut frame).unwrap();
         let api = ApiKey::try_from(header.request_api_key).unwrap();
         let version = header.request_api_version;
-        let asked = ReceivedRequest {
+        let received = ReceivedRequest {
             api,
             correlation_id: header.correlation_id,
         };
         log.lock().unwrap().push(api);
-        let reply = tricks(&asked)
-            .unwrap_or_else(|| Reply::Body(world.lock().unwrap().response(api, version, frame)));
+        let reply = script(&received)
+            .unwrap_or_else(|| Reply::Body(state.lock().unwrap().response(api, version, frame)));
         let bytes = match reply {
             Reply::Body(body) => framed(api, version, header.correlation_id, &body),
             Reply::Raw(bytes) => bytes,
@@ -207,20 +207,20 @@ async fn serve(
     }
 }
 
-/// A sound DescribeConfigs response of one topic with one override.
+/// Encodes a valid DescribeConfigs response for one topic with one override.
 pub(crate) fn describe_configs_response(version: i16) -> Bytes {
-    let topic = WorldTopic {
+    let topic = FakeTopic {
         id: Uuid::nil(),
         max_message_bytes: Some(100),
     };
     let result = DescribeConfigsResult::default()
         .with_resource_name(text("orders"))
-        .with_configs(vec![World::default().max_message_bytes(&topic)]);
+        .with_configs(vec![FakeCluster::default().max_message_bytes(&topic)]);
     let response = DescribeConfigsResponse::default().with_results(vec![result]);
     encoded(&response, version)
 }
 
-/// A sound Metadata response of one broker and one topic.
+/// Encodes a valid Metadata response with one broker and one topic.
 pub(crate) fn metadata_response(version: i16) -> Bytes {
     let broker = MetadataResponseBroker::default().with_host(text("b1"));
     let response = MetadataResponse::default()
@@ -229,7 +229,7 @@ pub(crate) fn metadata_response(version: i16) -> Bytes {
     encoded(&response, version)
 }
 
-/// Length, response header, body.
+/// Adds the length prefix and the response header to a body.
 fn framed(api: ApiKey, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let tags: &[u8] = match api.response_header_version(version) {
         0 => &[],
@@ -253,7 +253,7 @@ fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }
 
-impl World {
+impl FakeCluster {
     fn response(&self, api: ApiKey, version: i16, body: Bytes) -> Bytes {
         match api {
             ApiKey::ApiVersions => encoded(&versions(), version),
@@ -282,18 +282,18 @@ impl World {
                 .iter()
                 .map(|(name, topic)| entry(Some(name), topic.id, 0))
                 .collect(),
-            Some(asked) => asked
+            Some(received) => received
                 .iter()
-                .map(|asked| {
+                .map(|received| {
                     let found = self.topics.iter().find(|(name, topic)| {
-                        asked.name.as_ref().is_some_and(|n| n.as_str() == *name)
-                            || topic.id == asked.topic_id
+                        received.name.as_ref().is_some_and(|n| n.as_str() == *name)
+                            || topic.id == received.topic_id
                     });
-                    let name = asked.name.as_ref().map(|name| name.as_str());
+                    let name = received.name.as_ref().map(|name| name.as_str());
                     match (found, name) {
                         (Some((name, topic)), _) => entry(Some(name), topic.id, 0),
                         (None, Some(name)) => entry(Some(name), Uuid::nil(), 3),
-                        (None, None) => entry(None, asked.topic_id, 100),
+                        (None, None) => entry(None, received.topic_id, 100),
                     }
                 })
                 .collect(),
@@ -325,7 +325,7 @@ impl World {
         DescribeConfigsResponse::default().with_results(results.collect())
     }
 
-    fn max_message_bytes(&self, topic: &WorldTopic) -> DescribeConfigsResourceResult {
+    fn max_message_bytes(&self, topic: &FakeTopic) -> DescribeConfigsResourceResult {
         let synonym = |name: &str, value: u64, source| {
             DescribeConfigsSynonym::default()
                 .with_name(text(name))

@@ -1,0 +1,164 @@
+//! [`Cluster`], the handle to the control plane, and its access to the cache. Other modules add the methods that contact
+//! brokers.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use sizegate_config::{Config, HostPort};
+use sizegate_net::Connector;
+use tokio::sync::mpsc;
+use uuid::Uuid;
+
+use crate::atomic_instant::start_clock;
+use crate::control_plane::ControlPlane;
+use crate::lookup_queue::{QUEUE_CAPACITY, Query};
+use crate::node::Node;
+use crate::producer::{Producer, QueuedRecord};
+use crate::registry::TopicMetadata;
+use crate::status::Status;
+use crate::topic::Topic;
+
+/// The maximum number of topics that wait for their limits to be read again. Further ones are dropped until their next
+/// refusal.
+const MAX_OUTDATED_TOPICS: usize = 1024;
+
+/// A handle to the control plane. Clones are cheap and share all state.
+#[derive(Clone)]
+pub struct Cluster(pub(crate) Arc<Inner>);
+
+pub(crate) struct Inner {
+    pub(crate) control_plane: Arc<ControlPlane>,
+    pub(crate) queries: mpsc::Sender<Query>,
+    pub(crate) outdated: mpsc::Sender<OutdatedTopic>,
+    pub(crate) records: mpsc::UnboundedSender<QueuedRecord>,
+    /// The receiving ends of the queues, until [`Cluster::run`] takes them.
+    pub(crate) queues: Mutex<Option<Queues>>,
+}
+
+pub(crate) struct Queues {
+    pub(crate) queries: mpsc::Receiver<Query>,
+    pub(crate) outdated: mpsc::Receiver<OutdatedTopic>,
+    pub(crate) records: mpsc::UnboundedReceiver<QueuedRecord>,
+}
+
+/// A topic whose cached limits differ from those that a broker applies, and that broker.
+pub(crate) type OutdatedTopic = (Arc<str>, Option<i32>);
+
+impl Cluster {
+    /// Creates a control plane with an empty cache. It does not connect before [`Cluster::run`].
+    pub fn new(config: &Config, connector: Connector) -> Self {
+        start_clock();
+        let (queries, queue) = mpsc::channel(QUEUE_CAPACITY);
+        let (outdated, outdated_queue) = mpsc::channel(MAX_OUTDATED_TOPICS);
+        let (records, record_queue) = mpsc::unbounded_channel();
+        Self(Arc::new(Inner {
+            control_plane: Arc::new(ControlPlane::new(config, connector)),
+            queries,
+            outdated,
+            records,
+            queues: Mutex::new(Some(Queues {
+                queries: queue,
+                outdated: outdated_queue,
+                records: record_queue,
+            })),
+        }))
+    }
+
+    /// Creates a producer that buffers up to `room_bytes` of records. They are sent while [`Cluster::run`] runs.
+    pub fn producer(&self, room_bytes: u32) -> Producer {
+        Producer::new(self.0.records.clone(), room_bytes)
+    }
+
+    /// Returns whether a broker responded to the last attempt.
+    pub fn is_reached(&self) -> bool {
+        self.0.control_plane.status.is_reached()
+    }
+
+    /// Returns the status of the control plane.
+    pub fn status(&self) -> Status {
+        let control_plane = &self.0.control_plane;
+        control_plane.status.status(
+            control_plane.registry.node_ids().len(),
+            control_plane.registry.topics_count(),
+            control_plane.connector.own().loops(),
+        )
+    }
+
+    /// Returns the cluster's current id, once a broker has reported it. Takes no lock.
+    pub fn cluster_id(&self) -> Option<Arc<str>> {
+        self.0.control_plane.identity.current()
+    }
+
+    /// Records the id in a broker's Metadata response to a client.
+    pub fn learn_cluster_id(&self, id: &str) {
+        self.0.control_plane.learn_cluster_id(Some(id));
+    }
+
+    /// Describes the last change of the cluster's id; `None` if it has not changed since the start.
+    pub fn id_change(&self) -> Option<String> {
+        self.0.control_plane.identity.describe_change()
+    }
+
+    /// Returns a cached broker.
+    pub fn node(&self, node_id: i32) -> Option<Arc<Node>> {
+        self.0.control_plane.registry.node(node_id)
+    }
+
+    /// Returns the address that a cached broker advertises to the proxy.
+    pub fn node_address(&self, node_id: i32) -> Option<HostPort> {
+        let node = self.0.control_plane.registry.node(node_id)?;
+        Some(node.address.clone())
+    }
+
+    /// Records a broker that a response to a client named.
+    pub fn learn_node(&self, node_id: i32, address: HostPort) {
+        let control_plane = &self.0.control_plane;
+        control_plane.health.broker_named_at.set(Instant::now());
+        if control_plane.registry.learn_node(node_id, address) {
+            control_plane.brokers_changed();
+        }
+    }
+
+    /// Records a topic that a Metadata response to a client named. Without credentials of its own, the control plane
+    /// has no other way to learn a topic's id.
+    pub fn learn_topic(&self, name: &str, id: Uuid, is_internal: bool, partitions: i32) {
+        let topic = TopicMetadata {
+            name,
+            id,
+            is_internal,
+            partitions: Some(partitions),
+        };
+        self.0
+            .control_plane
+            .registry
+            .record_from_client(&topic, Instant::now());
+    }
+
+    /// Returns a cached topic.
+    pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
+        self.0.control_plane.registry.topic(name)
+    }
+
+    /// Returns a cached topic by its id.
+    pub fn topic_by_id(&self, id: Uuid) -> Option<Arc<Topic>> {
+        self.0.control_plane.registry.topic_by_id(id)
+    }
+
+    /// Returns all cached topics.
+    pub fn topics(&self) -> Vec<Arc<Topic>> {
+        self.0.control_plane.registry.topics()
+    }
+
+    /// Waits until a topic has been added or removed since the last call, or the first refresh has finished. Supports
+    /// only one waiter.
+    pub async fn topics_changed(&self) {
+        self.0.control_plane.registry.topics_changed().await;
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Cluster").field(&self.status()).finish()
+    }
+}

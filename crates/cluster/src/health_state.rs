@@ -1,0 +1,49 @@
+//! The result of the broker health checks, and the signal that requests an early check.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+use crate::atomic_instant::AtomicInstant;
+
+/// The result of the last check.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    /// `None` before the first check.
+    last: Mutex<Option<Result<(), HealthError>>>,
+    /// The time at which a response to a client last named a broker.
+    pub(crate) broker_named_at: AtomicInstant,
+    /// The time at which a check last passed after a failed one.
+    pub(crate) recovered_at: AtomicInstant,
+    /// Starts the next check early.
+    pub(crate) check_now: Notify,
+}
+
+/// The reason why no broker is usable.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HealthError {
+    /// The first check has not finished.
+    #[error("no broker is reached yet")]
+    Unchecked,
+    /// No broker responded; the value holds the errors.
+    #[error("no broker is reached: {0}")]
+    Unreachable(String),
+    /// Clients cannot be sent to any of these brokers.
+    #[error(
+        "no broker is usable: the cluster's broker ids {0:?} are all outside listener.node_ports.node_ids; add them \
+         there and restart"
+    )]
+    OutsideNodeIds(Vec<i32>),
+    /// No broker responds at its advertised address; the value holds the errors.
+    #[error(
+        "no broker is usable: none that clients can be sent to answers at its advertised address: {0}"
+    )]
+    NotAsAdvertised(String),
+}
+
+impl Health {
+    /// Locks the result of the last check.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Result<(), HealthError>>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

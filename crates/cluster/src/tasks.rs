@@ -1,0 +1,41 @@
+//! Runs the control plane's background tasks.
+
+use std::sync::{Arc, PoisonError};
+
+use tokio_util::sync::CancellationToken;
+
+use crate::handle::Cluster;
+use crate::{frame_limit, lookup_queue, poll, producer};
+
+impl Cluster {
+    /// Polls the cluster and serves lookups until `shutdown`. Call it once; lookups wait until it runs.
+    ///
+    /// If Kafka is down, the failure is logged once and retried with backoff (0.2 to 5 s, with jitter). Decoding a
+    /// large cluster's responses blocks for tens of milliseconds, so run this on a thread that serves no clients.
+    pub async fn run(&self, shutdown: CancellationToken) {
+        let queues = self
+            .0
+            .queues
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        let Some(queues) = queues else {
+            tracing::error!("the control plane runs already");
+            return;
+        };
+        let control_plane = &self.0.control_plane;
+        let work = async {
+            tokio::join!(
+                poll::run(Arc::clone(control_plane)),
+                frame_limit::run(Arc::clone(control_plane)),
+                lookup_queue::dispatch(Arc::clone(control_plane), queues.queries),
+                self.refresh_outdated(queues.outdated),
+                producer::run(Arc::clone(control_plane), queues.records)
+            )
+        };
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            _ = work => {}
+        }
+    }
+}
