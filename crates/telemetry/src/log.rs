@@ -57,7 +57,7 @@ impl LevelHandle {
     /// The level of a configuration that was read again; without effect where `SIZEGATE_LOG` is set.
     pub fn set(&self, level: LogLevel) {
         if !self.is_fixed && self.filter.reload(of_level(filter(level))).is_err() {
-            tracing::error!("the log level cannot be changed any longer");
+            tracing::error!(target: "sizegate::telemetry::log", "the log level cannot be changed any longer");
         }
     }
 }
