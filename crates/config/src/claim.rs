@@ -1,4 +1,4 @@
-//! Holds the claim check's section and a rule's `offload`, as they are in force.
+//! Validated claim check settings: the `claim_check` section and a rule's `offload`.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,25 +8,25 @@ use sizegate_ticket::{KeyError, Keys, Layout, SigningKey, StoreUri};
 
 use crate::Clients;
 
-/// The most that [`ClaimCheck::renew_after`] is.
-const RENEW_AFTER: Duration = Duration::from_secs(86_400);
+/// The maximum of [`ClaimCheck::renew_after`].
+const MAX_RENEW_AFTER: Duration = Duration::from_secs(86_400);
 
-/// Where values go that are offloaded, and what becomes of tickets that cannot be redeemed.
+/// The `claim_check` section: where offloaded values are stored and how unredeemable tickets are handled.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClaimCheck {
     /// The object store.
     pub store: StoreUri,
-    /// The store's own keys.
+    /// Options for the store's client.
     pub store_options: Vec<StoreOption>,
-    /// What signs tickets; the first signs, all are accepted. One at least.
+    /// The ticket signing keys; at least one. The first signs, and all are accepted.
     pub keys: Vec<ClaimKey>,
-    /// How objects are named.
+    /// The naming scheme of objects.
     pub layout: Layout,
-    /// How long an object is kept at least.
+    /// The minimum time for which an object is kept.
     pub retention: Duration,
-    /// How long a missing object may still turn up.
+    /// The time during which a missing object may still appear.
     pub grace: Duration,
-    /// Where a record goes whose ticket cannot be redeemed.
+    /// The handling of records whose ticket cannot be redeemed.
     pub fallback: Fallback,
 }
 
@@ -39,10 +39,10 @@ impl ClaimCheck {
             .collect()
     }
 
-    /// What signs tickets.
+    /// Builds the key set that signs and verifies tickets.
     ///
     /// # Errors
-    /// There is no key, or one cannot sign.
+    /// There is no key, or a key is unusable for signing.
     pub fn signing_keys(&self) -> Result<Keys, KeyError> {
         let keys: Result<Vec<SigningKey>, _> = self
             .keys
@@ -52,13 +52,15 @@ impl ClaimCheck {
         keys.and_then(Keys::new)
     }
 
-    /// The oldest object that a new ticket is given for; an older one is written again. A day, which a sound retention
-    /// leaves over ([`Need`](sizegate_ticket::Need)), as it does for the layout by days.
+    /// Returns the maximum age of an object that a new ticket may reuse. An older object is written again.
+    ///
+    /// The age is at most one day, the margin that a sufficient retention includes ([`Need`](sizegate_ticket::Need)).
+    /// The layout by days relies on the same margin.
     pub fn renew_after(&self) -> Duration {
-        RENEW_AFTER.min(self.retention.checked_div(2).unwrap_or_default())
+        MAX_RENEW_AFTER.min(self.retention.checked_div(2).unwrap_or_default())
     }
 
-    /// The fallback topic of a topic.
+    /// Returns the name of the fallback topic for `topic`.
     pub fn fallback_of(&self, topic: &str) -> String {
         self.fallback.topic.replace("{topic}", topic)
     }
@@ -68,12 +70,12 @@ impl ClaimCheck {
 /// this crate does not depend on the store's client library.
 pub type IsStoreOption = fn(&StoreUri, &str) -> bool;
 
-/// One of the store's own keys. Its value may be a secret and is never shown.
+/// An option for the store's client. Its value may be a secret, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoreOption {
-    /// As the store names it.
+    /// The option's name, as the store defines it.
     pub key: String,
-    /// Its value, read from its file where it was given as one.
+    /// The value. If the configuration names a file, this is the file's content.
     pub value: String,
 }
 
@@ -85,12 +87,12 @@ impl fmt::Debug for StoreOption {
     }
 }
 
-/// A key that signs tickets. Its secret is never shown.
+/// A ticket signing key. `Debug` omits the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClaimKey {
-    /// Its name in tickets.
+    /// The id that tickets carry.
     pub id: String,
-    /// 32 bytes at least.
+    /// The secret; at least 32 bytes.
     pub secret: String,
 }
 
@@ -102,47 +104,47 @@ impl fmt::Debug for ClaimKey {
     }
 }
 
-/// Where a record goes whose ticket cannot be redeemed.
+/// The handling of records whose ticket cannot be redeemed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fallback {
-    /// A topic's name; `{topic}` stands for the record's own.
+    /// The fallback topic's name, in which `{topic}` stands for the record's topic.
     pub topic: String,
-    /// When its object is missing.
+    /// The action when the object is missing.
     pub on_missing: Unredeemed,
-    /// When its object is not what the ticket says.
+    /// The action when the object does not match the ticket.
     pub on_corrupt: Unredeemed,
 }
 
 labelled! {
-    /// What becomes of a ticket that cannot be redeemed.
+    /// The action for a ticket that cannot be redeemed.
     Unredeemed {
-        /// It goes to the fallback topic, and consumers go on.
+        /// Write the record to the fallback topic and let consumers continue.
         Fallback = "fallback",
-        /// Its partition waits.
+        /// Hold the partition at this record.
         Hold = "hold",
-        /// The ticket goes out, with a header that says why.
+        /// Deliver the ticket, with a header that gives the reason.
         Pass = "pass",
     }
 }
 
 labelled! {
-    /// What becomes of a batch that cannot be offloaded because the store is down.
+    /// The action for a batch that cannot be offloaded because the store is down.
     StoreFailure {
-        /// Refused with an error that clients send again for.
+        /// Refuse the batch with a retriable error.
         Refuse = "refuse",
-        /// It goes as it is, if it fits.
+        /// Forward the batch unchanged if it is within the limits.
         InlineIfFits = "inline_if_fits",
     }
 }
 
-/// What a rule with `action: offload` does.
+/// The settings of a rule with `action: offload` or `action: redeem`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Offload {
-    /// Values larger than this go to the store.
+    /// The threshold above which values are offloaded.
     pub above_bytes: u64,
-    /// When the store is down.
+    /// The action when the store is down.
     pub on_store_failure: StoreFailure,
-    /// Who gets originals.
+    /// The consumers that receive the original values.
     pub redeem: Redeem,
 }
 
@@ -155,13 +157,13 @@ impl crate::Rule {
     }
 }
 
-/// Who gets originals instead of tickets.
+/// The consumers that receive original values instead of tickets.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Redeem {
     /// Every consumer.
     All,
-    /// None: consumers get tickets.
+    /// No consumer: all receive tickets.
     Nobody,
-    /// These consumers.
+    /// The consumers that match.
     Clients(Clients),
 }

@@ -1,18 +1,18 @@
-//! Reads how rules name clients.
+//! A rule's `clients` section and the parsing of its patterns.
 //!
 //! Invariant: every [`NamePattern`] in a [`Config`](crate::Config) compiles.
 
 use crate::patterns::NamePattern;
 use crate::scalars::Scalar;
 
-/// Which clients a rule is for. An empty list matches everybody; every other list must contain a match.
+/// The clients that a rule applies to. An empty list matches every client; every other list must contain a match.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Clients {
-    /// Their `client.id`.
+    /// Patterns for `client.id`.
     pub client_ids: Vec<NamePattern>,
-    /// The user names they authenticated with.
+    /// Patterns for the authenticated user name.
     pub principals: Vec<NamePattern>,
-    /// What they say they are: `name/version`.
+    /// Patterns for the reported client library, as `name/version`.
     pub software: Vec<NamePattern>,
 }
 

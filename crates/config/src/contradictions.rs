@@ -1,25 +1,25 @@
-//! Finds keys that contradict each other: each right by itself, wrong together.
+//! Finds keys that are valid individually but contradict each other.
 //!
-//! Invariant: a [`Config`] in which nothing is found here can be run as it says.
+//! Invariant: a [`Config`] that passes these checks can be run as written.
 
 mod claim;
 mod families;
+mod rule_index;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
-use regex::RegexSet;
-use sizegate_protocol::vocabulary::{Codec, Gate};
+use sizegate_protocol::vocabulary::Codec;
 
-use crate::mistakes::{Report, below};
-use crate::own::OwnAddresses;
+use self::rule_index::{RuleIndex, clients_key};
+use crate::mistakes::{Report, child_path};
+use crate::own_addresses::OwnAddresses;
 use crate::scalars::size_text;
 use crate::{
-    Advertise, BatchLimit, Bounds, Config, Decode, Family, InsideLimit, Limits, Rule, TopicPattern,
+    Advertise, BatchLimit, Bounds, Config, Decode, InsideLimit, Limits, Rule, TopicPattern,
 };
 
-/// Notes every contradiction in `config`.
+/// Reports every contradiction in `config`.
 pub(crate) fn find(config: &Config, report: &mut Report) {
     ports(config, report);
     own_addresses(config, report);
@@ -28,18 +28,18 @@ pub(crate) fn find(config: &Config, report: &mut Report) {
     codecs(config, report);
     topic_configs(config, report);
     rules(config, report);
-    families(config, report);
+    families::find(config, report);
     claim::find(config, report);
 }
 
-/// Two sockets on one port, or a port that does not exist.
+/// Reports ports that are used twice or are out of range.
 fn ports(config: &Config, report: &mut Report) {
     const BIND: &str = "listener.bind";
     const FIRST: &str = "listener.node_ports.first";
     const IDS: &str = "listener.node_ports.node_ids";
     const ADMIN: &str = "admin.bind";
     let (bind, admin) = (config.listener.bind, config.admin_bind);
-    if clash(bind, admin) {
+    if conflicts(bind, admin) {
         report.contradiction(
             &[ADMIN, BIND],
             format!("`{admin}` is taken by `listener.bind: {bind}`"),
@@ -70,9 +70,9 @@ fn ports(config: &Config, report: &mut Report) {
         );
         report.contradiction(&[BIND, FIRST, IDS], text);
     }
-    // Brokers' ports are on the address of `listener.bind`.
+    // The brokers' ports are bound on the address of `listener.bind`.
     let taken = nodes.contains(&usize::from(admin.port()));
-    if taken && clash(SocketAddr::new(bind.ip(), admin.port()), admin) {
+    if taken && conflicts(SocketAddr::new(bind.ip(), admin.port()), admin) {
         let text = format!(
             "`{admin}` is among the ports of the brokers, {first} to {last} (listener.node_ports)"
         );
@@ -80,7 +80,7 @@ fn ports(config: &Config, report: &mut Report) {
     }
 }
 
-/// Clients would be led in a circle: each connection would make another.
+/// Reports bootstrap servers that are the proxy itself: each connection would open another, without end.
 fn own_addresses(config: &Config, report: &mut Report) {
     const SERVERS: &str = "cluster.bootstrap_servers";
     let own = OwnAddresses::new(config);
@@ -95,13 +95,13 @@ fn own_addresses(config: &Config, report: &mut Report) {
     }
 }
 
-/// Whether two sockets cannot listen at once.
-fn clash(a: SocketAddr, b: SocketAddr) -> bool {
+/// Returns whether two listening addresses conflict.
+fn conflicts(a: SocketAddr, b: SocketAddr) -> bool {
     let same_ip = a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified();
     a.port() == b.port() && same_ip
 }
 
-/// Sizes of which one makes another unreachable.
+/// Reports sizes that another size makes unreachable.
 fn sizes(config: &Config, report: &mut Report) {
     const FRAME: &str = "listener.frame_bytes";
     const BUDGET: &str = "memory.budget";
@@ -122,12 +122,12 @@ fn sizes(config: &Config, report: &mut Report) {
             let text = format!(
                 "`{bytes}` is never reached: a whole request is at most {frame} (listener.frame_bytes)"
             );
-            report.contradiction(&[&below(&path, "batch_bytes"), FRAME], text);
+            report.contradiction(&[&child_path(&path, "batch_bytes"), FRAME], text);
         }
     }
 }
 
-/// `inspection.decode: never` with limits of what only decoding shows.
+/// Reports limits that require decoding when `inspection.decode` is `never`.
 fn never_decoded(config: &Config, report: &mut Report) {
     if config.decode != Decode::Never {
         return;
@@ -136,7 +136,7 @@ fn never_decoded(config: &Config, report: &mut Report) {
         for (gate, limit) in limits.inside() {
             if limit.number().is_some() {
                 report.contradiction(
-                    &[&below(&path, gate.limit_key()), "inspection.decode"],
+                    &[&child_path(&path, gate.limit_key()), "inspection.decode"],
                     "needs compressed batches to be decoded, but `inspection.decode` is `never`: write `when_needed`, or \
                      remove this limit",
                 );
@@ -145,7 +145,7 @@ fn never_decoded(config: &Config, report: &mut Report) {
     }
 }
 
-/// `codecs` of rules against what the rest of the configuration says.
+/// Checks each rule's `codecs` against the rest of the configuration.
 fn codecs(config: &Config, report: &mut Report) {
     let frame = u64::from(config.listener.frame_bytes);
     for (i, rule) in config.rules.iter().enumerate() {
@@ -158,8 +158,8 @@ fn codecs(config: &Config, report: &mut Report) {
                  remove `codecs`",
             );
         }
-        let in_force = rule.limits.over(&config.limits);
-        let uncompressed = in_force.uncompressed_bytes.and_then(InsideLimit::number);
+        let effective = rule.limits.over(&config.limits);
+        let uncompressed = effective.uncompressed_bytes.and_then(InsideLimit::number);
         if let Some(limit) = uncompressed.filter(|limit| *limit <= codecs.above_bytes) {
             let text = format!(
                 "`{}` is never reached: batches above {} uncompressed bytes are refused anyway (uncompressed_bytes)",
@@ -168,14 +168,14 @@ fn codecs(config: &Config, report: &mut Report) {
             );
             report.contradiction(
                 &[
-                    &below(&path, "above"),
+                    &child_path(&path, "above"),
                     &format!("rules[{i}].limits.uncompressed_bytes"),
                     "limits.uncompressed_bytes",
                 ],
                 text,
             );
         }
-        // Uncompressed a batch is as large as the request that carries it.
+        // An uncompressed batch cannot be larger than the request that carries it.
         if !codecs.allow.contains(&Codec::None)
             && codecs.allow.len() == 4
             && codecs.above_bytes > frame
@@ -185,12 +185,12 @@ fn codecs(config: &Config, report: &mut Report) {
                 size_text(codecs.above_bytes),
                 size_text(frame)
             );
-            report.contradiction(&[&below(&path, "above"), "listener.frame_bytes"], text);
+            report.contradiction(&[&child_path(&path, "above"), "listener.frame_bytes"], text);
         }
     }
 }
 
-/// `topic_config` of rules against the limits and families beside it.
+/// Checks each rule's `topic_config` for consistency with itself and with the rule's limits.
 fn topic_configs(config: &Config, report: &mut Report) {
     for (i, rule) in config.rules.iter().enumerate() {
         let Some(governed) = &rule.topic_config else {
@@ -199,15 +199,15 @@ fn topic_configs(config: &Config, report: &mut Report) {
         let path = format!("rules[{i}].topic_config");
         let max = |bounds: Option<Bounds>| bounds.and_then(|bounds| bounds.max);
         let min = |bounds: Option<Bounds>| bounds.and_then(|bounds| bounds.min);
-        // A batch must fit a segment: a topic that takes the one cannot have the other.
-        if let (Some(least), Some(most)) =
+        // A batch must fit into a segment, so no topic could satisfy both bounds.
+        if let (Some(min_bytes), Some(max_bytes)) =
             (min(governed.max_message_bytes), max(governed.segment_bytes))
-            && most < least
+            && max_bytes < min_bytes
         {
             let text = format!(
                 "`{}` is more than a segment may be (segment_bytes.max: {}): a batch must fit a segment",
-                size_text(least),
-                size_text(most)
+                size_text(min_bytes),
+                size_text(max_bytes)
             );
             report.contradiction(
                 &[
@@ -217,15 +217,15 @@ fn topic_configs(config: &Config, report: &mut Report) {
                 text,
             );
         }
-        // The rule's own number would never be reached.
-        if let (Some(BatchLimit::Bytes(limit)), Some(most)) =
+        // The rule's own limit would never be reached.
+        if let (Some(BatchLimit::Bytes(limit)), Some(max_bytes)) =
             (rule.limits.batch_bytes, max(governed.max_message_bytes))
-            && limit > most
+            && limit > max_bytes
         {
             let text = format!(
                 "`{}` is never reached: this rule lets its topics take at most {} (topic_config.max_message_bytes.max)",
                 size_text(limit),
-                size_text(most)
+                size_text(max_bytes)
             );
             report.contradiction(
                 &[
@@ -238,7 +238,7 @@ fn topic_configs(config: &Config, report: &mut Report) {
     }
 }
 
-/// The `limits` section and each rule's, with their paths.
+/// Iterates over the top-level `limits` section and those of the rules, with their paths.
 fn all_limits(config: &Config) -> impl Iterator<Item = (String, &Limits)> {
     let rules = config
         .rules
@@ -248,34 +248,34 @@ fn all_limits(config: &Config) -> impl Iterator<Item = (String, &Limits)> {
     std::iter::once(("limits".to_owned(), &config.limits)).chain(rules)
 }
 
-/// Names that stand twice, and rules that can never match.
+/// Reports duplicate rule names and rules that can never match.
 fn rules(config: &Config, report: &mut Report) {
     let mut names: BTreeMap<&str, usize> = BTreeMap::new();
     let for_all = RuleIndex::for_all_clients(&config.rules);
     let by_clients = RuleIndex::by_clients(&config.rules);
     for (i, rule) in config.rules.iter().enumerate() {
         if let Some(earlier) = names.insert(&rule.name, i) {
-            let place = report.place_of(&format!("rules[{earlier}].name"));
+            let location = report.location_of(&format!("rules[{earlier}].name"));
             let text = format!(
-                "`{}` is the name of an earlier rule ({place}): a refusal could not say which",
+                "`{}` is the name of an earlier rule ({location}): a refusal could not say which",
                 rule.name
             );
             report.contradiction(&[&format!("rules[{i}].name")], text);
         }
-        // One that is for some clients only leaves the others to this one.
+        // An earlier rule shadows this one only if it applies to all clients or to the same clients.
         let shadow = |pattern: &TopicPattern| {
             let same_clients = by_clients.get(&clients_key(rule));
-            let of_same = same_clients.and_then(|index| index.first_covering(pattern, i));
-            let of_all = for_all.first_covering(pattern, i);
-            of_all.into_iter().chain(of_same).min()
+            let among_same = same_clients.and_then(|index| index.first_covering(pattern, i));
+            let among_all = for_all.first_covering(pattern, i);
+            among_all.into_iter().chain(among_same).min()
         };
         let shadows: Option<Vec<usize>> = rule.topics.iter().map(shadow).collect();
         if let Some(earlier) = shadows.and_then(|shadows| shadows.into_iter().max())
             && let Some(Rule { name, .. }) = config.rules.get(earlier)
         {
-            let place = report.place_of(&format!("rules[{earlier}]"));
+            let location = report.location_of(&format!("rules[{earlier}]"));
             let text = format!(
-                "never match: the first rule that matches wins, and `{name}` ({place}) comes first"
+                "never match: the first rule that matches wins, and `{name}` ({location}) comes first"
             );
             report.contradiction(
                 &[
@@ -285,194 +285,5 @@ fn rules(config: &Config, report: &mut Report) {
                 text,
             );
         }
-    }
-}
-
-/// All rules' patterns, so that ten thousand rules are compared with each other at once and not pair by pair.
-struct RuleIndex<'a> {
-    /// The first rule that matches every topic.
-    all: Option<usize>,
-    /// The first rule that has a pattern, by its kind and text.
-    same: HashMap<(u8, &'a str), usize>,
-    globs: GlobSet,
-    glob_rules: Vec<usize>,
-    regexes: RegexSet,
-    regex_rules: Vec<usize>,
-}
-
-impl<'a> RuleIndex<'a> {
-    /// Of the rules that are for every client.
-    fn for_all_clients(rules: &'a [Rule]) -> Self {
-        let all = rules.iter().enumerate();
-        Self::new(all.filter(|(_, rule)| rule.clients.is_none()))
-    }
-
-    /// Of the rules that are for some clients only, by these.
-    fn by_clients(rules: &'a [Rule]) -> HashMap<String, Self> {
-        let mut groups: HashMap<String, Vec<(usize, &Rule)>> = HashMap::new();
-        for (i, rule) in rules.iter().enumerate() {
-            if rule.clients.is_some() {
-                groups.entry(clients_key(rule)).or_default().push((i, rule));
-            }
-        }
-        let groups = groups.into_iter();
-        groups.map(|(key, rules)| (key, Self::new(rules))).collect()
-    }
-
-    /// Of these, by their place among all rules.
-    fn new(rules: impl IntoIterator<Item = (usize, &'a Rule)>) -> Self {
-        let mut index = Self {
-            all: None,
-            same: HashMap::new(),
-            globs: GlobSet::empty(),
-            glob_rules: Vec::new(),
-            regexes: RegexSet::empty(),
-            regex_rules: Vec::new(),
-        };
-        let (mut globs, mut regexes) = (GlobSetBuilder::new(), Vec::new());
-        for (i, rule) in rules {
-            for pattern in &rule.topics {
-                index.same.entry(kind_and_text(pattern)).or_insert(i);
-                match pattern {
-                    TopicPattern::Exact(_) => {}
-                    TopicPattern::Glob(glob) => {
-                        if glob.chars().all(|c| c == '*') {
-                            index.all.get_or_insert(i);
-                        }
-                        // A pattern that does not compile was refused when it was read.
-                        if let Ok(glob) = GlobBuilder::new(glob).build() {
-                            globs.add(glob);
-                            index.glob_rules.push(i);
-                        }
-                    }
-                    TopicPattern::Regex(_) => {
-                        regexes.push(pattern.to_regex(None));
-                        index.regex_rules.push(i);
-                    }
-                }
-            }
-        }
-        // Sets too large to compile are refused where the rules are put in force, with the reason.
-        index.globs = globs.build().unwrap_or_else(|_| GlobSet::empty());
-        index.regexes = RegexSet::new(regexes).unwrap_or_else(|_| RegexSet::empty());
-        index
-    }
-
-    /// The first of the rules before `before` that surely matches everything `narrow` matches.
-    fn first_covering(&self, narrow: &TopicPattern, before: usize) -> Option<usize> {
-        let same = self.same.get(&kind_and_text(narrow)).copied();
-        let mut first = same.into_iter().chain(self.all).min();
-        if let TopicPattern::Exact(topic) = narrow {
-            let globs = self.globs.matches(topic);
-            let globs = globs
-                .into_iter()
-                .filter_map(|at| self.glob_rules.get(at).copied());
-            let regexes = self.regexes.matches(topic);
-            let regexes = regexes
-                .into_iter()
-                .filter_map(|at| self.regex_rules.get(at).copied());
-            first = first.into_iter().chain(globs).chain(regexes).min();
-        }
-        first.filter(|rule| *rule < before)
-    }
-}
-
-/// The clients a rule is for, as one text: equal clients are equal texts.
-fn clients_key(rule: &Rule) -> String {
-    format!("{:?}", rule.clients)
-}
-
-fn kind_and_text(pattern: &TopicPattern) -> (u8, &str) {
-    match pattern {
-        TopicPattern::Exact(text) => (0, text),
-        TopicPattern::Glob(text) => (1, text),
-        TopicPattern::Regex(text) => (2, text),
-    }
-}
-
-/// Families whose topics are their own relatives, and headroom that leaves nothing.
-fn families(config: &Config, report: &mut Report) {
-    let index = RuleIndex::for_all_clients(&config.rules);
-    families::circles(config, report);
-    let mut mains = HashMap::new();
-    for (i, family) in config.families.members.iter().enumerate() {
-        let path = format!("families.members[{i}]");
-        if family.enforce {
-            families::writer(config, family, &path, report);
-        }
-        let earlier = *mains.entry(kind_and_text(&family.main)).or_insert(i);
-        if earlier != i {
-            let place = report.place_of(&format!("families.members[{earlier}].main"));
-            let text = format!("`{}` has a family already ({place})", family.main.text());
-            report.contradiction(&[&below(&path, "main")], text);
-        }
-        for (key, members) in [
-            ("retry", &family.retry),
-            ("dead_letter", &family.dead_letter),
-        ] {
-            for (j, member) in members.iter().enumerate() {
-                let path = format!("{path}.{key}[{j}]");
-                if *member == family.main {
-                    report.contradiction(
-                        &[&path],
-                        format!("`{}` is the main topic itself", member.text()),
-                    );
-                } else if family.enforce {
-                    headroom(config, &index, family, member, &path, report);
-                }
-            }
-        }
-    }
-}
-
-/// A member's own limit must leave something when the headroom is taken off: that is the main topic's limit.
-fn headroom(
-    config: &Config,
-    index: &RuleIndex<'_>,
-    family: &Family,
-    member: &TopicPattern,
-    path: &str,
-    report: &mut Report,
-) {
-    const HEADROOM: &str = "families.headroom";
-    let headroom = config.families.headroom_bytes;
-    let governing = |topic: &TopicPattern| index.first_covering(topic, config.rules.len());
-    let Some((i, rule)) = governing(member).and_then(|i| Some((i, config.rules.get(i)?))) else {
-        return;
-    };
-    // Its member then has the main topic's limits, with headroom.
-    if governing(&family.main) == Some(i) {
-        return;
-    }
-    let in_force = rule.limits.over(&config.limits);
-    let batch = match in_force.batch_bytes {
-        Some(BatchLimit::Bytes(bytes)) => Some((Gate::Batch, bytes)),
-        _ => None,
-    };
-    let inside = in_force.inside();
-    let inside = inside.filter_map(|(gate, limit)| Some((gate, limit.number()?)));
-    for (gate, limit) in batch.into_iter().chain(inside) {
-        if !gate.grows() || limit > headroom {
-            continue;
-        }
-        let key = gate.limit_key();
-        let text = format!(
-            "rule `{}` gives `{}` {key}: {}, and families.headroom ({}) leaves nothing of it for `{}`",
-            rule.name,
-            member.text(),
-            size_text(limit),
-            size_text(headroom),
-            family.main.text()
-        );
-        let own_limits = format!("rules[{i}].limits");
-        report.contradiction(
-            &[
-                path,
-                HEADROOM,
-                &below(&own_limits, key),
-                &below("limits", key),
-            ],
-            text,
-        );
     }
 }

@@ -1,7 +1,7 @@
-//! Names what holds where a key is left out.
+//! Default values of configuration keys.
 //!
-//! Invariant: every default that is one value is here and nowhere else. What follows from another key is said in
-//! `valid`, where both are known: node ports begin one above `listener.bind`'s, brokers are 0 to 9 where none are named.
+//! Invariant: every constant default is defined here and nowhere else. Defaults that are derived or are lists are set
+//! in `validate`: node ports start one above the port of `listener.bind`, and node ids default to 0 to 9.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
@@ -26,43 +26,44 @@ pub(crate) const MEMORY_BUDGET_BYTES: u64 = 512 * MIB;
 pub(crate) const DECODE: Decode = Decode::WhenNeeded;
 pub(crate) const ADMIN_BIND: SocketAddr = loopback(9644);
 
-/// `cluster`.
+// The `cluster` section.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// `listener`.
+// The `listener` section.
 pub(crate) const BIND: SocketAddr = loopback(19_092);
 pub(crate) const ADVERTISED_HOST: &str = "localhost";
-/// A broker's own `socket.request.max.bytes`.
+/// The broker's default `socket.request.max.bytes`.
 pub(crate) const FRAME_BYTES: u64 = 100 * MIB;
 pub(crate) const MAX_CONNECTIONS: u64 = 10_000;
-/// A broker's own `connections.max.idle.ms`.
+/// The broker's default `connections.max.idle.ms`.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// `telemetry`.
+// The `telemetry` section.
 pub(crate) const TOPICS: u64 = 1_000;
 pub(crate) const HISTOGRAMS: Histograms = Histograms::Few;
 pub(crate) const LOG: LogFormat = LogFormat::Text;
 pub(crate) const LOG_LEVEL: LogLevel = LogLevel::Info;
 
-/// `refusals`.
+// The `refusals` section.
 pub(crate) const RECORD_KEY: RecordKey = RecordKey::None;
 
-/// `families`.
+// The `families` section.
 pub(crate) const DETECT: bool = true;
 pub(crate) const HEADROOM_BYTES: u64 = 64 * KIB;
 pub(crate) const ALIGNMENT_ENFORCE: bool = true;
 
-/// `rules`.
+// The `rules` section.
 pub(crate) const ACTION: Action = Action::Reject;
 pub(crate) const ERROR_CODE: ErrorCode = ErrorCode::Auto;
-/// Batches up to this many uncompressed bytes may come as they like.
+/// Batches of up to this many uncompressed bytes may use any codec.
 pub(crate) const CODECS_ABOVE_BYTES: u64 = 64 * KIB;
 pub(crate) const UNLESS_INCOMPRESSIBLE: bool = true;
 pub(crate) const TOPIC_CONFIG_BROKERS: bool = false;
+/// The default of `offload.above`.
 pub const OFFLOAD_ABOVE_BYTES: u64 = 64 * KIB;
 pub(crate) const ON_STORE_FAILURE: StoreFailure = StoreFailure::Refuse;
 
-/// `claim_check`.
+// The `claim_check` section.
 pub(crate) const LAYOUT: Layout = Layout::Day;
 pub(crate) const RETENTION: Duration = Duration::from_secs(16 * DAY_SECONDS);
 pub(crate) const GRACE: Duration = Duration::from_secs(600);

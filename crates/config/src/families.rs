@@ -1,11 +1,12 @@
-//! Finds families: a main topic with its retry and dead-letter topics, from the configuration and by their usual names.
+//! Groups topics into families: a main topic with its retry and dead-letter topics. Families are declared in the
+//! configuration or detected from conventional names.
 //!
-//! Invariant: mains and members are topics that exist, nothing is a member of its own family, and a detected member
-//! never limits anything.
+//! Invariant: main topics and members exist, no topic is a member of its own family, and a detected member never
+//! affects a limit.
 
-mod circles;
+mod cycles;
 mod names;
-mod sorted;
+mod topic_index;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -14,47 +15,47 @@ use std::sync::Arc;
 pub use names::{Relative, relative};
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, labelled};
 
-pub use self::sorted::Sorted;
+pub use self::topic_index::Sorted;
 use crate::patterns::{MAIN, TopicPattern};
 
 labelled! {
-    /// What a member is for.
+    /// The purpose of a member.
     MemberKind {
-        /// Records wait here to be tried again.
+        /// Holds records that wait to be retried.
         Retry = "retry",
-        /// Records that failed for good.
+        /// Holds records that failed permanently.
         DeadLetter = "dead_letter",
     }
 }
 
 labelled! {
-    /// How a member came into its family.
+    /// The reason why a topic is a member.
     Membership {
-        /// The configuration names it.
+        /// Declared in the configuration.
         Configured = "configured",
-        /// By its name alone: it only warns.
+        /// Detected from its name. Such a member only causes warnings.
         Detected = "detected",
     }
 }
 
 labelled! {
-    /// What a family's misfit does.
+    /// The response to a member that is too small for its main topic.
     Alignment {
-        /// The main topic's limits in force allow for every configured member.
+        /// Lower the main topic's effective limits so that its records fit every configured member.
         Enforce = "enforce",
-        /// Limits are left alone; the misfit is reported.
+        /// Leave the limits unchanged and report the gap.
         Warn = "warn",
     }
 }
 
-/// A main topic with its retry and dead-letter topics as the configuration declares them, by patterns.
+/// A family as the configuration declares it, with patterns instead of topics.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Declared<'a> {
+pub(crate) struct DeclaredFamily<'a> {
     pub(crate) main: &'a TopicPattern,
     pub(crate) retry: &'a [TopicPattern],
     pub(crate) dead_letter: &'a [TopicPattern],
     pub(crate) enforce: bool,
-    /// As [`Family::writer_max_bytes`].
+    /// See [`Family::writer_max_bytes`].
     pub(crate) writer_max_bytes: Option<u64>,
 }
 
@@ -63,43 +64,44 @@ pub(crate) struct Declared<'a> {
 pub struct Family {
     /// The main topic.
     pub main: Arc<str>,
-    /// Its members, by name.
+    /// The members, sorted by name.
     pub members: Vec<Member>,
-    /// What a misfit does; always `warn` where all members are detected.
+    /// The response to a member that is too small; always `warn` if all members are detected.
     pub alignment: Alignment,
     /// Members that the configuration names exactly and that do not exist.
     pub absent: Vec<String>,
-    /// What the producer that writes the members takes of one record, by its own estimate; `None`: known to be enough.
+    /// The largest record that the producer of the members accepts, by its own estimate. `None` means that it is known
+    /// to be large enough.
     pub writer_max_bytes: Option<u64>,
 }
 
 /// One retry or dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// The topic.
+    /// The topic's name.
     pub topic: Arc<str>,
-    /// What it is for.
+    /// The topic's purpose.
     pub kind: MemberKind,
-    /// How it came into the family.
+    /// The reason why the topic is a member.
     pub membership: Membership,
 }
 
-/// All families of a cluster, as of one list of its topics.
+/// All families of a cluster, for one snapshot of its topics.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Families {
-    /// By main topic, ascending.
+    /// Sorted by main topic.
     families: Vec<Family>,
     by_main: HashMap<Arc<str>, usize>,
-    /// Of each member, its families, ascending.
+    /// The positions of each member's families, in ascending order.
     by_member: HashMap<Arc<str>, Vec<usize>>,
     headroom_bytes: u64,
 }
 
 impl Families {
-    /// The families among the topics that exist, as declared and, with `detect`, by their names. Give no internal
-    /// topics: they would be proposed by their names.
+    /// Groups `topics` into the declared families and, with `detect_by_name`, into detected ones. The caller must leave
+    /// out internal topics, which could otherwise be detected by their names.
     pub(crate) fn among<'a, 'c>(
-        declared: impl IntoIterator<Item = Declared<'c>>,
+        declared: impl IntoIterator<Item = DeclaredFamily<'c>>,
         detect_by_name: bool,
         headroom_bytes: u64,
         topics: impl IntoIterator<Item = &'a Arc<str>>,
@@ -108,7 +110,7 @@ impl Families {
         let mut found: BTreeMap<Arc<str>, Family> = BTreeMap::new();
         for entry in declared {
             for family in configured(&entry, &topics) {
-                // The first entry that names a main topic speaks for it, as with rules.
+                // As with rules, the first entry that matches a main topic wins.
                 found.entry(Arc::clone(&family.main)).or_insert(family);
             }
         }
@@ -122,8 +124,8 @@ impl Families {
         for (at, (main, mut family)) in found.into_iter().enumerate() {
             family.members.sort_by(|a, b| a.topic.cmp(&b.topic));
             for member in &family.members {
-                let of = families.by_member.entry(Arc::clone(&member.topic));
-                of.or_default().push(at);
+                let positions = families.by_member.entry(Arc::clone(&member.topic));
+                positions.or_default().push(at);
             }
             families.by_main.insert(main, at);
             families.families.push(family);
@@ -131,42 +133,42 @@ impl Families {
         families
     }
 
-    /// Every family, by main topic.
+    /// Returns every family, sorted by main topic.
     pub fn all(&self) -> &[Family] {
         &self.families
     }
 
-    /// The family whose main topic this is.
+    /// Returns the family whose main topic is `topic`.
     pub fn of_main(&self, topic: &str) -> Option<&Family> {
         self.families.get(*self.by_main.get(topic)?)
     }
 
-    /// The families that have this topic as a member: a dead-letter topic may serve many.
+    /// Returns the families that have `topic` as a member. One dead-letter topic may serve many.
     pub fn of_member(&self, topic: &str) -> impl Iterator<Item = &Family> {
         let at = self.by_member.get(topic).into_iter().flatten();
         at.filter_map(|at| self.families.get(*at))
     }
 
-    /// Some member's limits hold for its main topic.
+    /// Returns whether any member's limits apply to its main topic.
     pub fn enforce(&self) -> bool {
         self.families
             .iter()
             .any(|family| family.enforced().next().is_some())
     }
 
-    /// What a member needs above its main topic (`families.headroom`), in bytes.
+    /// Returns the bytes that a member needs in addition to its main topic's limits (`families.headroom`).
     pub const fn headroom_bytes(&self) -> u64 {
         self.headroom_bytes
     }
 }
 
 impl Family {
-    /// The members that the main topic's limits must allow for.
+    /// Returns the members that constrain the main topic's limits.
     pub fn enforced(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| self.enforces(member))
     }
 
-    /// The main topic's limits must allow for this member.
+    /// Returns whether `member` constrains the main topic's limits.
     pub fn enforces(&self, member: &Member) -> bool {
         self.alignment == Alignment::Enforce && member.membership == Membership::Configured
     }
@@ -174,7 +176,7 @@ impl Family {
 
 /// Lists the topics that declarations name exactly, with `{main}` replaced by each named main topic of its own entry.
 pub(crate) fn named_topics<'c>(
-    declared: impl Iterator<Item = Declared<'c>> + Clone,
+    declared: impl Iterator<Item = DeclaredFamily<'c>> + Clone,
 ) -> Vec<Arc<str>> {
     let exact = |pattern: &'c TopicPattern| match pattern {
         TopicPattern::Exact(name) => Some(name.as_str()),
@@ -211,23 +213,23 @@ pub(crate) fn named_topics<'c>(
 
 /// Returns the position of the first declaration whose main topic is one of `topics`.
 pub(crate) fn first_declaring<'c>(
-    mut declared: impl Iterator<Item = Declared<'c>>,
+    mut declared: impl Iterator<Item = DeclaredFamily<'c>>,
     topics: &[Arc<str>],
 ) -> Option<usize> {
     let topics = Sorted::new(topics);
     declared.position(|entry| !topics.matching(entry.main, MAIN).is_empty())
 }
 
-/// The members that one entry of the configuration gives each of its mains.
-type Relatives<'a> = BTreeMap<&'a Arc<str>, BTreeMap<&'a Arc<str>, MemberKind>>;
+/// The direct members of each main topic of one declaration.
+type MembersByMain<'a> = BTreeMap<&'a Arc<str>, BTreeMap<&'a Arc<str>, MemberKind>>;
 
-/// The families of one entry of the configuration. Where its main is a pattern, a topic that the entry also names as
-/// a member of another is no main; its own members then belong to that other's family.
-fn configured(entry: &Declared<'_>, topics: &Sorted<'_>) -> Vec<Family> {
-    let mut relatives = Relatives::new();
+/// Resolves one declaration. A topic that matches the main pattern but is also a member under the same declaration is
+/// not a main topic: its own members join the family that it belongs to.
+fn configured(entry: &DeclaredFamily<'_>, topics: &Sorted<'_>) -> Vec<Family> {
+    let mut members_by_main = MembersByMain::new();
     let mut absent: HashMap<&Arc<str>, Vec<String>> = HashMap::new();
     for main in topics.matching(entry.main, MAIN) {
-        let members = relatives.entry(main).or_default();
+        let members = members_by_main.entry(main).or_default();
         for (kind, patterns) in [
             (MemberKind::DeadLetter, entry.dead_letter),
             (MemberKind::Retry, entry.retry),
@@ -250,15 +252,15 @@ fn configured(entry: &Declared<'_>, topics: &Sorted<'_>) -> Vec<Family> {
             }
         }
     }
-    let named: HashSet<&Arc<str>> = relatives
+    let named: HashSet<&Arc<str>> = members_by_main
         .values()
         .flat_map(BTreeMap::keys)
         .copied()
         .collect();
-    let roots = relatives.keys().filter(|main| !named.contains(*main));
+    let roots = members_by_main.keys().filter(|main| !named.contains(*main));
     let family = |main: &&Arc<str>| Family {
         main: Arc::clone(main),
-        members: descendants(main, &relatives)
+        members: descendants(main, &members_by_main)
             .into_iter()
             .map(|(topic, kind)| Member {
                 topic: Arc::clone(topic),
@@ -280,24 +282,24 @@ fn configured(entry: &Declared<'_>, topics: &Sorted<'_>) -> Vec<Family> {
         .collect()
 }
 
-/// The members of a main topic, and theirs.
+/// Returns the direct and indirect members of a main topic.
 fn descendants<'a>(
     main: &'a Arc<str>,
-    relatives: &Relatives<'a>,
+    members_by_main: &MembersByMain<'a>,
 ) -> BTreeMap<&'a Arc<str>, MemberKind> {
     let mut found = BTreeMap::new();
-    let mut open = vec![main];
-    while let Some(topic) = open.pop() {
-        for (&member, &kind) in relatives.get(topic).into_iter().flatten() {
+    let mut pending = vec![main];
+    while let Some(topic) = pending.pop() {
+        for (&member, &kind) in members_by_main.get(topic).into_iter().flatten() {
             if member == main {
                 continue;
             }
             match found.entry(member) {
                 Entry::Vacant(entry) => {
                     entry.insert(kind);
-                    open.push(member);
+                    pending.push(member);
                 }
-                // `retry: ["{main}-retry-*"]` matches the dead letters of retries too.
+                // `retry: ["{main}-retry-*"]` also matches the dead-letter topics of retry topics.
                 Entry::Occupied(mut entry) if kind == MemberKind::DeadLetter => {
                     entry.insert(kind);
                 }
@@ -308,7 +310,7 @@ fn descendants<'a>(
     found
 }
 
-/// Adds the topics whose names say that they belong to another, unless the configuration says what they are.
+/// Adds the topics whose names mark them as members, except those that the configuration already covers.
 fn detect(topics: &Sorted<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
     let mut configured: HashMap<Arc<str>, Vec<Arc<str>>> = HashMap::new();
     for family in found.values() {
@@ -330,7 +332,7 @@ fn detect(topics: &Sorted<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
         let Some(main) = topics.get(&main) else {
             continue;
         };
-        // A relative of a configured member belongs to that member's family.
+        // A detected member of a configured member joins that member's families.
         let mains = match configured.get(main) {
             Some(mains) => mains.clone(),
             None => vec![Arc::clone(main)],
@@ -352,7 +354,7 @@ fn detect(topics: &Sorted<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
     }
 }
 
-/// The configuration itself makes this topic a main one.
+/// Returns whether the configuration declares `main` as a main topic.
 fn is_configured(found: &BTreeMap<Arc<str>, Family>, main: &str) -> bool {
     found.get(main).is_some_and(|family| {
         !family.absent.is_empty()

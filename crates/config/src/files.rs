@@ -24,7 +24,7 @@ pub(crate) fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a file that a key names. The error is the text of a mistake.
+/// Reads a file that a key names. The error is a message for the user.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     read_bounded(path).map_err(|error| {
         if may_be_secret(path) {

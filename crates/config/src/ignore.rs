@@ -1,25 +1,25 @@
-//! Findings that are accepted, from the file (`ignore`) and from the command line (`--ignore`).
+//! Acknowledged findings, from the file (`ignore`) and from the command line (`--ignore`).
 
 use sizegate_protocol::vocabulary::FindingRule;
 
 use crate::TopicPattern;
 use crate::scalars::Scalar;
 
-/// A finding that is acknowledged.
+/// An acknowledged finding.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Ignore {
-    /// Which.
+    /// The kind of finding.
     pub finding: FindingRule,
-    /// About which topics; `None`: whatever it is about.
+    /// The topics that the entry covers. `None` covers every finding of this kind.
     pub topic: Option<TopicPattern>,
-    /// Why it is accepted.
+    /// The reason why the finding is accepted.
     pub reason: String,
 }
 
-/// What `check --ignore` says: a finding, and after a colon perhaps a topic.
+/// Parses the argument of `check --ignore`: `FINDING` or `FINDING:TOPIC`.
 ///
 /// # Errors
-/// What is allowed.
+/// The finding or the topic pattern is invalid. The message lists the allowed values.
 pub fn ignore(text: &str) -> Result<Ignore, String> {
     let (finding, topic) = match text.split_once(':') {
         Some((finding, topic)) => (finding, Some(topic)),
@@ -30,8 +30,8 @@ pub fn ignore(text: &str) -> Result<Ignore, String> {
         finding: known.ok_or_else(|| format!("it is not {}", FindingRule::allowed()))?,
         topic: topic
             .map(|topic| {
-                let why = |_| format!("`{topic}` is not {}", TopicPattern::allowed());
-                TopicPattern::read(topic).map_err(why)
+                let reason = |_| format!("`{topic}` is not {}", TopicPattern::allowed());
+                TopicPattern::read(topic).map_err(reason)
             })
             .transpose()?,
         reason: "--ignore".to_owned(),

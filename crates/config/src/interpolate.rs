@@ -1,12 +1,12 @@
-//! Replaces what a file only refers to: environment variables (`${VAR}`), and the files of secrets (`*_file`).
+//! Resolves references in the configuration file: environment variables (`${VAR}`) and secret files (`*_file`).
 //!
-//! Invariant: what was put in is not looked at again, and no mistake shows it.
+//! Invariant: a substituted value is not expanded again and never appears in an error.
 
 use std::path::Path;
 
 use crate::Secret;
 use crate::layers::Env;
-use crate::mistakes::{Report, shown};
+use crate::mistakes::{Report, quoted};
 use crate::redact::is_variable_name;
 
 /// Replaces every `${VAR}` and `${VAR:-DEFAULT}`; `$${` stands for `${`.
@@ -45,7 +45,7 @@ fn replace(raw: &str, env: &Env, is_secret: bool) -> Result<String, String> {
     Ok(text)
 }
 
-/// Returns the value of what stands between `${` and `}`. As in a shell, a default also replaces an empty value.
+/// Resolves the text between `${` and `}`. As in a shell, a default also replaces an empty value.
 fn resolve<'a>(reference: &'a str, env: &'a Env, may_quote: bool) -> Result<&'a str, String> {
     if let Some(value) = env.get(reference) {
         return Ok(value);
@@ -64,19 +64,19 @@ fn resolve<'a>(reference: &'a str, env: &'a Env, may_quote: bool) -> Result<&'a 
         ),
         None if reference.contains([':', '-', '=', '?']) => Err(format!(
             "names the environment variable {}, which is not set; a default is written `${{NAME:-DEFAULT}}`",
-            shown(reference)
+            quoted(reference)
         )),
         None => Err(format!(
             "names the environment variable {}, which is not set",
-            shown(reference)
+            quoted(reference)
         )),
     }
 }
 
-/// Reads the secret in the file that `key` names, or notes why it cannot be used.
-pub(crate) fn password_from(file: &Path, key: &str, report: &mut Report) -> Option<Secret> {
+/// Reads the secret in the file that `key` names, or reports why it is unusable.
+pub(crate) fn read_secret_file(file: &Path, key: &str, report: &mut Report) -> Option<Secret> {
     Secret::read_file(file)
-        .map_err(|problem| report.note(key, problem))
+        .map_err(|problem| report.add(key, problem))
         .ok()
 }
 
@@ -94,7 +94,7 @@ mod tests {
             ("plain $ text", Ok("plain $ text")),
             ("${A}", Ok("1")),
             ("<${A}${A}>", Ok("<11>")),
-            // What a variable holds is not looked at again.
+            // A variable's value is not expanded again.
             ("${B}", Ok("${A}")),
             ("$${A}", Ok("${A}")),
             ("$$${A}", Ok("$${A}")),

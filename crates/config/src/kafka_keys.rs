@@ -1,4 +1,4 @@
-//! Maps settings of Kafka's brokers and clients to the keys that mean the same here.
+//! Maps Kafka broker and client settings to the equivalent sizegate keys, for suggestions.
 
 /// Kafka's name with underscores, and the dotted path of the equivalent key.
 const EQUIVALENTS: [(&str, &str); 6] = [

@@ -1,32 +1,33 @@
-//! Merges the layers of the configuration, later ones over earlier ones: the file, the
-//! environment (`SIZEGATE__LISTENER__BIND=…`), the command line.
+//! Merges the configuration layers. The environment (`SIZEGATE__LISTENER__BIND=…`) overrides the file, and the command
+//! line overrides both.
 //!
-//! Invariant: every value of the merged tree knows where it was written.
+//! Invariant: every value in the merged tree records where it was written.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
-use crate::mistakes::{Report, below, unknown};
+use crate::mistakes::{Report, child_path};
 use crate::raw::known_keys;
+use crate::suggestions::unknown_key_message;
 use crate::{files, yaml};
 
 /// Environment variables by name.
 pub type Env = BTreeMap<String, String>;
 
-/// What the command line says about the configuration.
+/// Settings from the command line.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
     /// `--bootstrap-servers`: comma-separated `host:port`.
     pub bootstrap_servers: Option<String>,
 }
 
-/// Begins the name of every variable that sets a key. Two underscores: Kubernetes sets
-/// `SIZEGATE_PORT` and the like for a service of our name.
+/// The prefix of every variable that sets a key. It ends in two underscores because Kubernetes sets `SIZEGATE_PORT` and
+/// similar variables for a service named `sizegate`.
 pub const ENV_PREFIX: &str = "SIZEGATE__";
 
-/// This process's environment. Bytes that are not UTF-8 become `U+FFFD`.
+/// Returns this process's environment. Bytes that are not UTF-8 become `U+FFFD`.
 pub fn process_env() -> Env {
     std::env::vars_os()
         .map(|(name, value)| {
@@ -38,7 +39,7 @@ pub fn process_env() -> Env {
         .collect()
 }
 
-/// All layers as one tree; `None` when the file could not be read.
+/// Merges all layers into one tree. Returns `None` if the file cannot be read.
 pub(crate) fn merge(
     path: Option<&Path>,
     overrides: &Overrides,
@@ -49,9 +50,9 @@ pub(crate) fn merge(
         Some(path) => read_file(path, report)?,
         None => Value::new(None, ValueKind::Table(Map::new())),
     };
-    // Before merging: the `config` crate forgets where sections that it merges were written.
-    report.learn_places(&root);
-    drop_paths(&mut root, report);
+    // Record the locations first: the `config` crate drops the origin of sections that it merges.
+    report.record_locations(&root);
+    reject_path_keys(&mut root, report);
     let environment = EnvLayer {
         values: env_values(env, &root, report),
     };
@@ -66,7 +67,7 @@ pub(crate) fn merge(
     match built {
         Ok(merged) => Some(merged.cache),
         Err(error) => {
-            report.note("", error.to_string());
+            report.add("", error.to_string());
             None
         }
     }
@@ -87,15 +88,15 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
     match text {
         Ok(text) => yaml::read(&name, &text, report),
         Err(error) => {
-            report.note_at(name, "", format!("cannot be read: {error}"));
+            report.add_at(name, "", format!("cannot be read: {error}"));
             None
         }
     }
 }
 
-/// Takes keys out of the file's top that the `config` crate would take for paths: a key of ours is one word,
-/// and `listener.bind` or `rules[7]` is none.
-fn drop_paths(root: &mut Value, report: &mut Report) {
+/// Reports and removes top-level keys such as `listener.bind` or `rules[7]`, which the `config` crate would treat as
+/// paths. A valid key is a single word.
+fn reject_path_keys(root: &mut Value, report: &mut Report) {
     let ValueKind::Table(section) = &mut root.kind else {
         return;
     };
@@ -108,8 +109,8 @@ fn drop_paths(root: &mut Value, report: &mut Report) {
     section.retain(|key, value| {
         let word = key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !word {
-            let place = value.origin().unwrap_or_default();
-            report.note_at(place, key, unknown(key, "", &top, &known));
+            let location = value.origin().unwrap_or_default();
+            report.add_at(location, key, unknown_key_message(key, "", &top, &known));
         }
         word
     });
@@ -129,7 +130,7 @@ impl Source for FileLayer {
     fn collect(&self) -> Result<Map<String, Value>, ConfigError> {
         match &self.root.kind {
             ValueKind::Table(section) => Ok(section.clone()),
-            // A file in which everything is a comment.
+            // The file is empty or contains only comments.
             _ => Ok(Map::new()),
         }
     }
@@ -178,7 +179,8 @@ impl Source for FlagLayer {
     }
 }
 
-/// Variables that set a key. An empty one sets nothing: that is how Compose and Helm leave one out.
+/// Collects the variables that set a key. Empty ones are ignored, because that is how Compose and Helm leave a value
+/// unset.
 fn env_values(env: &Env, file: &Value, report: &mut Report) -> Map<String, Value> {
     let mut values = Map::new();
     for (name, value) in env.range(ENV_PREFIX.to_owned()..) {
@@ -192,16 +194,16 @@ fn env_values(env: &Env, file: &Value, report: &mut Report) -> Map<String, Value
             Ok(path) => {
                 values.insert(path, Value::new(Some(name), value.as_str()));
             }
-            Err(text) => report.note_at(name, "", text),
+            Err(text) => report.add_at(name, "", text),
         }
     }
     values
 }
 
-/// The path `LISTENER__NODE_PORTS__FIRST` or `RULES__0__ACTION` stands for.
+/// Converts `LISTENER__NODE_PORTS__FIRST` or `RULES__0__ACTION` to a key path.
 fn env_path(keys: &str, file: &Value) -> Result<String, String> {
     let mut path = String::new();
-    let mut here = Some(file);
+    let mut current = Some(file);
     for key in keys.split("__") {
         let key = key.to_ascii_lowercase();
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
@@ -211,12 +213,12 @@ fn env_path(keys: &str, file: &Value) -> Result<String, String> {
             );
         }
         if let Ok(index) = key.parse::<usize>() {
-            let list = match here.map(|value| &value.kind) {
+            let list = match current.map(|value| &value.kind) {
                 Some(ValueKind::Array(list)) => list.as_slice(),
                 _ => &[],
             };
-            here = list.get(index);
-            if here.is_none() {
+            current = list.get(index);
+            if current.is_none() {
                 let (n, key) = (list.len(), if path.is_empty() { "the file" } else { &path });
                 return Err(match n {
                     0 => format!(
@@ -228,11 +230,11 @@ fn env_path(keys: &str, file: &Value) -> Result<String, String> {
             path.push_str(&format!("[{index}]"));
             continue;
         }
-        here = match here.map(|value| &value.kind) {
+        current = match current.map(|value| &value.kind) {
             Some(ValueKind::Table(section)) => section.get(&key),
             _ => None,
         };
-        path = below(&path, &key);
+        path = child_path(&path, &key);
     }
     Ok(path)
 }

@@ -1,51 +1,57 @@
-//! Patterns for names of topics and clients: exact, glob, or `/regex/`.
+//! Patterns for topic and client names: exact, glob or `/regex/`.
 //!
-//! Client ids and user names may hold any characters, so only topics' are checked letter by letter.
+//! In a glob, `*` matches any sequence and `?` one character; everything else is literal. Client ids and user names may
+//! contain any character, so only topic patterns are checked for illegal ones.
 
+use globset::{Glob, GlobBuilder, GlobMatcher};
 use regex::Regex;
 
-/// Kafka's own bound (`Topic.MAX_NAME_LENGTH`).
-const LONGEST_TOPIC_NAME: usize = 249;
+/// Kafka's `Topic.MAX_NAME_LENGTH`.
+const MAX_TOPIC_NAME_BYTES: usize = 249;
 
-/// Stands for the main topic's name in the names of its family.
+/// The placeholder for the main topic's name in the patterns of a family's members.
 pub const MAIN: &str = "{main}";
 
-/// How a rule names topics.
+/// A pattern for topic names.
 #[derive(Debug, Clone, PartialEq)]
 pub enum TopicPattern {
-    /// The name itself.
+    /// An exact name.
     Exact(String),
-    /// `*` and `?`, as written in the config.
+    /// A glob with `*` and `?`, as written in the configuration.
     Glob(String),
-    /// `/regex/`, without its slashes; anchored at both ends.
+    /// A `/regex/` without its slashes. It must match the whole name.
     Regex(String),
 }
 
-/// How a rule names clients.
+/// A pattern for client ids, principals and client software.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NamePattern {
-    /// The name itself.
+    /// An exact name.
     Exact(String),
-    /// `*` and `?`, as written in the config.
+    /// A glob with `*` and `?`, as written in the configuration.
     Glob(String),
-    /// `/regex/`, without its slashes; anchored at both ends.
+    /// A `/regex/` without its slashes. It must match the whole name.
     Regex(String),
 }
 
-/// Client ids are strings of at most 32,767 bytes; what is longer than this is a mistake.
-const LONGEST_CLIENT_NAME: usize = 256;
+/// The maximum length of a client pattern. Kafka allows client ids of 32,767 bytes, but a pattern longer than this is a
+/// mistake.
+const MAX_CLIENT_PATTERN_BYTES: usize = 256;
+
+/// The characters that are special in a glob.
+pub(crate) const WILDCARDS: [char; 2] = ['*', '?'];
 
 impl TopicPattern {
-    /// The pattern as a regular expression, anchored at both ends. Only a family's may hold [`MAIN`]:
-    /// give the main topic's name there.
+    /// Returns an equivalent regular expression, anchored at both ends. Only the pattern of a family member may contain
+    /// [`MAIN`]; pass the main topic's name as `main` to replace it.
     pub fn to_regex(&self, main: Option<&str>) -> String {
-        let filled = |text: &str| match main {
+        let with_main = |text: &str| match main {
             Some(main) => text.replace(&regex::escape(MAIN), &regex::escape(main)),
             None => text.to_owned(),
         };
         match self {
-            Self::Exact(name) => format!("^{}$", filled(&regex::escape(name))),
-            Self::Glob(glob) => glob_regex(&filled(&regex::escape(glob))),
+            Self::Exact(name) => format!("^{}$", with_main(&regex::escape(name))),
+            Self::Glob(glob) => glob_regex(&with_main(&regex::escape(glob))),
             Self::Regex(source) => {
                 let source = match main {
                     Some(main) => source.replace(MAIN, &regex::escape(main)),
@@ -56,7 +62,7 @@ impl TopicPattern {
         }
     }
 
-    /// The pattern as it is written in the config.
+    /// Returns the pattern as it is written in the configuration.
     pub fn text(&self) -> String {
         match self {
             Self::Exact(text) | Self::Glob(text) => text.clone(),
@@ -64,18 +70,27 @@ impl TopicPattern {
         }
     }
 
-    /// Whether it matches `topic`. Compiles the pattern: for what a person runs, never for what a peer can ask for.
+    /// Returns whether the pattern matches `topic`. Each call compiles the pattern, so use this only in commands, never
+    /// on a path that a peer can trigger. To test many topics, use [`TopicPattern::compile`].
     pub fn matches(&self, topic: &str) -> bool {
-        match self {
-            Self::Exact(name) => name == topic,
-            pattern => Regex::new(&pattern.to_regex(None)).is_ok_and(|regex| regex.is_match(topic)),
-        }
+        self.compile().matches(topic)
+    }
+
+    /// Compiles the pattern for repeated matching. An invalid pattern, which no loaded configuration contains, matches
+    /// nothing.
+    pub fn compile(&self) -> TopicMatcher<'_> {
+        let compiled = match self {
+            Self::Exact(name) => Some(Compiled::Exact(name)),
+            Self::Glob(glob) => compile_glob(glob).map(Compiled::Glob),
+            Self::Regex(_) => Regex::new(&self.to_regex(None)).ok().map(Compiled::Regex),
+        };
+        TopicMatcher(compiled)
     }
 
     pub(crate) fn parse(text: &str, main: Option<&str>) -> Result<Self, String> {
-        if let Some(source) = between_slashes(text) {
+        if let Some(source) = regex_source(text) {
             let pattern = Self::Regex(source.to_owned());
-            return compiled(source, &pattern.to_regex(main)).map(|()| pattern);
+            return validate_regex(source, &pattern.to_regex(main)).map(|()| pattern);
         }
         let name = if main.is_some() {
             text.replace(MAIN, "")
@@ -86,7 +101,7 @@ impl TopicPattern {
         if let Some(other) = name.chars().find(|c| !legal(*c)) {
             return Err(format!("a topic's name has no `{}`", other.escape_debug()));
         }
-        if text.is_empty() || text.len() > LONGEST_TOPIC_NAME || text == "." || text == ".." {
+        if text.is_empty() || text.len() > MAX_TOPIC_NAME_BYTES || text == "." || text == ".." {
             return Err(String::new());
         }
         Ok(if is_glob(text) {
@@ -97,8 +112,31 @@ impl TopicPattern {
     }
 }
 
+/// A compiled [`TopicPattern`].
+#[derive(Debug)]
+pub struct TopicMatcher<'a>(Option<Compiled<'a>>);
+
+#[derive(Debug)]
+enum Compiled<'a> {
+    Exact(&'a str),
+    Glob(GlobMatcher),
+    Regex(Regex),
+}
+
+impl TopicMatcher<'_> {
+    /// Returns whether the pattern matches the whole of `topic`.
+    pub fn matches(&self, topic: &str) -> bool {
+        match &self.0 {
+            Some(Compiled::Exact(name)) => *name == topic,
+            Some(Compiled::Glob(glob)) => glob.is_match(topic),
+            Some(Compiled::Regex(regex)) => regex.is_match(topic),
+            None => false,
+        }
+    }
+}
+
 impl NamePattern {
-    /// The pattern as a regular expression, anchored at both ends.
+    /// Returns an equivalent regular expression, anchored at both ends.
     pub fn to_regex(&self) -> String {
         match self {
             Self::Exact(name) => format!("^{}$", regex::escape(name)),
@@ -107,7 +145,7 @@ impl NamePattern {
         }
     }
 
-    /// The pattern as it is written in the config.
+    /// Returns the pattern as it is written in the configuration.
     pub fn text(&self) -> String {
         match self {
             Self::Exact(text) | Self::Glob(text) => text.clone(),
@@ -116,11 +154,11 @@ impl NamePattern {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        if let Some(source) = between_slashes(text) {
+        if let Some(source) = regex_source(text) {
             let pattern = Self::Regex(source.to_owned());
-            return compiled(source, &pattern.to_regex()).map(|()| pattern);
+            return validate_regex(source, &pattern.to_regex()).map(|()| pattern);
         }
-        if text.is_empty() || text.len() > LONGEST_CLIENT_NAME {
+        if text.is_empty() || text.len() > MAX_CLIENT_PATTERN_BYTES {
             return Err(String::new());
         }
         Ok(if is_glob(text) {
@@ -131,26 +169,29 @@ impl NamePattern {
     }
 }
 
-/// The source of a regular expression, where a pattern is one.
-fn between_slashes(text: &str) -> Option<&str> {
+/// Returns the source of a `/regex/` pattern, or `None` for any other pattern.
+fn regex_source(text: &str) -> Option<&str> {
     text.strip_prefix('/')?.strip_suffix('/')
 }
 
 fn is_glob(text: &str) -> bool {
-    text.contains(['*', '?'])
+    text.contains(WILDCARDS)
 }
 
-/// An escaped glob as a regular expression, anchored at both ends.
+/// Rewrites a regex-escaped glob as an anchored regular expression.
+///
+/// `globset` cannot do this: its expressions match bytes, so `?` would not match a non-ASCII character of a client id,
+/// and [`Regex`] does not accept them.
 fn glob_regex(escaped: &str) -> String {
     format!("^{}$", escaped.replace(r"\*", ".*").replace(r"\?", "."))
 }
 
-/// Whether a regular expression compiles, and what is wrong with it.
-fn compiled(source: &str, regex: &str) -> Result<(), String> {
+/// Checks that `regex` compiles and that its `source` is not empty.
+fn validate_regex(source: &str, regex: &str) -> Result<(), String> {
     match Regex::new(regex) {
         Ok(_) if source.is_empty() => Err("the expression is empty".to_owned()),
         Ok(_) => Ok(()),
-        // The first lines of the error draw the pattern; the last says what is wrong.
+        // The first lines of the error show the pattern; the last states the problem.
         Err(error) => Err(last_line(&error.to_string())),
     }
 }
@@ -165,32 +206,108 @@ fn last_line(error: &str) -> String {
         .to_owned()
 }
 
-/// `*` is any run, `?` is any one character; topics' names are ASCII.
-pub fn glob_matches(glob: &[u8], name: &[u8]) -> bool {
-    let (mut glob, mut name) = (glob, name);
-    // Where the last `*` stood, and the rest of the name it has not swallowed yet.
-    let mut star: Option<(&[u8], &[u8])> = None;
-    loop {
-        match (glob.split_first(), name.split_first()) {
-            (Some((b'*', after)), _) => {
-                star = Some((after, name));
-                glob = after;
-                continue;
-            }
-            (Some((wanted, after)), Some((got, rest))) if *wanted == b'?' || wanted == got => {
-                (glob, name) = (after, rest);
-                continue;
-            }
-            (None, None) => return true,
-            _ => {}
+/// Parses a topic glob, disabling the syntax that `globset` has beyond `*` and `?`: classes, alternatives, backslash
+/// escapes and `**` next to a slash. `?` matches one byte, which is one character because topic names are ASCII.
+pub(crate) fn parse_glob(glob: &str) -> Result<Glob, globset::Error> {
+    let mut escaped = String::with_capacity(glob.len());
+    for c in glob.chars() {
+        match c {
+            '*' if escaped.ends_with('*') => {}
+            '[' | ']' | '{' | '}' => escaped.extend(['[', c, ']']),
+            _ => escaped.push(c),
         }
-        let Some((after, unswallowed)) = star else {
-            return false;
-        };
-        let Some((_, rest)) = unswallowed.split_first() else {
-            return false;
-        };
-        star = Some((after, rest));
-        (glob, name) = (after, rest);
+    }
+    GlobBuilder::new(&escaped).backslash_escape(false).build()
+}
+
+/// Compiles a topic glob; see [`parse_glob`].
+pub(crate) fn compile_glob(glob: &str) -> Option<GlobMatcher> {
+    parse_glob(glob).ok().map(|glob| glob.compile_matcher())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::sample::select;
+
+    use super::*;
+
+    fn glob_matches(glob: &str, name: &str) -> bool {
+        TopicPattern::Glob(glob.to_owned()).matches(name)
+    }
+
+    /// The definition of glob matching, over bytes or characters.
+    fn reference<T: Copy + PartialEq + From<u8>>(glob: &[T], name: &[T]) -> bool {
+        match (glob, name) {
+            ([], _) => name.is_empty(),
+            ([first, rest @ ..], _) if *first == b'*'.into() => {
+                (0..=name.len()).any(|skipped| reference(rest, &name[skipped..]))
+            }
+            ([first, rest @ ..], [got, name @ ..]) => {
+                (*first == b'?'.into() || first == got) && reference(rest, name)
+            }
+            (_, []) => false,
+        }
+    }
+
+    #[test]
+    fn globs_match_whole_names() {
+        for (glob, name, expected) in [
+            ("orders-*", "orders-", true),
+            ("orders-*", "orders", false),
+            ("*-dlt", "a-dlt-dlt", true),
+            ("*a*b?", "xaxxabbbc", true),
+            ("*a*b?", "xaxxabb", true),
+            ("*a*b?", "xaxxab", false),
+            ("**", "", true),
+            ("?", "", false),
+            ("", "", true),
+            ("", "a", false),
+        ] {
+            assert_eq!(glob_matches(glob, name), expected, "{glob} {name}");
+        }
+    }
+
+    #[test]
+    fn only_stars_and_question_marks_are_special() {
+        for (glob, matching, other) in [
+            ("[ab]*", "[ab]1", "a1"),
+            ("{a,b}*", "{a,b}1", "a1"),
+            (r"a\*", r"a\b", "a*"),
+            ("**/a", "b/a", "a"),
+            ("a/**/b", "a//b", "a/b"),
+            ("*.", "a.", "a"),
+        ] {
+            assert!(glob_matches(glob, matching), "{glob} {matching}");
+            assert!(!glob_matches(glob, other), "{glob} {other}");
+        }
+    }
+
+    /// Parts of a glob, each with text that it may or may not match, so that many generated names match.
+    #[rustfmt::skip]
+    const PARTS: [(&str, &str); 22] = [
+        ("*", ""), ("*", "a"), ("*", "/b."), ("**", ""), ("**", "a/"), ("?", "a"), ("?", "/"), ("?", "é"), ("?", ""),
+        ("a", "a"), ("a", "A"), (".", "."), (".", "b"), ("/", "/"), ("/", ""), ("é", "é"),
+        ("[", "["), ("]", "]"), ("{", "{"), ("}", "}"), (",!", ",!"), ("\\", "\\"),
+    ];
+
+    proptest::proptest! {
+        #[test]
+        fn globs_agree_with_the_reference_matcher(parts in vec(select(&PARTS[..]), 0..7)) {
+            let (glob, name): (String, String) = parts.into_iter().unzip();
+            proptest::prop_assert_eq!(
+                glob_matches(&glob, &name),
+                reference(glob.as_bytes(), name.as_bytes()),
+                "topic: {} {}", glob, name
+            );
+
+            let chars = |text: &str| text.chars().collect::<Vec<_>>();
+            let client = Regex::new(&NamePattern::Glob(glob.clone()).to_regex())?;
+            proptest::prop_assert_eq!(
+                client.is_match(&name),
+                reference(&chars(&glob), &chars(&name)),
+                "client: {} {}", glob, name
+            );
+        }
     }
 }

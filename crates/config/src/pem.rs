@@ -1,4 +1,4 @@
-//! Reads certificates and private keys from PEM files, and says what a file is when it is something else.
+//! Reads certificates and private keys from PEM files, and identifies files in other formats.
 //!
 //! Invariant: no error contains any part of a file. The parser's errors quote their input, so they are discarded.
 
@@ -19,7 +19,7 @@ enum Content {
     PrivateKey,
 }
 
-/// Reads all certificates of a file: at least one. The error is the text of a mistake.
+/// Reads all certificates of a file: at least one. The error is a message for the user.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     parse(path, Content::Certificate, |text| {
         let all: Vec<_> = CertificateDer::pem_slice_iter(text).collect::<Result<_, _>>()?;
@@ -30,17 +30,17 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
     })
 }
 
-/// Reads the first private key of a file. The error is the text of a mistake.
+/// Reads the first private key of a file. The error is a message for the user.
 pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     parse(path, Content::PrivateKey, PrivateKeyDer::from_pem_slice)
 }
 
-/// Tells whether a file begins with the byte order mark of UTF-8.
+/// Returns whether a file begins with the byte order mark of UTF-8.
 pub fn starts_with_byte_order_mark(path: &Path) -> bool {
     files::read_bounded(path).is_ok_and(|bytes| bytes.starts_with("\u{feff}".as_bytes()))
 }
 
-/// Tells whether a certificate directly follows a byte order mark, in a file that also has one that does not.
+/// Returns whether a certificate directly follows a byte order mark, in a file that also has one that does not.
 pub fn follows_byte_order_mark(path: &Path, certificate: &CertificateDer<'_>) -> bool {
     files::read_bounded(path).is_ok_and(|bytes| {
         // The parser does not see a section whose first line begins with the mark.

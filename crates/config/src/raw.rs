@@ -1,26 +1,26 @@
-//! Declares what a file may say: every key once, as serde types. [`crate::valid`] makes a [`Config`](crate::Config) of
-//! it.
+//! Declares every configuration key once, as serde types. [`crate::validate`] turns them into a
+//! [`Config`](crate::Config).
 //!
 //! Invariant: a key exists if and only if it is a field here.
 
-use std::cell::RefCell;
+mod field;
+mod key_table;
+
 use std::fmt;
-use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use serde::de::value::{Error as Stop, StrDeserializer};
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, forward_to_deserialize_any};
+use serde::Deserialize;
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule};
 use sizegate_ticket::{Layout, StoreUri};
 
+pub(crate) use self::field::{Field, Key, List, Text};
+pub use self::key_table::{KnownKey, Takes, key_table, known_keys};
 use crate::claim::{StoreFailure, Unredeemed};
-use crate::mistakes::below;
 use crate::scalars::{
-    Alignment, BootstrapServer, FallbackTopic, HostName, Interval, KeyId, NodeIds, NodeName,
-    OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar, Several, Share, WrittenCount,
-    WrittenSize,
+    AlignmentSetting, BootstrapServer, CommaList, Count, FallbackTopic, HostName, Interval, KeyId,
+    NodeIds, NodeName, OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar, Share, Size,
 };
 use crate::topics::MemberPattern;
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
     RecordKey, SaslMechanism, Secret, TopicPattern,
 };
 
-/// Declares a section: a struct whose every field may be left out.
+/// Declares sections: structs in which every field is optional.
 macro_rules! section {
     ($($name:ident { $($(#[$meta:meta])* $field:ident: $type:ty),+ $(,)? })+) => {
         $(#[derive(Default, Deserialize)]
@@ -55,7 +55,7 @@ section! {
         telemetry: Field<RawTelemetry>,
     }
     RawCluster {
-        bootstrap_servers: List<Text<Several<BootstrapServer>>>,
+        bootstrap_servers: List<Text<CommaList<BootstrapServer>>>,
         tls: Field<RawClientTls>,
         admin: Field<RawClusterAdmin>,
     }
@@ -86,19 +86,20 @@ section! {
         node_ports: Field<RawNodePorts>,
         sni: Field<RawSni>,
         tls: Field<RawServerTls>,
-        // 1 KiB: below it a client could not even say hello. 2 GiB - 1: the frame's length is a signed int32.
-        frame_bytes: Key<WrittenSize<1024, 2_147_483_647>>,
-        max_connections: Key<WrittenCount<1, 10_000_000>>,
+        // Below 1 KiB a client could not complete its handshake. The maximum is that of the frame's signed 32-bit
+        // length.
+        frame_bytes: Key<Size<1024, 2_147_483_647>>,
+        max_connections: Key<Count<1, 10_000_000>>,
         idle_timeout: Key<Interval<100>>,
     }
     RawNodePorts {
-        first: Key<WrittenCount<1, 65_535>>,
+        first: Key<Count<1, 65_535>>,
         node_ids: List<Text<NodeIds>>,
     }
     RawSni {
         bootstrap: Key<HostName>,
         node: Key<NodeName>,
-        advertised_port: Key<WrittenCount<1, 65_535>>,
+        advertised_port: Key<Count<1, 65_535>>,
     }
     RawServerTls {
         cert_file: Key<PathBuf>,
@@ -107,12 +108,12 @@ section! {
     }
     RawLimits {
         batch_bytes: Key<BatchLimit>,
-        uncompressed_bytes: Key<OrNone<WrittenSize<68>>>,
-        record_bytes: Key<OrNone<WrittenSize<7>>>,
-        estimate_bytes: Key<OrNone<WrittenSize<68>>>,
-        key_bytes: Key<OrNone<WrittenSize<1>>>,
-        value_bytes: Key<OrNone<WrittenSize<1>>>,
-        headers_bytes: Key<OrNone<WrittenSize<1>>>,
+        uncompressed_bytes: Key<OrNone<Size<68>>>,
+        record_bytes: Key<OrNone<Size<7>>>,
+        estimate_bytes: Key<OrNone<Size<68>>>,
+        key_bytes: Key<OrNone<Size<1>>>,
+        value_bytes: Key<OrNone<Size<1>>>,
+        headers_bytes: Key<OrNone<Size<1>>>,
         ratio: Key<OrNone<Ratio>>,
     }
     RawRule {
@@ -125,7 +126,7 @@ section! {
         action: Key<Action>,
         offload: Field<RawOffload>,
         error_code: Key<ErrorCode>,
-        // A refusal is at most 1,024 bytes; half of it is ours.
+        // A refusal is at most 1,024 bytes, and sizegate's own text needs half of that.
         remedy: Key<OneLine<512>>,
     }
     RawTopicConfig {
@@ -136,12 +137,12 @@ section! {
     }
     RawBounds {
         // `max.message.bytes` and `segment.bytes` are signed int32 in Kafka.
-        min: Key<WrittenSize<0, 2_147_483_647>>,
-        max: Key<WrittenSize<0, 2_147_483_647>>,
+        min: Key<Size<0, 2_147_483_647>>,
+        max: Key<Size<0, 2_147_483_647>>,
     }
     RawCodecs {
         allow: List<Text<Codec>>,
-        above: Key<WrittenSize<0>>,
+        above: Key<Size<0>>,
         unless_incompressible: Key<bool>,
     }
     RawClients {
@@ -151,16 +152,16 @@ section! {
     }
     RawFamilies {
         detect: Key<bool>,
-        headroom: Key<WrittenSize<0>>,
+        headroom: Key<Size<0>>,
         members: List<RawFamily>,
     }
     RawFamily {
         main: Key<TopicPattern>,
         retry: List<Text<MemberPattern>>,
         dead_letter: List<Text<MemberPattern>>,
-        alignment: Key<Alignment>,
-        // As `limits.estimate_bytes`: no record's estimate is smaller.
-        writer_max_request_size: Key<OrNone<WrittenSize<68>>>,
+        alignment: Key<AlignmentSetting>,
+        // The minimum is that of `limits.estimate_bytes`: no record has a smaller estimate.
+        writer_max_request_size: Key<OrNone<Size<68>>>,
     }
     RawIgnore {
         finding: Key<FindingRule>,
@@ -168,8 +169,8 @@ section! {
         reason: Key<OneLine<512>>,
     }
     RawOffload {
-        // A ticket has some 400 bytes: below this there is nothing to gain.
-        above: Key<WrittenSize<1024>>,
+        // A ticket is about 400 bytes, so offloading smaller values gains nothing.
+        above: Key<Size<1024>>,
         on_store_failure: Key<StoreFailure>,
         redeem: Field<RawRedeem>,
     }
@@ -196,14 +197,14 @@ section! {
         on_corrupt: Key<Unredeemed>,
     }
     RawMemory {
-        budget: Key<WrittenSize<1_048_576>>,
+        budget: Key<Size<1_048_576>>,
     }
     RawInspection {
         decode: Key<Decode>,
     }
     RawAdmin {
         bind: Key<SocketAddr>,
-        peers: List<Text<Several<HostPort>>>,
+        peers: List<Text<CommaList<HostPort>>>,
         token_file: Key<PathBuf>,
         metrics_require_token: Key<bool>,
     }
@@ -212,133 +213,14 @@ section! {
         record_key: Key<RecordKey>,
     }
     RawTelemetry {
-        topics: Key<WrittenCount<0, 1_000_000>>,
+        topics: Key<Count<0, 1_000_000>>,
         histograms: Key<Histograms>,
         log: Key<LogFormat>,
         log_level: Key<LogLevel>,
     }
 }
 
-/// A key's value.
-#[derive(Default)]
-pub(crate) enum Field<T> {
-    /// Nobody wrote it.
-    #[default]
-    Absent,
-    /// Written, and wrong: the report has it.
-    Wrong,
-    /// Written.
-    Given(T),
-}
-
-/// A key with one piece of text.
-pub(crate) type Key<T> = Field<Text<T>>;
-/// A key with a list; an entry that is wrong does not take the others with it.
-pub(crate) type List<T> = Field<Vec<Field<T>>>;
-
-impl<T> Field<T> {
-    /// The value, if it was written and right.
-    pub(crate) fn given(self) -> Option<T> {
-        match self {
-            Self::Given(value) => Some(value),
-            Self::Absent | Self::Wrong => None,
-        }
-    }
-
-    pub(crate) fn is_absent(&self) -> bool {
-        matches!(self, Self::Absent)
-    }
-}
-
-impl<T: Default> Field<T> {
-    /// The section, or one in which nothing is written.
-    pub(crate) fn section(self) -> T {
-        self.given().unwrap_or_default()
-    }
-}
-
-impl<T> Field<Text<T>> {
-    /// The value, or `default` where none was written (or a wrong one: the config is refused anyway).
-    pub(crate) fn or(self, default: T) -> T {
-        self.value().unwrap_or(default)
-    }
-
-    /// The value, if it was written and right.
-    pub(crate) fn value(self) -> Option<T> {
-        self.given().map(|text| text.0)
-    }
-}
-
-impl<T> Field<Vec<Field<T>>> {
-    /// The entries that are right.
-    pub(crate) fn entries(self) -> Vec<T> {
-        self.given()
-            .into_iter()
-            .flatten()
-            .filter_map(Field::given)
-            .collect()
-    }
-}
-
-impl<T> Field<Vec<Field<Text<T>>>> {
-    /// The entries that are right, where each is one piece of text.
-    pub(crate) fn texts(self) -> Vec<T> {
-        self.entries().into_iter().map(|text| text.0).collect()
-    }
-}
-
-impl<T> Field<Vec<Field<Text<Several<T>>>>> {
-    /// Returns the values of all valid entries, where each entry may hold several.
-    pub(crate) fn flattened(self) -> Vec<T> {
-        self.texts()
-            .into_iter()
-            .flat_map(|several| several.0)
-            .collect()
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(T::deserialize(deserializer).map_or(Self::Wrong, Self::Given))
-    }
-}
-
-/// A [`Scalar`] as serde reads it.
-pub(crate) struct Text<T>(pub(super) T);
-
-impl<'de, T: Scalar> Deserialize<'de> for Text<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct KeyLister<T>(PhantomData<T>);
-
-        impl<T: Scalar> Visitor<'_> for KeyLister<T> {
-            type Value = Text<T>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&T::allowed())
-            }
-
-            fn visit_str<E: Error>(self, text: &str) -> Result<Text<T>, E> {
-                // YAML's `>` and `|`, and variables from Kubernetes Secrets, end in a line break.
-                let read = T::read(text).or_else(|why| match text.trim() {
-                    trimmed if trimmed == text => Err(why),
-                    trimmed => T::read(trimmed),
-                });
-                read.map(Text).map_err(|why| {
-                    let allowed = T::allowed();
-                    if why.is_empty() {
-                        E::custom(format_args!("is not {allowed}"))
-                    } else {
-                        E::custom(format_args!("is not {allowed}: {why}"))
-                    }
-                })
-            }
-        }
-
-        deserializer.deserialize_str(KeyLister(PhantomData))
-    }
-}
-
-/// One word, or a section that says more.
+/// The value of `redeem`: a boolean or a section.
 pub(crate) enum RawRedeem {
     Word(bool),
     Section(RawRedeemSection),
@@ -346,9 +228,9 @@ pub(crate) enum RawRedeem {
 
 impl<'de> Deserialize<'de> for RawRedeem {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct KeyLister;
+        struct RedeemVisitor;
 
-        impl<'de> Visitor<'de> for KeyLister {
+        impl<'de> Visitor<'de> for RedeemVisitor {
             type Value = RawRedeem;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -369,22 +251,22 @@ impl<'de> Deserialize<'de> for RawRedeem {
             }
         }
 
-        deserializer.deserialize_newtype_struct(WORD_OR_SECTION, KeyLister)
+        deserializer.deserialize_newtype_struct(WORD_OR_SECTION, RedeemVisitor)
     }
 }
 
-/// The name under which a format is asked for a text or a section, whichever is there.
+/// The newtype name that asks the deserializer for either a scalar or a section.
 pub(crate) const WORD_OR_SECTION: &str = "word or section";
 
-/// Keys that somebody else knows, each with a text.
+/// A section of string values whose keys the object store defines.
 #[derive(Default)]
 pub(crate) struct RawOptions(pub(super) Vec<(String, Key<Secret>)>);
 
 impl<'de> Deserialize<'de> for RawOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct KeyLister;
+        struct OptionsVisitor;
 
-        impl<'de> Visitor<'de> for KeyLister {
+        impl<'de> Visitor<'de> for OptionsVisitor {
             type Value = RawOptions;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -400,192 +282,6 @@ impl<'de> Deserialize<'de> for RawOptions {
             }
         }
 
-        deserializer.deserialize_map(KeyLister)
-    }
-}
-
-/// Every key there is, dotted, entries of lists as `[]` (`rules[].name`), sections included; in the order of
-/// this file.
-pub fn known_keys() -> Vec<String> {
-    key_table().into_iter().map(|key| key.path).collect()
-}
-
-/// A key, and what may stand there.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnownKey {
-    /// As in [`known_keys`].
-    pub path: String,
-    /// What it takes.
-    pub takes: Takes,
-    /// It takes a list of that, or one.
-    pub is_list: bool,
-}
-
-/// What may stand at a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Takes {
-    /// Further keys of ours.
-    Section,
-    /// Keys of somebody else's, each with a text.
-    Options,
-    /// One piece of text; what is allowed, in words.
-    Text(String),
-    /// A section, or one of these words.
-    SectionOr(String),
-}
-
-/// Every key with what it takes, in the order of [`known_keys`].
-pub fn key_table() -> Vec<KnownKey> {
-    let keys = RefCell::new(Vec::new());
-    // It cannot fail: a `Field` takes every error for itself.
-    let _: Result<RawConfig, Stop> = RawConfig::deserialize(Walk {
-        path: String::new(),
-        keys: &keys,
-        at: None,
-    });
-    keys.into_inner()
-}
-
-/// A pretended document in which every key is written, and every list has one entry.
-struct Walk<'a> {
-    path: String,
-    keys: &'a RefCell<Vec<KnownKey>>,
-    /// Where the key that is looked at stands among them; `None`: the document itself.
-    at: Option<usize>,
-}
-
-impl Walk<'_> {
-    fn takes(&self, takes: Takes) {
-        self.key(|key| key.takes = takes);
-    }
-
-    fn key(&self, act: impl FnOnce(&mut KnownKey)) {
-        let mut keys = self.keys.borrow_mut();
-        if let Some(key) = self.at.and_then(|at| keys.get_mut(at)) {
-            act(key);
-        }
-    }
-}
-
-/// What a visitor says it expects.
-struct Expected<V>(V);
-
-impl<'de, V: Visitor<'de>> fmt::Display for Expected<&V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.expecting(f)
-    }
-}
-
-impl<'de> Deserializer<'de> for Walk<'_> {
-    type Error = Stop;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Stop> {
-        Err(Stop::custom("a key without keys of its own"))
-    }
-
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        self.takes(Takes::Text(Expected(&visitor).to_string()));
-        self.deserialize_any(visitor)
-    }
-
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        self.takes(Takes::Options);
-        self.deserialize_any(visitor)
-    }
-
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        self.key(|key| key.is_list = true);
-        visitor.visit_seq(WalkList {
-            entry: Some(Walk {
-                path: self.path + "[]",
-                keys: self.keys,
-                at: self.at,
-            }),
-        })
-    }
-
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        visitor.visit_map(WalkSection {
-            fields: fields.iter(),
-            field: "",
-            walk: self,
-        })
-    }
-
-    /// As if the section were written.
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        self.takes(Takes::SectionOr(Expected(&visitor).to_string()));
-        visitor.visit_newtype_struct(self)
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char string bytes byte_buf
-        option unit unit_struct tuple tuple_struct enum identifier ignored_any
-    }
-}
-
-struct WalkList<'a> {
-    entry: Option<Walk<'a>>,
-}
-
-impl<'de> SeqAccess<'de> for WalkList<'_> {
-    type Error = Stop;
-
-    fn next_element_seed<T: DeserializeSeed<'de>>(
-        &mut self,
-        seed: T,
-    ) -> Result<Option<T::Value>, Stop> {
-        self.entry
-            .take()
-            .map(|entry| seed.deserialize(entry))
-            .transpose()
-    }
-}
-
-struct WalkSection<'a> {
-    fields: std::slice::Iter<'static, &'static str>,
-    field: &'static str,
-    walk: Walk<'a>,
-}
-
-impl<'de> MapAccess<'de> for WalkSection<'_> {
-    type Error = Stop;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(
-        &mut self,
-        seed: K,
-    ) -> Result<Option<K::Value>, Stop> {
-        let Some(field) = self.fields.next() else {
-            return Ok(None);
-        };
-        self.field = field;
-        seed.deserialize(StrDeserializer::new(field)).map(Some)
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Stop> {
-        let path = below(&self.walk.path, self.field);
-        let at = {
-            let mut keys = self.walk.keys.borrow_mut();
-            keys.push(KnownKey {
-                path: path.clone(),
-                takes: Takes::Section,
-                is_list: false,
-            });
-            keys.len().checked_sub(1)
-        };
-        seed.deserialize(Walk {
-            path,
-            keys: self.walk.keys,
-            at,
-        })
+        deserializer.deserialize_map(OptionsVisitor)
     }
 }

@@ -1,10 +1,10 @@
-//! Decides which parts of a configuration a message may quote: people put secrets in the wrong place.
+//! Decides which parts of a configuration a message may quote, given that users put secrets in the wrong place.
 
 use std::path::{Component, Path};
 
-use crate::mistakes::shown;
+use crate::mistakes::quoted;
 
-/// Stands in for text that may be a secret.
+/// The replacement for text that may be a secret.
 pub(crate) const HIDDEN: &str = "(hidden)";
 
 /// Extensions that mark a bare word as the name of a file.
@@ -12,17 +12,17 @@ const FILE_EXTENSIONS: [&str; 10] = [
     "cer", "crt", "der", "jks", "json", "key", "p12", "pem", "pfx", "txt",
 ];
 
-/// Formats a path for a mistake. A long path keeps its end, which names the file.
+/// Formats a path for an error message. A long path keeps its end, which names the file.
 pub fn shown_path(path: &Path) -> String {
     const MAX_CHARS: usize = 59;
     let text = path.display().to_string();
     match text.chars().count().saturating_sub(MAX_CHARS) {
-        0 | 1 => shown(&text),
-        cut => shown(&format!("…{}", text.chars().skip(cut).collect::<String>())),
+        0 | 1 => quoted(&text),
+        cut => quoted(&format!("…{}", text.chars().skip(cut).collect::<String>())),
     }
 }
 
-/// Tells whether a path that cannot be opened may be a secret that was written in place of its file's name.
+/// Returns whether a path that cannot be opened may be a secret that was written in place of its file's name.
 pub(crate) fn may_be_secret(path: &Path) -> bool {
     let text = path.to_string_lossy();
     if text.contains(char::is_control) {
@@ -40,20 +40,20 @@ pub(crate) fn may_be_secret(path: &Path) -> bool {
     !is_path
 }
 
-/// Tells whether the value at a dotted path is a secret, or is inside of one.
+/// Returns whether the value at a dotted path is a secret or is nested in one.
 pub(crate) fn is_secret_key(path: &str) -> bool {
     path.split(['.', '['])
         .any(|key| matches!(key, "password" | "secret" | "store_options" | "token"))
 }
 
-/// Tells whether an unknown key next to a secret may be a piece of that secret. YAML makes such keys of
-/// `{password: ab,cd}` and `{password:abcd}`; they have no value.
+/// Returns whether an unknown key next to a secret may be a piece of that secret. YAML parses `{password: ab,cd}` and
+/// `{password:abcd}` into such keys, which have no value.
 pub(crate) fn may_be_part_of_secret(key: &str, has_value: bool) -> bool {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     !(has_value && key.chars().all(is_word))
 }
 
-/// Tells whether `name` is written as environment variables usually are, so that it is unlikely to be part of a secret.
+/// Returns whether `name` looks like an environment variable, so that it is unlikely to be part of a secret.
 pub(crate) fn is_variable_name(name: &str) -> bool {
     let is_legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     name.chars().all(is_legal)

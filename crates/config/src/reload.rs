@@ -1,19 +1,19 @@
-//! Tells what a changed configuration may change in a running process, and what needs a restart.
+//! Splits a configuration change into the keys that a running process can apply and those that need a restart.
 //!
 //! Invariant: [`Reload::config`] differs from the old configuration in live keys only.
 
 use serde_json::Value;
 use sizegate_ticket::StoreUri;
 
-use crate::mistakes::below;
+use crate::mistakes::child_path;
 use crate::{ClaimCheck, Config, Telemetry};
 
-/// What to do with a changed configuration.
+/// The result of comparing the running configuration with a new one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reload {
-    /// What is in force from now on: the new live keys, the old others.
+    /// The configuration to apply: new values for live keys and old values for the rest.
     pub config: Config,
-    /// Dotted keys that changed and are in force now, such as `rules`.
+    /// Dotted keys that changed and take effect immediately, such as `rules`.
     pub live: Vec<String>,
     /// Dotted keys that changed and need a restart, such as `listener.bind`.
     pub needs_restart: Vec<String>,
@@ -21,9 +21,9 @@ pub struct Reload {
 
 const PASSWORD_FILE: &str = "cluster.admin.sasl.password_file";
 
-/// Keys, with all below them, that a reload changes in a running process. `inspection` is among them because limits
-/// are: a new limit may need a decode that the old value forbids.
-const LIVE: &[&str] = &[
+/// The keys, including everything nested in them, that a reload applies to a running process. `inspection` is live
+/// because limits are: a new limit may need decoding that the old value forbids.
+const LIVE_KEYS: &[&str] = &[
     PASSWORD_FILE,
     "mode",
     "limits",
@@ -45,7 +45,7 @@ const LIVE: &[&str] = &[
     "telemetry.log_level",
 ];
 
-/// Compares the configuration in force with the one just read.
+/// Compares the running configuration with a newly loaded one.
 pub fn reload(old: &Config, new: &Config) -> Reload {
     let mut changed = Vec::new();
     compare(String::new(), &old.to_json(), &new.to_json(), &mut changed);
@@ -83,7 +83,8 @@ pub fn reload(old: &Config, new: &Config) -> Reload {
     }
 }
 
-/// The claim check's secrets that changed: they are hidden in what is compared.
+/// Returns the keys of the claim check's secrets that changed. The JSON comparison misses them because they are
+/// redacted.
 fn changed_secrets(old: &Config, new: &Config) -> Vec<String> {
     let (Some(old), Some(new)) = (&old.claim_check, &new.claim_check) else {
         return Vec::new();
@@ -110,15 +111,15 @@ fn merged_claim_check(old: &Config, new: &Config) -> Option<ClaimCheck> {
     let (Some(old), Some(new)) = (&old.claim_check, &new.claim_check) else {
         return old.claim_check.clone();
     };
-    let of_store = if old.store == new.store { new } else { old };
+    let store_source = if old.store == new.store { new } else { old };
     Some(ClaimCheck {
-        store: of_store.store.clone(),
-        store_options: of_store.store_options.clone(),
+        store: store_source.store.clone(),
+        store_options: store_source.store_options.clone(),
         ..new.clone()
     })
 }
 
-/// Tells whether the new SASL password can be applied: it comes from a file, and belongs to the user in force.
+/// Returns whether the new SASL password can be applied: it comes from a file and belongs to the current user.
 fn has_live_password(old: &Config, new: &Config) -> bool {
     let (Some(before), Some(after)) = (&old.cluster.admin_sasl, &new.cluster.admin_sasl) else {
         return false;
@@ -161,13 +162,13 @@ fn merged(old: &Config, new: &Config) -> Config {
 }
 
 fn is_live(key: &str) -> bool {
-    LIVE.iter().any(|live| {
+    LIVE_KEYS.iter().any(|live| {
         key.strip_prefix(live)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     })
 }
 
-/// The keys whose values differ. Lists differ as a whole: an entry has no name that outlives the change.
+/// Collects the keys whose values differ. Lists are compared as a whole, because their entries have no stable identity.
 fn compare(path: String, old: &Value, new: &Value, changed: &mut Vec<String>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
@@ -177,7 +178,7 @@ fn compare(path: String, old: &Value, new: &Value, changed: &mut Vec<String>) {
                     old.get(key).unwrap_or(&Value::Null),
                     new.get(key).unwrap_or(&Value::Null),
                 );
-                compare(below(&path, key), old, new, changed);
+                compare(child_path(&path, key), old, new, changed);
             }
         }
         (old, new) if old != new => changed.push(path),

@@ -1,7 +1,7 @@
-//! Writes a [`Config`] in the keys of the config file, secrets hidden: for `/api/v1/config` and for telling two
-//! configurations apart.
+//! Renders a [`Config`] as JSON with the keys of the configuration file, for `/api/v1/config` and for comparing two
+//! configurations. Secrets are redacted.
 //!
-//! Invariant: what is rendered, read again, is the same configuration (but for the secrets).
+//! Invariant: loading the rendered output yields the same configuration, except for the secrets.
 
 use serde_json::{Map, Value, json};
 
@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl Config {
-    /// The configuration in force, defaults included, in the keys and forms of the config file. Passwords are
-    /// `(hidden)`; keys that are not set are left out.
+    /// Renders the effective configuration, including defaults, in the format of the configuration file. Secrets appear
+    /// as `(hidden)`, and unset keys are left out.
     pub fn to_json(&self) -> Value {
         let mut json = json!({
             "cluster": cluster(&self.cluster, self.control_plane_tls.as_ref()),
@@ -47,7 +47,7 @@ impl Config {
     }
 }
 
-/// A section of the keys that are set.
+/// Builds a section from the entries that have a value.
 fn section<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
     Value::Object(
         entries
@@ -179,7 +179,7 @@ fn listener(listener: &Listener) -> Value {
     ])
 }
 
-/// Ids as `0-9,1001-1003`, in their order.
+/// Formats node ids as ranges, such as `0-9,1001-1003`, preserving their order.
 pub fn ranges(ids: &[i32]) -> String {
     let runs = ids.chunk_by(|a, b| a.checked_add(1) == Some(*b));
     let texts: Vec<String> = runs
@@ -213,7 +213,7 @@ fn limits(limits: &Limits) -> Value {
 }
 
 impl Limits {
-    /// Each limit that is set, `key=value` as the config file writes them, on one line.
+    /// Formats the limits that are set as one line of `key=value` pairs.
     pub fn text(&self) -> String {
         match limits(self) {
             Value::Object(limits) => {
@@ -229,11 +229,11 @@ impl Limits {
     }
 }
 
-/// The word for a limit that is none.
+/// The value that disables a limit.
 const NONE: &str = "none";
 
 impl BatchLimit {
-    /// As the config file writes it.
+    /// Formats the limit as it is written in the configuration file.
     pub fn text(self) -> String {
         match self {
             Self::Inherit => "inherit".to_owned(),
@@ -244,7 +244,7 @@ impl BatchLimit {
 }
 
 impl InsideLimit {
-    /// As the config file writes it.
+    /// Formats the limit as it is written in the configuration file.
     pub fn text(self) -> String {
         match self {
             Self::At(bytes) => size_text(bytes),
@@ -283,7 +283,7 @@ fn offload(offload: &Offload) -> Value {
     })
 }
 
-/// What is no secret of a store's own keys.
+/// The store options that are not secret.
 const SHOWN_OPTIONS: [&str; 4] = [
     "allow_http",
     "endpoint",
@@ -358,7 +358,7 @@ fn family(family: &Family) -> Value {
     })
 }
 
-pub fn ignore(ignore: &Ignore) -> Value {
+fn ignore(ignore: &Ignore) -> Value {
     section([
         ("finding", Some(json!(ignore.finding))),
         (

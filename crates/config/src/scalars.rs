@@ -1,7 +1,7 @@
-//! Reads single values: sizes, times, addresses, words, topics. Each type says what it allows,
-//! reads it from text, and (where it has a form of its own) writes it back.
+//! Parses single values: sizes, durations, addresses, keywords and names. Each type describes the values that it allows
+//! and parses them from text.
 //!
-//! Invariant: what `read` accepts needs no further check, but against other keys.
+//! Invariant: a value that [`Scalar::read`] accepts needs no further validation, except against other keys.
 
 mod addresses;
 mod amounts;
@@ -9,7 +9,7 @@ mod amounts;
 use std::path::PathBuf;
 
 pub(crate) use addresses::{BootstrapServer, HostName, NodeIds, NodeName};
-pub(crate) use amounts::{Interval, OrNone, Ratio, Share, WrittenCount, WrittenSize};
+pub(crate) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
 pub use amounts::{any_size, duration, size, size_text, time_text};
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule, LIMITS};
 use sizegate_ticket::{Layout, StoreUri};
@@ -19,12 +19,12 @@ use crate::{
     Compression, Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey, SaslMechanism, Secret,
 };
 
-/// A value written as one piece of text.
+/// A value that is written as one string.
 pub(crate) trait Scalar: Sized {
-    /// What is allowed, to stand after “is not”.
+    /// Describes the allowed values, in words that can follow "is not".
     fn allowed() -> String;
 
-    /// The value, or why it is none (empty where [`Scalar::allowed`] says it all).
+    /// Parses the value. The error gives the reason, or is empty if [`Scalar::allowed`] is explanation enough.
     fn read(text: &str) -> Result<Self, String>;
 }
 
@@ -43,9 +43,9 @@ impl Scalar for bool {
 }
 
 /// Comma-separated values in one entry of a list.
-pub(crate) struct Several<T>(pub(super) Vec<T>);
+pub(crate) struct CommaList<T>(pub(super) Vec<T>);
 
-impl<T: Scalar> Scalar for Several<T> {
+impl<T: Scalar> Scalar for CommaList<T> {
     fn allowed() -> String {
         T::allowed()
     }
@@ -58,7 +58,7 @@ impl<T: Scalar> Scalar for Several<T> {
     }
 }
 
-/// Splits a list that is written as one text. It may end in a comma.
+/// Splits a comma-separated list. A trailing comma is allowed.
 pub(crate) fn split_list(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim();
     text.strip_suffix(',')
@@ -67,8 +67,8 @@ pub(crate) fn split_list(text: &str) -> impl Iterator<Item = &str> {
         .map(str::trim)
 }
 
-/// One of a few words.
-macro_rules! by_label {
+/// Implements [`Scalar`] for enums that are written as one of their labels.
+macro_rules! impl_scalar_by_label {
     ($($type:ty),+ $(,)?) => {
         $(impl Scalar for $type {
             fn allowed() -> String {
@@ -82,7 +82,7 @@ macro_rules! by_label {
     };
 }
 
-by_label!(
+impl_scalar_by_label!(
     Action,
     Codec,
     Compression,
@@ -111,7 +111,7 @@ impl Scalar for StoreUri {
     }
 }
 
-/// The id of a key that signs tickets: it stands in every one of them.
+/// The id of a ticket signing key. Every ticket carries it.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyId(pub(super) String);
 
@@ -130,7 +130,7 @@ impl Scalar for KeyId {
     }
 }
 
-/// The name of a topic, in which `{topic}` may stand for another's.
+/// A topic name in which `{topic}` may stand for the record's topic.
 #[derive(Debug, Clone)]
 pub(crate) struct FallbackTopic(pub(super) String);
 
@@ -151,7 +151,7 @@ impl Scalar for FallbackTopic {
     }
 }
 
-/// The topic that gets refusals.
+/// The name of the topic that receives refusals.
 #[derive(Debug, Clone)]
 pub(crate) struct RefusalTopicName(pub(super) String);
 
@@ -161,7 +161,7 @@ impl Scalar for RefusalTopicName {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        // No placeholder: all refusals go to one.
+        // Placeholders are not allowed, because all refusals go to one topic.
         match FallbackTopic::read(text) {
             Ok(FallbackTopic(name)) if !name.contains('{') => Ok(Self(name)),
             _ => Err(String::new()),
@@ -169,13 +169,13 @@ impl Scalar for RefusalTopicName {
     }
 }
 
-/// How a family's misfit is met.
+/// A family's `alignment`: `enforce` or `warn`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Alignment {
+pub(crate) struct AlignmentSetting {
     pub(crate) enforce: bool,
 }
 
-impl Scalar for Alignment {
+impl Scalar for AlignmentSetting {
     fn allowed() -> String {
         one_of(["enforce", "warn"])
     }
@@ -189,7 +189,7 @@ impl Scalar for Alignment {
     }
 }
 
-/// `a`, `b` or `c`, in backquotes.
+/// Formats alternatives as "`a`, `b` or `c`".
 pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let mut words: Vec<String> = words.into_iter().map(|word| format!("`{word}`")).collect();
     let last = words.pop().unwrap_or_default();
@@ -200,24 +200,24 @@ pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     }
 }
 
-/// Text of one line that is not empty, at most `MOST` bytes.
+/// A non-blank line of text of at most `MAX` bytes.
 #[derive(Debug, Clone)]
-pub(crate) struct OneLine<const MOST: usize>(pub(super) String);
+pub(crate) struct OneLine<const MAX: usize>(pub(super) String);
 
-impl<const MOST: usize> Scalar for OneLine<MOST> {
+impl<const MAX: usize> Scalar for OneLine<MAX> {
     fn allowed() -> String {
-        format!("one line of text of 1 to {MOST} bytes")
+        format!("one line of text of 1 to {MAX} bytes")
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        if text.trim().is_empty() || text.len() > MOST || text.chars().any(char::is_control) {
+        if text.trim().is_empty() || text.len() > MAX || text.chars().any(char::is_control) {
             return Err(String::new());
         }
         Ok(Self(text.to_owned()))
     }
 }
 
-/// The name of a rule: it stands in metrics' labels and in the `rule=` of a refusal, so it is one word.
+/// The name of a rule. It is a single word because it appears in metric labels and in the `rule=` field of a refusal.
 #[derive(Debug, Clone)]
 pub(crate) struct RuleName(pub(super) String);
 
@@ -231,7 +231,7 @@ impl Scalar for RuleName {
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
         if text == LIMITS {
-            // What stands for the section in refusals and metrics.
+            // Refusals and metrics use this name for the `limits` section.
             Err("`limits` is what holds where no rule does".to_owned())
         } else if word && (1..=100).contains(&text.len()) {
             Ok(Self(text.to_owned()))

@@ -1,4 +1,4 @@
-//! Reads how rules and families name topics.
+//! Parses the topic patterns of rules and families.
 //!
 //! Invariant: every [`TopicPattern`] in a [`Config`](crate::Config) compiles.
 
@@ -16,7 +16,7 @@ impl Scalar for TopicPattern {
     }
 }
 
-/// A family member's pattern: it may hold [`MAIN`].
+/// The pattern of a family member, which may contain [`MAIN`](crate::MAIN).
 #[derive(Debug, Clone)]
 pub(crate) struct MemberPattern(pub(super) TopicPattern);
 

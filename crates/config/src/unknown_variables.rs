@@ -1,14 +1,14 @@
-//! Reports environment variables that look like ours and set nothing: most often one underscore where two belong.
+//! Reports `SIZEGATE_` environment variables that have no effect. The usual cause is one underscore instead of two.
 
 use crate::layers::{ENV_PREFIX, Env};
-use crate::mistakes::nearest;
 use crate::raw::known_keys;
+use crate::suggestions::nearest;
 
-/// Begins the name of everything of ours.
+/// The prefix of all of sizegate's variables.
 const PREFIX: &str = "SIZEGATE_";
 
-/// Names of ours that are no keys: the file, and what the build and the tests use.
-const OURS: [&str; 6] = [
+/// Variables that are valid but set no key: the file, the log level, and those of the build and the tests.
+const NON_KEY_VARIABLES: [&str; 6] = [
     "SIZEGATE_CONFIG",
     "SIZEGATE_BIN",
     "SIZEGATE_LOG",
@@ -17,51 +17,51 @@ const OURS: [&str; 6] = [
     "SIZEGATE_VERSION",
 ];
 
-/// A sentence for each variable that begins with `SIZEGATE_` and is known to nobody.
+/// Returns a warning for each unknown variable that starts with `SIZEGATE_`.
 pub fn unknown_variables(env: &Env) -> Vec<String> {
     let keys: Vec<String> = known_keys()
         .into_iter()
         .filter(|key| !key.contains('['))
         .collect();
-    let ours = env.range(PREFIX.to_owned()..);
-    ours.take_while(|(name, _)| name.starts_with(PREFIX))
+    let prefixed = env.range(PREFIX.to_owned()..);
+    prefixed.take_while(|(name, _)| name.starts_with(PREFIX))
         .filter(|(name, value)| {
             !name.starts_with(ENV_PREFIX)
-                && !OURS.contains(&name.as_str())
-                && !is_of_kubernetes(name, value)
+                && !NON_KEY_VARIABLES.contains(&name.as_str())
+                && !is_set_by_kubernetes(name, value)
         })
         .map(|(name, _)| {
-            let meant = meant(name, &keys)
-                .map(|meant| format!("; did you mean {meant}?"))
+            let suggestion = suggestion(name, &keys)
+                .map(|suggestion| format!("; did you mean {suggestion}?"))
                 .unwrap_or_default();
             format!(
                 "the environment variable {name} sets nothing: {ENV_PREFIX} and a key's path, joined by two underscores, sets \
-                 a key{meant}"
+                 a key{suggestion}"
             )
         })
         .collect()
 }
 
-/// The variable for the key whose letters are most like it.
-fn meant(name: &str, keys: &[String]) -> Option<String> {
-    let word = bare(name.strip_prefix(PREFIX)?);
-    let bare_keys: Vec<String> = keys.iter().map(|key| bare(key)).collect();
+/// Returns the variable for the key that is most similar to `name`.
+fn suggestion(name: &str, keys: &[String]) -> Option<String> {
+    let word = normalised(name.strip_prefix(PREFIX)?);
+    let bare_keys: Vec<String> = keys.iter().map(|key| normalised(key)).collect();
     let found = nearest(&word, bare_keys.iter().map(String::as_str))?;
-    let key = keys.iter().find(|key| bare(key) == found)?;
+    let key = keys.iter().find(|key| normalised(key) == found)?;
     let path = key.replace('.', "__").to_ascii_uppercase();
     Some(format!("{ENV_PREFIX}{path}"))
 }
 
-/// Letters alone: where the underscores are is what is wrong most often.
-fn bare(name: &str) -> String {
+/// Keeps only letters and digits, in lower case, because misplaced underscores are the most common mistake.
+fn normalised(name: &str) -> String {
     name.chars()
         .filter(char::is_ascii_alphanumeric)
         .map(|c| c.to_ascii_lowercase())
         .collect()
 }
 
-/// What Kubernetes (and Docker's links) set in every pod for a service whose name begins with ours.
-fn is_of_kubernetes(name: &str, value: &str) -> bool {
+/// Returns whether Kubernetes (or a Docker link) sets this variable for a service whose name starts with `sizegate`.
+fn is_set_by_kubernetes(name: &str, value: &str) -> bool {
     let is_link = ["tcp://", "udp://", "sctp://"]
         .iter()
         .any(|scheme| value.starts_with(scheme));
@@ -84,14 +84,14 @@ fn is_of_kubernetes(name: &str, value: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn told(name: &str, value: &str) -> Option<String> {
+    fn warning(name: &str, value: &str) -> Option<String> {
         let env = Env::from([(name.to_owned(), value.to_owned())]);
         unknown_variables(&env).pop()
     }
 
     #[test]
     fn a_variable_that_sets_nothing_is_told_of_with_the_one_that_was_meant() {
-        for (name, meant) in [
+        for (name, suggestion) in [
             ("SIZEGATE_MODE", "SIZEGATE__MODE"),
             ("SIZEGATE_LISTENER_BIND", "SIZEGATE__LISTENER__BIND"),
             ("SIZEGATE_LISTENER__BIND", "SIZEGATE__LISTENER__BIND"),
@@ -102,12 +102,15 @@ mod tests {
             ("SIZEGATE_ADMIN_BIN", "SIZEGATE__ADMIN__BIND"),
             ("SIZEGATE_NEAR_LIMT", "SIZEGATE__NEAR_LIMIT"),
         ] {
-            let told = told(name, "x").unwrap_or_else(|| panic!("{name}"));
-            assert!(told.contains(&format!(" {name} ")), "{told}");
-            assert!(told.ends_with(&format!("did you mean {meant}?")), "{told}");
+            let warning = warning(name, "x").unwrap_or_else(|| panic!("{name}"));
+            assert!(warning.contains(&format!(" {name} ")), "{warning}");
+            assert!(
+                warning.ends_with(&format!("did you mean {suggestion}?")),
+                "{warning}"
+            );
         }
-        let told = told("SIZEGATE_QWERTYUIOP", "x").unwrap();
-        assert!(!told.contains("did you mean"), "{told}");
+        let warning = warning("SIZEGATE_QWERTYUIOP", "x").unwrap();
+        assert!(!warning.contains("did you mean"), "{warning}");
     }
 
     #[test]
@@ -126,7 +129,7 @@ mod tests {
             ("SIZEGATE_ADMIN_PORT_9644_TCP_PORT", "9644"),
             ("KAFKA_MODE", "x"),
         ] {
-            assert_eq!(told(name, value), None, "{name}");
+            assert_eq!(warning(name, value), None, "{name}");
         }
     }
 }

@@ -1,8 +1,7 @@
-//! Reads YAML text into a tree of values that know their line.
+//! Parses YAML into a tree of values that record their line.
 //!
-//! Invariant: every scalar stays the text that was written (`007`, `no`, `1.0`); the key it belongs to
-//! decides what it means, not YAML's guess. Keys written twice are mistakes. Depth and the expansion of aliases are
-//! bounded.
+//! Invariant: every scalar is kept as the text that was written (`007`, `no`, `1.0`), so its key decides its type, not
+//! YAML's type inference. Duplicate keys are mistakes. Nesting depth and alias expansion are bounded.
 
 mod anchors;
 
@@ -11,21 +10,21 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput};
 use sizegate_protocol::text::grouped;
 
 use self::anchors::{AnchorError, Anchors, MAX_COPIED_VALUES};
-use crate::mistakes::{Report, below};
+use crate::mistakes::{Report, child_path};
 use crate::redact::{is_secret_key, is_variable_name};
 
-/// Deeper than any key; a bound for the recursion below.
-const DEEPEST: usize = 32;
+/// The maximum nesting depth, which bounds the recursion. No valid key is this deep.
+const MAX_DEPTH: usize = 32;
 
 const MERGE_KEY: &str = "<<";
 
-/// Reads one document. Syntax errors and doubled keys are noted in `report`; `None` when no tree came of it.
+/// Parses one document and reports syntax errors and duplicate keys. Returns `None` if no tree could be built.
 pub(crate) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value> {
     let mut lines = text.lines().zip(1_usize..);
     if let Some((problem, line)) =
-        lines.find_map(|(text, line)| Some((pasting_remnant(text)?, line)))
+        lines.find_map(|(text, line)| Some((paste_artifact(text)?, line)))
     {
-        report.suspect(format!("{file}:{line}"), problem);
+        report.set_probable_cause(format!("{file}:{line}"), problem);
     }
     let mut reader = YamlReader {
         parser: Parser::new_from_str(text),
@@ -35,18 +34,18 @@ pub(crate) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value>
     };
     match reader.document() {
         Ok(root) => Some(root),
-        Err(YamlError { line, text: why }) => {
-            let quote = unquoted(text, line);
+        Err(YamlError { line, text: reason }) => {
+            let quote = unquoted_variable(text, line);
             let quote = quote.map_or_else(String::new, |it| format!("; quote it: [\"{it}\"]"));
-            let text = format!("{why}{quote}");
-            reader.report.note_at(format!("{file}:{line}"), "", text);
+            let text = format!("{reason}{quote}");
+            reader.report.add_at(format!("{file}:{line}"), "", text);
             None
         }
     }
 }
 
 /// Describes what copying from a web page or a chat has left on a line, if anything.
-fn pasting_remnant(line: &str) -> Option<&'static str> {
+fn paste_artifact(line: &str) -> Option<&'static str> {
     if line.starts_with("```") {
         return Some("is a Markdown code fence: remove the lines with ```");
     }
@@ -57,8 +56,8 @@ fn pasting_remnant(line: &str) -> Option<&'static str> {
         .then_some("has a no-break space (U+00A0), which YAML does not treat as a space: replace it with a plain space")
 }
 
-/// `${NAME}` as the first entry of a list in brackets: to YAML its `{` begins a section.
-fn unquoted(text: &str, line: usize) -> Option<&str> {
+/// Finds an unquoted `${NAME}` at the start of a list in brackets, where YAML reads its `{` as the start of a mapping.
+fn unquoted_variable(text: &str, line: usize) -> Option<&str> {
     let line = text.lines().nth(line.checked_sub(1)?)?;
     let (_, variable) = line.split_once('[')?;
     let variable = variable.trim_start();
@@ -71,7 +70,7 @@ fn unquoted(text: &str, line: usize) -> Option<&str> {
     }
 }
 
-/// Why reading cannot go on.
+/// An error that stops parsing.
 struct YamlError {
     line: usize,
     text: String,
@@ -87,13 +86,13 @@ impl From<ScanError> for YamlError {
 }
 
 impl YamlError {
-    fn of_anchor(error: &AnchorError, line: usize) -> Self {
+    fn from_anchor_error(error: &AnchorError, line: usize) -> Self {
         let text = match error {
             AnchorError::TooLarge => format!(
                 "anchors and aliases expand to more than {} values: is an alias repeated inside other anchors?",
                 grouped(MAX_COPIED_VALUES as u64)
             ),
-            AnchorError::TooDeep => format!("is nested deeper than {DEEPEST} levels"),
+            AnchorError::TooDeep => format!("is nested deeper than {MAX_DEPTH} levels"),
             AnchorError::Recursive => "holds an alias inside its own anchor".to_owned(),
         };
         Self { line, text }
@@ -126,7 +125,7 @@ impl<'a> YamlReader<'a> {
                 | Event::StreamStart
                 | Event::DocumentStart(_)
                 | Event::DocumentEnd => {}
-                // An empty document, as a leading or trailing `---` makes.
+                // An empty document, produced by a leading or trailing `---`.
                 Event::Scalar(text, style, ..)
                     if matches!(scalar(&text, style), ValueKind::Nil) => {}
                 _ if root.is_some() => {
@@ -145,7 +144,7 @@ impl<'a> YamlReader<'a> {
                 text: "must hold keys, such as `cluster:`".into(),
             });
         }
-        // The root's place is the file itself: what is missing from it is missing from no line.
+        // The root's location is the file itself, because a missing top-level key has no line.
         Ok(Value::new(Some(&self.file.to_owned()), root))
     }
 
@@ -156,17 +155,17 @@ impl<'a> YamlReader<'a> {
         path: &str,
         depth: usize,
     ) -> Result<Value, YamlError> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return Err(YamlError {
                 line,
-                text: format!("is nested deeper than {DEEPEST} levels"),
+                text: format!("is nested deeper than {MAX_DEPTH} levels"),
             });
         }
         let (kind, anchor) = match event {
             Event::Alias(anchor) => {
-                let copy = self.anchors.expand(anchor, DEEPEST.saturating_sub(depth));
+                let copy = self.anchors.expand(anchor, MAX_DEPTH.saturating_sub(depth));
                 (
-                    copy.map_err(|error| YamlError::of_anchor(&error, line))?
+                    copy.map_err(|error| YamlError::from_anchor_error(&error, line))?
                         .kind,
                     0,
                 )
@@ -188,7 +187,7 @@ impl<'a> YamlReader<'a> {
         // The parser numbers anchors from 1.
         if anchor != 0 {
             let defined = self.anchors.define(anchor, &value);
-            defined.map_err(|error| YamlError::of_anchor(&error, line))?;
+            defined.map_err(|error| YamlError::from_anchor_error(&error, line))?;
         }
         Ok(value)
     }
@@ -230,24 +229,24 @@ impl<'a> YamlReader<'a> {
             let path = if is_inside_secret {
                 path.to_owned()
             } else {
-                below(path, &key)
+                child_path(path, &key)
             };
             let (event, value_line) = self.next()?;
             let value = self.node(event, value_line, &path, depth.saturating_add(1))?;
-            // A key's place is its own line, also where its value begins on the next.
-            let place = format!("{}:{line}", self.file);
+            // A key's location is its own line, even if its value starts on the next.
+            let location = format!("{}:{line}", self.file);
             if let Some(earlier) = section.get(&key) {
                 let earlier = earlier
                     .origin()
-                    .and_then(|place| place.rsplit(':').next())
+                    .and_then(|location| location.rsplit(':').next())
                     .unwrap_or_default();
-                self.report.note_at(
-                    place,
+                self.report.add_at(
+                    location,
                     &path,
                     format!("is written twice; the first is on line {earlier}"),
                 );
             } else {
-                section.insert(key, Value::new(Some(&place), value.kind));
+                section.insert(key, Value::new(Some(&location), value.kind));
             }
         }
     }

@@ -1,6 +1,7 @@
-//! Counts the claim check's work: its requests to the store, and by topic what was offloaded and redeemed.
+//! Claim check metrics: requests to the object store, and offloaded and redeemed records by topic.
 //!
-//! Kept apart from the topic's own counters: a process without a claim check has none of these.
+//! They are separate from [`TopicMetrics`](crate::TopicMetrics) because a process without a claim check needs none of
+//! them.
 
 mod view;
 
@@ -96,7 +97,7 @@ const STORE_SECONDS: MetricSpec = (
     &["operation"],
 );
 
-/// The classes of failures.
+/// The failure classes, as label values.
 const CLASSES: [&str; 4] = ["transient", "missing", "corrupt", "config"];
 const OPERATIONS: [&str; 5] = ["put", "get", "head", "list", "delete"];
 const OUTCOMES: [&str; 8] = [
@@ -110,98 +111,99 @@ const OUTCOMES: [&str; 8] = [
     "config",
 ];
 
-/// Counters of one topic, resolved once.
+/// The claim check counters of one topic. Callers resolve them once and keep the handle.
 #[derive(Debug, Default)]
 pub struct ClaimCounts {
     /// Records offloaded.
     pub offloaded_records: Counter,
-    /// Bytes of their values.
+    /// Bytes of offloaded values.
     pub offloaded_bytes: Counter,
     /// Records redeemed.
     pub redeemed_records: Counter,
-    /// Bytes of their values.
+    /// Bytes of redeemed values.
     pub redeemed_bytes: Counter,
-    /// Records with a ticket that is not ours.
+    /// Records with a ticket header that failed verification.
     pub forged: Counter,
-    /// Objects whose ticket never arrived.
+    /// Objects whose ticket never reached the broker.
     pub orphans: Counter,
     fallback_records: [Counter; CLASSES.len()],
     redeem_failures: [Counter; CLASSES.len()],
-    last_fell_back: Mutex<Option<Instant>>,
-    /// Records that the fallback topic did not take.
+    last_fallback: Mutex<Option<Instant>>,
+    /// Failed writes to the fallback topic.
     pub fallback_failures: Counter,
 }
 
 impl ClaimCounts {
-    /// A record went to the fallback topic.
+    /// Counts a record that was written to the fallback topic.
     pub fn fell_back(&self, class: &str) {
-        *locked(&self.last_fell_back) = Some(Instant::now());
-        count_at(&CLASSES, &self.fallback_records, class);
+        *locked(&self.last_fallback) = Some(Instant::now());
+        increment_by_label(&CLASSES, &self.fallback_records, class);
     }
 
-    /// An attempt to redeem failed.
+    /// Counts a failed attempt to redeem a ticket.
     pub fn redeem_failed(&self, class: &str) {
-        count_at(&CLASSES, &self.redeem_failures, class);
+        increment_by_label(&CLASSES, &self.redeem_failures, class);
     }
 }
 
 /// All of the claim check's counters.
 #[derive(Debug)]
 pub struct ClaimMetrics {
-    most_topics: usize,
+    max_topics: usize,
     topics: Mutex<HashMap<Arc<str>, Arc<ClaimCounts>>>,
-    /// Seconds by topic.
+    /// The retention margin of each topic, in seconds.
     margins: Mutex<BTreeMap<String, f64>>,
     missing_fallback_topics: Mutex<Vec<MissingFallbackView>>,
     requests: [[Counter; OUTCOMES.len()]; OPERATIONS.len()],
     seconds: [TimeHistogram; OPERATIONS.len()],
-    /// By operation; `None` while the store does as it is asked.
-    failing: [Mutex<Option<Failing>>; OPERATIONS.len()],
-    /// Tickets whose original was here already.
+    /// The current failure streak of each operation; `None` while the store is healthy.
+    failing: [Mutex<Option<FailureStreak>>; OPERATIONS.len()],
+    /// Tickets whose value was already cached.
     pub cache_hits: Counter,
-    /// Bytes of originals that are kept.
-    pub cache_bytes: Level,
-    /// Places where consumers wait.
-    held: Mutex<HashMap<HeldAt, WaitTime>>,
+    /// Bytes of cached values.
+    pub cache_bytes: Gauge,
+    /// The records that consumers are waiting for.
+    held: Mutex<HashMap<RecordPosition, Hold>>,
 }
 
-/// How long somebody has waited.
+/// The period during which consumers have waited for a record.
 #[derive(Debug, Clone, Copy)]
-struct WaitTime {
+struct Hold {
     since: Instant,
-    /// Asked for it the last time.
-    seen: Instant,
+    /// The last time that a consumer requested the record.
+    last_seen: Instant,
 }
 
-impl WaitTime {
-    fn is_over(&self) -> bool {
-        self.seen.elapsed() >= HELD
+impl Hold {
+    fn is_expired(&self) -> bool {
+        self.last_seen.elapsed() >= HOLD_EXPIRY
     }
 }
 
-/// A kind of request that the store does not do at the moment.
+/// Consecutive failures of one store operation.
 #[derive(Debug, Clone, Copy)]
-struct Failing {
+struct FailureStreak {
     since: Instant,
-    /// The last failure.
-    seen: Instant,
+    /// The time of the last failure.
+    last_seen: Instant,
     class: &'static str,
 }
 
-/// A record that keeps consumers waiting: topic, partition, offset.
-pub(crate) type HeldAt = (Arc<str>, i32, i64);
+/// The topic, partition and offset of a record that consumers are waiting for.
+pub(crate) type RecordPosition = (Arc<str>, i32, i64);
 
-/// Somebody who still waits has asked within this.
-const HELD: Duration = Duration::from_secs(60);
-/// Places that are remembered; of more, some are not counted.
-const MOST_HELD: usize = 10_000;
+/// The time after which a hold expires if no consumer has requested the record again.
+const HOLD_EXPIRY: Duration = Duration::from_secs(60);
+/// The maximum number of holds that are tracked. Further ones are not counted.
+const MAX_HOLDS: usize = 10_000;
 
-/// A number that goes up and down.
+/// A value that can go up and down.
 #[derive(Debug, Default)]
-pub struct Level(AtomicU64);
+pub struct Gauge(AtomicU64);
 
-impl Level {
-    /// It is this now.
+impl Gauge {
+    /// Sets the value.
+    #[inline]
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
@@ -212,10 +214,10 @@ impl Level {
 }
 
 impl ClaimMetrics {
-    /// At most so many topics get a label of their own (`telemetry.topics`).
-    pub fn new(most_topics: usize) -> Self {
+    /// Creates the counters. At most `max_topics` topics get their own label (`telemetry.topics`).
+    pub fn new(max_topics: usize) -> Self {
         Self {
-            most_topics,
+            max_topics,
             topics: Mutex::default(),
             margins: Mutex::default(),
             missing_fallback_topics: Mutex::default(),
@@ -223,66 +225,72 @@ impl ClaimMetrics {
             seconds: Default::default(),
             failing: Default::default(),
             cache_hits: Counter::default(),
-            cache_bytes: Level::default(),
+            cache_bytes: Gauge::default(),
             held: Mutex::default(),
         }
     }
 
-    /// A consumer waits for a record. `true`: nobody did before.
-    pub fn hold(&self, at: HeldAt) -> bool {
+    /// Records that a consumer is waiting for a record. Returns true if this starts a new hold.
+    pub fn hold(&self, position: RecordPosition) -> bool {
         let mut held = locked(&self.held);
-        if held.len() >= MOST_HELD {
-            held.retain(|_, held| !held.is_over());
+        if held.len() >= MAX_HOLDS {
+            held.retain(|_, held| !held.is_expired());
         }
-        if held.len() >= MOST_HELD && !held.contains_key(&at) {
+        if held.len() >= MAX_HOLDS && !held.contains_key(&position) {
             return false;
         }
         let now = Instant::now();
-        let before = held.get(&at).filter(|held| !held.is_over());
+        let before = held.get(&position).filter(|held| !held.is_expired());
         let (since, is_new) = (before.map_or(now, |held| held.since), before.is_none());
-        held.insert(at, WaitTime { since, seen: now });
+        held.insert(
+            position,
+            Hold {
+                since,
+                last_seen: now,
+            },
+        );
         is_new
     }
 
-    /// Somebody held is there.
+    /// Returns whether any hold is recorded.
     pub fn is_any_held(&self) -> bool {
         !locked(&self.held).is_empty()
     }
 
-    /// That record goes on. `true`: somebody waited for it.
-    pub fn let_go(&self, at: &HeldAt) -> bool {
-        locked(&self.held).remove(at).is_some()
+    /// Ends the hold on a record. Returns true if there was one.
+    pub fn let_go(&self, position: &RecordPosition) -> bool {
+        locked(&self.held).remove(position).is_some()
     }
 
     fn held_partitions(&self) -> MetricFamily {
-        let mut places: Vec<(Arc<str>, i32)> = {
+        let mut partitions: Vec<(Arc<str>, i32)> = {
             let mut held = locked(&self.held);
-            held.retain(|_, held| !held.is_over());
-            let places = held.keys();
-            places
+            held.retain(|_, held| !held.is_expired());
+            let partitions = held.keys();
+            partitions
                 .map(|(topic, partition, _)| (Arc::clone(topic), *partition))
                 .collect()
         };
-        places.sort_unstable();
-        places.dedup();
+        partitions.sort_unstable();
+        partitions.dedup();
         let mut by_topic: BTreeMap<Arc<str>, u64> = BTreeMap::new();
-        for (topic, _) in places {
+        for (topic, _) in partitions {
             by_topic.entry(topic).or_default().increment();
         }
         let mut family = MetricFamily::gauges(HELD_PARTITIONS);
-        for (topic, partitions) in by_topic {
-            family.gauge(&[&topic], partitions as f64);
+        for (topic, count) in by_topic {
+            family.gauge(&[&topic], count as f64);
         }
         family
     }
 
-    /// A topic's counters; beyond the bound, those that all others share.
+    /// Returns a topic's counters. Topics beyond the label limit share those of [`OTHER`].
     pub fn topic(&self, name: &str) -> Arc<ClaimCounts> {
         let mut topics = locked(&self.topics);
         if let Some(counts) = topics.get(name) {
             return Arc::clone(counts);
         }
-        let label = if topics.len() < self.most_topics {
+        let label = if topics.len() < self.max_topics {
             name
         } else {
             OTHER
@@ -290,36 +298,36 @@ impl ClaimMetrics {
         Arc::clone(topics.entry(label.into()).or_default())
     }
 
-    /// An operation on the store is over.
-    pub fn store_request(&self, operation: &str, outcome: &str, took: Duration) {
+    /// Records a completed store operation.
+    pub fn store_request(&self, operation: &str, outcome: &str, duration: Duration) {
         let counted = self.requests.iter().zip(&self.seconds).zip(&self.failing);
         if let Some((_, ((outcomes, seconds), failing))) = OPERATIONS
             .iter()
             .zip(counted)
-            .find(|(word, _)| **word == operation)
+            .find(|(label, _)| **label == operation)
         {
-            count_at(&OUTCOMES, outcomes, outcome);
-            seconds.observe(took);
+            increment_by_label(&OUTCOMES, outcomes, outcome);
+            seconds.observe(duration);
             let mut failing = locked(failing);
-            // That an object is missing, or another, is the store's word, and no failure of the store's.
+            // A missing or corrupt object is a valid response, not a failure of the store.
             let class = ["transient", "config"]
                 .into_iter()
                 .find(|class| *class == outcome);
             let now = Instant::now();
-            *failing = class.map(|class| Failing {
+            *failing = class.map(|class| FailureStreak {
                 since: failing.map_or(now, |failing| failing.since),
-                seen: now,
+                last_seen: now,
                 class,
             });
         }
     }
 
-    /// By topic, how many seconds longer objects are kept than its tickets may lie there.
+    /// Sets each topic's retention margin: the seconds by which objects outlive the tickets in the topic.
     pub fn set_margins(&self, seconds: BTreeMap<String, f64>) {
         *locked(&self.margins) = seconds;
     }
 
-    /// Every family that has a sample, in Prometheus' text format.
+    /// Appends every metric that has a sample, in the Prometheus text format.
     pub fn write(&self, text: &mut String) {
         let topics: Vec<_> = {
             let topics = locked(&self.topics);
@@ -410,11 +418,11 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn count_at<const N: usize>(words: &[&str; N], counters: &[Counter; N], word: &str) {
-    if let Some((_, counter)) = words
+fn increment_by_label<const N: usize>(labels: &[&str; N], counters: &[Counter; N], label: &str) {
+    if let Some((_, counter)) = labels
         .iter()
         .zip(counters)
-        .find(|(known, _)| **known == word)
+        .find(|(known, _)| **known == label)
     {
         counter.inc();
     }

@@ -1,5 +1,7 @@
-//! Counts connected client software, and keeps its client ids. Both words are the client's own: they are cut,
-//! cleaned and bounded before they become a label.
+//! Counts connections by client software and keeps a sample of their client ids.
+//!
+//! Clients choose both strings, so they are truncated and limited in number. Software names are also sanitised before
+//! they become labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,23 +13,24 @@ use sizegate_protocol::text::first_chars;
 
 use crate::topic::OTHER;
 
-/// Labels of `client_connections_total`; interface.md's bound.
-const SOFTWARES: usize = 100;
-/// Client ids remembered of one software: enough to find a team, bounded whatever clients invent.
-const CLIENT_IDS: usize = 20;
-/// And of those that name no software: their ids are all that tells them apart.
-const UNNAMED_CLIENT_IDS: usize = 100;
-/// The label of what names none.
+/// The maximum number of `software` labels of `client_connections_total`, not counting `_other`.
+const MAX_SOFTWARE_LABELS: usize = 100;
+/// The maximum number of client ids kept per software: enough to find the owning team, and bounded whatever clients
+/// send.
+const MAX_CLIENT_IDS: usize = 20;
+/// The maximum for clients that report no software. It is higher because only their ids distinguish them.
+const MAX_UNNAMED_CLIENT_IDS: usize = 100;
+/// The label of clients that report no software.
 const UNNAMED: &str = "unknown";
-/// Characters kept of a software's name, and of a client id.
-const NAME_CHARS: usize = 40;
-const CLIENT_ID_CHARS: usize = 128;
+/// The maximum lengths of a software name and of a client id.
+const MAX_NAME_CHARS: usize = 40;
+const MAX_CLIENT_ID_CHARS: usize = 128;
 
-/// Connected clients by software. At most 100 of them by name, the rest under `_other`.
+/// Connected clients by software. The first 100 have their own label, and the rest share `_other`.
 #[derive(Debug)]
 pub struct ConnectedClients {
     connections_total: IntCounterVec,
-    softwares: Mutex<BTreeMap<String, Software>>,
+    by_software: Mutex<BTreeMap<String, Software>>,
 }
 
 #[derive(Debug)]
@@ -38,24 +41,25 @@ struct Software {
     more_client_ids: bool,
 }
 
-/// One software, as `/api/v1/clients` shows it.
+/// One client software, as `/api/v1/clients` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ClientView {
-    /// The client library's own name (KIP-511), `unknown` if it does not say, `_other` beyond the bound.
+    /// The library name that the client reports (KIP-511): `unknown` if it reports none, `_other` beyond the label
+    /// limit.
     pub software: String,
-    /// Major and minor version; empty if it does not say.
+    /// The major and minor version; empty if the client reports none.
     pub version: String,
     /// Open connections.
     pub connections: u64,
     /// Connections since the start.
     pub connections_total: u64,
-    /// Some of the client ids seen, at most 20; of those that name no software, 100.
+    /// A sample of the client ids: at most 20, or 100 for `unknown`.
     pub client_ids: Vec<String>,
-    /// There were more.
+    /// Whether more client ids were seen than are listed.
     pub more_client_ids: bool,
 }
 
-/// One connection of a known software; counts it as open until dropped.
+/// A guard that counts one connection as open until it is dropped.
 #[derive(Debug)]
 #[must_use = "the connection counts as open until this is dropped"]
 pub struct ClientConnection {
@@ -67,52 +71,54 @@ impl ConnectedClients {
     pub(crate) fn new(connections_total: IntCounterVec) -> Self {
         Self {
             connections_total,
-            softwares: Mutex::default(),
+            by_software: Mutex::default(),
         }
     }
 
-    /// Counts one connection. `name` and `version`: ApiVersions' ClientSoftwareName and ClientSoftwareVersion (v3+),
-    /// empty if the client did not say.
+    /// Counts one connection. `name` and `version` are ClientSoftwareName and ClientSoftwareVersion from ApiVersions
+    /// (v3+), or empty if the client sent none.
     pub fn connected(
         self: &Arc<Self>,
         name: &str,
         version: &str,
         client_id: &str,
     ) -> ClientConnection {
-        let mut softwares = self
-            .softwares
+        let mut by_software = self
+            .by_software
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let mut label = software_label(name, version);
-        if softwares.len() >= SOFTWARES && !softwares.contains_key(&label) {
+        if by_software.len() >= MAX_SOFTWARE_LABELS && !by_software.contains_key(&label) {
             label = OTHER.into();
         }
-        let software = softwares.entry(label.clone()).or_insert_with(|| Software {
-            total: self.connections_total.with_label_values(&[&label]),
-            connections: 0,
-            client_ids: BTreeSet::new(),
-            more_client_ids: false,
-        });
+        let software = by_software
+            .entry(label.clone())
+            .or_insert_with(|| Software {
+                total: self.connections_total.with_label_values(&[&label]),
+                connections: 0,
+                client_ids: BTreeSet::new(),
+                more_client_ids: false,
+            });
         software.total.inc();
         software.connections.increment();
-        let most = match label.as_str() {
-            UNNAMED => UNNAMED_CLIENT_IDS,
-            _ => CLIENT_IDS,
+        let max_ids = match label.as_str() {
+            UNNAMED => MAX_UNNAMED_CLIENT_IDS,
+            _ => MAX_CLIENT_IDS,
         };
-        software.saw(client_id, most);
+        software.add_client_id(client_id, max_ids);
         ClientConnection {
             clients: Arc::clone(self),
             label,
         }
     }
 
-    /// All softwares seen since the start, those with most open connections first.
+    /// Returns all software seen since the start, ordered by open connections, most first.
     pub fn view(&self) -> Vec<ClientView> {
-        let softwares = self
-            .softwares
+        let by_software = self
+            .by_software
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let mut views: Vec<_> = softwares.iter().map(view).collect();
+        let mut views: Vec<_> = by_software.iter().map(view).collect();
         views.sort_by(|a, b| {
             b.connections
                 .cmp(&a.connections)
@@ -135,12 +141,12 @@ fn view((label, software): (&String, &Software)) -> ClientView {
 }
 
 impl Software {
-    fn saw(&mut self, client_id: &str, most: usize) {
-        let client_id = first_chars(client_id, CLIENT_ID_CHARS);
+    fn add_client_id(&mut self, client_id: &str, max_ids: usize) {
+        let client_id = first_chars(client_id, MAX_CLIENT_ID_CHARS);
         if client_id.is_empty() || self.client_ids.contains(client_id) {
             return;
         }
-        if self.client_ids.len() < most {
+        if self.client_ids.len() < max_ids {
             self.client_ids.insert(client_id.to_owned());
         } else {
             self.more_client_ids = true;
@@ -149,7 +155,7 @@ impl Software {
 }
 
 impl ClientConnection {
-    /// `name/major.minor`, as in `client_connections_total`.
+    /// Returns the `name/major.minor` label used in `client_connections_total`.
     pub fn label(&self) -> &str {
         &self.label
     }
@@ -157,24 +163,24 @@ impl ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        let mut softwares = self
+        let mut by_software = self
             .clients
-            .softwares
+            .by_software
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(software) = softwares.get_mut(&self.label) {
+        if let Some(software) = by_software.get_mut(&self.label) {
             software.connections = software.connections.saturating_sub(1);
         }
     }
 }
 
-/// `apache-kafka-java/4.3`. What Kafka would not allow in the name becomes `_`; a patch version would cost a label
-/// for each build and says little.
+/// Builds a label such as `apache-kafka-java/4.3`. Characters that Kafka does not allow in the name become `_`. The
+/// patch version is dropped, because it would add a label per build and is rarely useful.
 fn software_label(name: &str, version: &str) -> String {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     let mut label: String = name
         .chars()
-        .take(NAME_CHARS)
+        .take(MAX_NAME_CHARS)
         .map(|c| if allowed(c) { c } else { '_' })
         .collect();
     if label.is_empty() {

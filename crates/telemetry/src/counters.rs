@@ -1,8 +1,10 @@
-//! Counts for the data path in atomics: plain integers, no floats, no compare-and-swap loop.
+//! Atomic counters and histograms for the data path. They use plain integers, with no floats and no compare-and-swap
+//! loop.
 //!
-//! Why not the `prometheus` crate's types here: a topic's series must appear only once used and vanish with the
-//! topic, and a histogram of integers costs about half of its float histogram (`benches/telemetry.rs`: 15 against
-//! 28 ns of CPU time; with two threads on one histogram the difference is lost in the spread).
+//! The `prometheus` crate's types are not used here for two reasons. A topic's series must appear on first use and
+//! disappear with the topic. An integer histogram also costs about half as much as a float histogram
+//! (`benches/telemetry.rs`: 15 ns of CPU time compared with 28 ns; with two threads on one histogram the difference is
+//! within the noise).
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
@@ -26,28 +28,31 @@ fn labels(bounds: &[u64], units_per_base: f64) -> Vec<Box<str>> {
     bounds.iter().map(label).collect()
 }
 
-/// A number that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
     /// Adds one.
+    #[inline]
     pub fn inc(&self) {
         self.inc_by(1);
     }
 
     /// Adds `n`.
+    #[inline]
     pub fn inc_by(&self, n: u64) {
         self.0.fetch_add(n, Relaxed);
     }
 
-    /// The value now.
+    /// Returns the current value.
+    #[inline]
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
     }
 }
 
-/// How many sizes fell below each bound. Shapes: bounds in bytes, inclusive above.
+/// A histogram of sizes in bytes. Each bucket includes its upper bound.
 #[derive(Debug)]
 pub struct SizeHistogram {
     buckets: Buckets,
@@ -67,43 +72,46 @@ impl Default for SizeHistogram {
 
 impl SizeHistogram {
     /// Counts one size.
+    #[inline]
     pub fn observe(&self, bytes: u64) {
         self.buckets.add(bytes);
         self.last.store(bytes, Relaxed);
-        self.saw(bytes);
+        self.update_largest(bytes);
     }
 
     /// Counts the sizes of one batch's records at once.
+    #[inline]
     pub fn observe_tally(&self, tally: &SizesTally) {
         if tally.count() > 0 {
             let buckets = self.buckets.counts.iter().zip(tally.by_bucket());
-            for (counted, count) in buckets.filter(|(_, count)| **count > 0) {
-                counted.fetch_add((*count).into(), Relaxed);
+            for (counter, count) in buckets.filter(|(_, count)| **count > 0) {
+                counter.fetch_add((*count).into(), Relaxed);
             }
             self.buckets.sum.fetch_add(tally.sum_bytes(), Relaxed);
             self.last.store(tally.last_bytes(), Relaxed);
-            self.saw(tally.largest_bytes());
+            self.update_largest(tally.largest_bytes());
         }
     }
 
-    /// A new largest size is rare: most calls only read.
-    fn saw(&self, bytes: u64) {
+    /// Updates the largest size. A new maximum is rare, so most calls only read.
+    #[inline]
+    fn update_largest(&self, bytes: u64) {
         if bytes > self.largest.load(Relaxed) {
             self.largest.fetch_max(bytes, Relaxed);
         }
     }
 
-    /// The size counted last; `None` before the first.
+    /// Returns the most recent size, or `None` before the first.
     pub fn last(&self) -> Option<u64> {
         above_zero(&self.last)
     }
 
-    /// The largest size counted since the start; `None` before the first.
+    /// Returns the largest size since the start, or `None` before the first.
     pub fn largest(&self) -> Option<u64> {
         above_zero(&self.largest)
     }
 
-    /// How many sizes fell between each bound and the one before.
+    /// Returns the count of each bucket, not cumulative.
     pub fn distribution(&self) -> SizeDistribution {
         let snapshot = self.snapshot();
         let mut below = 0;
@@ -142,31 +150,31 @@ fn above_zero(bytes: &AtomicU64) -> Option<u64> {
     Some(bytes.load(Relaxed)).filter(|&bytes| bytes > 0)
 }
 
-/// What was counted of one kind of size since the start.
+/// A snapshot of a [`SizeHistogram`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SizeDistribution {
-    /// All that were counted.
+    /// The number of sizes.
     pub count: u64,
-    /// Their sum.
+    /// The sum of the sizes.
     pub sum_bytes: u64,
-    /// The one counted last.
+    /// The most recent size.
     pub last_bytes: Option<u64>,
-    /// The largest.
+    /// The largest size.
     pub largest_bytes: Option<u64>,
-    /// In ascending order; each size is in one of them.
+    /// The buckets in ascending order. Each size is counted in exactly one.
     pub buckets: Vec<SizeBucket>,
 }
 
-/// Sizes above the bound before and at most this one.
+/// The sizes above the previous bucket's bound, up to and including this one's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct SizeBucket {
-    /// The bound; `None`: no bound.
+    /// The upper bound; `None` for the last bucket.
     pub le_bytes: Option<u64>,
-    /// How many.
+    /// The number of sizes.
     pub count: u64,
 }
 
-/// How many durations fell below each bound.
+/// A histogram of durations.
 #[derive(Debug)]
 pub struct TimeHistogram(Buckets);
 
@@ -178,13 +186,15 @@ impl Default for TimeHistogram {
 
 impl TimeHistogram {
     /// Counts one duration.
-    pub fn observe(&self, took: Duration) {
-        self.observe_times(took, 1);
+    #[inline]
+    pub fn observe(&self, duration: Duration) {
+        self.observe_times(duration, 1);
     }
 
     /// Counts the same duration several times.
-    pub fn observe_times(&self, took: Duration, times: u32) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    #[inline]
+    pub fn observe_times(&self, duration: Duration, times: u32) {
+        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         self.0.count_at(nanos, times);
         self.0
             .sum
@@ -199,20 +209,20 @@ impl TimeHistogram {
 /// A histogram at one moment, in base units (bytes or seconds).
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Snapshot {
-    /// Upper bound and how many were at most that, without `+Inf`.
+    /// Each upper bound with the number of values up to it, without `+Inf`.
     pub cumulative: Vec<(f64, u64)>,
-    /// The same bounds as text.
+    /// The bounds as `le` labels.
     pub labels: &'static [Box<str>],
-    /// All that were counted.
+    /// The number of values.
     pub count: u64,
-    /// Their sum.
+    /// The sum of the values.
     pub sum: f64,
 }
 
 #[derive(Debug)]
 struct Buckets {
     bounds: &'static [u64],
-    /// One for each bound, and one for what is above the last.
+    /// One count per bound, and one for values above the last bound.
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
 }
@@ -226,19 +236,22 @@ impl Buckets {
         }
     }
 
+    #[inline]
     fn count_at(&self, value: u64, count: u32) {
         let bucket = self.bounds.partition_point(|&bound| bound < value);
-        if let Some(counted) = self.counts.get(bucket) {
-            counted.fetch_add(count.into(), Relaxed);
+        if let Some(counter) = self.counts.get(bucket) {
+            counter.fetch_add(count.into(), Relaxed);
         }
     }
 
+    #[inline]
     fn add(&self, value: u64) {
         self.count_at(value, 1);
         self.sum.fetch_add(value, Relaxed);
     }
 
-    /// The count is taken from the buckets, so that `_count` and `le="+Inf"` agree whatever is counted meanwhile.
+    /// Takes a snapshot. The total is summed from the buckets, so that `_count` and `le="+Inf"` agree despite
+    /// concurrent updates.
     fn snapshot(&self, units_per_base: f64, labels: &'static [Box<str>]) -> Snapshot {
         let mut count = 0u64;
         let cumulative = self

@@ -1,9 +1,9 @@
-//! Names Kafka's API keys as Kafka does, as metric labels and log words.
+//! Kafka's names of API keys, for metric labels and log fields.
 //!
-//! Source: `org.apache.kafka.common.protocol.ApiKeys` of kafka-clients 4.4.0. The keys 4–7 left in 4.0
-//! and still have their names.
+//! Source: `org.apache.kafka.common.protocol.ApiKeys` of kafka-clients 4.4.0. Keys 4 to 7 were removed in 4.0 but keep
+//! their names.
 
-/// Index = API key.
+/// The names, indexed by API key.
 const API_NAMES: [&str; 95] = [
     "Produce",
     "Fetch",
@@ -102,10 +102,10 @@ const API_NAMES: [&str; 95] = [
     "UnregisterController",
 ];
 
-/// How many API keys have a name: `0..API_COUNT`.
+/// The number of API keys that have a name: `0..API_COUNT`.
 pub(crate) const API_COUNT: usize = API_NAMES.len();
 
-/// The name of an API key (`Produce`); `other` for one that Kafka 4.4 does not have.
+/// Returns the name of an API key, such as `Produce`, or `other` for a key that Kafka 4.4 does not have.
 pub fn api_name(api_key: i16) -> &'static str {
     lookup(&API_NAMES, api_key).unwrap_or("other")
 }

@@ -1,4 +1,4 @@
-//! Decides which topics have a metric label of their own.
+//! Decides which topics have their own metric label.
 //!
 //! Labels go to topics in order of first use. Once none is left, a topic with a refusal takes the label of the least used
 //! topic without one. Invariant: at most `telemetry.topics` topics have a label, and the counters of a topic that lost its
@@ -13,14 +13,14 @@ use crate::topic::{OTHER, TopicMetrics};
 
 /// The topics that have a label of their own, and the label that all others share.
 #[derive(Debug)]
-pub(crate) struct Topics {
-    bound: usize,
-    labels: RwLock<Labels>,
+pub(crate) struct TopicLabels {
+    max_labels: usize,
+    labels: RwLock<LabelTable>,
     other: Arc<TopicMetrics>,
 }
 
 #[derive(Debug, Default)]
-struct Labels {
+struct LabelTable {
     named: HashMap<Box<str>, Arc<TopicMetrics>>,
     /// The number of entries in `named` that are pinned.
     pinned: usize,
@@ -28,16 +28,16 @@ struct Labels {
     has_overflowed: bool,
 }
 
-impl Topics {
-    pub(crate) fn new(bound: usize) -> Self {
+impl TopicLabels {
+    pub(crate) fn new(max_labels: usize) -> Self {
         Self {
-            bound,
+            max_labels,
             labels: RwLock::default(),
             other: Arc::new(TopicMetrics::new(OTHER)),
         }
     }
 
-    /// Returns the topic's counters, and the [`TopicMetrics::epoch`] until which they are the right ones.
+    /// Returns the topic's counters, and the [`TopicMetrics::epoch`] during which they stay valid.
     pub(crate) fn resolve_at_epoch(&self, name: &str) -> (Arc<TopicMetrics>, u32) {
         // Epochs change under the write lock, so they are read under a lock too.
         let at_epoch = |topic: &Arc<TopicMetrics>| (Arc::clone(topic), topic.epoch());
@@ -52,14 +52,14 @@ impl Topics {
         if let Some(known) = labels.named.get(name) {
             return at_epoch(known);
         }
-        if labels.named.len() >= self.bound {
+        if labels.named.len() >= self.max_labels {
             labels.has_overflowed = true;
             return at_epoch(&self.other);
         }
         at_epoch(&self.add(&mut labels, name))
     }
 
-    /// Returns the topic's counters; beyond the bound, those of [`OTHER`].
+    /// Returns the topic's counters, or those of [`OTHER`] beyond the label limit.
     pub(crate) fn resolve(&self, name: &str) -> Arc<TopicMetrics> {
         self.resolve_at_epoch(name).0
     }
@@ -67,15 +67,15 @@ impl Topics {
     /// Returns the counters for a refusal on this topic, and protects its label from eviction. Falls back to [`OTHER`]
     /// only when every label belongs to a topic with refusals.
     pub(crate) fn pin(&self, name: &str) -> Arc<TopicMetrics> {
-        if let Some(settled) = self.settled(&self.read(), name) {
-            return settled;
+        if let Some(topic) = self.pin_if_unchanged(&self.read(), name) {
+            return topic;
         }
         let mut labels = self.write();
-        if let Some(settled) = self.settled(&labels, name) {
-            return settled;
+        if let Some(topic) = self.pin_if_unchanged(&labels, name) {
+            return topic;
         }
         let topic = labels.named.get(name).cloned().unwrap_or_else(|| {
-            if labels.named.len() >= self.bound {
+            if labels.named.len() >= self.max_labels {
                 self.evict_least_used(&mut labels);
             }
             self.add(&mut labels, name)
@@ -86,14 +86,16 @@ impl Topics {
     }
 
     /// Returns the result of [`Self::pin`] if it requires no change.
-    fn settled(&self, labels: &Labels, name: &str) -> Option<Arc<TopicMetrics>> {
+    fn pin_if_unchanged(&self, labels: &LabelTable, name: &str) -> Option<Arc<TopicMetrics>> {
         match labels.named.get(name) {
             Some(known) => known.is_pinned().then(|| Arc::clone(known)),
-            None => (name == OTHER || labels.pinned >= self.bound).then(|| Arc::clone(&self.other)),
+            None => {
+                (name == OTHER || labels.pinned >= self.max_labels).then(|| Arc::clone(&self.other))
+            }
         }
     }
 
-    fn add(&self, labels: &mut Labels, name: &str) -> Arc<TopicMetrics> {
+    fn add(&self, labels: &mut LabelTable, name: &str) -> Arc<TopicMetrics> {
         let topic = Arc::new(TopicMetrics::new(name));
         if labels.has_overflowed {
             // Earlier traffic of this topic may have been counted as `_other`, and sessions may still count it there.
@@ -104,7 +106,7 @@ impl Topics {
         topic
     }
 
-    fn evict_least_used(&self, labels: &mut Labels) {
+    fn evict_least_used(&self, labels: &mut LabelTable) {
         let quiet = labels.named.values().filter(|topic| !topic.is_pinned());
         let least_used = quiet.min_by_key(|topic| (topic.passed_batches(), topic.label()));
         if let Some(evicted) = least_used.cloned() {
@@ -128,7 +130,7 @@ impl Topics {
         }
     }
 
-    /// Returns the labelled topics, and `_other` once something was counted there.
+    /// Returns the labelled topics, and `_other` once it has been used.
     pub(crate) fn exported(&self) -> Vec<Arc<TopicMetrics>> {
         let mut topics: Vec<_> = self.read().named.values().cloned().collect();
         if self.other_is_used() {
@@ -138,8 +140,8 @@ impl Topics {
     }
 
     /// Returns the maximum number of topics with a label of their own.
-    pub(crate) const fn bound(&self) -> usize {
-        self.bound
+    pub(crate) const fn max_labels(&self) -> usize {
+        self.max_labels
     }
 
     fn other_is_used(&self) -> bool {
@@ -150,11 +152,11 @@ impl Topics {
             || other.fetch_batch_bytes.last().is_some()
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Labels> {
+    fn read(&self) -> RwLockReadGuard<'_, LabelTable> {
         self.labels.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Labels> {
+    fn write(&self) -> RwLockWriteGuard<'_, LabelTable> {
         self.labels.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -165,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_resolved_to_the_same_handle_until_it_is_forgotten() {
-        let topics = Topics::new(10);
+        let topics = TopicLabels::new(10);
         let first = topics.resolve("orders");
         assert!(Arc::ptr_eq(&first, &topics.resolve("orders")));
         topics.forget("orders");
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn topics_beyond_the_bound_share_one_label_and_forgetting_makes_room() {
-        let topics = Topics::new(2);
+        let topics = TopicLabels::new(2);
         assert_eq!(topics.resolve("a").label(), "a");
         assert_eq!(topics.resolve("b").label(), "b");
         assert_eq!(topics.resolve("c").label(), OTHER);
@@ -188,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_topic_called_like_the_rest_is_counted_with_the_rest() {
-        let topics = Topics::new(2);
+        let topics = TopicLabels::new(2);
         assert!(Arc::ptr_eq(&topics.resolve(OTHER), &topics.other));
         topics.forget(OTHER);
         assert!(!topics.other.is_forgotten());
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_topic_with_refusals_takes_the_label_of_the_least_used_topic_without_any() {
-        let topics = Topics::new(3);
+        let topics = TopicLabels::new(3);
         let [refusing, busy, quiet] =
             ["refusing", "busy", "quiet"].map(|name| topics.resolve(name));
         busy.forwarded.inc_by(100);
@@ -219,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_topic_that_regains_a_label_keeps_an_upper_bound_on_its_earlier_traffic() {
-        let topics = Topics::new(2);
+        let topics = TopicLabels::new(2);
         let orders = topics.resolve("orders");
         orders.wire_bytes.observe(700_061);
         orders.record_bytes.observe(700_000);
@@ -232,7 +234,7 @@ mod tests {
 
     #[test]
     fn without_labels_refusals_are_counted_with_the_rest() {
-        assert_eq!(Topics::new(0).pin("orders").label(), OTHER);
-        assert_eq!(Topics::new(1).pin(OTHER).label(), OTHER);
+        assert_eq!(TopicLabels::new(0).pin("orders").label(), OTHER);
+        assert_eq!(TopicLabels::new(1).pin(OTHER).label(), OTHER);
     }
 }

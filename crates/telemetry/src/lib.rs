@@ -1,8 +1,10 @@
-//! Tells operators about the proxy: metrics, the last refusals, logs.
+//! Metrics, logs and the history of recent refusals. The admin server exposes them over HTTP.
 //!
-//! Invariants: counting a batch takes no lock and no lookup ([`TopicMetrics`] is resolved once); nothing here grows
-//! with what clients send (topics, software names, refusals and repeated log lines are all bounded); no record
-//! content ever gets here, and of a key what `refusals.record_key` asks for.
+//! Invariants:
+//!
+//! * Counting a batch takes no lock and no lookup, because [`TopicMetrics`] is resolved once.
+//! * Memory does not grow with client input: topics, software names, refusals and repeated log lines are all bounded.
+//! * No record content reaches this crate, except for a key in the form that `refusals.record_key` allows.
 
 #![cfg_attr(
     test,

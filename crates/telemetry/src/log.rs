@@ -1,8 +1,11 @@
-//! Writes the log: lines on standard error (standard output is for what commands print), text or JSON, and the one line
-//! per refusal and per connection closed for a reason.
+//! Sets up logging, and rate-limits the lines for refusals, closed connections and the claim check. Lines are text or
+//! JSON and go to standard error; standard output is reserved for the output of commands.
 //!
-//! Invariant: one event is one line of bounded length, whatever peers call themselves; no record content,
-//! and of a key what `refusals.record_key` asks for.
+//! Each line has a `target`, which `SIZEGATE_LOG` directives select by prefix. Targets are part of the stable
+//! interface, so every event names its own (`target: "sizegate::…"`) instead of using its module path.
+//!
+//! Invariant: one event is one line of bounded length, whatever names peers send. No record content is logged, except
+//! for a key in the form that `refusals.record_key` allows.
 
 mod closes;
 mod line;
@@ -23,7 +26,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Registry, fmt, reload};
 
 pub use self::closes::CloseLog;
-use self::line::Line;
+use self::line::LineFormatter;
 pub use self::offloads::OffloadLog;
 pub use self::redeems::RedeemLog;
 pub use self::refusal_records::{RefusalJson, RefusalRecords};
@@ -32,58 +35,62 @@ pub use self::refusals::RefusalLog;
 /// The environment variable that sets the level.
 pub const LEVEL_VARIABLE: &str = "SIZEGATE_LOG";
 
-/// Logs cannot be set up as asked.
+/// An error in setting up logging.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// `SIZEGATE_LOG` holds no level.
+    /// `SIZEGATE_LOG` is invalid.
     #[error(
         "{LEVEL_VARIABLE}: \"{0}\" is no log level: error, warn, info, debug, trace or off, or `target=level,…`"
     )]
     Level(String),
-    /// Another subscriber is in place.
+    /// A global subscriber is already installed.
     #[error("logs are set up already")]
     Twice,
 }
 
-/// Changes the level while the process runs.
+/// A handle for changing the log level at run time.
 #[derive(Debug, Clone)]
 pub struct LevelHandle {
     filter: reload::Handle<Targets, Registry>,
-    /// `SIZEGATE_LOG` stands above the configuration.
-    is_fixed: bool,
+    /// Whether `SIZEGATE_LOG` is set. It overrides the configuration.
+    is_set_by_env: bool,
 }
 
 impl LevelHandle {
-    /// The level of a configuration that was read again; without effect where `SIZEGATE_LOG` is set.
+    /// Applies the level of a reloaded configuration. Has no effect if `SIZEGATE_LOG` is set.
     pub fn set(&self, level: LogLevel) {
-        if !self.is_fixed && self.filter.reload(of_level(filter(level))).is_err() {
+        if !self.is_set_by_env
+            && self
+                .filter
+                .reload(targets_for_level(filter(level)))
+                .is_err()
+        {
             tracing::error!(target: "sizegate::telemetry::log", "the log level cannot be changed any longer");
         }
     }
 }
 
-/// Sets up logs for the process: lines on standard error, the level from `SIZEGATE_LOG`, else from the
-/// configuration.
+/// Installs the global subscriber, which writes to standard error. `SIZEGATE_LOG` overrides `level`.
 ///
 /// # Errors
-/// The variable holds no level, or logs were set up before.
+/// The variable is invalid, or logging is already set up.
 pub fn init(format: LogFormat, level: LogLevel) -> Result<LevelHandle, LogError> {
-    let fixed = std::env::var(LEVEL_VARIABLE)
+    let from_env = std::env::var(LEVEL_VARIABLE)
         .ok()
         .filter(|level| !level.trim().is_empty());
-    let targets = match &fixed {
-        Some(fixed) => targets(fixed)?,
-        None => of_level(filter(level)),
+    let targets = match &from_env {
+        Some(from_env) => targets(from_env)?,
+        None => targets_for_level(filter(level)),
     };
     let (subscriber, filter) = subscriber(format, targets, std::io::stderr);
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LogError::Twice)?;
     Ok(LevelHandle {
         filter,
-        is_fixed: fixed.is_some(),
+        is_set_by_env: from_env.is_some(),
     })
 }
 
-/// The subscriber of [`init`], wherever it writes.
+/// Builds the subscriber for [`init`], with any writer.
 fn subscriber<W>(
     format: LogFormat,
     targets: Targets,
@@ -97,8 +104,8 @@ where
 {
     let (filter, handle) = reload::Layer::new(targets);
     let lines = fmt::layer()
-        .event_format(Line(format))
-        .fmt_fields(Line(format))
+        .event_format(LineFormatter(format))
+        .fmt_fields(LineFormatter(format))
         .with_writer(writer);
     (
         tracing_subscriber::registry().with(filter).with(lines),
@@ -109,7 +116,7 @@ where
 /// Validates the level variable as [`init`] does, without setting up logging.
 ///
 /// # Errors
-/// The variable holds no level.
+/// The variable is invalid.
 pub fn validate_level_variable() -> Result<(), LogError> {
     match std::env::var(LEVEL_VARIABLE) {
         Ok(level) if !level.trim().is_empty() => targets(&level).map(drop),
@@ -117,16 +124,16 @@ pub fn validate_level_variable() -> Result<(), LogError> {
     }
 }
 
-/// What `SIZEGATE_LOG` may say: a level, or levels of parts.
+/// Parses `SIZEGATE_LOG`: a level, or comma-separated `target=level` directives.
 fn targets(level: &str) -> Result<Targets, LogError> {
     let level = level.trim();
     let unknown = || LogError::Level(first_chars(level, 100).to_owned());
     if !level.contains(['=', ',']) {
         return LevelFilter::from_str(level)
-            .map(of_level)
+            .map(targets_for_level)
             .map_err(|_| unknown());
     }
-    // `Targets` takes a bare word for a part's name at level trace; here it is a mistyped level.
+    // `Targets` reads a bare word as a target at level trace. Treat it as a mistyped level instead.
     let is_level = |part: &str| LevelFilter::from_str(part).is_ok();
     let is_known = level
         .split(',')
@@ -139,8 +146,8 @@ fn targets(level: &str) -> Result<Targets, LogError> {
     }
 }
 
-/// A bare level is ours; libraries then speak only to warn.
-fn of_level(level: LevelFilter) -> Targets {
+/// Builds the filter for a bare level. The level applies to sizegate; libraries log at most warnings and errors.
+fn targets_for_level(level: LevelFilter) -> Targets {
     Targets::new()
         .with_default(level.min(LevelFilter::WARN))
         .with_target("sizegate", level)
@@ -163,7 +170,7 @@ pub(crate) mod capture {
 
     use super::*;
 
-    /// Collects what is logged.
+    /// A writer that collects log output.
     #[derive(Debug, Clone, Default)]
     pub(crate) struct Capture(Arc<Mutex<Vec<u8>>>);
 
@@ -191,19 +198,19 @@ pub(crate) mod capture {
         }
     }
 
-    /// What `act` logs.
+    /// Returns the output that `act` logs.
     pub(crate) fn logged(format: LogFormat, level: &str, act: impl FnOnce(&LevelHandle)) -> String {
         let capture = Capture::default();
         let (subscriber, filter) = subscriber(format, targets(level).unwrap(), capture.clone());
         let handle = LevelHandle {
             filter,
-            is_fixed: false,
+            is_set_by_env: false,
         };
         tracing::subscriber::with_default(subscriber, || act(&handle));
         capture.text()
     }
 
-    /// The lines that `act` logs, as JSON.
+    /// Returns the lines that `act` logs, parsed as JSON.
     pub(crate) fn json_lines(act: impl FnOnce()) -> Vec<serde_json::Value> {
         logged(LogFormat::Json, "info", |_| act())
             .lines()
@@ -227,11 +234,11 @@ mod tests {
             debug!("two");
             level.set(LogLevel::Error);
             warn!("three");
-            let fixed = LevelHandle {
-                is_fixed: true,
+            let from_env = LevelHandle {
+                is_set_by_env: true,
                 ..level.clone()
             };
-            fixed.set(LogLevel::Trace);
+            from_env.set(LogLevel::Trace);
             debug!("four");
         });
         assert!(lines.contains("message=two"), "{lines}");

@@ -1,10 +1,13 @@
-//! Holds all metrics of one process; those by topic, API and codec are named in `scrape.rs`, the others here. What each
-//! means: docs/metrics.md, which a test compares.
+//! The metrics of one process. Those by topic, API and codec are declared in `metrics/specs.rs`, those of the claim
+//! check in `claims.rs`, and the rest here. `docs/metrics.md` describes each, and a test keeps it in sync.
 //!
-//! Invariants: handles are resolved once and counted in without a lock; the number of series is bounded whatever
-//! clients, topics and brokers are called.
+//! Invariants: handles are resolved once and updated without a lock, and the number of series is bounded whatever names
+//! clients, topics and brokers use.
 
+mod live_state;
+mod process;
 mod scrape;
+mod specs;
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::SystemTime;
@@ -15,19 +18,20 @@ use prometheus::{
 };
 use sizegate_protocol::vocabulary::{Codec, Histograms};
 
-pub use self::scrape::{FamilyFit, LiveState};
-use self::scrape::{ProcessCounters, Scrape};
+pub use self::live_state::{FamilyFit, LiveState};
+use self::process::ProcessCounters;
+use self::scrape::Scrape;
 use crate::claims::ClaimMetrics;
 use crate::clients::{ClientConnection, ConnectedClients};
 use crate::counters::TimeHistogram;
-use crate::labels::Topics;
+use crate::labels::TopicLabels;
 use crate::prometheus_text::NAMESPACE;
 use crate::topic::TopicMetrics;
 
 /// All metrics of one process, in a registry of their own.
 pub struct Metrics {
     registry: Registry,
-    topics: Arc<Topics>,
+    topics: Arc<TopicLabels>,
     process: Arc<ProcessCounters>,
     clients: Arc<ConnectedClients>,
     frames_refused: IntCounterVec,
@@ -38,13 +42,13 @@ pub struct Metrics {
     reloads: IntCounterVec,
     config_requests: IntCounterVec,
     last_reload_success: IntGauge,
-    /// `memory.budget` of the configuration.
+    /// The configured `memory.budget`.
     pub memory_budget_bytes: IntGauge,
-    /// Times a session stopped reading because the budget was spent.
+    /// The number of times that a session stopped reading because the budget was exhausted.
     pub memory_waits: IntCounter,
     refusal_records: IntCounterVec,
     claims: Arc<ClaimMetrics>,
-    known: Arc<OnceLock<Weak<dyn LiveState>>>,
+    live_state: Arc<OnceLock<Weak<dyn LiveState>>>,
     started_at: SystemTime,
 }
 
@@ -55,7 +59,7 @@ impl std::fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// At most `topics` topics get a label of their own (`telemetry.topics`).
+    /// Creates the metrics. At most `topics` topics get their own label (`telemetry.topics`).
     #[expect(
         clippy::expect_used,
         reason = "names and labels are constants, each registered once: any test would fail here"
@@ -69,9 +73,9 @@ impl Metrics {
     fn try_new(topics: usize) -> prometheus::Result<Self> {
         let registry = Registry::new_custom(Some(NAMESPACE.into()), None)?;
         let claims = Arc::new(ClaimMetrics::new(topics));
-        let topics = Arc::new(Topics::new(topics));
+        let topics = Arc::new(TopicLabels::new(topics));
         let process = Arc::new(ProcessCounters::new());
-        let known = Arc::new(OnceLock::new());
+        let live_state = Arc::new(OnceLock::new());
         let counter = |name: &str, help: &str| {
             IntCounter::new(name, help).and_then(|metric| registered(&registry, metric))
         };
@@ -152,20 +156,21 @@ impl Metrics {
                 "outcome",
             )?,
             claims,
-            known,
+            live_state,
             started_at: SystemTime::now(),
             registry,
         })
     }
 
-    /// The handle of a topic: one lookup, once per session and topic. Beyond the bound the shared `_other`.
+    /// Returns a topic's counters, or those of `_other` beyond the label limit. This costs a lookup, so sessions call
+    /// it once per topic.
     ///
-    /// Only for topics that the cluster has: a client that invents names would use up the labels.
+    /// Call it only for topics that exist. Otherwise a client could use up the labels with invented names.
     pub fn topic(&self, name: &str) -> Arc<TopicMetrics> {
         self.topics.resolve(name)
     }
 
-    /// Returns the same as [`Metrics::topic`], and the [`TopicMetrics::epoch`] until which it may be cached.
+    /// Like [`Metrics::topic`], but also returns the [`TopicMetrics::epoch`] during which the handle may be cached.
     pub fn topic_at_epoch(&self, name: &str) -> (Arc<TopicMetrics>, u32) {
         self.topics.resolve_at_epoch(name)
     }
@@ -176,79 +181,84 @@ impl Metrics {
         self.topics.pin(name)
     }
 
-    /// The handle of a topic that was produced to and has a label of its own.
+    /// Returns the counters of a topic that already has its own label.
     pub fn known_topic(&self, name: &str) -> Option<Arc<TopicMetrics>> {
         self.topics.find(name)
     }
 
-    /// Time of a whole request, broker included.
+    /// Returns the histogram of total request time, including the broker's.
+    #[inline]
     pub fn request_seconds(&self, api_key: i16) -> &TimeHistogram {
         &self.process.api(api_key).request
     }
 
-    /// The proxy's own part of a request.
+    /// Returns the histogram of the time that requests spend in the proxy.
+    #[inline]
     pub fn proxy_seconds(&self, api_key: i16) -> &TimeHistogram {
         &self.process.api(api_key).proxy
     }
 
-    /// One batch inspected. `proof`: `header`, `bound`, `walk`, `decode` or `sampled`.
+    /// Counts an inspected batch. `proof` is `header`, `bound`, `walk`, `decode` or `sampled`.
+    #[inline]
     pub fn inspection(&self, proof: &'static str, codec: Codec) {
         self.process.inspection(proof, codec).inc();
     }
 
-    /// Time to measure one batch.
+    /// Returns the histogram of the time taken to measure one batch.
+    #[inline]
     pub fn inspection_seconds(&self, codec: Codec) -> &TimeHistogram {
         codec.of_each(&self.process.inspection_seconds)
     }
 
-    /// A request or a response that is not Kafka's protocol. `reason`: of a fixed set.
+    /// Counts a request or response that violates the Kafka protocol. `reason` must come from a fixed set.
     pub fn malformed(&self, reason: &'static str) {
         self.malformed.with_label_values(&[reason]).inc();
     }
 
-    /// A request above `listener.frame_bytes`. `reason`: of a fixed set.
+    /// Counts a request that exceeds the frame limit. `reason` must come from a fixed set.
     pub fn frames_refused(&self, reason: &'static str) {
         self.frames_refused.with_label_values(&[reason]).inc();
     }
 
-    /// A client connected.
+    /// Counts a new client connection.
     pub fn connection_opened(&self) {
         self.connections.inc();
         self.connections_total.inc();
     }
 
-    /// Client connections that are open now.
+    /// Returns the number of open client connections.
     pub fn open_connections(&self) -> u64 {
         self.connections.get().max(0).unsigned_abs()
     }
 
-    /// A client's connection ended. `reason`: of a fixed set.
+    /// Counts a closed client connection. `reason` must come from a fixed set.
     pub fn connection_closed(&self, reason: &'static str) {
         self.connections.dec();
         self.connections_closed.with_label_values(&[reason]).inc();
     }
 
-    /// The connection's client said what it is (ApiVersions v3+), or is known not to (empty words). The connection
-    /// counts as open under that name while the response is kept.
+    /// Registers the software that a connection reported in ApiVersions (v3+); pass empty strings if it reports none.
+    /// The connection counts as open under that name until the returned guard is dropped.
     pub fn client_software(&self, name: &str, version: &str, client_id: &str) -> ClientConnection {
         self.clients.connected(name, version, client_id)
     }
 
-    /// Connected clients by software.
+    /// Returns the connected clients by software.
     pub fn clients(&self) -> &ConnectedClients {
         &self.clients
     }
 
-    /// Whom to ask at each scrape for limits and for how the control plane fares. The first to be named stays.
-    pub fn ask(&self, known: Weak<dyn LiveState>) {
-        // A second one would be a mistake in `run`, but no reason to go without metrics.
-        let _ = self.known.set(known);
+    /// Registers the source of limits and control plane status that each scrape queries. Only the first call has an
+    /// effect.
+    pub fn ask(&self, live_state: Weak<dyn LiveState>) {
+        // A second call would be a bug in the caller, but no reason to go without metrics.
+        let _ = self.live_state.set(live_state);
     }
 
-    /// `held_bytes` is what `held` says at each scrape: the budget counts it already. At most once.
+    /// Exports `held_bytes` by calling `held` at each scrape, because the memory budget already tracks that number.
     ///
     /// # Errors
-    /// It was given before.
+    /// This method was called before.
     pub fn watch_held_bytes(
         &self,
         held: impl Fn() -> u64 + Send + Sync + 'static,
@@ -261,52 +271,52 @@ impl Metrics {
         self.registry.register(Box::new(gauge))
     }
 
-    /// When counting began.
+    /// Returns the time at which counting began.
     pub const fn started_at(&self) -> SystemTime {
         self.started_at
     }
 
-    /// A record for the topic of refusals was written, or not. `outcome`: of a fixed set.
+    /// Counts an attempt to write a record to the refusals topic. `outcome` must come from a fixed set.
     pub fn refusal_record(&self, outcome: &'static str) {
         self.refusal_records.with_label_values(&[outcome]).inc();
     }
 
-    /// A governed request to set configs was judged. `verdict`: of a fixed set.
+    /// Counts the verdict on a governed request to set configs. `verdict` must come from a fixed set.
     pub fn config_request(&self, verdict: &'static str) {
         self.config_requests.with_label_values(&[verdict]).inc();
     }
 
-    /// The configuration was read again, and is in force or not.
+    /// Counts a configuration reload. `is_in_force` says whether it was applied.
     pub fn reloaded(&self, is_in_force: bool) {
         let result = if is_in_force { "success" } else { "failure" };
         self.last_reload_success.set(is_in_force.into());
         self.reloads.with_label_values(&[result]).inc();
     }
 
-    /// The claim check's counters.
+    /// Returns the claim check's counters.
     pub const fn claims(&self) -> &Arc<ClaimMetrics> {
         &self.claims
     }
 
-    /// Everything, in Prometheus' text format. Takes ten to twenty milliseconds with a thousand topics: not for a thread
-    /// that serves clients.
+    /// Renders all metrics in the Prometheus text format. This takes 10 to 20 ms with a thousand topics, so do not call
+    /// it on a thread that serves clients.
     ///
     /// # Errors
-    /// A metric is inconsistent: a defect here.
+    /// A metric is inconsistent, which is a bug in this crate.
     pub fn render(&self) -> prometheus::Result<String> {
         self.render_with(Histograms::All)
     }
 
-    /// The same with these histograms by topic.
+    /// Like [`Metrics::render`], with only the selected per-topic histograms.
     ///
     /// # Errors
-    /// As [`Metrics::render`].
+    /// See [`Metrics::render`].
     pub fn render_with(&self, histograms: Histograms) -> prometheus::Result<String> {
         let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
         let scrape = Scrape {
             topics: Arc::clone(&self.topics),
             process: Arc::clone(&self.process),
-            known: Arc::clone(&self.known),
+            live_state: Arc::clone(&self.live_state),
         };
         scrape.write(&mut text, histograms);
         self.claims.write(&mut text);

@@ -1,8 +1,8 @@
-//! Keeps what was noticed and refuses nothing: for the API by who and where; for the log at once the first time, then
-//! counted, and the counts once a minute.
+//! Stores observations that cause no refusal. The API lists them by client and topic. The log reports the first
+//! occurrence immediately and repeats as one count per minute.
 //!
-//! Invariant: at most [`KEPT`] of a kind, each of bounded size, and at most as many lines between two summaries;
-//! every observation is logged or counted in a summary.
+//! Invariant: at most [`MAX_ENTRIES`] observations of each kind are stored, each of bounded size, and at most as many lines
+//! are logged between two summaries. Every observation is either logged or counted in a summary.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -14,66 +14,67 @@ use serde::Serialize;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
 
-/// How many of a kind are kept; the one not seen for longest goes first.
-pub(crate) const KEPT: usize = 200;
-/// The longest word that a client says of itself.
-const WORD_BYTES: usize = 128;
+/// The maximum number of observations stored per kind. The least recently seen is evicted first.
+pub(crate) const MAX_ENTRIES: usize = 200;
+/// The maximum length of a string that a client supplies.
+const MAX_STRING_BYTES: usize = 128;
 
-/// Something noticed.
+/// An event that is worth reporting but causes no refusal.
 pub trait Observation: Clone + Serialize {
-    /// What makes two of them the same thing, seen again.
+    /// The identity of an observation. Observations with equal keys are repeats.
     type Key: Clone + Eq + Hash;
 
-    /// Its key.
+    /// Returns the key.
     fn key(&self) -> Self::Key;
 
-    /// The same was seen again.
+    /// Merges a repeat into this observation.
     fn again(&mut self, newer: Self);
 
-    /// Writes a line: `more` is 0 the first time, then how often it was seen again since the last line.
+    /// Logs the observation. `more` is 0 for the first occurrence, and otherwise the number of repeats since the last
+    /// line.
     fn log(&self, more: u64);
 
-    /// Writes a line about those that found no room of their own in the log.
+    /// Logs the number of observations that did not get their own line.
     fn log_rest(count: u64);
 }
 
-/// The last observations of a kind.
+/// The most recent observations of one kind.
 pub struct Observations<S: Observation> {
-    kept: Mutex<Kept<S>>,
+    table: Mutex<ObservationTable<S>>,
 }
 
-struct Kept<S: Observation> {
+struct ObservationTable<S: Observation> {
     entries: HashMap<S::Key, Entry<S>>,
-    /// Counts the observations: the order in which entries were seen last.
-    turn: u64,
-    /// Told one by one since the last summary.
-    told: usize,
-    /// Neither told nor counted in an entry that is still there.
-    rest: u64,
+    /// A counter of observations, which orders the entries by recency.
+    sequence: u64,
+    /// The number of lines logged since the last summary.
+    logged: usize,
+    /// Observations that were neither logged nor counted in a surviving entry.
+    overflow: u64,
 }
 
 #[derive(Debug)]
 struct Entry<S> {
     seen: Seen<S>,
-    turn: u64,
-    /// Seen since the last line.
+    sequence: u64,
+    /// Repeats since the last line.
     more: u64,
-    /// There was a line less than two summaries ago.
-    is_told: bool,
+    /// Whether a line was logged less than two summaries ago.
+    is_logged: bool,
 }
 
-/// An observation and how often.
+/// An observation with its count and times.
 #[derive(Debug, Clone, Serialize)]
 pub struct Seen<S> {
-    /// As last seen.
+    /// The latest state of the observation.
     #[serde(flatten)]
     pub observation: S,
-    /// Times.
+    /// The number of occurrences.
     pub count: u64,
-    /// The first time.
+    /// The time of the first occurrence.
     #[serde(serialize_with = "as_rfc3339")]
     pub first_at: SystemTime,
-    /// The last.
+    /// The time of the last occurrence.
     #[serde(serialize_with = "as_rfc3339")]
     pub last_at: SystemTime,
 }
@@ -87,89 +88,90 @@ impl<S: Observation> std::fmt::Debug for Observations<S> {
 impl<S: Observation> Default for Observations<S> {
     fn default() -> Self {
         Self {
-            kept: Mutex::new(Kept {
+            table: Mutex::new(ObservationTable {
                 entries: HashMap::new(),
-                turn: 0,
-                told: 0,
-                rest: 0,
+                sequence: 0,
+                logged: 0,
+                overflow: 0,
             }),
         }
     }
 }
 
 impl<S: Observation> Observations<S> {
-    /// Keeps it, and logs it unless the same was logged lately.
+    /// Stores an observation, and logs it unless it was logged recently.
     pub fn record(&self, observation: S) {
-        let told = self.lock().add(observation, SystemTime::now());
-        if let Some(observation) = told {
+        let logged = self.lock().add(observation, SystemTime::now());
+        if let Some(observation) = logged {
             observation.log(0);
         }
     }
 
-    /// Logs what was counted since the last call. What was quiet meanwhile is logged at once again.
+    /// Logs the repeats counted since the last call. An observation without repeats is logged immediately the next time
+    /// it occurs.
     pub fn summarise(&self) {
         let mut lines = Vec::new();
-        let rest = {
-            let mut kept = self.lock();
-            for entry in kept.entries.values_mut() {
+        let overflow = {
+            let mut table = self.lock();
+            for entry in table.entries.values_mut() {
                 if entry.more > 0 {
                     lines.push((entry.seen.observation.clone(), mem::take(&mut entry.more)));
                 } else {
-                    entry.is_told = false;
+                    entry.is_logged = false;
                 }
             }
-            kept.told = 0;
-            mem::take(&mut kept.rest)
+            table.logged = 0;
+            mem::take(&mut table.overflow)
         };
         for (observation, more) in lines {
             observation.log(more);
         }
-        if rest > 0 {
-            S::log_rest(rest);
+        if overflow > 0 {
+            S::log_rest(overflow);
         }
     }
 
-    /// All that are kept, the one seen last first.
+    /// Returns all stored observations, most recent first.
     pub fn view(&self) -> Vec<Seen<S>> {
-        let kept = self.lock();
-        let mut entries: Vec<_> = kept.entries.values().collect();
-        entries.sort_by_key(|entry| std::cmp::Reverse(entry.turn));
+        let table = self.lock();
+        let mut entries: Vec<_> = table.entries.values().collect();
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.sequence));
         entries
             .into_iter()
             .map(|entry| entry.seen.clone())
             .collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept<S>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ObservationTable<S>> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<S: Observation> Kept<S> {
-    /// What is to be told now, if anything.
+impl<S: Observation> ObservationTable<S> {
+    /// Stores an observation and returns it if it should be logged now.
     fn add(&mut self, observation: S, at: SystemTime) -> Option<S> {
-        self.turn.increment();
+        self.sequence.increment();
         let key = observation.key();
         if let Some(entry) = self.entries.get_mut(&key) {
-            entry.turn = self.turn;
+            entry.sequence = self.sequence;
             entry.seen.count.increment();
             entry.seen.last_at = at;
             entry.seen.observation.again(observation);
-            if entry.is_told || self.told >= KEPT {
-                entry.is_told = true;
+            if entry.is_logged || self.logged >= MAX_ENTRIES {
+                entry.is_logged = true;
                 entry.more.increment();
                 return None;
             }
-            entry.is_told = true;
-            self.told.increment();
+            entry.is_logged = true;
+            self.logged.increment();
             return Some(entry.seen.observation.clone());
         }
-        if self.entries.len() >= KEPT {
+        if self.entries.len() >= MAX_ENTRIES {
             self.evict();
         }
-        let is_told = self.told < KEPT;
-        self.told.increase_by(usize::from(is_told));
-        self.rest.increase_by(u64::from(!is_told));
+        let is_logged = self.logged < MAX_ENTRIES;
+        self.logged.increase_by(usize::from(is_logged));
+        self.overflow.increase_by(u64::from(!is_logged));
         let entry = Entry {
             seen: Seen {
                 observation: observation.clone(),
@@ -177,26 +179,26 @@ impl<S: Observation> Kept<S> {
                 first_at: at,
                 last_at: at,
             },
-            turn: self.turn,
+            sequence: self.sequence,
             more: 0,
-            is_told,
+            is_logged,
         };
         self.entries.insert(key, entry);
-        is_told.then_some(observation)
+        is_logged.then_some(observation)
     }
 
     fn evict(&mut self) {
-        let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.turn);
+        let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.sequence);
         if let Some(key) = oldest.map(|(key, _)| key.clone()) {
-            let unsaid = self.entries.remove(&key).map_or(0, |entry| entry.more);
-            self.rest.increase_by(unsaid);
+            let unlogged = self.entries.remove(&key).map_or(0, |entry| entry.more);
+            self.overflow.increase_by(unlogged);
         }
     }
 }
 
-/// A client's word, cut.
-pub(crate) fn word(text: &str) -> String {
-    first_bytes(text, WORD_BYTES).to_owned()
+/// Truncates a client-supplied string to [`MAX_STRING_BYTES`].
+pub(crate) fn truncated(text: &str) -> String {
+    first_bytes(text, MAX_STRING_BYTES).to_owned()
 }
 
 #[cfg(test)]
@@ -210,12 +212,12 @@ mod tests {
     }
 
     #[derive(Debug, Clone, Serialize)]
-    struct Noticed {
+    struct TestObservation {
         what: u32,
         largest: u64,
     }
 
-    impl Observation for Noticed {
+    impl Observation for TestObservation {
         type Key = u32;
 
         fn key(&self) -> u32 {
@@ -235,8 +237,8 @@ mod tests {
         }
     }
 
-    fn see(observations: &Observations<Noticed>, what: u32, largest: u64) {
-        observations.record(Noticed { what, largest });
+    fn see(observations: &Observations<TestObservation>, what: u32, largest: u64) {
+        observations.record(TestObservation { what, largest });
     }
 
     fn lines() -> Vec<(u32, u64)> {
@@ -284,14 +286,14 @@ mod tests {
         for what in 1..10_000 {
             see(&observations, what, 1);
         }
-        assert_eq!(observations.view().len(), KEPT);
-        assert_eq!(lines().len(), KEPT);
+        assert_eq!(observations.view().len(), MAX_ENTRIES);
+        assert_eq!(lines().len(), MAX_ENTRIES);
         observations.summarise();
-        assert_eq!(lines(), [(u32::MAX, 10_001 - KEPT as u64)]);
+        assert_eq!(lines(), [(u32::MAX, 10_001 - MAX_ENTRIES as u64)]);
     }
 
     #[test]
     fn words_are_cut_at_a_character() {
-        assert_eq!(word(&"é".repeat(100)), "é".repeat(64));
+        assert_eq!(truncated(&"é".repeat(100)), "é".repeat(64));
     }
 }

@@ -1,26 +1,26 @@
-//! Tells what the observing gates notice: records that linger, batches larger than a consumer asked for, consumers that
-//! do not get past a large batch. Each with what helps.
+//! The findings of the gates that only observe: lingering records, batches larger than a consumer requested, and
+//! consumers that are stuck at a large batch. Each finding includes advice.
 
 use std::time::Duration;
 
 use serde::Serialize;
 use tracing::{info, warn};
 
-use crate::observations::{Observation, Observations, word};
+use crate::observations::{Observation, Observations, truncated};
 
-/// What the observing gates noticed.
+/// The findings of all observing gates.
 #[derive(Debug, Default)]
 pub struct Observed {
     /// Records that lingered.
     pub lingering: Observations<Lingering>,
     /// Batches larger than the consumer's own fetch settings.
     pub oversized: Observations<OversizedFetch>,
-    /// Consumers that ask for a large batch again and again.
+    /// Consumers that fetch the same large batch repeatedly.
     pub stuck: Observations<Stuck>,
 }
 
 impl Observed {
-    /// Logs the counts of what was seen again.
+    /// Logs the repeats counted since the last call.
     pub fn summarise(&self) {
         self.lingering.summarise();
         self.oversized.summarise();
@@ -28,29 +28,29 @@ impl Observed {
     }
 }
 
-/// Who a client says it is, and where it connects from.
+/// A client's self-reported identity and its address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Peer {
-    /// `client_id`; empty if it sends none.
+    /// The `client_id`; empty if the client sends none.
     pub client_id: String,
-    /// The client library, `name/version`; empty if it does not say.
+    /// The client library as `name/version`; empty if the client reports none.
     pub software: String,
-    /// Its address and port.
+    /// The client's address and port.
     pub address: String,
 }
 
 impl Peer {
-    /// The words cut to a length that is kept.
+    /// Creates a peer, truncating each string to a bounded length.
     pub fn new(client_id: &str, software: &str, address: &str) -> Self {
         Self {
-            client_id: word(client_id),
-            software: word(software),
-            address: word(address),
+            client_id: truncated(client_id),
+            software: truncated(software),
+            address: truncated(address),
         }
     }
 }
 
-/// A record that most likely waited in its producer although nothing could join it (KAFKA-21068).
+/// A record that probably waited in its producer although no other record could join its batch (KAFKA-21068).
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Lingering {
     /// The topic.
@@ -58,17 +58,17 @@ pub struct Lingering {
     /// The producer.
     #[serde(flatten)]
     pub producer: Peer,
-    /// How long it seems to have been kept: about the producer's `linger.ms`.
+    /// The apparent wait, which is roughly the producer's `linger.ms`.
     pub linger_seconds: f64,
-    /// Wire bytes of its batch, as last seen.
+    /// Wire bytes of the most recent batch.
     pub batch_bytes: u64,
-    /// The largest seen.
+    /// Wire bytes of the largest batch.
     pub largest_bytes: u64,
-    /// What helps.
+    /// Advice for the operator.
     pub suggestion: &'static str,
 }
 
-/// What helps against lingering.
+/// The advice for lingering records.
 const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so nothing can join it, and it came as \
     late as if it had waited for the whole linger.ms all the same (KAFKA-21068). If linger.ms is about as long: lower it, \
     raise batch.size above the record, use a producer of its own with linger.ms=0 for large records, or send the value by \
@@ -76,7 +76,7 @@ const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size,
     sent it.";
 
 impl Lingering {
-    /// One record of a batch of `batch_bytes`.
+    /// Creates the observation for one record in a batch of `batch_bytes`.
     pub fn new(topic: &str, producer: Peer, lingered: Duration, batch_bytes: u64) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -129,7 +129,7 @@ impl Observation for Lingering {
     }
 }
 
-/// A consumer's setting that a batch was larger than.
+/// The consumer setting that a batch exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum FetchSetting {
     /// `partition_max_bytes` of the request.
@@ -141,7 +141,7 @@ pub enum FetchSetting {
 }
 
 impl FetchSetting {
-    /// Its name in a Java consumer.
+    /// Returns the setting's name in the Java consumer.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Partition => "max.partition.fetch.bytes",
@@ -150,31 +150,31 @@ impl FetchSetting {
     }
 }
 
-/// A batch larger than its consumer asked for. It passes all the same (KIP-74).
+/// A batch larger than its consumer requested. Kafka delivers it anyway (KIP-74).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct OversizedFetch {
     /// The topic.
     pub topic: String,
-    /// The partition where it was seen last.
+    /// The partition of the most recent occurrence.
     pub partition: i32,
-    /// The offset asked for.
+    /// The requested offset.
     pub offset: i64,
     /// The consumer.
     #[serde(flatten)]
     pub consumer: Peer,
     /// Wire bytes of the batch.
     pub batch_bytes: u64,
-    /// The largest seen.
+    /// Wire bytes of the largest batch.
     pub largest_bytes: u64,
-    /// The setting.
+    /// The setting that was exceeded.
     pub setting: FetchSetting,
-    /// Its value.
+    /// The setting's value.
     pub setting_bytes: u64,
-    /// Where the bytes land.
+    /// An explanation of the effect on the consumer's memory.
     pub note: &'static str,
 }
 
-/// Whose heap it is.
+/// The explanation for a batch that exceeds a consumer's fetch settings.
 pub const OVERSIZED_NOTE: &str = "Kafka serves the first batch of a response whole, whatever the consumer's limit. It \
     lands in the heap of this consumer, all at once, and its records beside it once they are decompressed: size the \
     heap for the largest batch, not for the setting.";
@@ -222,43 +222,43 @@ impl Observation for OversizedFetch {
     }
 }
 
-/// A consumer that was served the same large batch again and again.
+/// A consumer that was served the same large batch repeatedly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Stuck {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The offset it comes back to.
+    /// The offset that the consumer keeps returning to.
     pub offset: i64,
-    /// Where the large batch is: the same, or behind smaller batches.
+    /// The offset of the large batch. It differs from `offset` if smaller batches precede it.
     pub batch_offset: i64,
     /// The consumer.
     #[serde(flatten)]
     pub consumer: Peer,
     /// Wire bytes of the large batch.
     pub batch_bytes: u64,
-    /// How often it was served.
+    /// The number of times that the batch was served.
     pub served: u64,
-    /// What it may be.
+    /// The likely causes and remedies.
     pub note: &'static str,
 }
 
-/// What may keep a consumer.
+/// The explanation for a consumer that is stuck at a large batch.
 const STUCK_NOTE: &str = "The consumer asks for the same offset again and again after it was served a large batch \
     there. Most likely it runs out of memory, cannot deserialise a record of it, or fails while handling one and goes \
     back. Its own log says which; a larger heap, a dead-letter topic, or a seek behind the batch helps.";
 
-/// The same, where the large batch is not the first one it is served.
-const STUCK_BEFORE_NOTE: &str = "The consumer comes back to the same offset again and again, and a large batch is among \
+/// The explanation for a stuck consumer when smaller batches precede the large one.
+const STUCK_BEFORE_BATCH_NOTE: &str = "The consumer comes back to the same offset again and again, and a large batch is among \
     the first that it is served from there, at batch_offset. Most likely that batch, or a record before it, makes it run \
     out of memory, cannot be deserialised, or fails in its handler. Its own log says which; a larger heap, a dead-letter \
     topic, or a seek behind the batch helps.";
 
-/// What may keep a consumer, by whether smaller batches come before the large one.
+/// Returns the explanation for a stuck consumer. `is_behind` says whether smaller batches precede the large one.
 pub const fn stuck_note(is_behind: bool) -> &'static str {
     if is_behind {
-        STUCK_BEFORE_NOTE
+        STUCK_BEFORE_BATCH_NOTE
     } else {
         STUCK_NOTE
     }
@@ -343,7 +343,7 @@ mod tests {
                 note: stuck_note(false),
             });
         });
-        let said: Vec<_> = lines
+        let targets: Vec<_> = lines
             .iter()
             .map(|line| {
                 (
@@ -353,7 +353,7 @@ mod tests {
             })
             .collect();
         assert_eq!(
-            said,
+            targets,
             [
                 ("sizegate::linger", "info"),
                 ("sizegate::fetch", "info"),

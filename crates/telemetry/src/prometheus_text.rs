@@ -1,7 +1,7 @@
-//! Writes Prometheus' text format (0.0.4) straight from the counters: a thousand topics have 150,000 lines of
-//! histograms, for which no tree of messages is built first.
+//! Writes the Prometheus text format (0.0.4) directly from the counters. A thousand topics produce 150,000 histogram
+//! lines, so no intermediate message tree is built.
 //!
-//! Invariant: a metric is one block under its `HELP` and `TYPE`, and a label value cannot end its quotes.
+//! Invariant: each metric is one block under its `HELP` and `TYPE` lines, and label values are escaped.
 
 use std::fmt::Write;
 
@@ -12,10 +12,10 @@ use crate::counters::Snapshot;
 /// Every metric name begins with this and an underscore.
 pub(crate) const NAMESPACE: &str = "sizegate";
 
-/// Name, help, labels in the order of their values.
+/// A metric's name, help text and label names. Label values are passed in the same order.
 pub(crate) type MetricSpec = (&'static str, &'static str, &'static [&'static str]);
 
-/// One family while its samples are gathered.
+/// A metric family under construction.
 pub(crate) struct MetricFamily {
     spec: MetricSpec,
     kind: &'static str,
@@ -65,12 +65,12 @@ impl MetricFamily {
         }
     }
 
-    /// All buckets. Nothing, when nothing was counted.
+    /// Adds a histogram with all its buckets, unless it is empty.
     pub(crate) fn histogram(&mut self, values: &[&str], snapshot: &Snapshot) {
         self.histogram_in(values, snapshot, |_| true);
     }
 
-    /// The buckets whose bounds `is_shown`, and always that of all.
+    /// Adds a histogram with the buckets whose bound passes `is_shown`, plus `+Inf`, unless it is empty.
     pub(crate) fn histogram_in(
         &mut self,
         values: &[&str],
@@ -104,7 +104,7 @@ impl MetricFamily {
         put(&mut self.samples, format_args!(" {}\n", snapshot.count));
     }
 
-    /// Appends the block; nothing where there is no sample.
+    /// Appends the family to `text`, unless it has no samples.
     pub(crate) fn write(&self, text: &mut String) {
         if self.samples.is_empty() {
             return;
@@ -156,7 +156,7 @@ fn escape(text: &mut String, value: &str) {
     }
 }
 
-/// What most of a scrape is made of: written without `format_args!`.
+/// Appends a count without `format_args!`, because counts make up most of a scrape.
 fn put_count(text: &mut String, count: u64) {
     let mut digits = [b'0'; 20];
     let mut leading = digits.len();
@@ -173,8 +173,8 @@ fn put_count(text: &mut String, count: u64) {
     text.push_str(std::str::from_utf8(written).unwrap_or_default());
 }
 
-fn put(text: &mut String, what: std::fmt::Arguments<'_>) {
-    let written = text.write_fmt(what);
+fn put(text: &mut String, arguments: std::fmt::Arguments<'_>) {
+    let written = text.write_fmt(arguments);
     debug_assert!(written.is_ok(), "a String takes all that is written");
 }
 

@@ -1,7 +1,8 @@
-//! Counts the last hour's refusals by topic, gate and client, minute by minute: what whoever is woken needs first.
+//! Counts the last hour's refusals per minute, grouped by topic, gate and client. This is the first thing that an
+//! on-call engineer needs.
 //!
-//! Invariant: at most [`GROUPS`] groups of bounded names; beyond it the one that was quiet longest makes room. A refusal
-//! costs one short lock and one look-up, as keeping it does.
+//! Invariant: there are at most [`MAX_GROUPS`] groups, with names of bounded length; the least recently active group is
+//! evicted first. Counting a refusal costs one short lock and one lookup, like storing it.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,14 +15,14 @@ use sizegate_protocol::vocabulary::Gate;
 
 use crate::refusals::Refused;
 
-/// Groups that are told apart.
-const GROUPS: usize = 500;
-/// Minutes that are remembered.
-const MINUTES: usize = 60;
-/// The last so many are "now".
-const NOW_MINUTES: u64 = 10;
-/// Kafka's longest topic name, and the most of a client id.
-const NAME_CHARS: usize = 249;
+/// The maximum number of groups.
+const MAX_GROUPS: usize = 500;
+/// The length of the history.
+const HISTORY_MINUTES: usize = 60;
+/// The length of the window reported as `last_ten_minutes`.
+const RECENT_MINUTES: u64 = 10;
+/// The maximum length of a name: Kafka's limit for topics, applied to client ids too.
+const MAX_NAME_CHARS: usize = 249;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
@@ -38,9 +39,9 @@ struct Group {
     last_at: SystemTime,
     last_id: String,
     software: String,
-    /// By minute since 1970, modulo [`MINUTES`].
-    minutes: [u32; MINUTES],
-    /// The minute counted last.
+    /// Counts indexed by minute since 1970, modulo [`HISTORY_MINUTES`].
+    minutes: [u32; HISTORY_MINUTES],
+    /// The newest minute in `minutes`.
     minute: u64,
 }
 
@@ -49,33 +50,33 @@ struct Group {
 pub struct RecentGroup {
     /// The topic.
     pub topic: String,
-    /// The gate; `None` where the broker did not say.
+    /// The gate; `None` if the broker's error does not identify one.
     pub gate: Option<Gate>,
-    /// The client's name for itself.
+    /// The client id.
     pub client_id: String,
-    /// The client library, as last seen.
+    /// The client library of the most recent refusal.
     pub software: String,
     /// `sizegate` or `broker`.
     pub refused_by: &'static str,
-    /// Forwarded all the same.
+    /// Whether the batches were only observed, and forwarded anyway.
     pub is_observed: bool,
-    /// In the last ten minutes.
+    /// The count in the last ten minutes.
     pub last_ten_minutes: u64,
-    /// In the last hour.
+    /// The count in the last hour.
     pub last_hour: u64,
-    /// By minute of the last hour, the oldest first; the last is the one that is not over yet.
+    /// The count for each minute of the last hour, oldest first. The last entry is the current minute.
     pub by_minute: Vec<u32>,
-    /// The first since the group was quiet for an hour.
+    /// The time of the first refusal since the group was last quiet for an hour.
     #[serde(serialize_with = "as_rfc3339")]
     pub first_at: SystemTime,
-    /// The last.
+    /// The time of the most recent refusal.
     #[serde(serialize_with = "as_rfc3339")]
     pub last_at: SystemTime,
-    /// The last one's id, under which `/api/v1/refusals` has it.
+    /// The id of the most recent refusal, for lookup in `/api/v1/refusals`.
     pub last_id: String,
 }
 
-/// The last hour.
+/// The refusal counts of the last hour.
 #[derive(Debug, Default)]
 pub(crate) struct Recent(Mutex<HashMap<Key, Group>>);
 
@@ -83,8 +84,8 @@ fn minute_of(at: SystemTime) -> u64 {
     at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 60
 }
 
-fn place(minute: u64) -> usize {
-    usize::try_from(minute.checked_rem(MINUTES as u64).unwrap_or(0)).unwrap_or(0)
+fn slot_of(minute: u64) -> usize {
+    usize::try_from(minute.checked_rem(HISTORY_MINUTES as u64).unwrap_or(0)).unwrap_or(0)
 }
 
 impl Group {
@@ -94,28 +95,30 @@ impl Group {
             last_at: at,
             last_id: String::new(),
             software: String::new(),
-            minutes: [0; MINUTES],
+            minutes: [0; HISTORY_MINUTES],
             minute: minute_of(at),
         }
     }
 
-    /// Forgets what is older than an hour at this minute.
-    fn follow(&mut self, minute: u64) {
-        let passed = minute.saturating_sub(self.minute).min(MINUTES as u64);
+    /// Advances the window to `minute` and clears counts older than an hour.
+    fn advance_to(&mut self, minute: u64) {
+        let passed = minute
+            .saturating_sub(self.minute)
+            .min(HISTORY_MINUTES as u64);
         for back in 0..passed {
-            if let Some(count) = self.minutes.get_mut(place(minute.saturating_sub(back))) {
+            if let Some(count) = self.minutes.get_mut(slot_of(minute.saturating_sub(back))) {
                 *count = 0;
             }
         }
         self.minute = self.minute.max(minute);
     }
 
-    /// The oldest first.
+    /// Returns the counts, oldest first.
     fn by_minute(&self) -> Vec<u32> {
-        let ages = (0..MINUTES as u64).rev();
+        let ages = (0..HISTORY_MINUTES as u64).rev();
         let of = |age: u64| {
             self.minutes
-                .get(place(self.minute.saturating_sub(age)))
+                .get(slot_of(self.minute.saturating_sub(age)))
                 .copied()
         };
         ages.map(|age| of(age).unwrap_or(0)).collect()
@@ -127,43 +130,45 @@ impl Recent {
         let (key, at, id, software) = Key::of(refused);
         let minute = minute_of(at);
         let mut groups = self.lock();
-        if !groups.contains_key(&key) && groups.len() >= GROUPS {
+        if !groups.contains_key(&key) && groups.len() >= MAX_GROUPS {
             let quietest = groups.iter().min_by_key(|(_, group)| group.last_at);
             if let Some(key) = quietest.map(|(key, _)| key.clone()) {
                 groups.remove(&key);
             }
         }
         let group = groups.entry(key).or_insert_with(|| Group::new(at));
-        if minute.saturating_sub(minute_of(group.last_at)) >= MINUTES as u64 {
+        if minute.saturating_sub(minute_of(group.last_at)) >= HISTORY_MINUTES as u64 {
             *group = Group::new(at);
         }
-        group.follow(minute);
-        if let Some(count) = group.minutes.get_mut(place(minute)) {
+        group.advance_to(minute);
+        if let Some(count) = group.minutes.get_mut(slot_of(minute)) {
             count.increment();
         }
         group.last_at = group.last_at.max(at);
-        first_chars(id, NAME_CHARS).clone_into(&mut group.last_id);
-        first_chars(software, NAME_CHARS).clone_into(&mut group.software);
+        first_chars(id, MAX_NAME_CHARS).clone_into(&mut group.last_id);
+        first_chars(software, MAX_NAME_CHARS).clone_into(&mut group.software);
     }
 
-    /// Those of the last hour as of `now`: most in the last ten minutes first.
+    /// Returns the groups active in the hour before `now`, busiest in the last ten minutes first.
     pub(crate) fn groups(&self, now: SystemTime) -> Vec<RecentGroup> {
         let minute = minute_of(now);
         let mut groups = self.lock();
-        groups.retain(|_, group| minute.saturating_sub(minute_of(group.last_at)) < MINUTES as u64);
-        let mut told: Vec<RecentGroup> = groups
+        groups.retain(|_, group| {
+            minute.saturating_sub(minute_of(group.last_at)) < HISTORY_MINUTES as u64
+        });
+        let mut views: Vec<RecentGroup> = groups
             .iter_mut()
             .map(|(key, group)| {
-                group.follow(minute);
-                group.told(key)
+                group.advance_to(minute);
+                group.view(key)
             })
             .collect();
         drop(groups);
-        told.sort_by(|a, b| {
+        views.sort_by(|a, b| {
             let by = |group: &RecentGroup| (group.last_ten_minutes, group.last_hour);
             by(b).cmp(&by(a)).then_with(|| a.topic.cmp(&b.topic))
         });
-        told
+        views
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Group>> {
@@ -172,7 +177,7 @@ impl Recent {
 }
 
 impl Group {
-    fn told(&self, key: &Key) -> RecentGroup {
+    fn view(&self, key: &Key) -> RecentGroup {
         let by_minute = self.by_minute();
         let sum = |minutes: u64| {
             let skipped = by_minute
@@ -188,8 +193,8 @@ impl Group {
             software: self.software.clone(),
             refused_by: key.refused_by,
             is_observed: key.is_observed,
-            last_ten_minutes: sum(NOW_MINUTES),
-            last_hour: sum(MINUTES as u64),
+            last_ten_minutes: sum(RECENT_MINUTES),
+            last_hour: sum(HISTORY_MINUTES as u64),
             first_at: self.first_at,
             last_at: self.last_at,
             last_id: self.last_id.clone(),
@@ -200,7 +205,7 @@ impl Group {
 
 impl Key {
     fn of(refused: &Refused) -> (Self, SystemTime, &str, &str) {
-        let short = |text: &str| first_chars(text, NAME_CHARS).to_owned();
+        let short = |text: &str| first_chars(text, MAX_NAME_CHARS).to_owned();
         match refused {
             Refused::Sizegate(refusal) => (
                 Self {
@@ -269,11 +274,11 @@ mod tests {
         );
         assert_eq!((group.first_at, group.last_at), (at(5), at(89 * 60 + 5)));
         assert_eq!(group.last_id, (89 * 60 + 5).to_string());
-        // Half an hour later half of it is there, and none is now.
+        // Half an hour later, half of the counts remain and none is in the last ten minutes.
         let group = &recent.groups(at(119 * 60))[0];
         assert_eq!((group.last_ten_minutes, group.last_hour), (0, 60));
         assert!(recent.groups(at(149 * 60)).is_empty());
-        // A new one after a quiet hour begins again.
+        // A refusal after a quiet hour starts a new group.
         add(&recent, "checkout", 400 * 60);
         assert_eq!(recent.groups(at(400 * 60))[0].first_at, at(400 * 60));
     }
@@ -299,11 +304,11 @@ mod tests {
             );
         }
         let groups = recent.groups(at(200));
-        assert_eq!(groups.len(), GROUPS);
+        assert_eq!(groups.len(), MAX_GROUPS);
         assert!(
             groups
                 .iter()
-                .all(|group| group.client_id.chars().count() <= NAME_CHARS)
+                .all(|group| group.client_id.chars().count() <= MAX_NAME_CHARS)
         );
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps the last refusals, for `/api/v1/refusals` and the page. Many clients show no text of ours, so this and the log
-//! are where people find out.
+//! Stores the most recent refusals for `/api/v1/refusals` and the web page. Many clients do not show the refusal's
+//! text, so this history and the log are where users find the reason.
 //!
-//! Invariant: at most 1,000 records of bounded size, whatever clients call themselves.
+//! Invariant: at most 1,000 records of bounded size are stored, whatever names clients use.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,23 +13,23 @@ use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
 
 use crate::recent::{Recent, RecentGroup};
 
-/// How many refusals are kept.
-const KEPT: usize = 1_000;
-/// The longest refusal text; interface.md's bound.
-const TEXT_BYTES: usize = 1_024;
-/// The longest of every other word. A client id may be 32,767 bytes long.
-const WORD_BYTES: usize = 256;
+/// The maximum number of refusals stored.
+const MAX_REFUSALS: usize = 1_000;
+/// The maximum length of a refusal's text, the same as in the response to the client.
+const MAX_TEXT_BYTES: usize = 1_024;
+/// The maximum length of every other string. A client id can be 32,767 bytes long.
+const MAX_FIELD_BYTES: usize = 256;
 
-/// One batch that was refused, or would have been. The same fields as the refusal's tail, and who sent it. Holds no
-/// part of any record.
+/// A batch that was refused, or would have been. It has the fields of the bracketed suffix of the refusal's text, and
+/// identifies the client. It holds no record content other than `record_key`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RefusalRecord {
-    /// The id in the client's text, in the log and here.
+    /// The id that also appears in the client's error text and in the log.
     pub id: String,
-    /// When.
+    /// The time of the refusal.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: SystemTime,
-    /// The whole text as the client got it.
+    /// The complete text that the client received.
     pub text: String,
     /// The topic.
     pub topic: String,
@@ -37,54 +37,54 @@ pub struct RefusalRecord {
     pub partition: i32,
     /// The gate that refused.
     pub gate: Gate,
-    /// What was measured.
+    /// The measured size.
     pub size_bytes: u64,
-    /// `size_bytes` is a lower bound: measuring stopped once it was enough.
+    /// Whether `size_bytes` is a lower bound, because measuring stopped once the limit was exceeded.
     pub at_least: bool,
-    /// The limit it was compared with.
+    /// The limit that the size was compared with.
     pub limit_bytes: u64,
-    /// Where the limit comes from.
+    /// The source of the limit.
     pub source: Source,
-    /// The rule that set it.
+    /// The rule that set the limit.
     pub rule: Option<String>,
-    /// The family member that it is kept for.
+    /// The family member that the limit protects.
     pub member: Option<String>,
-    /// `reject`, or `observe`: forwarded all the same.
+    /// `reject`, or `observe` if the batch was forwarded anyway.
     pub action: Action,
     /// The Kafka error code of the response; 0 when only observed.
     pub error_code: i16,
-    /// The client keeps sending the same batch; answered so that it stops.
+    /// Whether the client keeps resending this batch and was given an error that ends the loop.
     pub is_loop: bool,
-    /// The client's name for itself.
+    /// The client id.
     pub client_id: String,
     /// The client library, `name/version`.
     pub software: String,
     /// The client's address.
     pub address: String,
-    /// Who the client authenticated as, where that is known.
+    /// The authenticated user, if known.
     pub principal: Option<String>,
-    /// Wire bytes of the batch; `None` where no single batch was read (frame gate), as for the fields below.
+    /// Wire bytes of the batch. This and the following fields are `None` if no single batch was read (frame gate).
     pub batch_bytes: Option<u64>,
-    /// 61 + records after decompression, where that is known exactly.
+    /// The 61-byte header plus the decompressed records, if known exactly.
     pub uncompressed_bytes: Option<u64>,
-    /// Compression.
+    /// The batch's compression.
     pub codec: Option<Codec>,
     /// Records in the batch, as declared.
     pub records: Option<u32>,
-    /// The guilty record's number in its batch, from 1, if one record is guilty.
+    /// The 1-based position of the offending record in its batch, if a single record is at fault.
     pub record: Option<u32>,
-    /// What `refusals.record_key` lets be told of its key.
+    /// The record's key, in the form that `refusals.record_key` allows.
     pub record_key: Option<String>,
 }
 
 impl RefusalRecord {
-    /// The sentence and the remedy without the tail in brackets, whose fields stand beside it in logs.
+    /// Returns the text without its bracketed suffix, whose values the log has as separate fields.
     pub fn sentence(&self) -> &str {
         let tail = self.text.rsplit_once(" [gate=");
         tail.map_or(&self.text, |(sentence, _)| sentence)
     }
 
-    fn words(&mut self) -> [&mut String; 5] {
+    fn fields(&mut self) -> [&mut String; 5] {
         [
             &mut self.id,
             &mut self.topic,
@@ -95,7 +95,7 @@ impl RefusalRecord {
     }
 
     fn is_bounded(&self) -> bool {
-        let words = [
+        let fields = [
             &self.id,
             &self.topic,
             &self.client_id,
@@ -105,19 +105,19 @@ impl RefusalRecord {
         let optional = [&self.rule, &self.member, &self.principal, &self.record_key]
             .into_iter()
             .flatten();
-        self.text.len() <= TEXT_BYTES
-            && words
+        self.text.len() <= MAX_TEXT_BYTES
+            && fields
                 .into_iter()
                 .chain(optional)
-                .all(|word| word.len() <= WORD_BYTES)
+                .all(|field| field.len() <= MAX_FIELD_BYTES)
     }
 
     fn bounded(mut self) -> Self {
-        cut(&mut self.text, TEXT_BYTES);
-        for word in self.words() {
-            cut(word, WORD_BYTES);
+        truncate_in_place(&mut self.text, MAX_TEXT_BYTES);
+        for field in self.fields() {
+            truncate_in_place(field, MAX_FIELD_BYTES);
         }
-        for word in [
+        for field in [
             &mut self.rule,
             &mut self.member,
             &mut self.principal,
@@ -126,70 +126,73 @@ impl RefusalRecord {
         .into_iter()
         .flatten()
         {
-            cut(word, WORD_BYTES);
+            truncate_in_place(field, MAX_FIELD_BYTES);
         }
         self
     }
 }
 
-/// Cuts at a character boundary and gives the rest of the allocation back.
-fn cut(text: &mut String, bytes: usize) {
+/// Truncates at a character boundary and frees the unused capacity.
+fn truncate_in_place(text: &mut String, bytes: usize) {
     text.truncate(first_bytes(text, bytes).len());
     text.shrink_to_fit();
 }
 
-/// One batch that passed here and was refused by the broker for its size. The same names as in [`RefusalRecord`] for
-/// what is the same; what a broker does not say is not there.
+/// A batch that sizegate forwarded and the broker refused for its size. Fields have the same names as in
+/// [`RefusalRecord`]; details that a broker does not report are left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BrokerRefusal {
-    /// The id here.
+    /// The id that sizegate assigned.
     pub id: String,
-    /// When.
+    /// The time of the refusal.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: SystemTime,
-    /// What the client was told: the broker's own words, or ours; empty where there are none.
+    /// The text that the client received, from the broker or from sizegate; empty if there was none.
     pub text: String,
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// `batch` where the code says so.
+    /// `batch` if the error code identifies that gate.
     pub gate: Option<Gate>,
     /// Wire bytes of the batch.
     pub size_bytes: u64,
-    /// The topic's own limit, as far as it is known here.
+    /// The topic's own limit, if known.
     pub limit_bytes: Option<u64>,
-    /// Where that comes from.
+    /// The source of the limit.
     pub source: Option<Source>,
     /// The Kafka error code.
     pub error_code: i16,
-    /// The client's name for itself.
+    /// The client id.
     pub client_id: String,
     /// The client library, `name/version`.
     pub software: String,
     /// The client's address.
     pub address: String,
-    /// Who the client authenticated as, where that is known.
+    /// The authenticated user, if known.
     pub principal: Option<String>,
     /// Wire bytes of the batch.
     pub batch_bytes: u64,
-    /// Compression.
+    /// The batch's compression.
     pub codec: Option<Codec>,
     /// Records in the batch, as declared.
     pub records: u32,
 }
 
-/// One refusal, whoever refused.
+/// A refusal by sizegate or by the broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "refused_by", rename_all = "lowercase")]
 pub enum Refused {
-    /// Here, or only observed.
-    Sizegate(#[serde(serialize_with = "as_is")] Arc<RefusalRecord>),
-    /// By the broker.
-    Broker(#[serde(serialize_with = "as_is")] Arc<BrokerRefusal>),
+    /// Refused or observed by sizegate.
+    Sizegate(#[serde(serialize_with = "serialize_arc")] Arc<RefusalRecord>),
+    /// Refused by the broker.
+    Broker(#[serde(serialize_with = "serialize_arc")] Arc<BrokerRefusal>),
 }
 
-fn as_is<T: Serialize, S: Serializer>(shared: &Arc<T>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_arc<T: Serialize, S: Serializer>(
+    shared: &Arc<T>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     (**shared).serialize(serializer)
 }
 
@@ -216,7 +219,7 @@ impl Refused {
     }
 }
 
-/// Which refusals: every field that is set must match.
+/// A filter for refusals. Every field that is set must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RefusalQuery {
     /// The topic's exact name.
@@ -225,11 +228,11 @@ pub struct RefusalQuery {
     pub gate: Option<Gate>,
     /// The id in the client's text.
     pub id: Option<String>,
-    /// At most so many; all that are kept otherwise.
+    /// The maximum number of results. By default, all stored refusals are returned.
     pub limit: Option<usize>,
 }
 
-/// The last 1,000 refusals, and the last hour's by group.
+/// The last 1,000 refusals, and the last hour's counts by group.
 #[derive(Debug, Default)]
 pub struct Refusals {
     ring: Mutex<VecDeque<Refused>>,
@@ -237,47 +240,48 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// Keeps a refusal; the oldest goes. Words longer than this product shows are cut in what is kept.
+    /// Stores a refusal and evicts the oldest if the history is full. Overlong strings are truncated in the stored
+    /// copy.
     pub fn record(&self, refusal: Arc<RefusalRecord>) {
         let refusal = if refusal.is_bounded() {
             refusal
         } else {
             Arc::new(Arc::unwrap_or_clone(refusal).bounded())
         };
-        self.keep(Refused::Sizegate(refusal));
+        self.store(Refused::Sizegate(refusal));
     }
 
-    /// Keeps a refusal by the broker likewise.
+    /// Like [`Refusals::record`], for a refusal by the broker.
     pub fn record_broker(&self, mut refusal: BrokerRefusal) {
-        cut(&mut refusal.text, TEXT_BYTES);
+        truncate_in_place(&mut refusal.text, MAX_TEXT_BYTES);
         let principal = refusal.principal.iter_mut();
-        for word in principal.chain([
+        for field in principal.chain([
             &mut refusal.id,
             &mut refusal.topic,
             &mut refusal.client_id,
             &mut refusal.software,
             &mut refusal.address,
         ]) {
-            cut(word, WORD_BYTES);
+            truncate_in_place(field, MAX_FIELD_BYTES);
         }
-        self.keep(Refused::Broker(Arc::new(refusal)));
+        self.store(Refused::Broker(Arc::new(refusal)));
     }
 
-    /// The last hour by topic, gate and client.
+    /// Returns the last hour's counts by topic, gate and client.
     pub fn recent(&self) -> Vec<RecentGroup> {
         self.recent.groups(SystemTime::now())
     }
 
-    fn keep(&self, refused: Refused) {
+    fn store(&self, refused: Refused) {
         self.recent.add(&refused);
         let mut ring = self.lock();
-        if ring.len() >= KEPT {
+        if ring.len() >= MAX_REFUSALS {
             ring.pop_front();
         }
         ring.push_back(refused);
     }
 
-    /// Those that match, newest first.
+    /// Returns the matching refusals, newest first.
     pub fn query(&self, query: &RefusalQuery) -> Vec<Refused> {
         self.lock()
             .iter()
@@ -288,7 +292,7 @@ impl Refusals {
             })
             .filter(|refused| query.id.as_ref().is_none_or(|id| *id == refused.id()))
             .filter(|refused| query.gate.is_none_or(|gate| Some(gate) == refused.gate()))
-            .take(query.limit.unwrap_or(KEPT))
+            .take(query.limit.unwrap_or(MAX_REFUSALS))
             .cloned()
             .collect()
     }
@@ -358,11 +362,11 @@ mod tests {
             .collect()
     }
 
-    fn by_broker(gate: Option<Gate>, words: &str) -> BrokerRefusal {
+    fn by_broker(gate: Option<Gate>, text: &str) -> BrokerRefusal {
         BrokerRefusal {
             id: "1".into(),
             at: SystemTime::UNIX_EPOCH,
-            text: words.into(),
+            text: text.into(),
             topic: "orders".into(),
             partition: 0,
             gate,
@@ -370,10 +374,10 @@ mod tests {
             limit_bytes: Some(1_000),
             source: Some(Source::Topic),
             error_code: 10,
-            client_id: words.into(),
-            software: words.into(),
-            address: words.into(),
-            principal: Some(words.into()),
+            client_id: text.into(),
+            software: text.into(),
+            address: text.into(),
+            principal: Some(text.into()),
             batch_bytes: 2_000,
             codec: Some(Codec::None),
             records: 1,
@@ -477,7 +481,7 @@ mod tests {
         assert!(kept.is_bounded());
         assert_eq!((kept.text.len(), kept.client_id.len()), (1_024, 256));
         let mut kept = RefusalRecord::clone(kept);
-        assert!(kept.words().iter().all(|word| word.capacity() <= 256));
+        assert!(kept.fields().iter().all(|field| field.capacity() <= 256));
     }
 
     #[test]

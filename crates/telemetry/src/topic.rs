@@ -1,4 +1,4 @@
-//! Holds the counters of one topic. `labels.rs` decides which topics have their own.
+//! The counters of one topic. `labels.rs` decides which topics have their own.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,18 +14,18 @@ use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
 use crate::counters::{Counter, SizeHistogram, TimeHistogram};
 use crate::unmeasured::{SharedBounds, SizeBounds};
 
-/// The label of every topic (or software) beyond the bound.
+/// The label shared by all topics, or all client software, beyond the label limit.
 pub const OTHER: &str = "_other";
 
-/// What is counted for one topic. Resolved once per session and topic; the fields are counted in without a lock.
+/// The metrics of one topic. A session resolves them once per topic and updates the fields without a lock.
 ///
-/// A series appears in `/metrics` once it is above zero (`forwarded` and `refused` from the start, so that the first
-/// refusal is an increase), and vanishes with the topic.
+/// A series appears in `/metrics` once it is above zero and disappears with the topic. `forwarded` and `refused` appear
+/// from the start, so that the first refusal is an increase.
 #[derive(Debug, Default)]
 pub struct TopicMetrics {
     name: Box<str>,
     epoch: AtomicU32,
-    /// The topic has had a refusal, so no other topic may take its label.
+    /// Whether the topic has had a refusal, so that no other topic may take its label.
     is_pinned: AtomicBool,
     /// Batches forwarded within every limit.
     pub forwarded: Counter,
@@ -35,35 +35,35 @@ pub struct TopicMetrics {
     pub observed: Counter,
     /// Batches of which at least one value went to the object store.
     pub offloaded: Counter,
-    /// Refusals sent again and again unchanged, ended with `INVALID_RECORD`.
+    /// Refused batches that were resent unchanged until `INVALID_RECORD (87)` ended the loop.
     pub loops: Counter,
     /// Wire bytes of each batch.
     pub wire_bytes: SizeHistogram,
-    /// 61 + records after decompression, of the batches where that is known exactly.
+    /// The 61-byte header plus the decompressed records, for batches where that is known exactly.
     pub uncompressed_bytes: SizeHistogram,
-    /// Each record of the batches whose records were walked.
+    /// The size of each record, for batches whose records were walked.
     pub record_bytes: SizeHistogram,
-    /// Each record's estimate, of the batches whose records were walked.
+    /// The estimate of each record, for batches whose records were walked.
     pub estimate_bytes: SizeHistogram,
     /// Records that lingered in their producer.
     pub linger_suspects: Counter,
-    /// For how long.
+    /// The time for which those records lingered.
     pub linger_seconds: TimeHistogram,
     /// Wire bytes of each batch served to consumers.
     pub fetch_batch_bytes: SizeHistogram,
-    /// Batches larger than their consumer asked for.
+    /// Batches larger than their consumer requested.
     pub fetch_oversized: Counter,
-    /// Times a consumer did not get past a large batch.
+    /// The number of times that a consumer was stuck at a large batch.
     pub fetch_stuck: Counter,
     codecs: [CodecMetrics; Codec::ALL.len()],
     near_limit: [Counter; Gate::ALL.len()],
-    /// By gate; only of key, value and headers, the other sizes have histograms.
+    /// The largest size by gate. Used only for key, value and headers, because the other sizes have histograms.
     largest_parts: [AtomicU64; Gate::ALL.len()],
     unmeasured: SharedBounds,
-    rare: Mutex<Rare>,
+    errors: Mutex<ErrorCounts>,
 }
 
-/// What is counted for one topic and codec.
+/// The counters of one topic and codec.
 #[derive(Debug, Default)]
 pub struct CodecMetrics {
     /// Batches.
@@ -72,18 +72,18 @@ pub struct CodecMetrics {
     pub records: Counter,
     /// Wire bytes.
     pub wire_bytes: Counter,
-    /// Uncompressed bytes, of the batches where they are known exactly.
+    /// Uncompressed bytes, for batches where they are known exactly.
     pub uncompressed_bytes: Counter,
 }
 
-/// What moves only when something is wrong.
+/// Counters that change only on errors, so they can be behind a lock.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Rare {
+pub(crate) struct ErrorCounts {
     pub violations: BTreeMap<(Gate, Source, Action), u64>,
     pub broker_refusals: BTreeMap<&'static str, u64>,
 }
 
-/// What became of a topic's batches since the start.
+/// A topic's batches since the start, by verdict.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct BatchCounts {
     /// Forwarded within every limit.
@@ -96,12 +96,12 @@ pub struct BatchCounts {
     pub offloaded: u64,
 }
 
-/// The sizes measured last on one topic; `None`: not measured yet.
+/// The most recently measured sizes of one topic. `None` means not measured yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct LastSizes {
     /// Wire bytes of a batch.
     pub batch_bytes: Option<u64>,
-    /// 61 + records after decompression.
+    /// The 61-byte header plus the decompressed records.
     pub uncompressed_bytes: Option<u64>,
     /// A record.
     pub record_bytes: Option<u64>,
@@ -109,12 +109,12 @@ pub struct LastSizes {
     pub estimate_bytes: Option<u64>,
 }
 
-/// The largest sizes of one topic since the start, refused ones left out; `None`: not measured yet.
+/// The largest sizes of one topic since the start, excluding refused batches. `None` means not measured yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct LargestSizes {
     /// Wire bytes of a batch.
     pub batch_bytes: Option<u64>,
-    /// 61 + records after decompression.
+    /// The 61-byte header plus the decompressed records.
     pub uncompressed_bytes: Option<u64>,
     /// A record.
     pub record_bytes: Option<u64>,
@@ -128,7 +128,7 @@ pub struct LargestSizes {
     pub headers_bytes: Option<u64>,
 }
 
-/// What was counted at one gate of one topic since the start.
+/// The counts of one gate and topic since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct GateCounts {
     /// The gate.
@@ -147,17 +147,20 @@ impl TopicMetrics {
         }
     }
 
-    /// The label: the topic's name, or [`OTHER`].
+    /// Returns the label: the topic's name or [`OTHER`].
+    #[inline]
     pub fn label(&self) -> &str {
         &self.name
     }
 
     /// Returns whether the topic was deleted or lost its label, so that these counters are no longer exported.
+    #[inline]
     pub fn is_forgotten(&self) -> bool {
         self.epoch() > 0 && self.label() != OTHER
     }
 
     /// Returns a number that changes whenever the holders of these counters must resolve their topic again.
+    #[inline]
     pub fn epoch(&self) -> u32 {
         self.epoch.load(Relaxed)
     }
@@ -174,7 +177,7 @@ impl TopicMetrics {
         self.is_pinned.store(true, Relaxed);
     }
 
-    /// Returns the number of batches that went on to the broker.
+    /// Returns the number of batches that were forwarded to the broker.
     pub(crate) fn passed_batches(&self) -> u64 {
         let counters = [&self.forwarded, &self.observed, &self.offloaded];
         counters
@@ -184,6 +187,7 @@ impl TopicMetrics {
     }
 
     /// Records the bounds of stored batches whose records are not in the histograms.
+    #[inline]
     pub fn unmeasured(&self, bounds: SizeBounds) {
         self.unmeasured.raise(bounds);
     }
@@ -204,12 +208,13 @@ impl TopicMetrics {
         });
     }
 
-    /// What is counted by codec.
+    /// Returns the counters of one codec.
+    #[inline]
     pub fn codec(&self, codec: Codec) -> &CodecMetrics {
         codec.of_each(&self.codecs)
     }
 
-    /// Wire bytes of all batches that went on to the broker.
+    /// Returns the wire bytes of all batches that were forwarded to the broker.
     pub fn log_bytes(&self) -> u64 {
         let bytes = Codec::ALL
             .iter()
@@ -217,7 +222,8 @@ impl TopicMetrics {
         bytes.fold(0, u64::saturating_add)
     }
 
-    /// The codec that most of the topic's batches come with; `None` where most come uncompressed, or none came.
+    /// Returns the topic's most common codec, or `None` if there were no batches or uncompressed ones are the most
+    /// common.
     pub fn usual_compression(&self) -> Option<Codec> {
         let count = |codec: Codec| self.codec(codec).batches.get();
         let usual = Codec::ALL
@@ -227,7 +233,8 @@ impl TopicMetrics {
         (usual != Codec::None && count(usual) > 0).then_some(usual)
     }
 
-    /// One batch, counted where every batch is: wire bytes, codec and declared records.
+    /// Counts one batch with the values that are always known: wire bytes, codec and declared records.
+    #[inline]
     pub fn batch(&self, codec: Codec, wire_bytes: u64, records: u64) {
         self.wire_bytes.observe(wire_bytes);
         let codec = self.codec(codec);
@@ -236,7 +243,8 @@ impl TopicMetrics {
         codec.wire_bytes.inc_by(wire_bytes);
     }
 
-    /// The same for several batches of one codec at once.
+    /// Like [`TopicMetrics::batch`], for several batches of one codec.
+    #[inline]
     pub fn batches(&self, codec: Codec, wire_bytes: &SizesTally, records: u64) {
         self.wire_bytes.observe_tally(wire_bytes);
         let codec = self.codec(codec);
@@ -245,7 +253,8 @@ impl TopicMetrics {
         codec.wire_bytes.inc_by(wire_bytes.sum_bytes());
     }
 
-    /// The exact uncompressed size of one batch.
+    /// Records the exact uncompressed size of one batch.
+    #[inline]
     pub fn uncompressed(&self, codec: Codec, uncompressed_bytes: u64) {
         self.uncompressed_bytes.observe(uncompressed_bytes);
         self.codec(codec)
@@ -253,7 +262,8 @@ impl TopicMetrics {
             .inc_by(uncompressed_bytes);
     }
 
-    /// The largest parts of the records of one batch.
+    /// Records the largest key, value and headers of one batch.
+    #[inline]
     pub fn largest_parts(&self, largest: &LargestParts) {
         for (gate, bytes) in [
             (Gate::Key, largest.key_bytes),
@@ -266,31 +276,32 @@ impl TopicMetrics {
         }
     }
 
-    /// A size above `near_limit` of a limit, but within it. Of the gates inside a batch: at most once a batch, of the
-    /// batches whose records were measured.
+    /// Counts a size that is within a limit but above its `near_limit` share. Gates inside a batch count at most once
+    /// per batch, and only if its records were measured.
+    #[inline]
     pub fn near_limit(&self, gate: Gate) {
         if let Some(near) = self.near_limit.get(gate as usize) {
             near.inc();
         }
     }
 
-    /// A size above a limit. Takes a lock.
+    /// Counts a size above a limit. Takes a lock.
     pub fn violation(&self, gate: Gate, source: Source, action: Action) {
-        self.rare(|rare| {
-            let violations = rare.violations.entry((gate, source, action));
+        self.with_errors(|errors| {
+            let violations = errors.violations.entry((gate, source, action));
             violations.or_default().increment();
         });
     }
 
-    /// The broker refused a batch that we let through. Takes a lock.
+    /// Counts a forwarded batch that the broker refused. Takes a lock.
     pub fn broker_refusal(&self, code: i16) {
-        self.rare(|rare| {
-            let refusals = rare.broker_refusals.entry(error_name(code));
+        self.with_errors(|errors| {
+            let refusals = errors.broker_refusals.entry(error_name(code));
             refusals.or_default().increment();
         });
     }
 
-    /// What became of the batches.
+    /// Returns the number of batches by verdict.
     pub fn batch_counts(&self) -> BatchCounts {
         BatchCounts {
             forwarded: self.forwarded.get(),
@@ -300,7 +311,7 @@ impl TopicMetrics {
         }
     }
 
-    /// The sizes measured last.
+    /// Returns the most recently measured sizes.
     pub fn last_sizes(&self) -> LastSizes {
         LastSizes {
             batch_bytes: self.wire_bytes.last(),
@@ -310,12 +321,12 @@ impl TopicMetrics {
         }
     }
 
-    /// The largest sizes since the start.
+    /// Returns the largest sizes since the start.
     pub fn largest_sizes(&self) -> LargestSizes {
         let part = |gate: Gate| {
             let part = self.largest_parts.get(gate as usize);
             let bytes = part.map_or(0, |part| part.load(Relaxed));
-            // Parts are known where records are, and a key may well be empty.
+            // Zero is a valid size for a part, so use the records to tell whether anything was measured.
             self.record_bytes.largest().map(|_| bytes)
         };
         let bounds = self.unmeasured_bounds();
@@ -332,9 +343,9 @@ impl TopicMetrics {
         }
     }
 
-    /// The gates at which anything was near or above the limit.
+    /// Returns the counts of the gates that saw a size near or above their limit.
     pub fn gate_counts(&self) -> Vec<GateCounts> {
-        let violations = self.rare_now().violations;
+        let violations = self.error_counts().violations;
         let counts = |&gate: &Gate| GateCounts {
             gate,
             near_limit: self.near_limit_count(gate),
@@ -355,12 +366,12 @@ impl TopicMetrics {
         self.near_limit.get(gate as usize).map_or(0, Counter::get)
     }
 
-    pub(crate) fn rare_now(&self) -> Rare {
-        self.rare(|rare| rare.clone())
+    pub(crate) fn error_counts(&self) -> ErrorCounts {
+        self.with_errors(|errors| errors.clone())
     }
 
-    fn rare<T>(&self, act: impl FnOnce(&mut Rare) -> T) -> T {
-        act(&mut self.rare.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_errors<T>(&self, act: impl FnOnce(&mut ErrorCounts) -> T) -> T {
+        act(&mut self.errors.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -374,6 +385,6 @@ mod tests {
         for code in i16::MIN..=i16::MAX {
             topic.broker_refusal(code);
         }
-        assert_eq!(topic.rare_now().broker_refusals.len(), 139);
+        assert_eq!(topic.error_counts().broker_refusals.len(), 139);
     }
 }

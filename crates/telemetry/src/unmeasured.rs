@@ -1,4 +1,4 @@
-//! Tracks what is known about forwarded batches whose records were not measured.
+//! Tracks size bounds for forwarded batches whose records were not measured.
 //!
 //! The size histograms hold a sample, which can miss the largest records. Every other batch leaves a lower and an upper
 //! bound here. Invariant: no forwarded size exceeds both the largest measured size and the upper bound.
@@ -61,6 +61,7 @@ impl SizeBounds {
         })
     }
 
+    #[inline]
     const fn to_array(self) -> [u64; 6] {
         [
             self.known_uncompressed,
@@ -79,6 +80,7 @@ pub(crate) struct SharedBounds([AtomicU64; 6]);
 
 impl SharedBounds {
     /// Raises each bound to that of `bounds`. A new maximum is rare, so most calls only read.
+    #[inline]
     pub(crate) fn raise(&self, bounds: SizeBounds) {
         for (shared, bytes) in self.0.iter().zip(bounds.to_array()) {
             if bytes > shared.load(Relaxed) {

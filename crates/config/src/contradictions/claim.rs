@@ -1,6 +1,6 @@
-//! Finds keys that contradict the claim check.
+//! Finds settings that contradict the claim check.
 
-use crate::mistakes::{Report, below};
+use crate::mistakes::{Report, child_path};
 use crate::{Config, Decode, TopicPattern};
 
 pub(super) fn find(config: &Config, report: &mut Report) {
@@ -10,9 +10,9 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             continue;
         }
         let path = format!("rules[{i}]");
-        let action = &below(&path, "action");
+        let action = &child_path(&path, "action");
         let Some(claim_check) = &config.claim_check else {
-            // Where the section is there and wrong, that is said already.
+            // If the section is present but invalid, that has already been reported.
             if report.is_empty() {
                 report.contradiction(
                     &[action, SECTION],

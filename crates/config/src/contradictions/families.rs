@@ -1,42 +1,134 @@
-//! Finds families that cannot be: circles, and writers that leave nothing.
+//! Finds families that cannot be satisfied.
 
+use std::collections::HashMap;
+
+use sizegate_protocol::vocabulary::Gate;
+
+use super::rule_index::{RuleIndex, kind_and_text};
 use crate::families::{first_declaring, named_topics};
-use crate::mistakes::{Report, below};
+use crate::mistakes::{Report, child_path};
 use crate::scalars::size_text;
-use crate::{Config, Decode, Family};
+use crate::{BatchLimit, Config, Decode, Family, TopicPattern};
 
-/// Families of which each has the other as a member, as far as names that the configuration itself has tell: whatever
-/// topics there are beside them, these would be in a circle.
-pub(super) fn circles(config: &Config, report: &mut Report) {
+/// Reports cycles, duplicate main topics, topics that are their own members, and limits that the headroom uses up.
+pub(super) fn find(config: &Config, report: &mut Report) {
+    let index = RuleIndex::for_all_clients(&config.rules);
+    cycles(config, report);
+    let mut mains = HashMap::new();
+    for (i, family) in config.families.members.iter().enumerate() {
+        let path = format!("families.members[{i}]");
+        if family.enforce {
+            writer(config, family, &path, report);
+        }
+        let earlier = *mains.entry(kind_and_text(&family.main)).or_insert(i);
+        if earlier != i {
+            let location = report.location_of(&format!("families.members[{earlier}].main"));
+            let text = format!("`{}` has a family already ({location})", family.main.text());
+            report.contradiction(&[&child_path(&path, "main")], text);
+        }
+        for (key, members) in [
+            ("retry", &family.retry),
+            ("dead_letter", &family.dead_letter),
+        ] {
+            for (j, member) in members.iter().enumerate() {
+                let path = format!("{path}.{key}[{j}]");
+                if *member == family.main {
+                    report.contradiction(
+                        &[&path],
+                        format!("`{}` is the main topic itself", member.text()),
+                    );
+                } else if family.enforce {
+                    headroom(config, &index, family, member, &path, report);
+                }
+            }
+        }
+    }
+}
+
+/// Checks that a member's limits exceed the headroom, because the difference becomes the main topic's limit.
+fn headroom(
+    config: &Config,
+    index: &RuleIndex<'_>,
+    family: &Family,
+    member: &TopicPattern,
+    path: &str,
+    report: &mut Report,
+) {
+    const HEADROOM: &str = "families.headroom";
+    let headroom = config.families.headroom_bytes;
+    let governing = |topic: &TopicPattern| index.first_covering(topic, config.rules.len());
+    let Some((i, rule)) = governing(member).and_then(|i| Some((i, config.rules.get(i)?))) else {
+        return;
+    };
+    // The member then gets the main topic's limits plus the headroom.
+    if governing(&family.main) == Some(i) {
+        return;
+    }
+    let effective = rule.limits.over(&config.limits);
+    let batch = match effective.batch_bytes {
+        Some(BatchLimit::Bytes(bytes)) => Some((Gate::Batch, bytes)),
+        _ => None,
+    };
+    let inside = effective.inside();
+    let inside = inside.filter_map(|(gate, limit)| Some((gate, limit.number()?)));
+    for (gate, limit) in batch.into_iter().chain(inside) {
+        if !gate.grows() || limit > headroom {
+            continue;
+        }
+        let key = gate.limit_key();
+        let text = format!(
+            "rule `{}` gives `{}` {key}: {}, and families.headroom ({}) leaves nothing of it for `{}`",
+            rule.name,
+            member.text(),
+            size_text(limit),
+            size_text(headroom),
+            family.main.text()
+        );
+        let own_limits = format!("rules[{i}].limits");
+        report.contradiction(
+            &[
+                path,
+                HEADROOM,
+                &child_path(&own_limits, key),
+                &child_path("limits", key),
+            ],
+            text,
+        );
+    }
+}
+
+/// Reports families that are members of each other. Only topics that the configuration names exactly are considered:
+/// they form a cycle whatever other topics exist.
+fn cycles(config: &Config, report: &mut Report) {
     let names = named_topics(config.families.declared());
-    for circle in config.families.among(&names).circles() {
+    for cycle in config.families.among(&names).circles() {
         if report.is_full() {
             return;
         }
-        let at = first_declaring(config.families.declared(), &circle);
-        let path = format!("families.members[{}]", at.unwrap_or(0));
-        let along: Vec<&str> = circle
+        let position = first_declaring(config.families.declared(), &cycle);
+        let path = format!("families.members[{}]", position.unwrap_or(0));
+        let topics: Vec<&str> = cycle
             .iter()
-            .chain(circle.first())
+            .chain(cycle.first())
             .map(|topic| &**topic)
             .collect();
         let text = format!(
             "is a circle: of {} each has the next among its retry and dead-letter topics, and would have to take less \
              than it; say which is the main topic",
-            along.join(", ")
+            topics.join(", ")
         );
-        report.contradiction(&[&below(&path, "main")], text);
+        report.contradiction(&[&child_path(&path, "main")], text);
     }
 }
 
-/// What writes the members must take something when the headroom is taken off, and is compared with what decoding shows.
-pub(super) fn writer(config: &Config, family: &Family, path: &str, report: &mut Report) {
+/// Checks `writer_max_request_size`: it must exceed the headroom, and enforcing it requires decoding.
+fn writer(config: &Config, family: &Family, path: &str, report: &mut Report) {
     const HEADROOM: &str = "families.headroom";
     let Some(writer) = family.writer_max_request_size.number() else {
         return;
     };
-    let key = below(path, "writer_max_request_size");
-    let main = below(path, "main");
+    let key = child_path(path, "writer_max_request_size");
+    let main = child_path(path, "main");
     let headroom = config.families.headroom_bytes;
     if writer <= headroom {
         let text = format!(

@@ -1,12 +1,12 @@
-//! Finds a topic's main topic by its name.
+//! Derives a main topic from the name of a retry or dead-letter topic.
 //!
-//! The names are those that Spring Kafka, Spring Cloud Stream, SmallRye, Kafka's share groups and common advice give
-//! retry and dead-letter topics. A name proposes; only a topic that exists is a main topic.
+//! The naming conventions are those of Spring Kafka, Spring Cloud Stream, SmallRye, Kafka's share groups and common
+//! practice. A name only yields candidates: the main topic must exist.
 
 use super::MemberKind;
 
-/// Words that end a relative's name, after a separator.
-const WORDS: [(&str, MemberKind); 14] = [
+/// Words that end a member's name, after a separator.
+const SUFFIXES: [(&str, MemberKind); 14] = [
     ("dlt", MemberKind::DeadLetter),
     ("dlq", MemberKind::DeadLetter),
     ("deadletter", MemberKind::DeadLetter),
@@ -23,54 +23,60 @@ const WORDS: [(&str, MemberKind); 14] = [
     ("retry", MemberKind::Retry),
 ];
 
-/// Words that begin one, before a separator.
-const FIRST_WORDS: [(&str, MemberKind); 3] = [
+/// Words that start a member's name, before a separator.
+const PREFIXES: [(&str, MemberKind); 3] = [
     ("dlq", MemberKind::DeadLetter),
     ("dlt", MemberKind::DeadLetter),
     ("retry", MemberKind::Retry),
 ];
 
-/// Between a name's parts.
+/// The characters that separate the parts of a name.
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 
-/// Names tried for one topic: a retry's dead letter needs two, and a name can be made to need any number.
-const MOST_TRIED: usize = 64;
+/// The maximum number of names tried for one topic. The dead-letter topic of a retry topic needs two, but a crafted
+/// name can need any number.
+const MAX_ATTEMPTS: usize = 64;
 
-/// What a name says.
+/// The family membership that a topic's name implies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relative {
     /// The main topic.
     pub main: String,
-    /// What the topic is for.
+    /// The topic's purpose.
     pub kind: MemberKind,
 }
 
-/// The main topic of a retry or dead-letter topic, by its name, and what it is for. The main topic is the last of a
-/// chain (`orders` of `orders-retry-0-dlt`), exists, and is not the topic itself.
+/// Returns the main topic and the purpose that the name of a retry or dead-letter topic implies. The main topic is the
+/// root of the chain (`orders` for `orders-retry-0-dlt`), exists, and differs from `topic`.
 pub fn relative(topic: &str, exists: &dyn Fn(&str) -> bool) -> Option<Relative> {
-    let (_, kind) = under(topic)?;
-    let mut untried = MOST_TRIED;
-    let main = main_of(topic, exists, &mut untried)?;
+    let (_, kind) = parent_candidates(topic)?;
+    let mut attempts_left = MAX_ATTEMPTS;
+    let main = find_main(topic, exists, &mut attempts_left)?;
     Some(Relative { main, kind })
 }
 
-fn main_of(name: &str, exists: &dyn Fn(&str) -> bool, untried: &mut usize) -> Option<String> {
-    *untried = untried.checked_sub(1)?;
-    let (candidates, _) = under(name)?;
+fn find_main(
+    name: &str,
+    exists: &dyn Fn(&str) -> bool,
+    attempts_left: &mut usize,
+) -> Option<String> {
+    *attempts_left = attempts_left.checked_sub(1)?;
+    let (candidates, _) = parent_candidates(name)?;
     candidates.into_iter().find_map(|candidate| {
-        let beneath = main_of(candidate, exists, untried);
-        beneath.or_else(|| exists(candidate).then(|| candidate.to_owned()))
+        let root = find_main(candidate, exists, attempts_left);
+        root.or_else(|| exists(candidate).then(|| candidate.to_owned()))
     })
 }
 
-/// The names that may be under one layer of a relative's name, likeliest first; `None` for a name that has none.
-fn under(name: &str) -> Option<(Vec<&str>, MemberKind)> {
+/// Removes one prefix or suffix from `name` and returns the possible parent names, most likely first. Returns `None` if
+/// the name follows no convention.
+fn parent_candidates(name: &str) -> Option<(Vec<&str>, MemberKind)> {
     let lower = name.to_ascii_lowercase();
-    if let Some(channel) = after(name, &lower, "dead-letter-topic-") {
+    if let Some(channel) = strip_prefix_ignoring_case(name, &lower, "dead-letter-topic-") {
         return Some((vec![channel], MemberKind::DeadLetter));
     }
-    if let Some(rest) = after(name, &lower, "error.") {
-        // `error.<destination>.<group>`, and either may hold dots.
+    if let Some(rest) = strip_prefix_ignoring_case(name, &lower, "error.") {
+        // `error.<destination>.<group>`, where both parts may contain dots.
         let dots = rest.match_indices('.').map(|(at, _)| at);
         let mut candidates: Vec<&str> = dots.filter_map(|at| rest.get(..at)).collect();
         candidates.reverse();
@@ -78,9 +84,11 @@ fn under(name: &str) -> Option<(Vec<&str>, MemberKind)> {
         candidates.retain(|candidate| !candidate.is_empty());
         return Some((candidates, MemberKind::DeadLetter));
     }
-    for (word, kind) in FIRST_WORDS {
+    for (word, kind) in PREFIXES {
         for separator in SEPARATORS {
-            if let Some(rest) = after(name, &lower, &format!("{word}{separator}")) {
+            if let Some(rest) =
+                strip_prefix_ignoring_case(name, &lower, &format!("{word}{separator}"))
+            {
                 return Some((vec![rest], kind));
             }
         }
@@ -94,21 +102,22 @@ fn under(name: &str) -> Option<(Vec<&str>, MemberKind)> {
     Some((candidates.collect(), kind))
 }
 
-/// What follows `prefix`, in the name as it is spelt; nothing where nothing follows.
-fn after<'a>(name: &'a str, lower: &str, prefix: &str) -> Option<&'a str> {
+/// Strips `prefix` case-insensitively and returns the rest in its original case, unless the rest is empty.
+fn strip_prefix_ignoring_case<'a>(name: &'a str, lower: &str, prefix: &str) -> Option<&'a str> {
     lower.strip_prefix(prefix)?;
     name.get(prefix.len()..).filter(|rest| !rest.is_empty())
 }
 
-/// How long the name is without the word that ends it, its separators and its count; and what the word says.
+/// Returns the length of the name without its suffix (separators, word and counters), and the purpose that the word
+/// implies.
 fn stem(lower: &str) -> Option<(usize, MemberKind)> {
-    // `dead_letter_queue`, `dead.letter.queue`: of the same length as with dashes.
+    // Normalises `dead_letter_queue` and `dead.letter.queue` to dashes, which preserves the length.
     let dashed = lower.replace(SEPARATORS, "-");
     for ending in [Some(lower), without_count(lower), without_two_counts(lower)] {
         let Some(ending) = ending.and_then(|ending| dashed.get(..ending.len())) else {
             continue;
         };
-        for (word, kind) in WORDS {
+        for (word, kind) in SUFFIXES {
             let Some(rest) = ending.strip_suffix(word) else {
                 continue;
             };
@@ -121,7 +130,7 @@ fn stem(lower: &str) -> Option<(usize, MemberKind)> {
     None
 }
 
-/// `retry` of `retry-3`, `retry_5000`, `retry_5m` and `retry-500ms`, `dlq` of `dlq-v2`.
+/// Strips a trailing counter, delay or version: `retry-3`, `retry_5000`, `retry_5m`, `retry-500ms`, `dlq-v2`.
 fn without_count(name: &str) -> Option<&str> {
     const UNITS: [&str; 5] = ["ms", "s", "m", "h", "d"];
     let timed = UNITS.iter().find_map(|unit| name.strip_suffix(unit));
@@ -140,7 +149,7 @@ fn without_count(name: &str) -> Option<&str> {
     rest.strip_suffix(SEPARATORS)
 }
 
-/// `retry` of `retry-5000-1`.
+/// Strips two trailing counters, as in `retry-5000-1`.
 fn without_two_counts(name: &str) -> Option<&str> {
     let once = without_count(name)?;
     let is_dash = name.get(once.len()..)?.starts_with('-');
@@ -153,10 +162,10 @@ mod tests {
 
     use super::*;
 
-    /// What the names of Spring, SmallRye, Uber and others have in common.
+    /// The naming conventions of Spring, SmallRye, Uber and others as one regular expression.
     const PATTERN: &str = r"(?i)^((dlq|dlt|retry)[.\-_].*|error\..*|dead-letter-topic-.*|.*[.\-_]+(dlt|dlq|dead[-_.]?letters?|dead[-_.]?letter[-_.]?queue|dead[-_.]letter[-_.]topic|errors?|parking[-_.]?lot|retry)([-_.]v?\d+(ms|s|m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$";
 
-    /// The usual names, the topics they need, and what they say.
+    /// Conventional names, each with its main topic and purpose.
     const NAMES: [(&str, &str, MemberKind); 30] = [
         ("orders-dlt", "orders", MemberKind::DeadLetter),
         ("orders.DLT", "orders", MemberKind::DeadLetter),
@@ -175,7 +184,7 @@ mod tests {
         ("orders-dlq", "orders", MemberKind::DeadLetter),
         ("orders.dead-letter", "orders", MemberKind::DeadLetter),
         ("ORDERS_DEADLETTER_3", "ORDERS", MemberKind::DeadLetter),
-        // By public reports.
+        // Names from public reports.
         ("orders-dead-letter-queue", "orders", MemberKind::DeadLetter),
         ("orders_dead_letter_queue", "orders", MemberKind::DeadLetter),
         ("orders.dead.letter.queue", "orders", MemberKind::DeadLetter),
@@ -213,10 +222,10 @@ mod tests {
             |topic: &str| matches!(topic, "orders" | "orders-retry-0" | "a.retry" | "b-error");
         for (name, main) in [
             ("orders-retry-0-dlt", Some("orders")),
-            // What is between need not exist.
+            // The intermediate topics need not exist.
             ("orders-retry-7-dlt", Some("orders")),
             ("orders-dlt.DLT", Some("orders")),
-            // A topic that is called a retry but is nobody's is a main topic.
+            // A topic that is named like a member but has no parent is a main topic.
             ("a.retry.dlq", Some("a.retry")),
             ("b-error-retry-1", Some("b-error")),
             ("orders", None),
@@ -263,7 +272,7 @@ mod tests {
             let name = parts.concat();
             let pattern = Regex::new(PATTERN)?;
             // The pattern also matches names that leave nothing for a main topic.
-            if under(&name).is_some() {
+            if parent_candidates(&name).is_some() {
                 proptest::prop_assert!(pattern.is_match(&name), "{name}");
             } else if pattern.is_match(&name) {
                 let bare = Regex::new(

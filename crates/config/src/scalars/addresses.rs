@@ -1,4 +1,4 @@
-//! Reads hosts, ports and brokers' ids.
+//! Parses hosts, ports and broker ids.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::str::FromStr;
 use super::Scalar;
 use crate::HostPort;
 
-/// An address to listen on. Port 0, which means any, is none: clients could not know it.
+/// An address to listen on. Port 0 (any port) is rejected, because clients could not know which one was chosen.
 impl Scalar for SocketAddr {
     fn allowed() -> String {
         "an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`"
@@ -112,9 +112,9 @@ impl Scalar for HostName {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        const LONGEST_DNS_NAME: usize = 253;
+        const MAX_DNS_NAME_BYTES: usize = 253;
         let name = !text.is_empty()
-            && text.len() <= LONGEST_DNS_NAME
+            && text.len() <= MAX_DNS_NAME_BYTES
             && text
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
@@ -127,7 +127,7 @@ impl Scalar for HostName {
     }
 }
 
-/// A broker's name for clients under SNI: a host name in which `{node_id}` stands once.
+/// The template for a broker's host name under SNI. It contains `{node_id}` exactly once.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeName(pub(crate) String);
 
@@ -146,7 +146,7 @@ impl Scalar for NodeName {
     }
 }
 
-/// The ids of brokers that get a port: `0-9`, `0-9,1001-1003`.
+/// One range of the broker ids that get a port, such as `0-9` in `0-9,1001-1003`.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeIds(pub(crate) std::ops::RangeInclusive<i32>);
 

@@ -1,4 +1,4 @@
-//! Reads sizes, times and other numbers.
+//! Parses and formats sizes, durations and other numbers.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use sizegate_protocol::text::grouped;
 use super::Scalar;
 use crate::{BatchLimit, InsideLimit};
 
-/// A size of `LEAST` to `MOST` bytes.
+/// A size of `MIN` to `MAX` bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WrittenSize<const LEAST: u64, const MOST: u64 = { u64::MAX }>(pub(crate) u64);
+pub(crate) struct Size<const MIN: u64, const MAX: u64 = { u64::MAX }>(pub(crate) u64);
 
 const SIZE_UNITS: [(&str, u64); 7] = [
     ("GiB", 1 << 30),
@@ -21,13 +21,13 @@ const SIZE_UNITS: [(&str, u64); 7] = [
     ("B", 1),
 ];
 
-impl<const LEAST: u64, const MOST: u64> Scalar for WrittenSize<LEAST, MOST> {
+impl<const MIN: u64, const MAX: u64> Scalar for Size<MIN, MAX> {
     fn allowed() -> String {
-        let range = match (LEAST, MOST) {
+        let range = match (MIN, MAX) {
             (0, u64::MAX) => String::new(),
             (1, u64::MAX) => " of at least 1 byte".to_owned(),
-            (_, u64::MAX) => format!(" of at least {} bytes", grouped(LEAST)),
-            _ => format!(" of {} to {} bytes", grouped(LEAST), grouped(MOST)),
+            (_, u64::MAX) => format!(" of at least {} bytes", grouped(MIN)),
+            _ => format!(" of {} to {} bytes", grouped(MIN), grouped(MAX)),
         };
         format!("a size{range} (`65536`, `64KiB`, `1MiB`, `1MB`)")
     }
@@ -39,7 +39,7 @@ impl<const LEAST: u64, const MOST: u64> Scalar for WrittenSize<LEAST, MOST> {
             return Err("a number of bytes has no decimal point".to_owned());
         }
         let bytes = number.times(unit_bytes).ok_or("too large")?;
-        if (LEAST..=MOST).contains(&bytes) {
+        if (MIN..=MAX).contains(&bytes) {
             Ok(Self(bytes))
         } else {
             Err(String::new())
@@ -68,7 +68,7 @@ fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
     }
 }
 
-/// A size as the config file writes it, exactly: `64KiB`, `1MB`, else plain bytes.
+/// Formats a size exactly, as the configuration file would write it: `64KiB`, `1MB` or plain bytes.
 pub fn size_text(bytes: u64) -> String {
     SIZE_UNITS
         .iter()
@@ -79,9 +79,9 @@ pub fn size_text(bytes: u64) -> String {
         )
 }
 
-/// A time of `LEAST_MS` milliseconds to a year.
+/// A duration between `MIN_MS` milliseconds and one year.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Interval<const LEAST_MS: u64>(pub(crate) Duration);
+pub(crate) struct Interval<const MIN_MS: u64>(pub(crate) Duration);
 
 const TIME_UNITS: [(&str, u64); 5] = [
     ("d", 86_400_000),
@@ -92,13 +92,13 @@ const TIME_UNITS: [(&str, u64); 5] = [
 ];
 const YEAR_MS: u64 = 365 * 86_400_000;
 
-impl<const LEAST_MS: u64> Scalar for Interval<LEAST_MS> {
+impl<const MIN_MS: u64> Scalar for Interval<MIN_MS> {
     fn allowed() -> String {
-        format!("a time of {LEAST_MS}ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)")
+        format!("a time of {MIN_MS}ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)")
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        // Terms such as `1h30m`, larger units first.
+        // A sum of terms such as `1h30m`, with larger units first.
         let (mut rest, mut units, mut ms) = (text, TIME_UNITS.iter(), 0_u64);
         loop {
             let (number, after) = Decimal::split(rest)?;
@@ -113,7 +113,7 @@ impl<const LEAST_MS: u64> Scalar for Interval<LEAST_MS> {
             }
             rest = rest.trim_start();
         }
-        if (LEAST_MS..=YEAR_MS).contains(&ms) {
+        if (MIN_MS..=YEAR_MS).contains(&ms) {
             Ok(Self(Duration::from_millis(ms)))
         } else {
             Err(String::new())
@@ -121,7 +121,7 @@ impl<const LEAST_MS: u64> Scalar for Interval<LEAST_MS> {
     }
 }
 
-/// A time as the config file writes it.
+/// Formats a duration as the configuration file would write it.
 pub fn time_text(time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     TIME_UNITS
@@ -133,26 +133,26 @@ pub fn time_text(time: Duration) -> String {
         )
 }
 
-/// Reads a time for the command line, such as `--drain-timeout 25s`.
+/// Parses a duration on the command line, such as `--drain-timeout 25s`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     argument::<Interval<0>>(text).map(|interval| interval.0)
 }
 
-/// A size of the command line, as in the configuration, in bytes.
+/// Parses a non-zero size on the command line, in the syntax of the configuration file. Returns bytes.
 pub fn size(text: &str) -> Result<u64, String> {
-    argument::<WrittenSize<1>>(text).map(|size| size.0)
+    argument::<Size<1>>(text).map(|size| size.0)
 }
 
-/// As [`size`], and 0 is one.
+/// Like [`size`], but also accepts 0.
 pub fn any_size(text: &str) -> Result<u64, String> {
-    argument::<WrittenSize<0>>(text).map(|size| size.0)
+    argument::<Size<0>>(text).map(|size| size.0)
 }
 
-/// Reads the value of a command-line flag.
+/// Parses the value of a command-line flag.
 fn argument<T: Scalar>(text: &str) -> Result<T, String> {
-    T::read(text).map_err(|why| match why.as_str() {
+    T::read(text).map_err(|reason| match reason.as_str() {
         "" => format!("not {}", T::allowed()),
-        why => format!("not {}: {why}", T::allowed()),
+        reason => format!("not {}: {reason}", T::allowed()),
     })
 }
 
@@ -178,7 +178,7 @@ impl Decimal {
         let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
         let scale = u32::try_from(fraction.len())
             .ok()
-            .and_then(|places| 10_u128.checked_pow(places));
+            .and_then(|decimals| 10_u128.checked_pow(decimals));
         let digits = format!("{whole}{fraction}").parse().ok();
         let (digits, scale) = digits.zip(scale).ok_or("too large")?;
         Ok((Self { digits, scale }, rest.trim_start()))
@@ -191,22 +191,22 @@ impl Decimal {
     }
 }
 
-/// The `batch_bytes` limit. A batch is a 61-byte header and at least one record of at least 7.
+/// The `batch_bytes` limit. The smallest batch has a 61-byte header and one 7-byte record.
 impl Scalar for BatchLimit {
     fn allowed() -> String {
-        format!("`inherit`, `none` or {}", WrittenSize::<68>::allowed())
+        format!("`inherit`, `none` or {}", Size::<68>::allowed())
     }
 
     fn read(text: &str) -> Result<Self, String> {
         match text {
             "inherit" => Ok(Self::Inherit),
             "none" => Ok(Self::None),
-            size => WrittenSize::<68>::read(size).map(|size| Self::Bytes(size.0)),
+            size => Size::<68>::read(size).map(|size| Self::Bytes(size.0)),
         }
     }
 }
 
-/// The limit of another gate.
+/// A value, or the word `none`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum OrNone<S> {
     Some(S),
@@ -235,22 +235,18 @@ impl<S> OrNone<S> {
     }
 }
 
-/// A whole number of `LEAST` to `MOST`.
+/// An integer from `MIN` to `MAX`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WrittenCount<const LEAST: u64, const MOST: u64>(pub(crate) u64);
+pub(crate) struct Count<const MIN: u64, const MAX: u64>(pub(crate) u64);
 
-impl<const LEAST: u64, const MOST: u64> Scalar for WrittenCount<LEAST, MOST> {
+impl<const MIN: u64, const MAX: u64> Scalar for Count<MIN, MAX> {
     fn allowed() -> String {
-        format!(
-            "a whole number from {} to {}",
-            grouped(LEAST),
-            grouped(MOST)
-        )
+        format!("a whole number from {} to {}", grouped(MIN), grouped(MAX))
     }
 
     fn read(text: &str) -> Result<Self, String> {
         let number = text.replace('_', "").parse().map_err(|_| String::new())?;
-        if (LEAST..=MOST).contains(&number) {
+        if (MIN..=MAX).contains(&number) {
             Ok(Self(number))
         } else {
             Err(String::new())
@@ -329,7 +325,7 @@ mod tests {
             ("６４KiB", None),
         ] {
             assert_eq!(
-                WrittenSize::<0>::read(text).map(|size| size.0).ok(),
+                Size::<0>::read(text).map(|size| size.0).ok(),
                 expected,
                 "{text}"
             );
@@ -349,7 +345,7 @@ mod tests {
         ] {
             let text = size_text(bytes);
             assert_eq!(
-                WrittenSize::<0>::read(&text).map(|size| size.0),
+                Size::<0>::read(&text).map(|size| size.0),
                 Ok(bytes),
                 "{text}"
             );

@@ -12,7 +12,7 @@ pub(super) const MAX_COPIED_VALUES: usize = 250_000;
 /// Text counts as one more value for each this many bytes.
 const BYTES_PER_VALUE: usize = 64;
 
-/// Why an anchor cannot be stored or an alias cannot be expanded.
+/// The reason why an anchor cannot be stored or an alias cannot be expanded.
 pub(super) enum AnchorError {
     /// The copies exceed [`MAX_COPIED_VALUES`].
     TooLarge,
@@ -58,13 +58,13 @@ fn charge(value: &Value, levels_left: usize, total: &mut usize) -> Result<(), An
     if *total > MAX_COPIED_VALUES {
         return Err(AnchorError::TooLarge);
     }
-    let below = |child| {
+    let charge_child = |child| {
         let levels_left = levels_left.checked_sub(1).ok_or(AnchorError::TooDeep)?;
         charge(child, levels_left, total)
     };
     match &value.kind {
-        ValueKind::Array(list) => list.iter().try_for_each(below),
-        ValueKind::Table(section) => section.values().try_for_each(below),
+        ValueKind::Array(list) => list.iter().try_for_each(charge_child),
+        ValueKind::Table(section) => section.values().try_for_each(charge_child),
         _ => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
-//! Makes the response of `/api/v1/claims`: the counters, and what is wrong at the moment.
+//! Builds the response of `/api/v1/claims`: the counters and the current problems.
 //!
-//! Invariant: a time is told as seconds until now, so that clocks need not agree.
+//! Invariant: times are reported as ages in seconds, so that clocks need not agree.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -9,21 +9,21 @@ use serde::Serialize;
 
 use super::{CLASSES, ClaimCounts, ClaimMetrics, Counter, OPERATIONS, OUTCOMES, locked};
 
-/// Held partitions that are told one by one.
-const MOST_TOLD: usize = 100;
+/// The maximum number of held partitions, and of missing fallback topics, that are listed.
+const MAX_LISTED: usize = 100;
 
-/// The claim check since the start of the process.
+/// The claim check's activity since the process started.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ClaimsView {
-    /// By name.
+    /// The counters of each topic, sorted by name.
     pub topics: Vec<ClaimTopicView>,
-    /// Where consumers wait now, the longest first; of more than 100 the rest is left out.
+    /// The partitions that are held now, longest wait first; at most 100.
     pub held: Vec<HeldView>,
-    /// By operation.
+    /// The statistics of each store operation.
     pub store: Vec<StoreView>,
-    /// Bytes of originals that are kept for whoever asks next.
+    /// Bytes of cached values.
     pub cache_bytes: u64,
-    /// Tickets whose original was here already.
+    /// Tickets whose value was already cached.
     pub cache_hits: u64,
     /// Redeemed topics whose fallback topic does not exist; at most 100.
     pub missing_fallback_topics: Vec<MissingFallbackView>,
@@ -38,32 +38,32 @@ pub struct MissingFallbackView {
     pub fallback_topic: String,
 }
 
-/// One topic.
+/// The claim check's activity on one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ClaimTopicView {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
     /// Records whose value went to the store.
     pub offloaded_records: u64,
-    /// Bytes that are not in the log for it.
+    /// Bytes of offloaded values, which were kept out of the Kafka log.
     pub offloaded_bytes: u64,
-    /// Wire bytes that are in the log, tickets among them; `None`: the topic has no label of its own.
+    /// Wire bytes written to the Kafka log, including tickets; `None` if the topic has no label of its own.
     pub log_bytes: Option<u64>,
-    /// Records that came back.
+    /// Records delivered with their original value.
     pub redeemed_records: u64,
-    /// Bytes of their values.
+    /// Bytes of redeemed values.
     pub redeemed_bytes: u64,
-    /// Records that went to the fallback topic, by class; those that came at all.
+    /// Records written to the fallback topic, by class. Zero counts are left out.
     pub fallback_records: BTreeMap<&'static str, u64>,
-    /// Seconds since the last of them.
+    /// Seconds since the last record was written to the fallback topic.
     pub fallback_age_seconds: Option<u64>,
-    /// Attempts to write one that failed.
+    /// Failed writes to the fallback topic.
     pub fallback_failures: u64,
-    /// Attempts to redeem that failed, by class.
+    /// Failed attempts to redeem a ticket, by class.
     pub redeem_failures: BTreeMap<&'static str, u64>,
-    /// Tickets that were none of ours.
+    /// Tickets that failed verification.
     pub forged: u64,
-    /// Objects whose ticket never arrived.
+    /// Objects whose ticket never reached the broker.
     pub orphans: u64,
 }
 
@@ -74,32 +74,32 @@ pub struct HeldView {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The offset that they wait for.
+    /// The offset that consumers are waiting for.
     pub offset: i64,
-    /// How long.
+    /// The duration of the wait.
     pub seconds: u64,
 }
 
-/// One kind of request to the store.
+/// The statistics of one store operation.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct StoreView {
-    /// What was asked.
+    /// The operation's name.
     pub operation: &'static str,
-    /// What came of it; those that came at all.
+    /// The number of requests by outcome. Zero counts are left out.
     pub outcomes: BTreeMap<&'static str, u64>,
-    /// How long it took, retries included.
+    /// The mean duration, including retries.
     pub mean_seconds: f64,
-    /// The class of the last failure, where no request has succeeded since.
+    /// The class of the last failure, if no request has succeeded since.
     pub failing: Option<&'static str>,
-    /// How long none has.
+    /// Seconds since the current run of failures began.
     pub failing_seconds: Option<u64>,
-    /// Seconds since the last one failed.
+    /// Seconds since the last failure of that run.
     pub failed_age_seconds: Option<u64>,
 }
 
 impl ClaimTopicView {
     fn of(topic: &str, counts: &ClaimCounts) -> Self {
-        let fell_back = *locked(&counts.last_fell_back);
+        let fell_back = *locked(&counts.last_fallback);
         Self {
             topic: topic.to_owned(),
             offloaded_records: counts.offloaded_records.get(),
@@ -107,10 +107,10 @@ impl ClaimTopicView {
             log_bytes: None,
             redeemed_records: counts.redeemed_records.get(),
             redeemed_bytes: counts.redeemed_bytes.get(),
-            fallback_records: used(&CLASSES, &counts.fallback_records),
+            fallback_records: non_zero_counts(&CLASSES, &counts.fallback_records),
             fallback_age_seconds: fell_back.map(age),
             fallback_failures: counts.fallback_failures.get(),
-            redeem_failures: used(&CLASSES, &counts.redeem_failures),
+            redeem_failures: non_zero_counts(&CLASSES, &counts.redeem_failures),
             forged: counts.forged.get(),
             orphans: counts.orphans.get(),
         }
@@ -118,7 +118,8 @@ impl ClaimTopicView {
 }
 
 impl ClaimMetrics {
-    /// Topics by name, the store's operations, and who waits. `log_bytes`: what went on to the broker of a topic.
+    /// Takes a snapshot of the topics, store operations and holds. `log_bytes` returns a topic's bytes that were
+    /// forwarded to the broker.
     pub fn view(&self, log_bytes: impl Fn(&str) -> Option<u64>) -> ClaimsView {
         let mut topics: Vec<ClaimTopicView> = locked(&self.topics)
             .iter()
@@ -146,13 +147,13 @@ impl ClaimMetrics {
                 topic: topic.clone(),
                 fallback_topic: fallback.clone(),
             });
-        *locked(&self.missing_fallback_topics) = views.take(MOST_TOLD).collect();
+        *locked(&self.missing_fallback_topics) = views.take(MAX_LISTED).collect();
     }
 
     fn held_views(&self) -> Vec<HeldView> {
         let mut held: Vec<HeldView> = locked(&self.held)
             .iter()
-            .filter(|(_, held)| !held.is_over())
+            .filter(|(_, held)| !held.is_expired())
             .map(|((topic, partition, offset), held)| HeldView {
                 topic: topic.to_string(),
                 partition: *partition,
@@ -170,7 +171,7 @@ impl ClaimMetrics {
             };
             by(a).cmp(&by(b))
         });
-        held.truncate(MOST_TOLD);
+        held.truncate(MAX_LISTED);
         held
     }
 
@@ -180,7 +181,7 @@ impl ClaimMetrics {
             .iter()
             .zip(counted)
             .filter_map(|(operation, ((outcomes, seconds), failing))| {
-                let outcomes = used(&OUTCOMES, outcomes);
+                let outcomes = non_zero_counts(&OUTCOMES, outcomes);
                 let (snapshot, failing) = (seconds.snapshot(), *locked(failing));
                 (!outcomes.is_empty()).then(|| StoreView {
                     operation,
@@ -188,7 +189,7 @@ impl ClaimMetrics {
                     mean_seconds: snapshot.sum / snapshot.count.max(1) as f64,
                     failing: failing.map(|failing| failing.class),
                     failing_seconds: failing.map(|failing| age(failing.since)),
-                    failed_age_seconds: failing.map(|failing| age(failing.seen)),
+                    failed_age_seconds: failing.map(|failing| age(failing.last_seen)),
                 })
             })
             .collect()
@@ -199,14 +200,14 @@ fn age(since: Instant) -> u64 {
     since.elapsed().as_secs()
 }
 
-/// The counts that are not zero, by word.
-fn used<const N: usize>(
-    words: &[&'static str; N],
+/// Returns the non-zero counts by label.
+fn non_zero_counts<const N: usize>(
+    labels: &[&'static str; N],
     counters: &[Counter; N],
 ) -> BTreeMap<&'static str, u64> {
-    let counts = words.iter().zip(counters);
+    let counts = labels.iter().zip(counters);
     counts
-        .map(|(word, counter)| (*word, counter.get()))
+        .map(|(label, counter)| (*label, counter.get()))
         .filter(|(_, count)| *count > 0)
         .collect()
 }
@@ -220,19 +221,19 @@ mod tests {
     #[test]
     fn who_waits_and_what_the_store_does_not_do_is_told_until_it_is_over() {
         let metrics = ClaimMetrics::new(10);
-        let asked = |outcome| metrics.store_request("get", outcome, Duration::from_millis(3));
-        let at = ("loans".into(), 2, 7);
-        assert!(metrics.hold(at.clone()) && !metrics.hold(at.clone()));
-        asked("transient");
+        let request = |outcome| metrics.store_request("get", outcome, Duration::from_millis(3));
+        let position = ("loans".into(), 2, 7);
+        assert!(metrics.hold(position.clone()) && !metrics.hold(position.clone()));
+        request("transient");
         metrics.topic("loans").fell_back("missing");
         let view = metrics.view(|_| None);
         assert_eq!((view.held[0].partition, view.held[0].offset), (2, 7));
         assert_eq!(view.store[0].failing, Some("transient"));
         assert_eq!(view.topics[0].fallback_records, [("missing", 1)].into());
         assert!(view.topics[0].fallback_age_seconds.is_some());
-        assert!(metrics.let_go(&at));
-        // The store has answered, and that nothing is there is an answer.
-        asked("missing");
+        assert!(metrics.let_go(&position));
+        // A missing object shows that the store is responding.
+        request("missing");
         let view = metrics.view(|_| None);
         assert!(view.held.is_empty() && view.store[0].failing.is_none());
         assert_eq!(

@@ -1,18 +1,19 @@
-//! Logs a line for a connection that was closed for a reason worth knowing, and repeated ones summarised: whoever
-//! reaches the port may be turned away a thousand times a second, and must not fill a disk.
+//! Logs connections that were closed for a notable reason, and summarises repeats. Anyone who can reach the port can be
+//! rejected a thousand times a second, which must not fill the disk.
 //!
-//! Invariant: as for [`Repeats`]; a peer's own words are kept cut to [`WORD`] characters.
+//! Invariant: those of [`RepeatCounter`] apply, and strings from a peer are truncated to [`MAX_KEY_CHARS`] characters.
 
 use std::net::{IpAddr, SocketAddr};
 
 use sizegate_protocol::text::first_chars;
 use tracing::warn;
 
-use super::repeats::{Repeats, Summary, WORD};
+use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
-/// Logs closed connections: the first of a client, reason and detail at once, its repetitions as counts per minute.
+/// The log of closed connections. The first for each client, reason and detail is logged immediately, and repeats are
+/// counted per minute.
 #[derive(Debug, Default)]
-pub struct CloseLog(Repeats<Key, Option<SocketAddr>>);
+pub struct CloseLog(RepeatCounter<Key, Option<SocketAddr>>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
@@ -23,8 +24,8 @@ struct Key {
 }
 
 impl CloseLog {
-    /// Calls `write` unless the same was written since the last quiet minute; then it is counted. `detail` tells apart
-    /// what one reason has several of.
+    /// Calls `write` unless this close is a repeat, in which case it is only counted. `detail` distinguishes causes
+    /// within one reason.
     pub fn log_close(
         &self,
         client: SocketAddr,
@@ -35,16 +36,16 @@ impl CloseLog {
     ) {
         let key = Key {
             client: client.ip(),
-            client_id: first_chars(client_id, WORD).into(),
+            client_id: first_chars(client_id, MAX_KEY_CHARS).into(),
             reason,
-            detail: first_chars(detail, WORD).into(),
+            detail: first_chars(detail, MAX_KEY_CHARS).into(),
         };
         if self.0.is_first(key, |last| *last = Some(client)) {
             write();
         }
     }
 
-    /// Writes what was counted since the last call.
+    /// Logs the repeats counted since the last call.
     pub fn summarise(&self) {
         let Summary { repeats, more } = self.0.summary();
         for (key, count, last) in repeats {
@@ -71,7 +72,7 @@ mod tests {
 
     use super::*;
     use crate::log::capture::json_lines;
-    use crate::log::repeats::KEYS;
+    use crate::log::repeats::MAX_KEYS;
 
     fn lines(act: impl FnOnce(&CloseLog)) -> Vec<Value> {
         json_lines(|| act(&CloseLog::default()))
@@ -94,10 +95,10 @@ mod tests {
             log.summarise();
             closed(log, [10, 0, 0, 7], 9, "expired");
         });
-        let told: Vec<&Value> = lines.iter().map(|line| &line["message"]).collect();
+        let messages: Vec<&Value> = lines.iter().map(|line| &line["message"]).collect();
         let more = "more connections of the same client closed for the same reason";
         assert_eq!(
-            told,
+            messages,
             ["expired", "no certificate", "expired", more, "expired"]
         );
         let summary = &lines[3];
@@ -127,11 +128,11 @@ mod tests {
                 closed(log, [10, 0, 0, 7], 1, &name);
             }
             let keys = log.0.keys();
-            assert_eq!(keys.len(), KEYS);
-            assert!(keys.iter().all(|key| key.detail.len() <= WORD));
+            assert_eq!(keys.len(), MAX_KEYS);
+            assert!(keys.iter().all(|key| key.detail.len() <= MAX_KEY_CHARS));
             log.summarise();
         });
-        assert_eq!(lines.len(), KEYS + 1);
-        assert_eq!(lines[KEYS]["count"], 19_000);
+        assert_eq!(lines.len(), MAX_KEYS + 1);
+        assert_eq!(lines[MAX_KEYS]["count"], 19_000);
     }
 }

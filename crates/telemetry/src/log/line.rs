@@ -1,8 +1,8 @@
-//! Writes one event as one line: `time=… level=… message=… key=value …`, or the same as a JSON object. The fields of
-//! the spans around it follow: bare in text, an object by the span's name in JSON.
+//! Formats one event as one line: `time=… level=… message=… key=value …`, or the equivalent JSON object. The fields of
+//! enclosing spans follow, unprefixed in text and nested under the span's name in JSON.
 //!
-//! Invariant: no character that ends a line, moves a terminal's cursor or turns the direction of text is written as
-//! itself, and no value is longer than [`VALUE_BYTES`].
+//! Invariant: characters that end a line, move a terminal's cursor or change the text direction are always escaped, and
+//! no value is longer than [`MAX_VALUE_BYTES`].
 
 use std::error::Error;
 use std::fmt::{self, Debug, Write};
@@ -17,13 +17,13 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The longest value; longer ones end in `…`.
-const VALUE_BYTES: usize = 2_048;
+/// The maximum length of a value. Longer values are truncated and end in `…`.
+const MAX_VALUE_BYTES: usize = 2_048;
 
-/// Writes events and span fields.
-pub(super) struct Line(pub LogFormat);
+/// The formatter for events and span fields.
+pub(super) struct LineFormatter(pub LogFormat);
 
-impl<S, N> FormatEvent<S, N> for Line
+impl<S, N> FormatEvent<S, N> for LineFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -49,7 +49,7 @@ where
         {
             let extensions = span.extensions();
             match extensions.get::<FormattedFields<N>>() {
-                Some(of_span) if !of_span.is_empty() => line.span(span.name(), of_span),
+                Some(span_fields) if !span_fields.is_empty() => line.span(span.name(), span_fields),
                 _ => {}
             }
         }
@@ -61,11 +61,11 @@ where
     }
 }
 
-impl<'w> FormatFields<'w> for Line {
+impl<'w> FormatFields<'w> for LineFormatter {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
-        let mut of_span = Fields::new(self.0);
-        fields.record(&mut of_span);
-        writer.write_str(&of_span.written)
+        let mut span_fields = Fields::new(self.0);
+        fields.record(&mut span_fields);
+        writer.write_str(&span_fields.written)
     }
 }
 
@@ -79,7 +79,7 @@ fn level(level: &tracing::Level) -> &'static str {
     }
 }
 
-/// Fields as they will stand in the line, each after its separator, and the message apart.
+/// A buffer of formatted fields, each preceded by its separator. The message is kept separately.
 struct Fields {
     format: LogFormat,
     written: String,
@@ -103,7 +103,7 @@ impl Fields {
         }
     }
 
-    /// A value that needs no quotes.
+    /// Appends a field without quoting its value.
     fn plain(&mut self, key: &str, value: fmt::Arguments<'_>) {
         let written = match self.format {
             LogFormat::Text => write!(self.written, " {key}={value}"),
@@ -156,24 +156,24 @@ impl Visit for Fields {
         if value.is_finite() {
             self.plain(field.name(), format_args!("{value}"));
         } else {
-            // JSON has no such number.
+            // JSON cannot represent NaN or infinity.
             self.text(field.name(), &value.to_string());
         }
     }
 }
 
-/// Needs no quotes in `key=value` text.
+/// Returns whether a value can be written without quotes in `key=value` text.
 fn is_bare(value: &str) -> bool {
     let bare = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\' | b'=');
-    !value.is_empty() && value.len() <= VALUE_BYTES && value.bytes().all(bare)
+    !value.is_empty() && value.len() <= MAX_VALUE_BYTES && value.bytes().all(bare)
 }
 
-/// A value between quotes: JSON's escapes, for text lines too.
+/// Displays the inside of a quoted value. JSON escapes are used for text lines too.
 struct Escaped<'a>(&'a str);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kept = first_bytes(self.0, VALUE_BYTES);
+        let kept = first_bytes(self.0, MAX_VALUE_BYTES);
         for c in kept.chars() {
             match c {
                 '"' => f.write_str("\\\"")?,
@@ -181,8 +181,8 @@ impl fmt::Display for Escaped<'_> {
                 '\n' => f.write_str("\\n")?,
                 '\r' => f.write_str("\\r")?,
                 '\t' => f.write_str("\\t")?,
-                // All of them are in the basic plane: four digits are enough.
-                c if misleads(c) => write!(f, "\\u{:04x}", u32::from(c))?,
+                // All such characters are in the Basic Multilingual Plane, so four digits suffice.
+                c if needs_escape(c) => write!(f, "\\u{:04x}", u32::from(c))?,
                 c => f.write_char(c)?,
             }
         }
@@ -194,8 +194,9 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// Controls, line and paragraph separators, and the marks that turn or hide text (Unicode's Bidi_Control, zero width).
-fn misleads(c: char) -> bool {
+/// Returns whether `c` is a control character, a line or paragraph separator, a Bidi_Control mark or a zero-width
+/// character.
+fn needs_escape(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
@@ -235,7 +236,7 @@ mod tests {
             info!(client_id = HOSTILE, shown = %HOSTILE, debug = ?HOSTILE, "{HOSTILE}");
         });
         assert_eq!(text.lines().count(), 1);
-        assert!(!text.trim_end().chars().any(misleads), "{text:?}");
+        assert!(!text.trim_end().chars().any(needs_escape), "{text:?}");
         let quoted = r#""a\nlevel=error \"x\"\r\t\\ \u001b[31m\u009b2J\u202e\u2028\u0000é""#;
         for key in ["message", "client_id", "shown"] {
             assert!(
@@ -251,7 +252,7 @@ mod tests {
             info!(client_id = HOSTILE, shown = %HOSTILE, n = -3, share = f64::NAN, "{HOSTILE}");
         });
         assert_eq!(line.lines().count(), 1);
-        assert!(!line.trim_end().chars().any(misleads), "{line:?}");
+        assert!(!line.trim_end().chars().any(needs_escape), "{line:?}");
         let json: serde_json::Value = serde_json::from_str(&line).unwrap();
         for key in ["message", "client_id", "shown"] {
             assert_eq!(json[key], HOSTILE, "{key}");
@@ -267,7 +268,7 @@ mod tests {
         let long = "é".repeat(40_000);
         for format in [LogFormat::Text, LogFormat::Json] {
             let line = logged(format, "info", |_| info!(client_id = long, "m"));
-            assert!(line.len() < VALUE_BYTES + 200, "{}", line.len());
+            assert!(line.len() < MAX_VALUE_BYTES + 200, "{}", line.len());
             assert!(line.contains("é…\""), "{line}");
         }
     }

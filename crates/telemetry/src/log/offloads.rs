@@ -1,23 +1,23 @@
-//! Logs a line for what is offloaded, and repeated ones summarised; likewise for what could not be.
+//! Logs successful and failed offloads, and summarises repeats.
 //!
-//! Invariant: as for [`Repeats`].
+//! Invariant: those of [`RepeatCounter`] apply.
 
 use sizegate_protocol::text::first_chars;
 use tracing::{info, warn};
 
-use super::repeats::{Repeats, Summary, WORD};
+use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
 /// The default of librdkafka's `receive.message.max.bytes`, the lowest such limit among common clients.
 const DEFAULT_RECEIVE_BYTES: u64 = 100_000_000;
 /// An allowance for the key, the headers and the rest of the response.
 const RESPONSE_OVERHEAD_BYTES: u64 = 64 * 1024;
 
-/// Logs offloads: the first of a topic and client at once, its repetitions as counts per minute.
+/// The log of offloads. The first for each topic and client is logged immediately, and repeats are counted per minute.
 #[derive(Debug, Default)]
 pub struct OffloadLog {
-    done: Repeats<Key, Amount>,
-    failed: Repeats<FailureKey, ()>,
-    too_large: Repeats<String, ()>,
+    done: RepeatCounter<Key, Amount>,
+    failed: RepeatCounter<FailureKey, ()>,
+    too_large: RepeatCounter<String, ()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -40,11 +40,11 @@ struct Amount {
 }
 
 impl OffloadLog {
-    /// A batch was offloaded.
+    /// Logs an offloaded batch.
     pub fn log_offload(&self, topic: &str, client_id: &str, records: u64, bytes: u64) {
         let key = Key {
-            topic: first_chars(topic, WORD).into(),
-            client_id: first_chars(client_id, WORD).into(),
+            topic: first_chars(topic, MAX_KEY_CHARS).into(),
+            client_id: first_chars(client_id, MAX_KEY_CHARS).into(),
         };
         let add = |amount: &mut Amount| {
             amount.records = amount.records.saturating_add(records);
@@ -60,13 +60,14 @@ impl OffloadLog {
         if value_bytes > DEFAULT_RECEIVE_BYTES.saturating_sub(RESPONSE_OVERHEAD_BYTES)
             && self
                 .too_large
-                .is_first(first_chars(topic, WORD).into(), |()| ())
+                .is_first(first_chars(topic, MAX_KEY_CHARS).into(), |()| ())
         {
             warn!(target: "sizegate::offload", topic, bytes = value_bytes, "an offloaded value may be too large for consumers with default settings, which then stop at it: raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size");
         }
     }
 
-    /// A batch could not be offloaded; `what` became of it. Class, code and text of the failure say why.
+    /// Logs a batch that could not be offloaded. `what` names the outcome for the batch, and the tuple describes the
+    /// failure.
     pub fn log_failure(
         &self,
         topic: &str,
@@ -74,16 +75,16 @@ impl OffloadLog {
         (class, code, text): (&str, &str, &str),
     ) {
         let key = FailureKey {
-            topic: first_chars(topic, WORD).into(),
+            topic: first_chars(topic, MAX_KEY_CHARS).into(),
             what,
-            code: first_chars(code, WORD).into(),
+            code: first_chars(code, MAX_KEY_CHARS).into(),
         };
         if self.failed.is_first(key, |()| ()) {
             warn!(target: "sizegate::offload", topic, what, class, code, "not offloaded: {text}");
         }
     }
 
-    /// Writes what was counted since the last call.
+    /// Logs the repeats counted since the last call.
     pub fn summarise(&self) {
         let Summary { repeats, more } = self.done.summary();
         for (key, count, amount) in repeats {

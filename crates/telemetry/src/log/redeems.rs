@@ -1,18 +1,19 @@
-//! Lines for tickets that cannot be redeemed: what went to the fallback topic, who waits, and who goes on.
+//! Logs tickets that cannot be redeemed: fallback writes, held partitions and tickets passed to consumers.
 //!
-//! Invariant: as for [`Repeats`].
+//! Invariant: those of [`RepeatCounter`] apply.
 
 use sizegate_protocol::text::first_chars;
 use tracing::{error, info, warn};
 
-use super::repeats::{Repeats, Summary, WORD};
+use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
-/// Logs what becomes of tickets: the first of a topic and reason at once, its repetitions as counts per minute.
+/// The log of unredeemable tickets. The first for each topic and error code is logged immediately, and repeats are
+/// counted per minute.
 #[derive(Debug, Default)]
 pub struct RedeemLog {
-    lost: Repeats<Key, ()>,
-    held: Repeats<Key, ()>,
-    passed: Repeats<Key, ()>,
+    lost: RepeatCounter<Key, ()>,
+    held: RepeatCounter<Key, ()>,
+    passed: RepeatCounter<Key, ()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -23,19 +24,19 @@ struct Key {
 
 fn key(topic: &str, code: &str) -> Key {
     Key {
-        topic: first_chars(topic, WORD).to_owned(),
-        code: first_chars(code, WORD).to_owned(),
+        topic: first_chars(topic, MAX_KEY_CHARS).to_owned(),
+        code: first_chars(code, MAX_KEY_CHARS).to_owned(),
     }
 }
 
-/// Topic, partition, offset.
-type At<'a> = (&'a str, i32, i64);
+/// A record's topic, partition and offset.
+type Position<'a> = (&'a str, i32, i64);
 
 impl RedeemLog {
-    /// A record is in the fallback topic, and consumers go on without it.
+    /// Logs a record that was written to the fallback topic and that consumers skip.
     pub fn log_fallback(
         &self,
-        (topic, partition, offset): At<'_>,
+        (topic, partition, offset): Position<'_>,
         (class, code, text): (&str, &str, &str),
     ) {
         if self.lost.is_first(key(topic, code), |()| ()) {
@@ -43,10 +44,10 @@ impl RedeemLog {
         }
     }
 
-    /// Consumers wait for a record.
+    /// Logs a record that consumers are waiting for.
     pub fn log_held(
         &self,
-        (topic, partition, offset): At<'_>,
+        (topic, partition, offset): Position<'_>,
         (class, code, text): (&str, &str, &str),
     ) {
         if self.held.is_first(key(topic, code), |()| ()) {
@@ -57,7 +58,7 @@ impl RedeemLog {
     /// Logs a ticket that a consumer received in place of the value.
     pub fn log_passed(
         &self,
-        (topic, partition, offset): At<'_>,
+        (topic, partition, offset): Position<'_>,
         (class, code, text): (&str, &str, &str),
     ) {
         if self.passed.is_first(key(topic, code), |()| ()) {
@@ -65,12 +66,12 @@ impl RedeemLog {
         }
     }
 
-    /// They wait no more.
-    pub fn log_let_go(&self, (topic, partition, offset): At<'_>) {
+    /// Logs that a held partition was released.
+    pub fn log_let_go(&self, (topic, partition, offset): Position<'_>) {
         info!(target: "sizegate::redeem", topic, partition, offset, "consumers of the partition go on");
     }
 
-    /// Writes what was counted since the last call.
+    /// Logs the repeats counted since the last call.
     pub fn summarise(&self) {
         let lost = self.lost.summary();
         for (key, count, ()) in lost.repeats {

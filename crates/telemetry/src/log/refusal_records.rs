@@ -1,8 +1,9 @@
-//! Refusals as JSON, for the topic that gets them (`refusals.topic`): the words of the log, one record each, and under
-//! a storm counts.
+//! Builds the JSON records for `refusals.topic`. Each refusal is one record with the fields of its log line; bursts are
+//! summarised as counts.
 //!
-//! Invariant: as for [`Repeats`]; of one topic, gate and client at most [`EACH`] refusals between two summaries are told
-//! one by one. No record's content, and of its key what `refusals.record_key` asks for.
+//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, gate and client get their own record
+//! between two summaries. No record content is included, except for a key in the form that `refusals.record_key`
+//! allows.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -12,36 +13,36 @@ use sizegate_protocol::text::{first_chars, rfc3339};
 use sizegate_protocol::vocabulary::{Action, Gate};
 use tracing::warn;
 
-use super::repeats::{Repeats, Summary, WORD};
+use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 use crate::{BrokerRefusal, RefusalRecord};
 
-/// Kafka's longest topic name.
-const TOPIC: usize = 249;
-/// One a second, on average.
-const EACH: u64 = 60;
+/// Kafka's maximum length of a topic name.
+const MAX_TOPIC_CHARS: usize = 249;
+/// The maximum number of individual records per key between two summaries: one per second on average.
+const MAX_BURST: u64 = 60;
 
-/// What goes to the topic: the key is the topic that was refused.
+/// One record for the refusals topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RefusalJson {
-    /// The topic that the refusal is about; `None` in a count of many.
+    /// The record's key: the topic that the refusal is about. `None` for a summary that spans many topics.
     pub topic: Option<Arc<str>>,
-    /// One object.
+    /// The record's value: a JSON object.
     pub json: Value,
 }
 
-/// Tells which refusals become records of their own, and counts the rest.
+/// A rate limiter that decides which refusals get their own record and counts the rest.
 #[derive(Debug)]
 pub struct RefusalRecords {
     instance: String,
-    seen: Repeats<Key, Last>,
-    /// Why records were not written.
-    unwritten: Repeats<&'static str, ()>,
+    seen: RepeatCounter<Key, SummaryDetails>,
+    /// Failed writes, by reason.
+    unwritten: RepeatCounter<&'static str, ()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
     topic: String,
-    /// The broker does not always say.
+    /// `None` if the broker's error does not identify a gate.
     gate: Option<Gate>,
     action: Action,
     is_loop: bool,
@@ -49,41 +50,41 @@ struct Key {
     client_id: String,
 }
 
-/// What a summary says of those that it counts.
+/// The details that a summary reports about the refusals that it counts.
 #[derive(Debug, Default)]
-struct Last {
+struct SummaryDetails {
     largest_bytes: u64,
     limit_bytes: Option<u64>,
     id: String,
 }
 
 impl RefusalRecords {
-    /// `instance`: which sizegate tells.
+    /// Creates the rate limiter. `instance` identifies this replica in every record.
     pub fn new(instance: String) -> Self {
         Self {
             instance,
-            seen: Repeats::each(EACH),
-            unwritten: Repeats::default(),
+            seen: RepeatCounter::with_burst(MAX_BURST),
+            unwritten: RepeatCounter::default(),
         }
     }
 
-    /// A refusal here; `None`: it is counted, and told with the next summary.
+    /// Returns the record for a refusal by sizegate, or `None` if the refusal is only counted for the next summary.
     pub fn refusal(&self, refusal: &RefusalRecord) -> Option<RefusalJson> {
-        let is_told = self.seen.is_first(Key::of(refusal), |last| {
+        let is_reported = self.seen.is_first(Key::of(refusal), |last| {
             last.add(refusal.size_bytes, Some(refusal.limit_bytes), &refusal.id);
         });
-        is_told.then(|| self.told(&refusal.topic, of_ours(refusal)))
+        is_reported.then(|| self.to_record(&refusal.topic, refusal_json(refusal)))
     }
 
-    /// Likewise one by the broker.
+    /// Like [`RefusalRecords::refusal`], for a refusal by the broker.
     pub fn broker_refusal(&self, refusal: &BrokerRefusal) -> Option<RefusalJson> {
-        let is_told = self.seen.is_first(Key::of_broker(refusal), |last| {
+        let is_reported = self.seen.is_first(Key::of_broker(refusal), |last| {
             last.add(refusal.size_bytes, refusal.limit_bytes, &refusal.id);
         });
-        is_told.then(|| self.told(&refusal.topic, of_broker(refusal)))
+        is_reported.then(|| self.to_record(&refusal.topic, broker_refusal_json(refusal)))
     }
 
-    fn told(&self, topic: &str, json: Value) -> RefusalJson {
+    fn to_record(&self, topic: &str, json: Value) -> RefusalJson {
         let mut json = json;
         if let Value::Object(fields) = &mut json {
             fields.retain(|_, value| !value.is_null());
@@ -95,11 +96,11 @@ impl RefusalRecords {
         }
     }
 
-    /// What was counted since the last call.
+    /// Returns summary records for the refusals counted since the last call.
     pub fn summary(&self) -> Vec<RefusalJson> {
         let Summary { repeats, more } = self.seen.summary();
         let now = rfc3339(SystemTime::now());
-        let mut told: Vec<RefusalJson> = repeats
+        let mut records: Vec<RefusalJson> = repeats
             .into_iter()
             .map(|(key, count, last)| {
                 let json = json!({
@@ -116,7 +117,7 @@ impl RefusalRecords {
                     "limit_bytes": last.limit_bytes,
                     "last_id": last.id,
                 });
-                self.told(&key.topic, json)
+                self.to_record(&key.topic, json)
             })
             .collect();
         if more > 0 {
@@ -127,19 +128,19 @@ impl RefusalRecords {
                 "count": more,
                 "instance": self.instance,
             });
-            told.push(RefusalJson { topic: None, json });
+            records.push(RefusalJson { topic: None, json });
         }
-        told
+        records
     }
 
-    /// A record could not be written to `topic`. `label`: of a fixed set.
+    /// Logs a record that could not be written to `topic`. `label` must come from a fixed set.
     pub fn not_written(&self, topic: &str, label: &'static str, why: &dyn std::fmt::Display) {
         if self.unwritten.is_first(label, |()| ()) {
             warn!(target: "sizegate::refusal", topic, outcome = label, "a refusal is not in the topic of refusals.topic: {why}");
         }
     }
 
-    /// Logs how many more could not be written since the last call.
+    /// Logs the failed writes counted since the last call.
     pub fn summarise_unwritten(&self) {
         for (label, count, ()) in self.unwritten.summary().repeats {
             warn!(target: "sizegate::refusal", count, outcome = label, "more refusals are not in the topic of refusals.topic");
@@ -150,28 +151,28 @@ impl RefusalRecords {
 impl Key {
     fn of(refusal: &RefusalRecord) -> Self {
         Self {
-            topic: first_chars(&refusal.topic, TOPIC).into(),
+            topic: first_chars(&refusal.topic, MAX_TOPIC_CHARS).into(),
             gate: Some(refusal.gate),
             action: refusal.action,
             is_loop: refusal.is_loop,
             refused_by: "sizegate",
-            client_id: first_chars(&refusal.client_id, WORD).into(),
+            client_id: first_chars(&refusal.client_id, MAX_KEY_CHARS).into(),
         }
     }
 
     fn of_broker(refusal: &BrokerRefusal) -> Self {
         Self {
-            topic: first_chars(&refusal.topic, TOPIC).into(),
+            topic: first_chars(&refusal.topic, MAX_TOPIC_CHARS).into(),
             gate: refusal.gate,
             action: Action::Reject,
             is_loop: false,
             refused_by: "broker",
-            client_id: first_chars(&refusal.client_id, WORD).into(),
+            client_id: first_chars(&refusal.client_id, MAX_KEY_CHARS).into(),
         }
     }
 }
 
-impl Last {
+impl SummaryDetails {
     fn add(&mut self, size_bytes: u64, limit_bytes: Option<u64>, id: &str) {
         self.largest_bytes = self.largest_bytes.max(size_bytes);
         self.limit_bytes = limit_bytes;
@@ -179,7 +180,7 @@ impl Last {
     }
 }
 
-fn of_ours(refusal: &RefusalRecord) -> Value {
+fn refusal_json(refusal: &RefusalRecord) -> Value {
     json!({
         "time": rfc3339(refusal.at),
         "kind": "refusal",
@@ -211,7 +212,7 @@ fn of_ours(refusal: &RefusalRecord) -> Value {
     })
 }
 
-fn of_broker(refusal: &BrokerRefusal) -> Value {
+fn broker_refusal_json(refusal: &BrokerRefusal) -> Value {
     json!({
         "time": rfc3339(refusal.at),
         "kind": "refusal",
@@ -247,9 +248,9 @@ mod tests {
 
     #[test]
     fn a_refusal_has_the_words_of_its_log_line() {
-        let mut told = records().refusal(&example()).unwrap();
-        assert_eq!(told.topic.as_deref(), Some("orders"));
-        let fields = told.json.as_object_mut().unwrap();
+        let mut record = records().refusal(&example()).unwrap();
+        assert_eq!(record.topic.as_deref(), Some("orders"));
+        let fields = record.json.as_object_mut().unwrap();
         let message = fields.remove("message").unwrap();
         assert!(
             message
@@ -258,7 +259,7 @@ mod tests {
                 .ends_with("Smaller notes, please.")
         );
         assert_eq!(
-            told.json,
+            record.json,
             json!({
                 "time": "1970-01-01T00:00:00.000Z", "kind": "refusal", "refused_by": "sizegate", "gate": "record",
                 "size_bytes": 70112, "limit_bytes": 65536, "source": "rule", "rule": "orders", "action": "reject",
@@ -273,13 +274,13 @@ mod tests {
             record_key: Some("sha256:00".into()),
             ..example()
         };
-        let told = records().refusal(&observed).unwrap().json;
+        let record = records().refusal(&observed).unwrap().json;
         assert_eq!(
             (
-                &told["at_least_bytes"],
-                told.get("size_bytes"),
-                &told["action"],
-                &told["record_key"]
+                &record["at_least_bytes"],
+                record.get("size_bytes"),
+                &record["action"],
+                &record["record_key"]
             ),
             (&json!(70112), None, &json!("observe"), &json!("sha256:00"))
         );
@@ -288,7 +289,7 @@ mod tests {
     #[test]
     fn a_storm_is_sixty_records_and_a_count_a_minute() {
         let records = records();
-        let told = |n: u64| {
+        let is_reported = |n: u64| {
             let refusal = RefusalRecord {
                 size_bytes: n,
                 id: n.to_string(),
@@ -296,7 +297,7 @@ mod tests {
             };
             records.refusal(&refusal).is_some()
         };
-        assert_eq!((0..5_000).filter(|n| told(*n)).count(), 60);
+        assert_eq!((0..5_000).filter(|n| is_reported(*n)).count(), 60);
         let summary = records.summary();
         assert_eq!(summary.len(), 1);
         let json = &summary[0].json;
@@ -314,10 +315,10 @@ mod tests {
                 &json!("summary")
             )
         );
-        // It goes on: nothing but counts, until a minute without any.
-        assert_eq!((0..100).filter(|n| told(*n)).count(), 0);
+        // While the burst continues, only counts are reported, until a minute passes without refusals.
+        assert_eq!((0..100).filter(|n| is_reported(*n)).count(), 0);
         assert_eq!(records.summary()[0].json["count"], 100);
         assert!(records.summary().is_empty());
-        assert!(told(0));
+        assert!(is_reported(0));
     }
 }

@@ -1,6 +1,6 @@
-//! Logs a line per refusal, and repeated ones summarised: a client in a loop must not fill a disk.
+//! Logs one line per refusal and summarises repeats, so that a client in a retry loop cannot fill the disk.
 //!
-//! Invariant: as for [`Repeats`]; between two summaries at most as many refusals are logged one by one as it has keys.
+//! Invariant: those of [`RepeatCounter`] apply, so at most one refusal per key is logged individually between two summaries.
 
 use std::net::SocketAddr;
 
@@ -8,14 +8,15 @@ use sizegate_protocol::text::first_chars;
 use sizegate_protocol::vocabulary::{Action, Gate};
 use tracing::{info, warn};
 
-use super::repeats::{Repeats, Summary, WORD};
+use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 use crate::RefusalRecord;
 
-/// Logs refusals: the first of a topic, gate and client at once, its repetitions as counts per minute.
+/// The log of refusals. The first for each topic, gate and client is logged immediately, and repeats are counted per
+/// minute.
 #[derive(Debug, Default)]
 pub struct RefusalLog {
-    ours: Repeats<Key, Repeated>,
-    brokers: Repeats<BrokerKey, ()>,
+    ours: RepeatCounter<Key, RepeatDetails>,
+    brokers: RepeatCounter<BrokerKey, ()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -23,10 +24,10 @@ struct Key {
     topic: String,
     gate: Gate,
     action: Action,
-    /// The first refusal that ends a loop deserves its line.
+    /// Part of the key, so that the first refusal that ends a retry loop gets its own line.
     is_loop: bool,
-    /// As does the first of a gate that was told of beside another one's.
-    is_beside: bool,
+    /// Part of the key, so that the first violation reported in addition to another gate's gets its own line.
+    is_additional: bool,
     client_id: String,
 }
 
@@ -37,15 +38,15 @@ struct BrokerKey {
     client_id: String,
 }
 
-/// What came after the first, since the last summary.
+/// The details of the repeats since the last summary.
 #[derive(Debug, Default)]
-struct Repeated {
+struct RepeatDetails {
     largest_bytes: u64,
-    last: Last,
+    last: LastRefusal,
 }
 
 #[derive(Debug, Default)]
-struct Last {
+struct LastRefusal {
     id: String,
     limit_bytes: u64,
     software: String,
@@ -53,12 +54,12 @@ struct Last {
 }
 
 impl RefusalLog {
-    /// Logs a refusal, or counts it if the same topic, gate and client was logged since the last quiet minute.
+    /// Logs a refusal, or only counts it if it repeats the topic, gate and client of a recent one.
     pub fn log_refusal(&self, refusal: &RefusalRecord) {
         self.log(Key::of(refusal, false), refusal);
     }
 
-    /// Likewise what a batch is over beside another gate, which was logged before.
+    /// Like [`RefusalLog::log_refusal`], for a further gate that an already logged batch violates.
     pub fn log_beside(&self, refusal: &RefusalRecord) {
         self.log(Key::of(refusal, true), refusal);
     }
@@ -69,7 +70,7 @@ impl RefusalLog {
         }
     }
 
-    /// Logs what the broker refused and why, or counts it likewise. `error_code` is Kafka's.
+    /// Logs a refusal by the broker, or only counts it if it is a repeat. `error_code` is Kafka's.
     pub fn log_broker_refusal(
         &self,
         topic: &str,
@@ -79,16 +80,17 @@ impl RefusalLog {
         text: &str,
     ) {
         let key = BrokerKey {
-            topic: first_chars(topic, TOPIC).into(),
+            topic: first_chars(topic, MAX_TOPIC_CHARS).into(),
             error_code,
-            client_id: first_chars(client_id, WORD).into(),
+            client_id: first_chars(client_id, MAX_KEY_CHARS).into(),
         };
         if self.brokers.is_first(key, |()| ()) {
             warn!(target: "sizegate::refusal", refused_by = "broker", topic, %client, client_id, code = error_code, "{text}");
         }
     }
 
-    /// Writes what was counted since the last call. Those that were quiet meanwhile are first again.
+    /// Logs the repeats counted since the last call. A key without repeats is logged immediately the next time it
+    /// occurs.
     pub fn summarise(&self) {
         let Summary { repeats, more } = self.ours.summary();
         for (key, count, repeated) in &repeats {
@@ -113,35 +115,35 @@ impl RefusalLog {
     }
 }
 
-/// Kafka's longest topic name.
-const TOPIC: usize = 249;
+/// Kafka's maximum length of a topic name.
+const MAX_TOPIC_CHARS: usize = 249;
 
 impl Key {
-    fn of(refusal: &RefusalRecord, is_beside: bool) -> Self {
+    fn of(refusal: &RefusalRecord, is_additional: bool) -> Self {
         Self {
-            topic: first_chars(&refusal.topic, TOPIC).into(),
+            topic: first_chars(&refusal.topic, MAX_TOPIC_CHARS).into(),
             gate: refusal.gate,
             action: refusal.action,
             is_loop: refusal.is_loop,
-            is_beside,
-            client_id: first_chars(&refusal.client_id, WORD).into(),
+            is_additional,
+            client_id: first_chars(&refusal.client_id, MAX_KEY_CHARS).into(),
         }
     }
 }
 
-impl Repeated {
+impl RepeatDetails {
     fn add(&mut self, refusal: &RefusalRecord) {
         self.largest_bytes = self.largest_bytes.max(refusal.size_bytes);
-        self.last = Last {
-            id: first_chars(&refusal.id, WORD).into(),
+        self.last = LastRefusal {
+            id: first_chars(&refusal.id, MAX_KEY_CHARS).into(),
             limit_bytes: refusal.limit_bytes,
-            software: first_chars(&refusal.software, WORD).into(),
-            address: first_chars(&refusal.address, WORD).into(),
+            software: first_chars(&refusal.software, MAX_KEY_CHARS).into(),
+            address: first_chars(&refusal.address, MAX_KEY_CHARS).into(),
         };
     }
 }
 
-/// At a level of its own for each action; `tracing` wants levels to be constant.
+/// Logs at the level that fits an action. This is a macro because `tracing` requires constant levels.
 macro_rules! at_level_of {
     ($action:expr, $($rest:tt)+) => {
         match $action {
@@ -189,7 +191,7 @@ fn write(refusal: &RefusalRecord) {
     );
 }
 
-fn write_summary(key: &Key, count: u64, repeated: &Repeated) {
+fn write_summary(key: &Key, count: u64, repeated: &RepeatDetails) {
     at_level_of!(
         key.action,
         count,
@@ -213,7 +215,7 @@ mod tests {
 
     use super::*;
     use crate::log::capture::json_lines;
-    use crate::log::repeats::KEYS;
+    use crate::log::repeats::MAX_KEYS;
     use crate::refusals::example;
 
     fn lines(act: impl FnOnce(&RefusalLog)) -> Vec<Value> {
@@ -382,12 +384,12 @@ mod tests {
                 log.log_refusal(&from(&format!("{n}-{}", "x".repeat(5_000)), 1));
             }
             let keys = log.ours.keys();
-            assert_eq!(keys.len(), KEYS);
+            assert_eq!(keys.len(), MAX_KEYS);
             assert!(keys.iter().all(|key| key.client_id.len() <= 128));
             log.summarise();
             assert!(log.ours.keys().is_empty());
         });
-        assert_eq!(lines.len(), KEYS + 1);
-        assert_eq!(lines[KEYS]["count"], 19_000);
+        assert_eq!(lines.len(), MAX_KEYS + 1);
+        assert_eq!(lines[MAX_KEYS]["count"], 19_000);
     }
 }

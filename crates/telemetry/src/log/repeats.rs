@@ -1,6 +1,7 @@
-//! Counts repetitions: the first at once, the rest as a count for each minute.
+//! Rate-limits repeated events: the first occurrence of a key is reported immediately, and the rest as one count per
+//! minute.
 //!
-//! Invariant: between two summaries at most [`KEYS`] keys are kept, and everything that happens is either a first or
+//! Invariant: at most [`MAX_KEYS`] keys are kept between two summaries, and every event is either reported immediately or
 //! counted in the next summary.
 
 use std::collections::HashMap;
@@ -10,65 +11,64 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use sizegate_protocol::count::Count as _;
 
-/// Characters of a word that is a peer's own: of hostile length, what differs only beyond it is one.
-pub(super) const WORD: usize = 128;
+/// The maximum length of a peer's string in a key. Strings that differ only beyond it share a key.
+pub(super) const MAX_KEY_CHARS: usize = 128;
 
-/// So many keys are told apart between two summaries.
-pub(super) const KEYS: usize = 1_000;
+/// The maximum number of distinct keys between two summaries.
+pub(super) const MAX_KEYS: usize = 1_000;
 
-/// Counts repetitions by key; `R` is what a summary says of them.
+/// A counter of repeats by key. `R` accumulates the details that a summary reports.
 #[derive(Debug)]
-pub(super) struct Repeats<K, R> {
-    /// So many of a key are said one by one.
-    each: u64,
-    seen: Mutex<Seen<K, R>>,
+pub(super) struct RepeatCounter<K, R> {
+    /// The number of events per key that are reported individually.
+    burst: u64,
+    table: Mutex<RepeatTable<K, R>>,
 }
 
 #[derive(Debug)]
-struct Seen<K, R> {
-    /// How many were said, how many came after these, and what is said of them.
-    by_key: HashMap<K, Times<R>>,
-    /// What found no room.
+struct RepeatTable<K, R> {
+    by_key: HashMap<K, KeyCounts<R>>,
+    /// Events whose key did not fit into the table.
     more: u64,
 }
 
 #[derive(Debug)]
-struct Times<R> {
-    said: u64,
+struct KeyCounts<R> {
+    reported: u64,
     repeated: u64,
     repeats: R,
 }
 
-impl<R: Default> Times<R> {
-    fn said(said: u64) -> Self {
+impl<R: Default> KeyCounts<R> {
+    fn reported(reported: u64) -> Self {
         Self {
-            said,
+            reported,
             repeated: 0,
             repeats: R::default(),
         }
     }
 }
 
-/// What happened again since the last summary.
+/// The repeats since the last summary.
 pub(super) struct Summary<K, R> {
-    /// How often, by key; never 0.
+    /// Each key with its count, which is never 0, and its details.
     pub(super) repeats: Vec<(K, u64, R)>,
-    /// Of too many keys to be told apart.
+    /// Events whose key did not fit into the table.
     pub(super) more: u64,
 }
 
-impl<K, R> Default for Repeats<K, R> {
+impl<K, R> Default for RepeatCounter<K, R> {
     fn default() -> Self {
-        Self::each(1)
+        Self::with_burst(1)
     }
 }
 
-impl<K, R> Repeats<K, R> {
-    /// Of each key so many are said one by one before the rest are counted.
-    pub(super) fn each(each: u64) -> Self {
+impl<K, R> RepeatCounter<K, R> {
+    /// Creates a counter that reports `burst` events per key individually before it starts counting.
+    pub(super) fn with_burst(burst: u64) -> Self {
         Self {
-            each,
-            seen: Mutex::new(Seen {
+            burst,
+            table: Mutex::new(RepeatTable {
                 by_key: HashMap::new(),
                 more: 0,
             }),
@@ -76,48 +76,49 @@ impl<K, R> Repeats<K, R> {
     }
 }
 
-impl<K: Eq + Hash + Clone, R: Default> Repeats<K, R> {
-    /// One of the first of its key since a quiet minute: say it now. Else it is counted, and `again` adds to what the
-    /// summary says.
-    pub(super) fn is_first(&self, key: K, again: impl FnOnce(&mut R)) -> bool {
-        let mut seen = self.lock();
-        if let Some(times) = seen.by_key.get_mut(&key) {
-            if times.said < self.each {
-                times.said.increment();
+impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
+    /// Returns true if the event should be reported now, because it is among the first of its key since a quiet minute.
+    /// Otherwise counts it and, if its key is tracked, calls `on_repeat` to update the details.
+    pub(super) fn is_first(&self, key: K, on_repeat: impl FnOnce(&mut R)) -> bool {
+        let mut table = self.lock();
+        if let Some(counts) = table.by_key.get_mut(&key) {
+            if counts.reported < self.burst {
+                counts.reported.increment();
                 return true;
             }
-            times.repeated.increment();
-            again(&mut times.repeats);
+            counts.repeated.increment();
+            on_repeat(&mut counts.repeats);
             return false;
         }
-        if seen.by_key.len() >= KEYS {
-            seen.more.increment();
+        if table.by_key.len() >= MAX_KEYS {
+            table.more.increment();
             return false;
         }
-        seen.by_key.insert(key, Times::said(1));
+        table.by_key.insert(key, KeyCounts::reported(1));
         true
     }
 
-    /// What was counted since the last call. Those that were quiet meanwhile are first again.
+    /// Takes the repeats counted since the last call. Keys without repeats are dropped, so their next event is reported
+    /// immediately.
     pub(super) fn summary(&self) -> Summary<K, R> {
-        let mut seen = self.lock();
-        let repeats: Vec<(K, u64, R)> = mem::take(&mut seen.by_key)
+        let mut table = self.lock();
+        let repeats: Vec<(K, u64, R)> = mem::take(&mut table.by_key)
             .into_iter()
-            .filter(|(_, times)| times.repeated > 0)
-            .map(|(key, times)| (key, times.repeated, times.repeats))
+            .filter(|(_, counts)| counts.repeated > 0)
+            .map(|(key, counts)| (key, counts.repeated, counts.repeats))
             .collect();
-        seen.by_key = repeats
+        table.by_key = repeats
             .iter()
-            .map(|(key, ..)| (key.clone(), Times::said(self.each)))
+            .map(|(key, ..)| (key.clone(), KeyCounts::reported(self.burst)))
             .collect();
         Summary {
             repeats,
-            more: mem::take(&mut seen.more),
+            more: mem::take(&mut table.more),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Seen<K, R>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, RepeatTable<K, R>> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[cfg(test)]

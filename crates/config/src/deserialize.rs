@@ -1,7 +1,7 @@
-//! Reads the merged layers into `raw`: a serde data format in which a mistake does not end the reading: it is noted
-//! with its key and place, and reading goes on with the next key.
+//! Deserialises the merged layers into the `raw` types. A mistake does not stop this serde format: it is reported with
+//! its key and location, and parsing continues with the next key.
 //!
-//! Invariant: whoever gets an error from here finds its text in the report already.
+//! Invariant: every error that this deserializer returns is already in the report.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -12,16 +12,17 @@ use serde::de::{DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, V
 
 use crate::interpolate::{interpolate, interpolate_secret};
 use crate::layers::Env;
-use crate::mistakes::{Report, below, nearest, shown, unknown};
+use crate::mistakes::{Report, child_path, quoted};
 use crate::raw;
 use crate::redact::{is_secret_key, may_be_part_of_secret, without_credentials};
 use crate::scalars::split_list;
+use crate::suggestions::{nearest, unknown_key_message};
 
-/// What reading needs beside the values.
+/// The state that is shared while deserialising.
 pub(crate) struct ReadContext<'a> {
     pub(crate) env: &'a Env,
     pub(crate) report: RefCell<Report>,
-    /// Every key there is, dotted: for keys written in the wrong section.
+    /// The dotted paths of all keys, to make suggestions for keys in the wrong section.
     pub(crate) known: Vec<String>,
 }
 
@@ -29,12 +30,12 @@ pub(crate) struct ReadContext<'a> {
 pub(crate) struct ValueAt<'a> {
     pub(crate) value: Cow<'a, Value>,
     pub(crate) path: String,
-    /// The text this is a piece of, where a list was written as one text: `${VAR}` is replaced in it already.
-    pub(crate) piece_of: Option<&'a str>,
-    pub(crate) reading: &'a ReadContext<'a>,
+    /// The comma-separated string that this list entry was split from. Its `${VAR}` references are already replaced.
+    pub(crate) split_from: Option<&'a str>,
+    pub(crate) context: &'a ReadContext<'a>,
 }
 
-/// A mistake already in the report; or, from a visitor, the text of one that will be.
+/// A mistake that is already in the report or, if a visitor returns it, is about to be added.
 #[derive(Debug)]
 pub(crate) struct Reported(String);
 
@@ -53,22 +54,22 @@ impl serde::de::Error for Reported {
 }
 
 impl ValueAt<'_> {
-    fn note(&self, text: impl Into<String>) -> Reported {
+    fn report_error(&self, text: impl Into<String>) -> Reported {
         let text = text.into();
-        let place = self.value.origin().unwrap_or_default();
-        let mut report = self.reading.report.borrow_mut();
-        let place = if place.is_empty() {
-            report.place_of(&self.path)
+        let location = self.value.origin().unwrap_or_default();
+        let mut report = self.context.report.borrow_mut();
+        let location = if location.is_empty() {
+            report.location_of(&self.path)
         } else {
-            place.to_owned()
+            location.to_owned()
         };
-        report.note_at(place, &self.path, text.clone());
+        report.add_at(location, &self.path, text.clone());
         Reported(text)
     }
 
-    /// Notes that the value is of another kind than the key takes.
-    fn wrong_kind(&self, expected: &dyn Expected) -> Reported {
-        // People take this section for a switch.
+    /// Reports that the value has the wrong type for its key.
+    fn wrong_type(&self, expected: &dyn Expected) -> Reported {
+        // Users often mistake this section for a boolean.
         let hint = match self.path.as_str() {
             "cluster.tls" => {
                 "; for TLS with the system's CAs write `tls: {}`, for plaintext leave the key out"
@@ -76,39 +77,42 @@ impl ValueAt<'_> {
             _ => "",
         };
         match &self.value.kind {
-            ValueKind::Nil => self.note(format!(
+            ValueKind::Nil => self.report_error(format!(
                 "is empty: write {expected}, or remove the key{hint}"
             )),
-            ValueKind::Table(_) => self.note(format!("is a section, not {expected}")),
-            ValueKind::Array(_) => self.note(format!("is a list, not {expected}")),
+            ValueKind::Table(_) => self.report_error(format!("is a section, not {expected}")),
+            ValueKind::Array(_) => self.report_error(format!("is a list, not {expected}")),
             // The value itself is not shown: it may be a secret in the wrong place.
-            _ => self.note(format!("is a single value, not {expected}{hint}")),
+            _ => self.report_error(format!("is a single value, not {expected}{hint}")),
         }
     }
 
-    /// One piece of text, `${VAR}` replaced where a file wrote it.
+    /// Returns the value as a string, with `${VAR}` replaced if it comes from the file.
     fn text(&self, expected: &dyn Expected) -> Result<String, Reported> {
         let ValueKind::String(raw) = &self.value.kind else {
-            return Err(self.wrong_kind(expected));
+            return Err(self.wrong_type(expected));
         };
-        let in_file = self.value.origin().is_some_and(|place| place.contains(':'));
-        if !in_file || self.piece_of.is_some() {
+        let in_file = self
+            .value
+            .origin()
+            .is_some_and(|location| location.contains(':'));
+        if !in_file || self.split_from.is_some() {
             return Ok(raw.clone());
         }
         let replaced = if is_secret_key(&self.path) {
-            interpolate_secret(raw, self.reading.env)
+            interpolate_secret(raw, self.context.env)
         } else {
-            interpolate(raw, self.reading.env)
+            interpolate(raw, self.context.env)
         };
-        replaced.map_err(|text| self.note(text))
+        replaced.map_err(|text| self.report_error(text))
     }
 
-    /// Notes an unknown key of this section without naming it, if it may be a piece of a secret.
-    fn hides_key(&self, key: &str, value: &Value) -> bool {
+    /// If an unknown key may be part of a secret, reports it without its name and returns true.
+    fn report_if_secret(&self, key: &str, value: &Value) -> bool {
         if !may_be_part_of_secret(key, !matches!(value.kind, ValueKind::Nil)) {
             return false;
         }
-        self.reading.report.borrow_mut().note_at(
+        self.context.report.borrow_mut().add_at(
             value.origin().unwrap_or_default(),
             &self.path,
             "has a key that is unknown or has no value; it is not shown because it may be part of a secret. Put a space \
@@ -117,11 +121,11 @@ impl ValueAt<'_> {
         true
     }
 
-    /// As written, never what `${VAR}` stood for.
-    fn shown(&self) -> String {
-        match (&self.value.kind, self.piece_of) {
-            (_, Some(whole)) if whole.contains("${") => format!("an entry of {}", shown(whole)),
-            (ValueKind::String(raw), _) => shown(&without_credentials(raw)),
+    /// Formats the value for a message as it was written, before `${VAR}` is replaced.
+    fn quoted(&self) -> String {
+        match (&self.value.kind, self.split_from) {
+            (_, Some(whole)) if whole.contains("${") => format!("an entry of {}", quoted(whole)),
+            (ValueKind::String(raw), _) => quoted(&without_credentials(raw)),
             _ => String::new(),
         }
     }
@@ -134,25 +138,25 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         let text = self.text(&visitor)?;
         visitor
             .visit_string(text)
-            .map_err(|Reported(text)| self.note(format!("{} {text}", self.shown())))
+            .map_err(|Reported(text)| self.report_error(format!("{} {text}", self.quoted())))
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
         let list = match &self.value.kind {
             ValueKind::Array(list) => list.iter().map(Cow::Borrowed).collect(),
             ValueKind::String(_) => self.split(&visitor)?,
-            _ => return Err(self.wrong_kind(&"a list")),
+            _ => return Err(self.wrong_type(&"a list")),
         };
-        let piece_of = match &self.value.kind {
+        let split_from = match &self.value.kind {
             ValueKind::String(whole) => Some(whole.as_str()),
             _ => None,
         };
-        let (path, reading) = (&self.path, self.reading);
-        visitor.visit_seq(List {
+        let (path, context) = (&self.path, self.context);
+        visitor.visit_seq(ListAccess {
             list: list.into_iter().enumerate(),
             path,
-            piece_of,
-            reading,
+            split_from,
+            context,
         })
     }
 
@@ -167,19 +171,19 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
             _ => {
                 let keys = fields.join(", ");
                 return Err(
-                    self.wrong_kind(&format!("a section with keys of its own ({keys})").as_str())
+                    self.wrong_type(&format!("a section with keys of its own ({keys})").as_str())
                 );
             }
         };
         let mut keys: Vec<(&String, &Value)> = section.iter().collect();
         keys.sort_by_key(|(key, _)| *key);
-        // People also write the secret itself where only its file is accepted, as in `token` for `token_file`.
+        // Users also write the secret itself where only its file is accepted, as in `token` for `token_file`.
         let has_secret = fields
             .iter()
             .any(|field| is_secret_key(field.trim_end_matches("_file")));
         let mut entries = Vec::new();
         for (key, value) in keys {
-            let path = below(&self.path, key);
+            let path = child_path(&self.path, key);
             match fields.iter().find(|field| *field == key) {
                 Some(field) => {
                     let value = Cow::Borrowed(value);
@@ -188,63 +192,63 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
                         ValueAt {
                             value,
                             path,
-                            piece_of: None,
-                            reading: self.reading,
+                            split_from: None,
+                            context: self.context,
                         },
                     ));
                 }
-                None if has_secret && self.hides_key(key, value) => {}
+                None if has_secret && self.report_if_secret(key, value) => {}
                 None => {
-                    let text = unknown(key, &self.path, fields, &self.reading.known);
+                    let text = unknown_key_message(key, &self.path, fields, &self.context.known);
                     if let Some(near) = nearest(key, fields.iter().copied()) {
-                        self.reading
+                        self.context
                             .report
                             .borrow_mut()
-                            .misspelt(below(&self.path, near));
+                            .mark_misspelt(child_path(&self.path, near));
                     }
                     ValueAt {
                         value: Cow::Borrowed(value),
                         path,
-                        piece_of: None,
-                        reading: self.reading,
+                        split_from: None,
+                        context: self.context,
                     }
-                    .note(text);
+                    .report_error(text);
                 }
             }
         }
-        visitor.visit_map(Section {
+        visitor.visit_map(SectionAccess {
             entries: entries.into_iter(),
             value: None,
         })
     }
 
-    /// A section whose keys are not ours to know.
+    /// Reads a section with arbitrary keys.
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
         let ValueKind::Table(section) = &self.value.kind else {
-            return Err(self.wrong_kind(&visitor));
+            return Err(self.wrong_type(&visitor));
         };
         let mut keys: Vec<(&String, &Value)> = section.iter().collect();
         keys.sort_by_key(|(key, _)| *key);
         let mut entries = Vec::new();
         for (key, value) in keys {
-            if self.hides_key(key, value) {
+            if self.report_if_secret(key, value) {
                 continue;
             }
             let at = ValueAt {
                 value: Cow::Borrowed(value),
-                path: below(&self.path, key),
-                piece_of: None,
-                reading: self.reading,
+                path: child_path(&self.path, key),
+                split_from: None,
+                context: self.context,
             };
             entries.push((Cow::Owned(key.clone()), at));
         }
-        visitor.visit_map(Section {
+        visitor.visit_map(SectionAccess {
             entries: entries.into_iter(),
             value: None,
         })
     }
 
-    /// One piece of text, or a section with keys of its own: whichever is there.
+    /// Reads either a scalar or a section, whichever is present.
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
@@ -263,7 +267,7 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
 }
 
 impl ValueAt<'_> {
-    /// A list written as one text: comma-separated.
+    /// Splits a list that is written as one comma-separated string.
     fn split(&self, expected: &dyn Expected) -> Result<Vec<Cow<'static, Value>>, Reported> {
         let origin = self.value.origin().map(str::to_owned);
         let text = self.text(expected)?;
@@ -273,14 +277,14 @@ impl ValueAt<'_> {
     }
 }
 
-struct List<'a> {
+struct ListAccess<'a> {
     list: std::iter::Enumerate<std::vec::IntoIter<Cow<'a, Value>>>,
     path: &'a str,
-    piece_of: Option<&'a str>,
-    reading: &'a ReadContext<'a>,
+    split_from: Option<&'a str>,
+    context: &'a ReadContext<'a>,
 }
 
-impl<'de> SeqAccess<'de> for List<'_> {
+impl<'de> SeqAccess<'de> for ListAccess<'_> {
     type Error = Reported;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
@@ -294,19 +298,19 @@ impl<'de> SeqAccess<'de> for List<'_> {
         seed.deserialize(ValueAt {
             value,
             path,
-            piece_of: self.piece_of,
-            reading: self.reading,
+            split_from: self.split_from,
+            context: self.context,
         })
         .map(Some)
     }
 }
 
-struct Section<'a> {
+struct SectionAccess<'a> {
     entries: std::vec::IntoIter<(Cow<'static, str>, ValueAt<'a>)>,
     value: Option<ValueAt<'a>>,
 }
 
-impl<'de> MapAccess<'de> for Section<'_> {
+impl<'de> MapAccess<'de> for SectionAccess<'_> {
     type Error = Reported;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
@@ -330,9 +334,9 @@ impl<'de> MapAccess<'de> for Section<'_> {
     }
 }
 
-/// Reads the merged layers; every mistake in them is in the report afterwards.
-pub(crate) fn read(merged: &Value, env: &Env, report: Report) -> (raw::RawConfig, Report) {
-    let reading = ReadContext {
+/// Deserialises the merged layers and adds every mistake in them to the report.
+pub(crate) fn raw_config(merged: &Value, env: &Env, report: Report) -> (raw::RawConfig, Report) {
+    let context = ReadContext {
         env,
         report: RefCell::new(report),
         known: raw::known_keys(),
@@ -340,13 +344,13 @@ pub(crate) fn read(merged: &Value, env: &Env, report: Report) -> (raw::RawConfig
     let root = ValueAt {
         value: Cow::Borrowed(merged),
         path: String::new(),
-        piece_of: None,
-        reading: &reading,
+        split_from: None,
+        context: &context,
     };
     let config: raw::Field<raw::RawConfig> =
         serde::Deserialize::deserialize(root).unwrap_or_default();
     (
-        config.given().unwrap_or_default(),
-        reading.report.into_inner(),
+        config.valid().unwrap_or_default(),
+        context.report.into_inner(),
     )
 }

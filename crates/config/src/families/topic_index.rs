@@ -1,20 +1,28 @@
 //! Finds the topics that a pattern matches without trying every topic.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use globset::GlobMatcher;
 use regex::Regex;
 
-use crate::patterns::{MAIN, TopicPattern, glob_matches};
+use crate::patterns::{MAIN, TopicPattern, WILDCARDS, compile_glob};
 
-/// Topic names, each once, indexed by prefix and by suffix.
+/// The maximum number of cached globs. A glob with `{main}` between wildcards differs for every main topic.
+const MAX_CACHED_GLOBS: usize = 64;
+
+/// A set of topic names, indexed by prefix and by suffix.
 pub struct Sorted<'a> {
     ascending: Vec<&'a Arc<str>>,
-    /// Ordered by their reversed bytes. Few patterns need it.
+    /// Ordered by their reversed bytes. Built lazily, because few patterns need it.
     by_suffix: OnceCell<Vec<&'a Arc<str>>>,
+    /// Compiled globs, by their text from the first wildcard to the last.
+    globs: RefCell<HashMap<String, Option<GlobMatcher>>>,
 }
 
 impl<'a> Sorted<'a> {
+    /// Indexes `topics`, dropping duplicates.
     pub fn new(topics: impl IntoIterator<Item = &'a Arc<str>>) -> Self {
         let mut ascending: Vec<_> = topics.into_iter().collect();
         ascending.sort_unstable();
@@ -22,6 +30,7 @@ impl<'a> Sorted<'a> {
         Self {
             ascending,
             by_suffix: OnceCell::new(),
+            globs: RefCell::default(),
         }
     }
 
@@ -41,21 +50,14 @@ impl<'a> Sorted<'a> {
     pub fn matching(&self, pattern: &TopicPattern, main: &str) -> Vec<&'a Arc<str>> {
         match pattern {
             TopicPattern::Exact(name) => self.get(&name.replace(MAIN, main)).into_iter().collect(),
-            TopicPattern::Glob(glob) => {
-                let glob = glob.replace(MAIN, main);
-                let prefix = glob.split(['*', '?']).next().unwrap_or_default();
-                let suffix = glob.rsplit(['*', '?']).next().unwrap_or_default();
-                let candidates = self.candidates(prefix, suffix).iter().copied();
-                let matches = |topic: &&Arc<str>| glob_matches(glob.as_bytes(), topic.as_bytes());
-                candidates.filter(matches).collect()
-            }
+            TopicPattern::Glob(glob) => self.matching_glob(&glob.replace(MAIN, main)),
             TopicPattern::Regex(source) => {
                 let prefix = literal_prefix(&source.replace(MAIN, &regex::escape(main)));
                 let candidates = self.candidates(&prefix, "");
                 if candidates.is_empty() {
                     return Vec::new();
                 }
-                // The configuration compiled it, with a main topic's name in place of the capture.
+                // Validation compiled this pattern with a sample name in place of `{main}`.
                 let Ok(regex) = Regex::new(&pattern.to_regex(Some(main))) else {
                     return Vec::new();
                 };
@@ -65,9 +67,37 @@ impl<'a> Sorted<'a> {
         }
     }
 
+    /// Returns the topics that match `glob`. Its literal prefix and suffix are compared directly and only the middle is
+    /// compiled, so a pattern such as `{main}-retry-*` is compiled once rather than once per main topic.
+    fn matching_glob(&self, glob: &str) -> Vec<&'a Arc<str>> {
+        let is_literal = |c: char| !WILDCARDS.contains(&c);
+        let rest = glob.trim_start_matches(is_literal);
+        let middle = rest.trim_end_matches(is_literal);
+        let prefix = glob.strip_suffix(rest).unwrap_or_default();
+        let suffix = rest.strip_prefix(middle).unwrap_or_default();
+        let candidates = self.candidates(prefix, suffix);
+        if candidates.is_empty() {
+            return Vec::new();
+        }
+        let mut globs = self.globs.borrow_mut();
+        if globs.len() >= MAX_CACHED_GLOBS {
+            globs.clear();
+        }
+        let cached = globs.entry(middle.to_owned());
+        let Some(matcher) = cached.or_insert_with(|| compile_glob(middle)) else {
+            return Vec::new();
+        };
+        let matches = |topic: &&Arc<str>| {
+            let rest = topic.strip_prefix(prefix);
+            rest.and_then(|rest| rest.strip_suffix(suffix))
+                .is_some_and(|middle| matcher.is_match(middle))
+        };
+        candidates.iter().copied().filter(matches).collect()
+    }
+
     /// Returns the topics with `prefix` or those with `suffix`, whichever are fewer.
     fn candidates(&self, prefix: &str, suffix: &str) -> &[&'a Arc<str>] {
-        let with_prefix = run(
+        let with_prefix = sorted_range(
             &self.ascending,
             |topic| topic < prefix,
             |topic| topic.starts_with(prefix),
@@ -80,7 +110,7 @@ impl<'a> Sorted<'a> {
             topics.sort_unstable_by(|a, b| a.bytes().rev().cmp(b.bytes().rev()));
             topics
         });
-        let with_suffix = run(
+        let with_suffix = sorted_range(
             by_suffix,
             |topic| topic.bytes().rev().lt(suffix.bytes().rev()),
             |topic| topic.ends_with(suffix),
@@ -90,7 +120,7 @@ impl<'a> Sorted<'a> {
 }
 
 /// Returns the topics that are `inside`, which directly follow those that are `before`.
-fn run<'s, 'a>(
+fn sorted_range<'s, 'a>(
     topics: &'s [&'a Arc<str>],
     before: impl Fn(&str) -> bool,
     inside: impl Fn(&str) -> bool,
@@ -128,6 +158,19 @@ mod tests {
         assert_eq!(sorted.candidates("t77-", "").len(), 1);
         assert_eq!(sorted.candidates("t", ".77").len(), 1);
         assert_eq!(literal_prefix(r"t77\.eu-(retry|dlt)-\d+"), "t77.eu-");
+    }
+
+    #[test]
+    fn a_member_glob_is_compiled_once_and_the_cache_is_bounded() {
+        let topics: Vec<Arc<str>> = (0..100).map(|n| format!("x-t{n}-retry-0").into()).collect();
+        let index = Sorted::new(&topics);
+        for (glob, max_cached) in [("x-{main}-retry-*", 1), ("*-{main}-*", MAX_CACHED_GLOBS)] {
+            let pattern = TopicPattern::Glob(glob.to_owned());
+            for (n, topic) in topics.iter().enumerate() {
+                assert_eq!(index.matching(&pattern, &format!("t{n}")), [topic]);
+                assert!(index.globs.borrow().len() <= max_cached, "{glob}");
+            }
+        }
     }
 
     proptest::proptest! {

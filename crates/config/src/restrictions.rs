@@ -1,20 +1,20 @@
-//! Reads what a rule says of the limits themselves: which configs a topic may be given (gate `config`), and which
-//! codecs its batches may come with (gate `codec`).
+//! Validates and renders a rule's `topic_config` (gate `config`), which restricts the configs that a topic may be
+//! given, and `codecs` (gate `codec`), which restricts the compression of its batches.
 //!
-//! Invariant: in a [`Config`](crate::Config) no bound is empty and no list is: each can be kept.
+//! Invariant: no range and no explicit list in a [`Config`](crate::Config) is empty, so each can be satisfied.
 
 use serde_json::{Map, Value, json};
 use sizegate_protocol::vocabulary::{Codec, labelled};
 
 use crate::defaults;
-use crate::mistakes::{Report, below};
+use crate::mistakes::{Report, child_path};
 use crate::raw::{Field, RawBounds, RawCodecs, RawTopicConfig};
-use crate::scalars::{WrittenSize, size_text};
+use crate::scalars::{Size, size_text};
 
 labelled! {
-    /// A word that a topic's `compression.type` may be.
+    /// A value of a topic's `compression.type`.
     Compression {
-        /// Batches are stored as they come.
+        /// Batches are stored with the producer's codec.
         Producer = "producer",
         /// Batches are stored uncompressed.
         Uncompressed = "uncompressed",
@@ -29,38 +29,38 @@ labelled! {
     }
 }
 
-/// Gate `config`: what CreateTopics, AlterConfigs and IncrementalAlterConfigs may set for a rule's topics. What is left
-/// out is not looked at.
+/// Gate `config`: the values that CreateTopics, AlterConfigs and IncrementalAlterConfigs may set for a rule's topics.
+/// Configs that are left out are not checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicConfig {
-    /// `max.message.bytes`
+    /// The bounds of `max.message.bytes`.
     pub max_message_bytes: Option<Bounds>,
-    /// `segment.bytes`
+    /// The bounds of `segment.bytes`.
     pub segment_bytes: Option<Bounds>,
-    /// `compression.type`; empty: any.
+    /// The allowed values of `compression.type`. An empty list allows all.
     pub compression_type: Vec<Compression>,
-    /// The brokers' own `message.max.bytes`, `log.segment.bytes` and `compression.type`, which topics inherit, are held
-    /// to the same.
+    /// Whether the same restrictions apply to the brokers' `message.max.bytes`, `log.segment.bytes` and
+    /// `compression.type`, which topics inherit.
     pub brokers: bool,
 }
 
-/// The smallest and the largest value of a config, both allowed.
+/// The inclusive range of values that a config may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// At least so many bytes.
+    /// The minimum, in bytes.
     pub min: Option<u64>,
-    /// At most so many bytes.
+    /// The maximum, in bytes.
     pub max: Option<u64>,
 }
 
-/// Gate `codec`: what large batches may come with.
+/// Gate `codec`: the compression that large batches must use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Codecs {
-    /// One of these.
+    /// The allowed codecs.
     pub allow: Vec<Codec>,
-    /// Batches of at most so many uncompressed bytes come as they like.
+    /// The uncompressed size up to which a batch may use any codec.
     pub above_bytes: u64,
-    /// Batches that no allowed codec makes smaller come as they like.
+    /// Whether a batch that no allowed codec makes smaller is exempt.
     pub unless_incompressible: bool,
 }
 
@@ -69,21 +69,21 @@ pub(crate) fn topic_config(raw: RawTopicConfig, path: &str, report: &mut Report)
         && raw.segment_bytes.is_absent()
         && raw.compression_type.is_absent();
     if is_empty {
-        report.note(
+        report.add(
             path,
             "governs nothing: write `max_message_bytes`, `segment_bytes` or `compression_type` (or remove it)",
         );
     }
-    if matches!(&raw.compression_type, Field::Given(words) if words.is_empty()) {
-        report.note(
-            &below(path, "compression_type"),
+    if matches!(&raw.compression_type, Field::Valid(words) if words.is_empty()) {
+        report.add(
+            &child_path(path, "compression_type"),
             "is an empty list: a topic could have no compression.type at all",
         );
     }
     let mut bounds = |field: Field<RawBounds>, key: &str| {
         field
-            .given()
-            .and_then(|raw| self::bounds(raw, &below(path, key), report))
+            .valid()
+            .and_then(|raw| self::bounds(raw, &child_path(path, key), report))
     };
     TopicConfig {
         max_message_bytes: bounds(raw.max_message_bytes, "max_message_bytes"),
@@ -100,18 +100,18 @@ pub(crate) fn topic_config(raw: RawTopicConfig, path: &str, report: &mut Report)
 
 fn bounds(raw: RawBounds, path: &str, report: &mut Report) -> Option<Bounds> {
     if raw.min.is_absent() && raw.max.is_absent() {
-        report.note(path, "has no bound: write `min` or `max` (or both)");
+        report.add(path, "has no bound: write `min` or `max` (or both)");
         return None;
     }
     let bounds = Bounds {
-        min: raw.min.value().map(|WrittenSize(bytes)| bytes),
-        max: raw.max.value().map(|WrittenSize(bytes)| bytes),
+        min: raw.min.value().map(|Size(bytes)| bytes),
+        max: raw.max.value().map(|Size(bytes)| bytes),
     };
     if let (Some(min), Some(max)) = (bounds.min, bounds.max)
         && min > max
     {
         report.contradiction(
-            &[&below(path, "min"), &below(path, "max")],
+            &[&child_path(path, "min"), &child_path(path, "max")],
             format!(
                 "`{}` is more than `max: {}`: no value could be set",
                 size_text(min),
@@ -123,18 +123,18 @@ fn bounds(raw: RawBounds, path: &str, report: &mut Report) -> Option<Bounds> {
 }
 
 pub(crate) fn codecs(raw: RawCodecs, path: &str, report: &mut Report) -> Codecs {
-    let key = below(path, "allow");
+    let key = child_path(path, "allow");
     if raw.allow.is_absent() {
         report.missing(
             &key,
             "the codecs that large batches may come with, such as `allow: [zstd, lz4]`",
         );
-    } else if matches!(&raw.allow, Field::Given(words) if words.is_empty()) {
-        report.note(&key, "is an empty list: no large batch could come at all");
+    } else if matches!(&raw.allow, Field::Valid(words) if words.is_empty()) {
+        report.add(&key, "is an empty list: no large batch could come at all");
     }
     let mut allow: Vec<Codec> = raw.allow.entries().into_iter().map(|text| text.0).collect();
     if Codec::ALL.iter().all(|codec| allow.contains(codec)) {
-        report.note(
+        report.add(
             &key,
             "names every codec: it would refuse nothing (remove `codecs`)",
         );
@@ -147,7 +147,7 @@ pub(crate) fn codecs(raw: RawCodecs, path: &str, report: &mut Report) -> Codecs 
     });
     Codecs {
         allow,
-        above_bytes: raw.above.or(WrittenSize(defaults::CODECS_ABOVE_BYTES)).0,
+        above_bytes: raw.above.or(Size(defaults::CODECS_ABOVE_BYTES)).0,
         unless_incompressible: raw
             .unless_incompressible
             .or(defaults::UNLESS_INCOMPRESSIBLE),
@@ -155,7 +155,7 @@ pub(crate) fn codecs(raw: RawCodecs, path: &str, report: &mut Report) -> Codecs 
 }
 
 impl Bounds {
-    /// As the config file writes it.
+    /// Renders the bounds in the format of the configuration file.
     fn to_json(self) -> Value {
         let mut section = Map::new();
         for (key, bound) in [("min", self.min), ("max", self.max)] {
@@ -168,7 +168,7 @@ impl Bounds {
 }
 
 impl TopicConfig {
-    /// As the config file writes it.
+    /// Renders the section in the format of the configuration file.
     pub fn to_json(&self) -> Value {
         let mut section = Map::new();
         for (key, bounds) in [
@@ -188,7 +188,7 @@ impl TopicConfig {
 }
 
 impl Codecs {
-    /// As the config file writes it.
+    /// Renders the section in the format of the configuration file.
     pub fn to_json(&self) -> Value {
         json!({
             "allow": self.allow,

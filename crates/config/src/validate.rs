@@ -1,7 +1,7 @@
-//! Makes of what a file said ([`RawConfig`]) what is in force ([`Config`]): defaults, and everything one
-//! section must hold by itself. What sections say against each other is in `contradictions`.
+//! Converts a [`RawConfig`] into a [`Config`]: applies defaults and checks each section on its own. Checks across
+//! sections are in `contradictions`.
 //!
-//! Invariant: every default of one value is in `defaults`, and used here.
+//! Invariant: every constant default is defined in `defaults` and applied here.
 
 mod claim;
 mod credentials;
@@ -11,20 +11,20 @@ use std::net::SocketAddr;
 
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, FindingRule};
 
-use crate::mistakes::{Report, below};
+use crate::mistakes::{Report, child_path};
 use crate::raw::{
     Field, List, RawClients, RawCluster, RawConfig, RawFamily, RawIgnore, RawLimits, RawListener,
     RawNodePorts, RawRule, RawSni, Text,
 };
-use crate::scalars::{Alignment, HostName, Interval, OrNone, Share, WrittenCount, WrittenSize};
+use crate::scalars::{AlignmentSetting, Count, HostName, Interval, OrNone, Share, Size};
 use crate::topics::MemberPattern;
 use crate::{
     Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, ControlPlaneTls, Families,
     Family, Ignore, InsideLimit, Limits, Listener, NamePattern, RefusalsTopic, Rule, Telemetry,
-    TopicPattern, defaults, governed,
+    TopicPattern, defaults, restrictions,
 };
 
-/// The configuration; it is in force only if `report` is empty afterwards.
+/// Builds the configuration. The result is usable only if `report` is empty afterwards.
 pub(crate) fn config(
     raw: RawConfig,
     is_store_option: crate::IsStoreOption,
@@ -34,8 +34,8 @@ pub(crate) fn config(
     let telemetry = raw.telemetry.section();
     let admin = raw.admin.section();
     let refusals = raw.refusals.section();
-    // Below this section there is nothing to lift: `none` is as if it were left out.
-    let mut limits = limits(raw.limits.section()).without_lifting();
+    // This section has no base whose limits it could lift, so `none` is the same as unset.
+    let mut limits = limits(raw.limits.section()).without_none();
     limits.batch_bytes = limits.batch_bytes.or(Some(BatchLimit::Inherit));
     let (cluster, control_plane_tls) = cluster(raw.cluster.section(), report);
     let admin_metrics_require_token = admin
@@ -50,23 +50,20 @@ pub(crate) fn config(
         rules: entries(raw.rules, "rules", report, rule),
         families: Families {
             detect: families.detect.or(defaults::DETECT),
-            headroom_bytes: families
-                .headroom
-                .or(WrittenSize(defaults::HEADROOM_BYTES))
-                .0,
+            headroom_bytes: families.headroom.or(Size(defaults::HEADROOM_BYTES)).0,
             members: entries(families.members, "families.members", report, family),
         },
         ignore: entries(raw.ignore, "ignore", report, ignore),
         claim_check: raw
             .claim_check
-            .given()
+            .valid()
             .and_then(|section| claim::section(section, is_store_option, report)),
         near_limit: raw.near_limit.or(Share(defaults::NEAR_LIMIT)).0,
         memory_budget_bytes: raw
             .memory
             .section()
             .budget
-            .or(WrittenSize(defaults::MEMORY_BUDGET_BYTES))
+            .or(Size(defaults::MEMORY_BUDGET_BYTES))
             .0,
         decode: raw.inspection.section().decode.or(defaults::DECODE),
         admin_bind: admin.bind.or(defaults::ADMIN_BIND),
@@ -85,7 +82,7 @@ pub(crate) fn config(
             record_key: refusals.record_key.or(defaults::RECORD_KEY),
         },
         telemetry: Telemetry {
-            topics: number(telemetry.topics.or(WrittenCount(defaults::TOPICS))),
+            topics: number(telemetry.topics.or(Count(defaults::TOPICS))),
             histograms: telemetry.histograms.or(defaults::HISTOGRAMS),
             log: telemetry.log.or(defaults::LOG),
             log_level: telemetry.log_level.or(defaults::LOG_LEVEL),
@@ -100,17 +97,17 @@ fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, Option<ControlPlan
     let admin = raw.admin.section();
     let control_plane_tls = admin
         .tls
-        .given()
+        .valid()
         .and_then(|tls| credentials::control_plane_tls(tls, has_tls, report));
     let cluster = Cluster {
         bootstrap_servers,
         tls: raw
             .tls
-            .given()
+            .valid()
             .map(|tls| credentials::client_tls(tls, report)),
         admin_sasl: admin
             .sasl
-            .given()
+            .valid()
             .and_then(|raw| credentials::sasl(raw, report)),
         refresh_interval: admin
             .refresh_interval
@@ -123,13 +120,13 @@ fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, Option<ControlPlan
 fn listener(raw: RawListener, report: &mut Report) -> Listener {
     let bind = raw.bind.or(defaults::BIND);
     if !raw.node_ports.is_absent() && !raw.sni.is_absent() {
-        report.note(
+        report.add(
             "listener.sni",
             "cannot be combined with `node_ports`: write one of the two (sni: one port for all brokers, told apart by name; \
              node_ports: one port for each)",
         );
     } else if !raw.sni.is_absent() && !raw.advertised_host.is_absent() {
-        report.note(
+        report.add(
             "listener.advertised_host",
             "has no effect beside `sni`, which tells clients `sni.bootstrap` and `sni.node`: remove it",
         );
@@ -144,7 +141,7 @@ fn listener(raw: RawListener, report: &mut Report) -> Listener {
         .advertised_host
         .or(HostName(defaults::ADVERTISED_HOST.to_owned()))
         .0;
-    let sni = raw.sni.given().and_then(|raw| sni(raw, bind, report));
+    let sni = raw.sni.valid().and_then(|raw| sni(raw, bind, report));
     let node_ports = raw.node_ports.section();
     Listener {
         bind,
@@ -152,14 +149,11 @@ fn listener(raw: RawListener, report: &mut Report) -> Listener {
             .unwrap_or_else(|| self::node_ports(node_ports, advertised_host, bind, report)),
         tls: raw
             .tls
-            .given()
+            .valid()
             .and_then(|tls| credentials::server_tls(tls, report)),
-        frame_bytes: u32::try_from(raw.frame_bytes.or(WrittenSize(defaults::FRAME_BYTES)).0)
+        frame_bytes: u32::try_from(raw.frame_bytes.or(Size(defaults::FRAME_BYTES)).0)
             .unwrap_or(u32::MAX),
-        max_connections: number(
-            raw.max_connections
-                .or(WrittenCount(defaults::MAX_CONNECTIONS)),
-        ),
+        max_connections: number(raw.max_connections.or(Count(defaults::MAX_CONNECTIONS))),
         idle_timeout: raw.idle_timeout.or(Interval(defaults::IDLE_TIMEOUT)).0,
     }
 }
@@ -168,27 +162,27 @@ fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Re
     const IDS: &str = "listener.node_ports.node_ids";
     let first = port(
         raw.first
-            .or(WrittenCount(u64::from(bind.port().saturating_add(1)))),
+            .or(Count(u64::from(bind.port().saturating_add(1)))),
     );
     let mut node_ids: Vec<i32> = Vec::new();
     if raw.node_ids.is_absent() {
         node_ids.extend(0..=9);
-    } else if matches!(&raw.node_ids, Field::Given(ranges) if ranges.is_empty()) {
-        report.note(IDS, "is an empty list: no broker would have a port");
+    } else if matches!(&raw.node_ids, Field::Valid(ranges) if ranges.is_empty()) {
+        report.add(IDS, "is an empty list: no broker would have a port");
     }
-    // A bound before the ids are listed; contradictions say how many ports there are from `first` on.
-    let mut room = usize::from(u16::MAX);
+    // Bound the number of ids before expanding the ranges. `contradictions` checks that they fit above `first`.
+    let mut ports_left = usize::from(u16::MAX);
     for range in raw.node_ids.entries() {
         let range = range.0.0;
         let count = i64::from(*range.end()).saturating_sub(i64::from(*range.start()));
         let count = usize::try_from(count.saturating_add(1)).unwrap_or(usize::MAX);
-        if let Some(twice) = node_ids.iter().find(|id| range.contains(id)) {
-            report.note(IDS, format!("names broker {twice} twice"));
-        } else if let Some(left) = room.checked_sub(count) {
-            room = left;
+        if let Some(duplicate) = node_ids.iter().find(|id| range.contains(id)) {
+            report.add(IDS, format!("names broker {duplicate} twice"));
+        } else if let Some(left) = ports_left.checked_sub(count) {
+            ports_left = left;
             node_ids.extend(range);
         } else {
-            report.note(IDS, "names more brokers than there are ports (65,535)");
+            report.add(IDS, "names more brokers than there are ports (65,535)");
             break;
         }
     }
@@ -200,7 +194,7 @@ fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Re
 }
 
 fn sni(raw: RawSni, bind: SocketAddr, report: &mut Report) -> Option<Advertise> {
-    for (key, absent, what) in [
+    for (key, absent, hint) in [
         (
             "bootstrap",
             raw.bootstrap.is_absent(),
@@ -213,12 +207,12 @@ fn sni(raw: RawSni, bind: SocketAddr, report: &mut Report) -> Option<Advertise> 
         ),
     ] {
         if absent {
-            report.missing(&below("listener.sni", key), what);
+            report.missing(&child_path("listener.sni", key), hint);
         }
     }
     let advertised_port = match raw.advertised_port {
         Field::Absent => bind.port(),
-        given => port(given.or(WrittenCount(1))),
+        valid => port(valid.or(Count(1))),
     };
     Some(Advertise::Sni {
         bootstrap: raw.bootstrap.value()?.0,
@@ -240,12 +234,12 @@ fn limits(raw: RawLimits) -> Limits {
     }
 }
 
-fn bytes<const LEAST: u64>(limit: OrNone<WrittenSize<LEAST>>) -> InsideLimit {
+fn bytes<const MIN: u64>(limit: OrNone<Size<MIN>>) -> InsideLimit {
     limit.limit(|size| size.0)
 }
 
 fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
-    for (key, absent, what) in [
+    for (key, absent, hint) in [
         (
             "name",
             raw.name.is_absent(),
@@ -258,12 +252,12 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
         ),
     ] {
         if absent {
-            report.missing(&below(path, key), what);
+            report.missing(&child_path(path, key), hint);
         }
     }
-    if matches!(&raw.topics, Field::Given(topics) if topics.is_empty()) {
-        report.note(
-            &below(path, "topics"),
+    if matches!(&raw.topics, Field::Valid(topics) if topics.is_empty()) {
+        report.add(
+            &child_path(path, "topics"),
             "is an empty list: the rule would be for no topic",
         );
     }
@@ -278,26 +272,26 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
             .collect(),
         clients: raw
             .clients
-            .given()
-            .map(|raw| clients(raw, &below(path, "clients"), report)),
+            .valid()
+            .map(|raw| clients(raw, &child_path(path, "clients"), report)),
         limits: limits(raw.limits.section()),
         topic_config: raw
             .topic_config
-            .given()
-            .map(|raw| governed::topic_config(raw, &below(path, "topic_config"), report)),
+            .valid()
+            .map(|raw| restrictions::topic_config(raw, &child_path(path, "topic_config"), report)),
         codecs: raw
             .codecs
-            .given()
-            .map(|raw| governed::codecs(raw, &below(path, "codecs"), report)),
+            .valid()
+            .map(|raw| restrictions::codecs(raw, &child_path(path, "codecs"), report)),
         action,
-        offload: claim::offload(raw.offload, action, &below(path, "offload"), report),
+        offload: claim::offload(raw.offload, action, &child_path(path, "offload"), report),
         error_code: raw.error_code.or(defaults::ERROR_CODE),
         remedy: raw.remedy.value().map(|line| line.0),
     }
 }
 
-pub fn ignore(raw: RawIgnore, path: &str, report: &mut Report) -> Ignore {
-    for (key, absent, what) in [
+fn ignore(raw: RawIgnore, path: &str, report: &mut Report) -> Ignore {
+    for (key, absent, hint) in [
         (
             "finding",
             raw.finding.is_absent(),
@@ -310,7 +304,7 @@ pub fn ignore(raw: RawIgnore, path: &str, report: &mut Report) -> Ignore {
         ),
     ] {
         if absent {
-            report.missing(&below(path, key), what);
+            report.missing(&child_path(path, key), hint);
         }
     }
     Ignore {
@@ -328,15 +322,15 @@ fn clients(raw: RawClients, path: &str, report: &mut Report) -> Clients {
         ("software", &raw.software),
     ] {
         is_empty &= list.is_absent();
-        if matches!(list, Field::Given(names) if names.is_empty()) {
-            report.note(
-                &below(path, key),
+        if matches!(list, Field::Valid(names) if names.is_empty()) {
+            report.add(
+                &child_path(path, key),
                 "is an empty list: the rule would be for no client",
             );
         }
     }
     if is_empty {
-        report.note(
+        report.add(
             path,
             "names no clients: write `client_ids`, `principals` or `software` (or remove it)",
         );
@@ -357,12 +351,12 @@ fn clients(raw: RawClients, path: &str, report: &mut Report) -> Clients {
 fn family(raw: RawFamily, path: &str, report: &mut Report) -> Family {
     if raw.main.is_absent() {
         report.missing(
-            &below(path, "main"),
+            &child_path(path, "main"),
             "the topic whose retry and dead-letter topics these are",
         );
     }
     if raw.retry.is_absent() && raw.dead_letter.is_absent() {
-        report.note(
+        report.add(
             path,
             "has no members: write `retry` or `dead_letter` (or both)",
         );
@@ -379,7 +373,7 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> Family {
         dead_letter: patterns(raw.dead_letter),
         enforce: raw
             .alignment
-            .or(Alignment {
+            .or(AlignmentSetting {
                 enforce: defaults::ALIGNMENT_ENFORCE,
             })
             .enforce,
@@ -390,28 +384,28 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> Family {
     }
 }
 
-/// Reads each entry of a list of sections. Also where an entry is wrong something stands in its place, so that
-/// further mistakes are named by the numbers that the file's entries have.
+/// Converts each entry of a list of sections. An invalid entry is replaced by a placeholder, so that later mistakes
+/// keep the indexes of the file.
 fn entries<R: Default, T>(
     list: List<R>,
     path: &str,
     report: &mut Report,
     read: impl Fn(R, &str, &mut Report) -> T,
 ) -> Vec<T> {
-    let entries = list.given().into_iter().flatten().enumerate();
+    let entries = list.valid().into_iter().flatten().enumerate();
     entries
-        .map(|(i, entry)| match entry.given() {
+        .map(|(i, entry)| match entry.valid() {
             Some(raw) => read(raw, &format!("{path}[{i}]"), report),
             None => read(R::default(), path, &mut Report::default()),
         })
         .collect()
 }
 
-/// The port that a count of at most 65,535 is.
-fn port(count: WrittenCount<1, 65_535>) -> u16 {
+/// Converts a validated number to a port.
+fn port(count: Count<1, 65_535>) -> u16 {
     u16::try_from(count.0).unwrap_or(u16::MAX)
 }
 
-fn number<const LEAST: u64, const MOST: u64>(count: WrittenCount<LEAST, MOST>) -> usize {
+fn number<const MIN: u64, const MAX: u64>(count: Count<MIN, MAX>) -> usize {
     usize::try_from(count.0).unwrap_or(usize::MAX)
 }

@@ -1,11 +1,12 @@
-//! Validates the TLS and SASL sections. The files they name are looked into: a config that starts has its certificates.
+//! Validates the TLS and SASL sections. The files that they name are parsed too, so a configuration that loads has
+//! usable certificates.
 //!
-//! Invariant: a certificate never stands without its key, nor a user without a password.
+//! Invariant: every certificate has a key, and every user has a password.
 
 use std::path::PathBuf;
 
-use crate::interpolate::password_from;
-use crate::mistakes::{Report, below};
+use crate::interpolate::read_secret_file;
+use crate::mistakes::{Report, child_path};
 use crate::pem::{read_certificates, read_private_key};
 use crate::raw::{Field, Key, RawClientTls, RawControlPlaneTls, RawSasl, RawServerTls};
 use crate::{AdminToken, ClientTls, ControlPlaneTls, Identity, Sasl, ServerTls};
@@ -35,7 +36,7 @@ pub(super) fn control_plane_tls(
 ) -> Option<ControlPlaneTls> {
     const SECTION: &str = "cluster.admin.tls";
     if !has_tls {
-        report.note(
+        report.add(
             SECTION,
             "needs `cluster.tls`, which turns TLS to the brokers on: write at least `tls: {}` under `cluster`",
         );
@@ -60,13 +61,13 @@ pub(super) fn admin_token(
     let file = file.value()?;
     report.watch(KEY, &file);
     AdminToken::read(&file)
-        .map_err(|problem| report.note(KEY, problem))
+        .map_err(|problem| report.add(KEY, problem))
         .ok()
 }
 
 pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
     const SECTION: &str = "cluster.admin.sasl";
-    for (key, absent, what) in [
+    for (key, absent, hint) in [
         (
             "mechanism",
             raw.mechanism.is_absent(),
@@ -79,25 +80,25 @@ pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
         ),
     ] {
         if absent {
-            report.missing(&below(SECTION, key), what);
+            report.missing(&child_path(SECTION, key), hint);
         }
     }
-    let password_file = &below(SECTION, "password_file");
+    let password_file = &child_path(SECTION, "password_file");
     let password = match (raw.password, raw.password_file) {
         (Field::Absent, Field::Absent) => {
             report.missing(
-                &below(SECTION, "password"),
+                &child_path(SECTION, "password"),
                 "write `password_file: FILE`, or `password: ${VARIABLE}` to take it from the environment",
             );
             None
         }
         (Field::Absent, file) => file.value().and_then(|file| {
             report.watch(password_file, &file);
-            password_from(&file, password_file, report)
+            read_secret_file(&file, password_file, report)
         }),
         (password, Field::Absent) => password.value(),
         _ => {
-            report.note(
+            report.add(
                 password_file,
                 "cannot be combined with `password`: write one of the two",
             );
@@ -124,14 +125,14 @@ pub(super) fn server_tls(raw: RawServerTls, report: &mut Report) -> Option<Serve
     })
 }
 
-/// A certificate and its key: both or a mistake.
+/// Validates a certificate and its key. Both are required.
 fn identity(
     section: &str,
     cert: Key<PathBuf>,
     key: Key<PathBuf>,
     report: &mut Report,
 ) -> Option<Identity> {
-    for (name, absent, what) in [
+    for (name, absent, hint) in [
         ("cert_file", cert.is_absent(), "the certificate chain, PEM"),
         (
             "key_file",
@@ -140,7 +141,7 @@ fn identity(
         ),
     ] {
         if absent {
-            report.missing(&below(section, name), what);
+            report.missing(&child_path(section, name), hint);
         }
     }
     let cert_file = cert
@@ -150,7 +151,7 @@ fn identity(
     if let Some(path) = &key_file
         && let Err(problem) = read_private_key(path)
     {
-        report.note(&below(section, "key_file"), problem);
+        report.add(&child_path(section, "key_file"), problem);
     }
     Some(Identity {
         cert_file: cert_file?,
@@ -158,10 +159,10 @@ fn identity(
     })
 }
 
-/// Notes if the file at `path` holds no certificate.
+/// Reports a mistake if the file at `path` holds no certificate, and returns the path.
 fn certificates(section: &str, key: &str, path: PathBuf, report: &mut Report) -> PathBuf {
     if let Err(problem) = read_certificates(&path) {
-        report.note(&below(section, key), problem);
+        report.add(&child_path(section, key), problem);
     }
     path
 }

@@ -10,17 +10,17 @@ use crate::files;
 /// A secret file and a digest of its content at one moment.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WatchedFile {
-    /// The dotted key that names it.
+    /// The dotted key that names the file.
     pub(crate) key: String,
     path: PathBuf,
-    /// `None`: it could not be read.
+    /// `None` if the file could not be read.
     digest: Option<[u8; 32]>,
 }
 
 impl WatchedFile {
     /// Takes a snapshot. Call it before the file is loaded, so that no change is missed.
     pub(crate) fn new(key: &str, path: &Path) -> Self {
-        // A pipe can be read only once, and that is for loading it.
+        // A pipe can be read only once, so leave it for the actual load.
         let content = path.is_file().then(|| files::read_bounded(path).ok());
         Self {
             key: key.to_owned(),

@@ -1,4 +1,4 @@
-//! Families that need each other.
+//! Finds cycles among families.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -6,26 +6,26 @@ use std::sync::Arc;
 use super::Families;
 
 impl Families {
-    /// Families that need each other: a main topic that is, at some remove, a member of itself. Each would have to take
-    /// more than the other. Every circle once, as the topics along it.
+    /// Returns each cycle once, as the topics along it. In a cycle, a main topic is indirectly its own member, so each
+    /// topic would need a higher limit than the one before it.
     pub fn circles(&self) -> Vec<Vec<Arc<str>>> {
-        let mut circles = Vec::new();
-        let mut done: HashSet<usize> = HashSet::new();
+        let mut cycles = Vec::new();
+        let mut visited: HashSet<usize> = HashSet::new();
         for at in 0..self.families.len() {
-            if done.insert(at) {
-                self.circles_from(at, &mut done, &mut circles);
+            if visited.insert(at) {
+                self.find_cycles_from(at, &mut visited, &mut cycles);
             }
         }
-        circles
+        cycles
     }
 
     /// Searches depth first along members that have families of their own; a family is entered once. It does not
     /// recurse, because a chain of families can be longer than the stack is deep.
-    fn circles_from(
+    fn find_cycles_from(
         &self,
         start: usize,
-        done: &mut HashSet<usize>,
-        circles: &mut Vec<Vec<Arc<str>>>,
+        visited: &mut HashSet<usize>,
+        cycles: &mut Vec<Vec<Arc<str>>>,
     ) {
         let successors = |at: usize| {
             let members = self
@@ -44,11 +44,11 @@ impl Families {
                 continue;
             };
             if let Some(depth) = depths.get(&next) {
-                let along = path.iter().skip(*depth);
-                let along =
-                    along.filter_map(|(at, _)| Some(Arc::clone(&self.families.get(*at)?.main)));
-                circles.push(along.collect());
-            } else if done.insert(next) {
+                let topics = path.iter().skip(*depth);
+                let topics =
+                    topics.filter_map(|(at, _)| Some(Arc::clone(&self.families.get(*at)?.main)));
+                cycles.push(topics.collect());
+            } else if visited.insert(next) {
                 depths.insert(next, path.len());
                 path.push((next, successors(next)));
             }

@@ -1,4 +1,4 @@
-//! Validates the claim check's section and a rule's `offload`: defaults, secrets, and what each must hold by itself.
+//! Validates the `claim_check` section and a rule's `offload`, applies their defaults and reads their secrets.
 
 use std::path::{Path, PathBuf};
 
@@ -7,18 +7,18 @@ use sizegate_ticket::{KeyError, Keys, SigningKey, StoreUri};
 
 use super::entries;
 use crate::claim::{ClaimCheck, ClaimKey, Fallback, Offload, Redeem, StoreOption};
-use crate::interpolate::password_from;
-use crate::mistakes::{Report, below};
+use crate::interpolate::read_secret_file;
+use crate::mistakes::{Report, child_path};
 use crate::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
 };
-use crate::scalars::{FallbackTopic, Interval, WrittenSize};
+use crate::scalars::{FallbackTopic, Interval, Size};
 use crate::{IsStoreOption, Secret, defaults, trim_secret};
 
 const SECTION: &str = "claim_check";
 const KEYS: &str = "claim_check.keys";
 
-/// `None`: something it cannot do without is missing or wrong, and was noted.
+/// Validates `claim_check`. Returns `None` if a required key is missing or invalid; the mistake is then in `report`.
 pub(super) fn section(
     raw: RawClaimCheck,
     is_store_option: IsStoreOption,
@@ -26,7 +26,7 @@ pub(super) fn section(
 ) -> Option<ClaimCheck> {
     if raw.store.is_absent() {
         report.missing(
-            &below(SECTION, "store"),
+            &child_path(SECTION, "store"),
             "where values go, such as `store: file:///var/lib/sizegate/claims` or `s3://BUCKET/FOLDER`",
         );
     }
@@ -67,8 +67,8 @@ fn keys(raw: crate::raw::List<RawClaimKey>, report: &mut Report) -> Vec<ClaimKey
         );
         return Vec::new();
     }
-    if matches!(&raw, Field::Given(keys) if keys.is_empty()) {
-        report.note(KEYS, "is an empty list: nothing could sign a ticket");
+    if matches!(&raw, Field::Valid(keys) if keys.is_empty()) {
+        report.add(KEYS, "is an empty list: nothing could sign a ticket");
     }
     let keys: Vec<ClaimKey> = entries(raw, KEYS, report, key)
         .into_iter()
@@ -78,19 +78,19 @@ fn keys(raw: crate::raw::List<RawClaimKey>, report: &mut Report) -> Vec<ClaimKey
         .iter()
         .filter_map(|key| SigningKey::new(&key.id, key.secret.as_bytes()).ok());
     if let Err(error @ KeyError::SameId) = Keys::new(signing) {
-        report.note(KEYS, format!("cannot be: {error}"));
+        report.add(KEYS, format!("cannot be: {error}"));
     }
     keys
 }
 
 fn key(raw: RawClaimKey, path: &str, report: &mut Report) -> Option<ClaimKey> {
     if raw.id.is_absent() {
-        report.missing(&below(path, "id"), "its name in tickets, such as `k1`");
+        report.missing(&child_path(path, "id"), "its name in tickets, such as `k1`");
     }
     let secret = secret(raw.secret, raw.secret_file, path, report);
     let (id, secret) = (raw.id.value()?.0, secret?.expose().to_owned());
     if let Err(error) = SigningKey::new(&id, secret.as_bytes()) {
-        report.note(path, format!("cannot sign: {error}"));
+        report.add(path, format!("cannot sign: {error}"));
     }
     Some(ClaimKey { id, secret })
 }
@@ -101,21 +101,21 @@ fn secret(
     path: &str,
     report: &mut Report,
 ) -> Option<Secret> {
-    let file_key = &below(path, "secret_file");
+    let file_key = &child_path(path, "secret_file");
     match (secret, file) {
         (Field::Absent, Field::Absent) => {
             report.missing(
-                &below(path, "secret"),
+                &child_path(path, "secret"),
                 "write `secret_file: FILE`, or `secret: ${VARIABLE}` to take it from the environment; 32 bytes at least",
             );
             None
         }
         (Field::Absent, file) => file
             .value()
-            .and_then(|file| password_from(&file, file_key, report)),
+            .and_then(|file| read_secret_file(&file, file_key, report)),
         (secret, Field::Absent) => secret.value(),
         _ => {
-            report.note(
+            report.add(
                 file_key,
                 "cannot be combined with `secret`: write one of the two",
             );
@@ -124,7 +124,7 @@ fn secret(
     }
 }
 
-/// The store's own keys; one that it does not know and that ends in `_file` names a file with the value.
+/// Validates `store_options`. A key that ends in `_file` and is unknown to the store names a file that holds the value.
 fn store_options(
     raw: RawOptions,
     store: &StoreUri,
@@ -133,7 +133,7 @@ fn store_options(
 ) -> Vec<StoreOption> {
     let mut options: Vec<StoreOption> = Vec::new();
     for (written, value) in raw.0 {
-        let path = &below("claim_check.store_options", &written);
+        let path = &child_path("claim_check.store_options", &written);
         let Some(text) = value.value() else {
             continue;
         };
@@ -142,19 +142,19 @@ fn store_options(
             .filter(|_| !is_store_option(store, &written));
         let key = from_file.unwrap_or(&written);
         if !is_store_option(store, key) {
-            report.note(path, "is no option of this store");
+            report.add(path, "is no option of this store");
             continue;
         }
         let value = match from_file {
             Some(_) => {
                 let file = Path::new(trim_secret(text.expose()));
                 report.watch(path, file);
-                password_from(file, path, report)
+                read_secret_file(file, path, report)
             }
             None => Some(text),
         };
         if options.iter().any(|option| option.key == key) {
-            report.note(
+            report.add(
                 path,
                 format!("cannot be combined with `{key}`: write one of the two"),
             );
@@ -167,7 +167,7 @@ fn store_options(
     options
 }
 
-/// A rule's `offload`, where its action is that.
+/// Validates a rule's `offload`. Returns `None` unless the action is `offload` or `redeem`.
 pub(super) fn offload(
     raw: Field<RawOffload>,
     action: Action,
@@ -176,7 +176,7 @@ pub(super) fn offload(
 ) -> Option<Offload> {
     if !matches!(action, Action::Offload | Action::Redeem) {
         if !raw.is_absent() {
-            report.note(
+            report.add(
                 path,
                 format!(
                     "has no effect beside `action: {action}`: write `action: offload`, or remove it"
@@ -187,22 +187,22 @@ pub(super) fn offload(
     }
     let raw = raw.section();
     let redeem = match raw.redeem {
-        Field::Given(RawRedeem::Word(false)) => Redeem::Nobody,
-        Field::Given(RawRedeem::Section(section)) => {
-            let path = below(&below(path, "redeem"), "clients");
+        Field::Valid(RawRedeem::Word(false)) => Redeem::Nobody,
+        Field::Valid(RawRedeem::Section(section)) => {
+            let path = child_path(&child_path(path, "redeem"), "clients");
             match section.clients {
-                Field::Given(clients) => Redeem::Clients(super::clients(clients, &path, report)),
+                Field::Valid(clients) => Redeem::Clients(super::clients(clients, &path, report)),
                 Field::Absent => {
                     report.missing(&path, "who gets originals; the others get tickets");
                     Redeem::All
                 }
-                Field::Wrong => Redeem::All,
+                Field::Invalid => Redeem::All,
             }
         }
         _ => Redeem::All,
     };
     Some(Offload {
-        above_bytes: raw.above.or(WrittenSize(defaults::OFFLOAD_ABOVE_BYTES)).0,
+        above_bytes: raw.above.or(Size(defaults::OFFLOAD_ABOVE_BYTES)).0,
         on_store_failure: raw.on_store_failure.or(defaults::ON_STORE_FAILURE),
         redeem,
     })

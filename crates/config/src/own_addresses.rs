@@ -1,10 +1,10 @@
-//! Lists the addresses that are this proxy's own: what it listens on, and what it tells to clients.
+//! Recognises the proxy's own addresses, both bound and advertised, so that it does not connect to itself.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use crate::{Advertise, Config, HostPort};
 
-/// The addresses a configuration listens on and tells to clients.
+/// The addresses that a configuration listens on and advertises to clients.
 #[derive(Debug, Clone)]
 pub struct OwnAddresses {
     bind: SocketAddr,
@@ -12,7 +12,7 @@ pub struct OwnAddresses {
 }
 
 impl OwnAddresses {
-    /// Of this configuration.
+    /// Collects the addresses of `config`.
     pub fn new(config: &Config) -> Self {
         Self {
             bind: config.listener.bind,
@@ -20,7 +20,7 @@ impl OwnAddresses {
         }
     }
 
-    /// Why an address that was not looked up is this proxy's own: the key that makes it so.
+    /// Returns the configuration key that makes `to` one of the proxy's own addresses, if any. Does no DNS lookup.
     pub fn key_of(&self, to: &HostPort) -> Option<&'static str> {
         if let Ok(ip) = to.host.parse() {
             return self.key_of_socket(SocketAddr::new(ip, to.port));
@@ -58,12 +58,12 @@ impl OwnAddresses {
         }
     }
 
-    /// As [`OwnAddresses::key_of`], of an address that was looked up.
+    /// Like [`OwnAddresses::key_of`], for a resolved address.
     pub fn key_of_socket(&self, to: SocketAddr) -> Option<&'static str> {
         let key = self.port_key(to.port())?;
         let (ip, bind) = (to.ip().to_canonical(), self.bind.ip().to_canonical());
         let is_ours = if bind.is_unspecified() {
-            // 0.0.0.0 takes no IPv6; [::] takes both.
+            // `0.0.0.0` accepts only IPv4; `[::]` accepts both families.
             (bind.is_ipv6() || ip.is_ipv4()) && is_local(ip)
         } else {
             ip == bind || (ip.is_unspecified() && bind.is_loopback())
@@ -71,7 +71,7 @@ impl OwnAddresses {
         is_ours.then_some(key)
     }
 
-    /// The key of what listens at a port.
+    /// Returns the configuration key of the listener on `port`, if any.
     pub fn port_key(&self, port: u16) -> Option<&'static str> {
         if port == self.bind.port() {
             return Some("listener.bind");
@@ -88,8 +88,8 @@ impl OwnAddresses {
     }
 }
 
-/// Whether an address is one of this machine's. The kernel says it: who connects to an address of his own comes from
-/// it. No packet is sent.
+/// Returns whether `ip` belongs to this machine. A UDP socket that is connected to a local address gets that address as
+/// its source. No packet is sent.
 fn is_local(ip: IpAddr) -> bool {
     if ip.is_loopback() || ip.is_unspecified() {
         return true;

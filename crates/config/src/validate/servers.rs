@@ -3,13 +3,13 @@
 use crate::HostPort;
 use crate::mistakes::Report;
 use crate::raw::{Field, List, Text};
-use crate::scalars::{BootstrapServer, Several};
+use crate::scalars::{BootstrapServer, CommaList};
 
 const KEY: &str = "cluster.bootstrap_servers";
 
 /// Returns the brokers' addresses. `has_tls`: the section `cluster.tls` is present.
 pub(super) fn bootstrap_servers(
-    raw: List<Text<Several<BootstrapServer>>>,
+    raw: List<Text<CommaList<BootstrapServer>>>,
     has_tls: bool,
     report: &mut Report,
 ) -> Vec<HostPort> {
@@ -19,8 +19,8 @@ pub(super) fn bootstrap_servers(
             "name the Kafka brokers, such as `bootstrap_servers: [kafka-1:9092]` (or --bootstrap-servers, or \
              SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS)",
         );
-    } else if matches!(&raw, Field::Given(entries) if entries.is_empty()) {
-        report.note(KEY, "is an empty list: name at least one Kafka broker");
+    } else if matches!(&raw, Field::Valid(entries) if entries.is_empty()) {
+        report.add(KEY, "is an empty list: name at least one Kafka broker");
     }
     let servers = raw.flattened();
     let mut protocols = servers.iter().filter_map(|server| server.protocol);
@@ -33,7 +33,7 @@ pub(super) fn bootstrap_servers(
                  a private CA"
             )
         };
-        report.note(KEY, text);
+        report.add(KEY, text);
     }
     servers.into_iter().map(|server| server.address).collect()
 }
