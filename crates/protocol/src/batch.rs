@@ -1,8 +1,11 @@
-//! Reads a record batch and its records as they stand in bytes. Never allocates.
+//! Parsers for record batches and their records. Parsing never allocates, copies or retains record content.
 //!
-//! [`walk_records`] is for records that are all here, [`RecordStream`] for those that come out of a decoder in
-//! pieces; both say sizes. [`RecordCursor`] says where in records that are all here the parts of each stand: what is
-//! spliced is copied from there. None of them copies or keeps content.
+//! * [`BatchHeader`] reads and writes the fixed header of a magic 2 batch.
+//! * [`walk_records`] reports the sizes of records that are entirely in memory.
+//! * [`RecordStream`] reports the sizes of records that a decoder produces in chunks.
+//! * [`RecordCursor`] yields the byte range of each part of a record, for splicing.
+//! * [`messages`] and [`MessageStream`] read the legacy message sets of Produce versions 0–2.
+//! * [`estimate`] and [`Rewritten`] compute the sizes that the Java producer and the broker see.
 
 mod checksum;
 mod cursor;

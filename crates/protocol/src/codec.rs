@@ -1,10 +1,13 @@
-//! Decompresses and compresses, and is the one place that does. Raw decoders are banned everywhere else
-//! (`clippy.toml`), because each of them trusts something a peer declares: a size, a window, a count of members. Raw
-//! encoders are, because what they write must be what Kafka's readers read ([`Encoder`]).
+//! Compression and decompression for Kafka's codecs, and bounds on decompressed sizes.
 //!
-//! Every decode has a cap and runs as a stream through buffers of a fixed size; nothing is allocated by a size
-//! that is only declared. Each decoder reads what Kafka's own reader reads of the same bytes
-//! (`org.apache.kafka.common.compress`), its leniences included: what follows from that is written beside them.
+//! `clippy.toml` bans raw decoders outside this module, because each of them trusts something that a peer declares: a
+//! size, a window or a member count. It bans raw encoders because their output must be readable by Kafka ([`Encoder`]).
+//!
+//! Every decode has an output limit and streams through fixed-size buffers. Nothing is allocated based on a declared
+//! size alone. Each decoder accepts the same input as Kafka's own reader (`org.apache.kafka.common.compress`),
+//! including its quirks, which are documented where they are implemented.
+//!
+//! [`upper_bound`] and [`scanned_bound`] bound a payload's decompressed size without producing any output.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -29,55 +32,56 @@ pub use gain::gain_percent;
 
 use crate::vocabulary::Codec;
 
-/// Bytes of the buffer that gzip and zstd decode into: what `ZSTD_DStreamOutSize` recommends.
+/// The size of the output buffer for gzip and zstd, as recommended by `ZSTD_DStreamOutSize`.
 const PIECE_BYTES: usize = 128 * 1024;
 
-/// Takes what a decoder produces.
+/// A sink for a decoder's output.
 pub trait Output {
-    /// The next bytes. Breaks when no more are wanted.
+    /// Receives the next chunk. Breaks if no more output is wanted.
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()>;
 
-    /// Kafka's readers may or may not go on from here (behind a gzip member it depends on the JVM and on how the
-    /// bytes fell into its buffer). Breaks when all that was expected is there.
+    /// Signals the end of a gzip member. Whether Kafka continues from here depends on the JVM and on the alignment of
+    /// its buffer. Breaks if all expected output has been received.
     fn seam(&mut self) -> ControlFlow<()> {
         ControlFlow::Continue(())
     }
 
-    /// Kafka's reader sees an end of the data here, once, and more data when it reads again: an empty lz4 block, a
-    /// broken header between xerial chunks. Breaks when all that was expected is there.
+    /// Signals a point at which Kafka's reader reports the end of the data once, and returns more data on the next
+    /// read: an empty lz4 block or a broken header between xerial chunks. Breaks if all expected output has been
+    /// received.
     fn false_end(&mut self) -> ControlFlow<()> {
         ControlFlow::Continue(())
     }
 }
 
-/// How a decode ended.
+/// The way in which a decode ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// All is decoded.
+    /// The whole payload was decoded.
     Complete,
-    /// The output wanted no more.
+    /// The sink stopped the decode.
     Stopped,
-    /// There is more than the cap.
+    /// The output exceeds the limit.
     OverCap,
 }
 
-/// Why bytes cannot be decompressed. A fixed set: it is a metric label.
+/// The reason why a payload cannot be decompressed. The set is fixed because it is used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecodeError {
-    /// The bytes end before the compressed data does.
+    /// The input ends before the compressed data does.
     Truncated,
-    /// The bytes are not what the codec's format says.
+    /// The input violates the codec's format.
     Corrupt,
-    /// A checksum or a size in the compressed data is not that of what was decoded.
+    /// A checksum or size in the compressed data does not match the decoded data.
     ChecksumMismatch,
-    /// A feature of the format that Kafka's reader does not take either.
+    /// The input uses a feature of the format that Kafka's reader does not support either.
     Unsupported,
-    /// A window beyond what Kafka's reader takes (zstd), or a back-reference beyond what is held (snappy).
+    /// A zstd window exceeds Kafka's limit, or a snappy back-reference exceeds the maximum window.
     WindowTooLarge,
 }
 
 impl DecodeError {
-    /// The metric label and log field.
+    /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Truncated => "truncated_payload",
@@ -97,17 +101,18 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// CRC-32 (IEEE 802.3), gzip's and that of messages of magic 0 and 1.
+/// Returns the CRC-32 (IEEE 802.3) of `bytes`, as used by gzip and by magic 0 and 1 messages.
 pub fn crc32(bytes: &[u8]) -> u32 {
     let mut crc = flate2::Crc::new();
     crc.update(bytes);
     crc.sum()
 }
 
-/// Contexts and buffers of all decoders: one per worker, made when first used, reused for every batch.
+/// The contexts and buffers of all decoders. Each worker has one set, which is allocated lazily and reused for every
+/// batch.
 ///
-/// Holds up to about 6 MiB between decodes (lz4 blocks of 4 MiB, a snappy window, a zstd window of up to 8 MiB in
-/// the library's own memory).
+/// Between decodes it retains an lz4 block of up to 4 MiB and a snappy window of up to 2 MiB. The zstd library also
+/// retains a window of up to 8 MiB in its own memory.
 #[derive(Default)]
 pub struct Decoders {
     gzip: Option<gzip::Inflater>,
@@ -124,12 +129,12 @@ impl fmt::Debug for Decoders {
 }
 
 impl Decoders {
-    /// Allocates nothing yet.
+    /// Creates the decoders without allocating.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A decoder that produces at most `max_output_bytes`, and one byte more to show that there is more.
+    /// Returns a decoder that produces at most `max_output_bytes`, plus one byte to show that the limit is exceeded.
     pub const fn decoder(&mut self, codec: Codec, max_output_bytes: u64) -> Decoder<'_> {
         Decoder {
             decoders: self,
@@ -145,7 +150,7 @@ impl Decoders {
     }
 }
 
-/// One decode with its cap.
+/// A single decode with an output limit.
 #[derive(Debug)]
 pub struct Decoder<'a> {
     decoders: &'a mut Decoders,
@@ -155,8 +160,8 @@ pub struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    /// For what a message of magic 0 wraps: clients wrote a wrong checksum into the header of lz4 frames, so Kafka does
-    /// not look at it (KAFKA-3160, `Lz4BlockInputStream.ignoreFlagDescriptorChecksum`).
+    /// Configures the decoder for the value of a magic 0 message. Old clients wrote a wrong checksum in the lz4 frame
+    /// header, so Kafka ignores it (KAFKA-3160, `Lz4BlockInputStream.ignoreFlagDescriptorChecksum`).
     pub const fn of_magic_0(self) -> Self {
         Self {
             has_sound_lz4_header: false,
@@ -164,7 +169,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// Decodes `payload` into `out`, piece by piece, until it ends, the cap is passed or `out` wants no more.
+    /// Decodes `payload` into `out` in chunks, until the payload ends, the limit is exceeded or `out` breaks.
     pub fn decode(self, payload: &[u8], out: &mut impl Output) -> Result<End, DecodeError> {
         let tap = &mut Tap {
             out,
@@ -196,7 +201,7 @@ impl Decoder<'_> {
     }
 }
 
-/// Why a decoder does not go on.
+/// The reason why a decoder stops early.
 #[derive(Debug)]
 enum Halt {
     Stopped,
@@ -210,7 +215,7 @@ impl From<DecodeError> for Halt {
     }
 }
 
-/// The output behind its cap.
+/// A wrapper around a sink that enforces the output limit.
 struct Tap<'a, O> {
     out: &'a mut O,
     left: u64,
@@ -252,7 +257,7 @@ impl<O: Output> Tap<'_, O> {
     }
 }
 
-/// Bytes to read from the front, in the ways the formats need.
+/// A bounds-checked reader for compressed input.
 #[derive(Clone, Copy)]
 struct Input<'a> {
     rest: &'a [u8],

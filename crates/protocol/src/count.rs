@@ -1,17 +1,17 @@
-//! Counts without overflow: a counter stops at the ends of its type. Invariant: depends on no other module.
+//! Saturating counters. This module depends on no other.
 
-/// An integer that counts.
+/// An integer that is used as a counter and saturates instead of overflowing.
 pub trait Count: Sized {
-    /// One more.
+    /// Adds one.
     fn increment(&mut self);
 
-    /// One less.
+    /// Subtracts one.
     fn decrement(&mut self);
 
-    /// So many more.
+    /// Adds `n`.
     fn increase_by(&mut self, n: Self);
 
-    /// So many less. That there were fewer is a mistake of ours, which tests find.
+    /// Subtracts `n`. An underflow is a bug: it panics in debug builds and saturates in release builds.
     fn decrease_by(&mut self, n: Self);
 }
 
@@ -44,7 +44,7 @@ macro_rules! counts {
 
 counts!(u32, u64, usize);
 
-/// The sum of all parts.
+/// Returns the saturating sum of `parts`.
 #[inline]
 pub fn total<const N: usize>(parts: [usize; N]) -> usize {
     parts.into_iter().fold(0, usize::saturating_add)

@@ -1,26 +1,27 @@
-//! Names the error codes of the Kafka protocol: those that this product tells apart, and everyone's name as Kafka
-//! writes it. Source: `org.apache.kafka.common.protocol.Errors` of kafka-clients 4.4.0. Invariant: depends on no other
-//! module.
+//! Kafka's error codes: constants for those that sizegate handles, and the names of all of them.
+//!
+//! Source: `org.apache.kafka.common.protocol.Errors` in kafka-clients 4.4.0. This module depends on no other.
 
-/// The log does not hold this offset: not yet, or no more.
+/// The offset is before the start or after the end of the log.
 pub const OFFSET_OUT_OF_RANGE: i16 = 1;
-/// The broker does not know the topic or partition: retriable.
+/// The broker does not know the topic or partition. Retriable.
 pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-/// The partition has no leader now: retriable.
+/// The partition currently has no leader. Retriable.
 pub const LEADER_NOT_AVAILABLE: i16 = 5;
-/// Another broker leads the partition: retriable.
+/// Another broker leads the partition. Retriable.
 pub const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-/// The replicas did not answer the leader in time: it may be stored or not.
+/// The replicas did not acknowledge in time. The batch may or may not be stored.
 pub const REQUEST_TIMED_OUT: i16 = 7;
-/// A batch is over `max.message.bytes`.
+/// A batch exceeds `max.message.bytes`.
 pub const MESSAGE_TOO_LARGE: i16 = 10;
-/// No topic can have this name.
+/// The topic name is invalid.
 pub const INVALID_TOPIC_EXCEPTION: i16 = 17;
-/// A batch is over `segment.bytes`.
+/// A batch exceeds `segment.bytes`.
 pub const RECORD_LIST_TOO_LARGE: i16 = 18;
-/// Not stored for want of replicas: every client sends the batch again, and none takes it for stored.
+/// The batch was not stored because too few replicas are in sync. Every client retries it, and none treats it as
+/// stored.
 pub const NOT_ENOUGH_REPLICAS: i16 = 19;
-/// Stored by the leader and not yet by enough others.
+/// The leader stored the batch, but too few replicas have it.
 pub const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
 /// A permission on the topic is missing.
 pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
@@ -28,32 +29,32 @@ pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 /// A permission on the transactional id is missing.
 pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
-/// A request came that SASL does not allow at this point.
+/// The request is not allowed in the current SASL state.
 pub const ILLEGAL_SASL_STATE: i16 = 34;
-/// ApiVersions with this code is in version 0, whatever was asked.
+/// The request version is not supported. An ApiVersions response with this code always has version 0.
 pub const UNSUPPORTED_VERSION: i16 = 35;
-/// A policy of the cluster's owner refuses it.
+/// The request violates a policy of the cluster's operator.
 pub const POLICY_VIOLATION: i16 = 44;
-/// A batch's sequence does not follow the one that the broker knows.
+/// A batch's sequence number is not the one that the broker expects.
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
-/// This very batch was stored before.
+/// The batch has already been stored.
 pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
-/// A producer's epoch is over.
+/// The producer's epoch is stale.
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
-/// The broker knows the producer's id as another's.
+/// The producer id is assigned to another transactional id.
 pub const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
-/// The broker has forgotten the producer's id.
+/// The broker has no state for the producer id.
 pub const UNKNOWN_PRODUCER_ID: i16 = 59;
-/// The broker has no such fetch session: the consumer names again everything it asks for.
+/// The broker has no such fetch session. The consumer then sends a full Fetch request.
 pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
-/// A record was refused; clients do not send it again.
+/// A record failed validation. Clients do not retry it.
 pub const INVALID_RECORD: i16 = 87;
-/// The broker does not know the topic's id: retriable.
+/// The broker does not know the topic id. Retriable.
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
-/// The share session does not exist: the client opens a new one.
+/// The share session does not exist. The client then opens a new one.
 pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
 
-/// Index = error code.
+/// The error names, indexed by code.
 const ERROR_NAMES: [&str; 137] = [
     "NONE",
     "OFFSET_OUT_OF_RANGE",
@@ -194,7 +195,7 @@ const ERROR_NAMES: [&str; 137] = [
     "CONTROLLER_ID_NOT_REGISTERED",
 ];
 
-/// The name of an error code (`MESSAGE_TOO_LARGE`); `other` for one that Kafka 4.4 does not have.
+/// Returns the name of an error code, such as `MESSAGE_TOO_LARGE`, or `other` if Kafka 4.4 does not define it.
 pub fn error_name(code: i16) -> &'static str {
     match code {
         -1 => "UNKNOWN_SERVER_ERROR",
@@ -207,8 +208,8 @@ pub fn error_name(code: i16) -> &'static str {
     }
 }
 
-/// Whether a Produce that gets this may succeed later (`RetriableException` of kafka-clients 4.4.0, as far as brokers
-/// answer Produce and InitProducerId with it).
+/// Returns whether a Produce request that fails with this code may succeed later. This covers the `RetriableException`s
+/// of kafka-clients 4.4.0 that brokers return for Produce and InitProducerId.
 pub const fn is_retriable(code: i16) -> bool {
     matches!(code, 2 | 3 | 5..=9 | 13..=16 | 19 | 20 | 51 | 56 | 74 | 75 | 89 | 100)
 }

@@ -1,9 +1,18 @@
-//! Measures one batch against the limits inside it. Pure: no I/O, no clock, no tokio.
+//! Checks one batch against the limits on its content: the uncompressed size, the compression ratio and the record
+//! sizes.
 //!
-//! [`inspect`] climbs a ladder and stops at the first rung that decides: what the header says ([`Proof::Header`]),
-//! what the compressed payload's headers or its bare symbols allow ([`Proof::UpperBound`]), a walk over lengths ([`Proof::Walk`]), a decode
-//! as a stream ([`Proof::Decode`]). Invariants: a size called exact was measured to its end; nothing passes a limit
-//! because it could not be read; a batch whose checksum is wrong is never refused (the broker judges it).
+//! [`inspect`] tries these methods, cheapest first, and stops at the first that is conclusive:
+//!
+//! 1. [`Proof::Header`]: the batch header.
+//! 2. [`Proof::UpperBound`]: a bound from the compressed payload's headers, or from a scan of its symbols.
+//! 3. [`Proof::Walk`]: a pass over the lengths of uncompressed records.
+//! 4. [`Proof::Decode`]: a streaming decode.
+//!
+//! Invariants:
+//!
+//! * A size is reported as exact only if it was measured to its end. Every other size is reported as "at least".
+//! * A batch never passes a limit because it could not be parsed.
+//! * A batch with a wrong checksum is never refused. The broker rejects it.
 
 mod decode;
 mod effort;
@@ -33,21 +42,21 @@ use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, is_crc_right, w
 use crate::codec::{DecodeError, Decoders};
 use crate::vocabulary::{Codec, Gate, Size};
 
-/// What sufficed to decide.
+/// The method that decided an inspection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Proof {
-    /// The batch's own header.
+    /// The batch header.
     Header,
-    /// The headers of the compressed payload, or its symbols without what they stand for.
+    /// The headers of the compressed payload, or a scan of its symbols.
     UpperBound,
-    /// A walk over the lengths of uncompressed records.
+    /// A pass over the lengths of uncompressed records.
     Walk,
-    /// Decompressing.
+    /// Decompression.
     Decode,
 }
 
 impl Proof {
-    /// The metric label.
+    /// Returns the name used in metric labels.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Header => "header",
@@ -58,23 +67,23 @@ impl Proof {
     }
 }
 
-/// Why a batch cannot be read. The label is the reason in logs, metrics and error text.
+/// The reason why a batch cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undecodable {
-    /// Codec ids 5 to 7 are nobody's.
+    /// The codec id is 5, 6 or 7, which are unassigned.
     UnknownCodec,
-    /// Zero or fewer records declared.
+    /// The declared record count is zero or negative.
     RecordCount,
-    /// Fewer bytes than the batch's length says.
+    /// The batch is shorter than its declared length.
     TruncatedBatch,
-    /// The payload does not decompress.
+    /// The payload cannot be decompressed.
     Payload(DecodeError),
-    /// What is in it are not the declared records.
+    /// The payload does not consist of the declared records.
     Records(RecordError),
 }
 
 impl Undecodable {
-    /// The fixed word for it.
+    /// Returns the reason used in logs, metrics and error messages.
     pub const fn label(self) -> &'static str {
         match self {
             Self::UnknownCodec => "unknown_codec",
@@ -86,58 +95,59 @@ impl Undecodable {
     }
 }
 
-/// A size over its limit.
+/// A size that exceeds its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Over {
-    /// Which gate.
+    /// The violated gate.
     pub gate: Gate,
-    /// The size; for the gate `ratio` the uncompressed bytes.
+    /// The measured size. For the `ratio` gate, this is the uncompressed size.
     pub size: Size,
-    /// What it was compared with; for the gate `ratio` the uncompressed bytes that the ratio allows this batch.
+    /// The limit. For the `ratio` gate, this is the uncompressed size that the ratio allows for this batch.
     pub limit_bytes: u64,
-    /// The record, for the gates that look at one. Its sizes are as far as it was read where `size` is `AtLeast`.
+    /// The offending record, for per-record gates. If `size` is `AtLeast`, its sizes cover only the part that was read.
     pub record: Option<RecordAt>,
 }
 
-/// What was found.
+/// The verdict of an inspection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judgement {
     /// No limit is exceeded.
     Within,
     /// A limit is exceeded.
     Over(Over),
-    /// A limit could not be judged, and the checksum says that the bytes are what the client meant to send.
+    /// A limit could not be checked, and the checksum shows that the batch was not corrupted in transit.
     Undecodable(Undecodable),
-    /// It would be over or undecodable, but the checksum is wrong: the broker refuses the batch for that.
+    /// The batch exceeds a limit or is undecodable, but its checksum is wrong. The broker rejects it for that reason.
     BadCrc,
-    /// [`Effort::decode_at_most`] was spent before anything was decided. Inspect again with more.
+    /// The budget of [`Effort::decode_at_most`] ran out before a verdict. Inspect the batch again with a larger budget.
     Unfinished,
 }
 
-/// What is known of a batch.
+/// The verdict and measurements for one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inspection {
-    /// Over, within, or neither.
+    /// The verdict.
     pub finding: Judgement,
-    /// What sufficed for the finding; a decode that was only made for measures does not count.
+    /// The method that decided the verdict. A decode that served only for measurements does not count.
     pub proof: Proof,
-    /// 61 + records after decompression. From [`Proof::UpperBound`] it is exact only for a batch that the broker
-    /// accepts: the payload declares it, and its decoder refuses to miss it.
+    /// The size of the 61-byte header plus the decompressed records. With [`Proof::UpperBound`], this is the size that
+    /// the payload declares. The decoder verifies it, so it is exact for any batch that the broker accepts.
     pub uncompressed: Option<Size>,
-    /// Records counted, where all were.
+    /// The number of records, if all of them were counted.
     pub records: Option<u32>,
-    /// The largest record by record bytes, where all were measured.
+    /// The record with the largest encoded size, if all records were measured.
     pub largest: Option<RecordAt>,
-    /// The largest record of those that were looked at, whether all were or not; of one that was not read to its end as
-    /// far as its lengths declare it.
+    /// The largest record seen, even if the inspection stopped early. A partly read record counts with its declared
+    /// lengths.
     pub seen: Option<RecordAt>,
-    /// The gates at which a batch that is within its limits was near one, where [`Effort::noticing_near`] asked.
+    /// The gates whose limits the batch is near without exceeding them, if requested with [`Effort::noticing_near`].
     pub near: NearGates,
-    /// [`Effort::decode_at_most`] was spent before all that was asked for was seen. The finding, if there is one, stands.
+    /// Whether the budget of [`Effort::decode_at_most`] ran out before everything requested was measured. A verdict
+    /// that was reached is still valid.
     pub is_cut: bool,
-    /// Bytes that were decompressed.
+    /// The number of bytes decompressed.
     pub decoded_bytes: u64,
-    /// What a scan of the payload cost, as bytes of a decode that would take as long.
+    /// The cost of scanning the payload, as the size of a decode that takes equally long.
     pub scanned_bytes: u64,
 }
 
@@ -157,7 +167,7 @@ impl Inspection {
         }
     }
 
-    /// What it cost, as bytes of a decode.
+    /// Returns the total cost, in decoded bytes.
     pub const fn spent_bytes(&self) -> u64 {
         self.decoded_bytes.saturating_add(self.scanned_bytes)
     }
@@ -170,7 +180,7 @@ impl Inspection {
     }
 }
 
-/// What a worker keeps from batch to batch, so that inspecting one allocates nothing.
+/// Per-worker state that is reused across batches, so that an inspection does not allocate.
 #[derive(Debug, Default)]
 pub struct Scratch {
     decoders: Decoders,
@@ -179,30 +189,30 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Allocates nothing yet.
+    /// Creates the state without allocating.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// [`crate::codec::gain_percent`], by the decoders kept here.
+    /// Calls [`crate::codec::gain_percent`] with this worker's decoders.
     pub fn gain_percent(&mut self, payload: &[u8], codec: Codec, with: Codec) -> Option<u64> {
         crate::codec::gain_percent(payload, codec, with, &mut self.decoders)
     }
 
-    /// Sizes of the records of the batch inspected last: of all of them where its [`Inspection::records`] is known,
-    /// of none where not.
+    /// Returns the record sizes of the last inspected batch. They are complete if its [`Inspection::records`] is
+    /// `Some`, and empty otherwise.
     pub const fn sizes(&self) -> &Sizes {
         &self.sizes
     }
 
-    /// Of the batch inspected last, with [`Effort::of_all_gates`]: the first violation of every gate.
+    /// Returns the first violation of each gate in the last batch, if it was inspected with [`Effort::of_all_gates`].
     pub fn overs(&self) -> &[Over] {
         &self.overs
     }
 }
 
-/// Inspects one magic-2 batch: `batch` begins with the 61 bytes that `header` was read from, and may have more
-/// bytes behind its end, which are not looked at.
+/// Inspects one magic 2 batch. `batch` must start with the 61 bytes that `header` was read from. Bytes after the end of
+/// the batch are ignored.
 pub fn inspect(
     header: &BatchHeader,
     batch: &[u8],
@@ -214,7 +224,7 @@ pub fn inspect(
     inspect_more(header, batch, limits, effort, scratch)
 }
 
-/// What [`inspect`] would find, where the header alone decides it: whatever the records are, no limit is exceeded.
+/// Returns the result of [`inspect`] if the header alone proves that the batch is within all limits.
 pub fn within_by_header(
     header: &BatchHeader,
     limits: &DeepLimits,
@@ -234,7 +244,7 @@ pub fn within_by_header(
     })
 }
 
-/// Keeps the violations of what was inspected before.
+/// Inspects a batch without clearing the violations of earlier batches.
 fn inspect_more(
     header: &BatchHeader,
     batch: &[u8],
@@ -275,7 +285,7 @@ fn look(
     }
     let ceilings =
         Ceilings::new(limits, wire_bytes, effort.near_share()).for_records(header.records_count);
-    // Undecodable matters only where a limit needs the decode.
+    // A parse failure matters only if some limit needs the content.
     let unreadable = |why| {
         Inspection::new(
             if is_free {
@@ -299,7 +309,7 @@ fn look(
     }
 }
 
-/// Codec none: all is here; sizes are exact from the header and a walk over lengths.
+/// Inspects an uncompressed batch. The header and a pass over the record lengths give exact sizes.
 fn look_at_plain(
     header: &BatchHeader,
     records: &[u8],
@@ -316,7 +326,7 @@ fn look_at_plain(
         near: ceilings.batch_near(size),
         ..Inspection::new(finding, Proof::Header).measured(size)
     };
-    // A batch that is over is walked all the same, to say whether one of its records is to blame.
+    // A batch that exceeds a limit is still walked, to report whether a single record is the cause.
     if ceilings.are_held_by_header(uncompressed) && !effort.measures() {
         return decided;
     }

@@ -1,6 +1,17 @@
 //! Kafka's wire format, record batches and compression codecs, and the measurement of their sizes.
 //!
-//! This crate is the only one that parses bytes from a peer. It does no I/O.
+//! This crate parses the bytes that clients and brokers send through the proxy. It does no I/O and does not depend on
+//! an async runtime. No input may cause a panic, and nothing is allocated based on a declared size alone.
+//!
+//! Each layer uses only those below it:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | [`inspect`] | Checks a batch against size limits, using the cheapest conclusive method. |
+//! | [`batch`], [`codec`] | Parse batches and records; compress and decompress them. |
+//! | [`wire`] | Reads, writes and splices request and response frames. |
+//! | [`vocabulary`], [`error_code`] | Define the terms shared by all crates, and Kafka's error codes. |
+//! | [`text`], [`count`] | Format numbers, tables and timestamps; count without overflow. |
 
 #![cfg_attr(
     test,

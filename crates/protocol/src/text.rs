@@ -1,4 +1,4 @@
-//! Writes numbers, tables and moments as text that people read. Invariant: depends on no other module.
+//! Formats numbers, tables, timestamps and untrusted strings for display. This module depends on no other.
 
 mod cut;
 mod moments;
@@ -11,7 +11,7 @@ pub use cut::{first_bytes, first_chars};
 pub use moments::{as_rfc3339, rfc3339};
 pub use printable::printable;
 
-/// 70112 as 70,112.
+/// Formats a number with thousands separators: 70112 becomes `70,112`.
 pub fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let mut s = String::with_capacity(digits.len().saturating_mul(2));
@@ -24,12 +24,12 @@ pub fn grouped(n: u64) -> String {
     s
 }
 
-/// 1 record, 1,204 records, 0 batches: a number with what it counts, whose last word is given in the singular.
+/// Formats a count with its noun, which is given in the singular: `1 record`, `1,204 records`, `0 batches`.
 pub fn counted(n: u64, what: &str) -> String {
     format!("{} {}", grouped(n), noun(n, what))
 }
 
-/// What is counted, in the singular or, where there is not one of it, in the plural.
+/// Returns `singular` if `n` is 1, and its plural otherwise. Only the last word is inflected.
 pub fn noun(n: u64, what: &str) -> Cow<'_, str> {
     match what.strip_suffix('y') {
         _ if n == 1 => what.into(),
@@ -39,12 +39,12 @@ pub fn noun(n: u64, what: &str) -> Cow<'_, str> {
     }
 }
 
-/// One row of a [`table`].
+/// Builds one row of a [`table`].
 pub fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.map(str::to_owned).to_vec()
 }
 
-/// Rows as columns, two spaces between them.
+/// Formats rows as left-aligned columns separated by two spaces.
 pub fn table(rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = Vec::new();
     for row in rows {

@@ -1,7 +1,9 @@
-//! Names the product's vocabulary as types. One word per thing: the same label stands in config keys, metric labels,
-//! log fields and error text. Invariant: depends on no other module.
+//! The terms that all crates share, as types.
+//!
+//! Each term has one label, which is used in configuration keys, metric labels, log fields and error messages. This
+//! module depends on no other.
 
-/// Declares an enum whose every variant has one fixed label.
+/// Declares an enum in which every variant has a fixed label. The enum displays and serializes as its label.
 #[macro_export]
 macro_rules! labelled {
     ($(#[$meta:meta])* $name:ident { $($(#[$vmeta:meta])* $variant:ident = $label:literal),+ $(,)? }) => {
@@ -10,15 +12,15 @@ macro_rules! labelled {
         pub enum $name { $($(#[$vmeta])* $variant),+ }
 
         impl $name {
-            /// Every variant, in declaration order.
+            /// All variants, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The word used in config, metrics, logs and error text.
+            /// Returns the name used in the configuration, metrics, logs and error messages.
             pub const fn label(self) -> &'static str {
                 match self { $(Self::$variant => $label),+ }
             }
 
-            /// The variant with this label.
+            /// Returns the variant with this label.
             pub fn from_label(label: &str) -> Option<Self> {
                 match label { $($label => Some(Self::$variant),)+ _ => None }
             }
@@ -57,35 +59,35 @@ pub use limit::{LIMITS, Limit, MemberLimit, Size};
 pub use log::{Histograms, LogFormat, LogLevel, RecordKey};
 
 labelled! {
-    /// A place where a size is compared with a limit.
+    /// A check that compares one property of a request with a limit.
     Gate {
-        /// Wire bytes of one partition's record batch, its 61-byte header included.
+        /// The wire size of one partition's record batch, including its 61-byte header.
         Batch = "batch",
-        /// 61 + the records after decompression.
+        /// The size of the 61-byte header plus the decompressed records.
         Uncompressed = "uncompressed",
-        /// One record as encoded, its length varint included.
+        /// The encoded size of one record, including its length varint.
         Record = "record",
-        /// What the Java producer would compare with `max.request.size`.
+        /// The size that the Java producer compares with `max.request.size`.
         Estimate = "estimate",
-        /// One record's key.
+        /// The size of one record's key.
         Key = "key",
-        /// One record's value.
+        /// The size of one record's value.
         Value = "value",
-        /// All header names and values of one record together.
+        /// The total size of one record's header names and values.
         Headers = "headers",
-        /// Uncompressed / wire, for batches above 1 MiB uncompressed.
+        /// The uncompressed size divided by the wire size, for batches above 1 MiB uncompressed.
         Ratio = "ratio",
-        /// One whole request.
+        /// The size of a whole request.
         Frame = "frame",
-        /// The codec of a batch above so many uncompressed bytes.
+        /// The codec of a batch above a configured uncompressed size.
         Codec = "codec",
-        /// What a request sets a topic's (or the brokers') configs to.
+        /// The topic or broker configs that a request sets.
         Config = "config",
     }
 }
 
 impl Gate {
-    /// The configuration's key for its limit.
+    /// Returns the configuration key of this gate's limit.
     pub const fn limit_key(self) -> &'static str {
         match self {
             Self::Batch => "batch_bytes",
@@ -102,7 +104,7 @@ impl Gate {
         }
     }
 
-    /// A ticket in the value's place makes this size smaller.
+    /// Returns whether replacing a value with a ticket reduces this size.
     pub const fn is_mended_by_a_ticket(self) -> bool {
         match self {
             Self::Batch | Self::Uncompressed | Self::Record | Self::Estimate | Self::Value => true,
@@ -112,7 +114,8 @@ impl Gate {
         }
     }
 
-    /// Retry and dead-letter topics gather headers, so these sizes grow there; keys and values stay as they are.
+    /// Returns whether this size grows in retry and dead-letter topics. Records gain headers there, while their keys
+    /// and values stay the same.
     pub const fn grows(self) -> bool {
         match self {
             Self::Batch | Self::Uncompressed | Self::Record | Self::Estimate | Self::Headers => {
@@ -125,23 +128,23 @@ impl Gate {
     }
 }
 
-/// The Java producer's `max.request.size` unless it says otherwise: compared with its estimate of one record.
+/// The Java producer's default `max.request.size`, which it compares with its estimate of each record.
 pub const DEFAULT_MAX_REQUEST_SIZE: u64 = 1_048_576;
 
-/// What librdkafka, franz-go, kafka-go and sarama gather in one batch before they send it, about; they never split one,
-/// so a batch limit below it makes them lose small records.
+/// The approximate default batch size of librdkafka, franz-go, kafka-go and sarama. These clients never split a refused
+/// batch, so a lower batch limit makes them lose small records.
 pub const BATCHING_BYTES: u64 = 1 << 20;
 
 labelled! {
-    /// Where a limit comes from.
+    /// The origin of a limit.
     Source {
-        /// A config rule (or the `limits` that hold where no rule does).
+        /// A configured rule, or the `limits` section.
         Rule = "rule",
         /// The topic's own override of `max.message.bytes`.
         Topic = "topic",
-        /// The broker default the topic inherits.
+        /// The broker default that the topic inherits.
         Broker = "broker",
-        /// `segment.bytes` below `max.message.bytes`.
+        /// A `segment.bytes` that is below `max.message.bytes`.
         Segment = "segment",
         /// Another member of the topic's family.
         Family = "family",
@@ -149,29 +152,29 @@ labelled! {
 }
 
 labelled! {
-    /// What a rule does with a batch over its limit.
+    /// A rule's action for a batch that exceeds its limit.
     Action {
-        /// Refuse it.
+        /// Refuse the batch.
         Reject = "reject",
-        /// Count and log what would be refused; forward it.
+        /// Forward the batch, but count and log the violation.
         Observe = "observe",
-        /// Put the value into the object store and forward a ticket.
+        /// Write the value to the object store and forward a ticket.
         Offload = "offload",
-        /// Refuse it, and keep redeeming the tickets that the topic already holds.
+        /// Refuse the batch, but keep redeeming the tickets that the topic already holds.
         Redeem = "redeem",
     }
 }
 
 labelled! {
-    /// Which Kafka error code a refusal bears.
+    /// The Kafka error code of a refusal.
     ErrorCode {
-        /// 10, and 87 where a client would loop on 10.
+        /// `MESSAGE_TOO_LARGE (10)`, or `INVALID_RECORD (87)` if the client would otherwise retry forever.
         Auto = "auto",
-        /// 10.
+        /// `MESSAGE_TOO_LARGE (10)`.
         MessageTooLarge = "MESSAGE_TOO_LARGE",
-        /// 44.
+        /// `POLICY_VIOLATION (44)`.
         PolicyViolation = "POLICY_VIOLATION",
-        /// 87.
+        /// `INVALID_RECORD (87)`.
         InvalidRecord = "INVALID_RECORD",
     }
 }

@@ -1,101 +1,100 @@
-//! Computes what a topic costs in Kafka with its values in it, and with tickets in their place and the values in a
-//! store. Pure.
+//! Estimates the storage and cost of a topic with and without the claim check.
 //!
-//! Arithmetic alone: the rates, the times and every price are the asker's. Bytes are exact up to rounding down; money is
-//! in whatever unit the prices are.
+//! The caller supplies all rates, durations and prices. Byte counts are exact except for rounding down. Costs are in
+//! the currency of the prices.
 
 use serde::Serialize;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, varint_bytes};
 
-/// Days of a month, for prices by the month.
+/// The length of a month, for monthly prices.
 const MONTH_DAYS: f64 = 30.0;
-/// Prices are by decimal gigabytes.
+/// Prices are per decimal gigabyte.
 const GB: f64 = 1e9;
 const THOUSAND: f64 = 1e3;
-/// A record's attributes, timestamp delta (in one batch, within a minute) and offset delta, key and value lengths apart.
+/// The size of a record's attributes, timestamp delta (at most a minute within a batch) and offset delta.
 const RECORD_FIELDS_BYTES: u64 = 1 + 2 + 1;
 
-/// What is asked about.
+/// The workload and retention settings of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Rates {
-    /// Records a day whose values are offloaded.
+    /// The number of offloaded records per day.
     pub events_per_day: u64,
-    /// Bytes of one such value.
+    /// The size of one offloaded value.
     pub value_bytes: u64,
-    /// Bytes of a record's key.
+    /// The size of a record's key.
     pub key_bytes: u64,
-    /// Bytes of a ticket.
+    /// The size of a ticket.
     pub ticket_bytes: u64,
-    /// Bytes of the header that signs it, encoded.
+    /// The encoded size of the ticket header.
     pub mark_bytes: u64,
-    /// Records that travel in one batch.
+    /// The number of records per batch.
     pub records_per_batch: u64,
-    /// Copies that Kafka keeps.
+    /// The topic's replication factor.
     pub replication: u64,
-    /// Days that Kafka keeps them.
+    /// The retention in Kafka, in days.
     pub kafka_days: u64,
-    /// Days that the store keeps an object.
+    /// The retention in the object store, in days.
     pub object_days: u64,
-    /// Times that a value is read.
+    /// The number of times that each value is read.
     pub reads: u64,
 }
 
-/// Prices; 0 where one is not of interest.
+/// Unit prices. A price of 0 excludes that cost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Prices {
-    /// Of a GB on a broker's disk for a month.
+    /// The price of one GB of broker storage for a month.
     pub kafka_gb_month: f64,
-    /// Of a GB in the store for a month.
+    /// The price of one GB of object storage for a month.
     pub store_gb_month: f64,
-    /// Of a thousand writes to the store.
+    /// The price of 1,000 writes to the store.
     pub puts_1000: f64,
-    /// Of a thousand reads from it.
+    /// The price of 1,000 reads from the store.
     pub gets_1000: f64,
-    /// Of a GB that travels between zones for replication.
+    /// The price of one GB of replication traffic between zones.
     pub replicated_gb: f64,
 }
 
-/// The account.
+/// The estimated storage and cost.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Capacity {
-    /// Of values in Kafka, bare.
+    /// The Kafka storage without the claim check, counting only the values.
     pub kafka_without_bytes: u64,
-    /// Of tickets alone.
+    /// The Kafka storage with the claim check, counting only the tickets.
     pub kafka_tickets_bytes: u64,
-    /// Of tickets as records in batches of as many as was said.
+    /// The Kafka storage for ticket records in batches of [`Rates::records_per_batch`].
     pub kafka_with_bytes: u64,
-    /// Of tickets as records, each in a batch of its own.
+    /// The Kafka storage for ticket records with one record per batch.
     pub kafka_with_alone_bytes: u64,
-    /// That go into the store each day.
+    /// The bytes written to the store per day.
     pub store_bytes_per_day: u64,
-    /// That lie there once the first objects go.
+    /// The size of the store once the oldest objects start to expire.
     pub store_bytes: u64,
-    /// By the month; `None` where no price was given.
+    /// The monthly costs, or `None` if no price was given.
     pub costs: Option<Costs>,
 }
 
-/// By the month.
+/// Monthly costs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Costs {
-    /// Without a claim check: disks and replication.
+    /// The cost of Kafka storage and replication without the claim check.
     pub without: f64,
-    /// Kafka's part with one.
+    /// The cost of Kafka storage and replication with the claim check.
     pub with_kafka: f64,
-    /// The store's disks.
+    /// The cost of object storage.
     pub with_store: f64,
-    /// Its requests.
+    /// The cost of requests to the store.
     pub with_requests: f64,
 }
 
 impl Costs {
-    /// All of it with a claim check.
+    /// Returns the total cost with the claim check.
     pub fn with(&self) -> f64 {
         self.with_kafka + self.with_store + self.with_requests
     }
 }
 
 impl Rates {
-    /// One record of a ticket, as encoded.
+    /// Returns the encoded size of a record that holds a ticket.
     fn record_bytes(&self) -> u64 {
         let length = |bytes: u64| varint_bytes(u32::try_from(bytes).unwrap_or(u32::MAX));
         let body = [
@@ -104,7 +103,7 @@ impl Rates {
             self.key_bytes,
             length(self.ticket_bytes),
             self.ticket_bytes,
-            // The headers' count.
+            // The header count.
             1,
             self.mark_bytes,
         ];
@@ -112,7 +111,7 @@ impl Rates {
         body.saturating_add(length(body))
     }
 
-    /// Kept at once in Kafka, of so many bytes a record.
+    /// Returns the steady-state Kafka storage for records of `bytes` each.
     fn in_kafka(&self, bytes: u64) -> u64 {
         let kept = self.kafka_days.saturating_mul(self.replication);
         bytes
@@ -120,7 +119,7 @@ impl Rates {
             .saturating_mul(kept)
     }
 
-    /// Records in batches of so many.
+    /// Returns the Kafka storage for ticket records in batches of `records`.
     fn in_batches(&self, records: u64) -> u64 {
         let headers = (BATCH_HEADER_BYTES as u64)
             .saturating_mul(self.events_per_day)
@@ -131,7 +130,7 @@ impl Rates {
             .saturating_add(headers.saturating_mul(kept))
     }
 
-    /// The account.
+    /// Computes the estimate.
     pub fn account(&self, prices: &Prices) -> Capacity {
         let day = self.events_per_day.saturating_mul(self.value_bytes);
         let account = Capacity {
@@ -150,7 +149,7 @@ impl Rates {
     fn costs(&self, prices: &Prices, account: &Capacity) -> Costs {
         let gb = |bytes: u64| bytes as f64 / GB;
         let a_month = self.events_per_day as f64 * MONTH_DAYS;
-        // Each copy but the first crosses to another broker once.
+        // Each replica except the leader receives the data once over the network.
         let copies = self.replication.saturating_sub(1) as f64;
         let kafka = |kept_bytes: u64| {
             let copies_kept = self
@@ -195,7 +194,7 @@ mod tests {
     #[test]
     fn the_worked_example_comes_out_as_published() {
         let account = example().account(&Prices::default());
-        // 6.45 TB without.
+        // 6.45 TB without the claim check.
         assert_eq!(account.kafka_without_bytes, 307_206 * 1_000_000 * 3 * 7);
         assert_eq!(account.kafka_without_bytes, 6_451_326_000_000);
         // 4.9 GB of bare tickets.

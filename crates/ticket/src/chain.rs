@@ -1,20 +1,20 @@
-//! Bytes in pieces, of which the large ones are shared and not copied.
+//! A byte sequence that shares large buffers instead of copying them.
 
 use bytes::Bytes;
 
-/// Pieces below this are copied together: a shared piece costs about as much as it saves.
+/// The minimum size of a shared buffer. Below it, sharing costs about as much as copying, so buffers are coalesced.
 const LEAST_SHARED_BYTES: usize = 512;
 
-/// Collects pieces in their order.
+/// A builder for a sequence of buffers.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
     pieces: Vec<Bytes>,
-    /// What was copied and is not a piece yet.
+    /// The bytes copied since the last shared buffer.
     copied: Vec<u8>,
 }
 
 impl Chain {
-    /// Bytes that are somebody's: shared if that is worth it.
+    /// Appends a buffer, sharing it if it is large enough.
     pub(crate) fn share(&mut self, bytes: Bytes) {
         if bytes.len() < LEAST_SHARED_BYTES {
             self.copy(&bytes);
@@ -24,12 +24,12 @@ impl Chain {
         self.pieces.push(bytes);
     }
 
-    /// A few bytes.
+    /// Appends a copy of `bytes`.
     pub(crate) fn copy(&mut self, bytes: &[u8]) {
         self.copied.extend_from_slice(bytes);
     }
 
-    /// A few bytes, as `write` appends them.
+    /// Appends the bytes that `write` produces.
     pub(crate) fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         write(&mut self.copied);
     }

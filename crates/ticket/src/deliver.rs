@@ -1,9 +1,11 @@
-//! Makes a batch as a consumer gets it: originals in the place of tickets, without the records that went to the
-//! fallback topic, cut behind a record.
+//! Builds the batch that a consumer receives: tickets are replaced with their original values, records that went to the
+//! fallback topic are omitted, and the batch may be truncated after any record.
 //!
-//! Spliced like everything else here. It goes out uncompressed whatever it was: what was offloaded is large, and its
-//! reader waits. A batch that is not cut keeps its last offset even if its last record is gone, as on a compacted topic;
-//! one that is cut ends with the last record that was dealt with.
+//! The batch is spliced. It is always sent uncompressed, because offloaded values are large and the consumer is
+//! waiting.
+//!
+//! A complete batch keeps its last offset even if its last record is omitted, as on a compacted topic. A truncated
+//! batch ends at the offset of the last record that was processed.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{RecordParts, put_varint};
@@ -13,21 +15,21 @@ use crate::chain::Chain;
 use crate::open::OpenBatch;
 use crate::rewrite::{Edit, Mark, RewriteError, part, seal_with, splice_record};
 
-/// The attributes' bits for the codec.
+/// The codec bits of a batch's attributes.
 const CODEC_BITS: i16 = 0x07;
 
-/// What becomes of a record.
+/// The way in which a record with a ticket is delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivery {
-    /// Its original value comes back, and our header goes.
+    /// The original value replaces the ticket, and the ticket header is removed.
     Redeemed(Bytes),
-    /// It is left out: the fallback topic has it.
+    /// The record is omitted, because it has been written to the fallback topic.
     LeftOut,
-    /// Its ticket goes out, with this header behind all others (encoded, lengths included).
+    /// The ticket is delivered, with this [encoded header](encoded_header) appended.
     Explained(Bytes),
 }
 
-/// A header as a record bears it.
+/// Encodes a record header, including the lengths of its name and value.
 pub fn encoded_header(name: &str, value: &str) -> Bytes {
     let mut out = Vec::new();
     for field in [name, value] {
@@ -37,7 +39,8 @@ pub fn encoded_header(name: &str, value: &str) -> Bytes {
     out.into()
 }
 
-/// The first `records` records of a batch with these fates, by ascending record; what has none stays as it is.
+/// Builds a batch from the first `records` records. `deliveries` must be sorted by record index. Records without an
+/// entry are unchanged.
 ///
 /// # Errors
 /// See [`RewriteError`].
@@ -90,7 +93,7 @@ pub fn deliver(
     seal_with(header, chain.finish())
 }
 
-/// The offset delta of the last of the first `records` records.
+/// Returns the offset delta of the record at index `records - 1`.
 fn last_delta(batch: &OpenBatch, records: u32) -> Result<i32, RewriteError> {
     let last = records.checked_sub(1).ok_or(RewriteError::Mismatch)?;
     let (_, parts) = batch
@@ -100,10 +103,10 @@ fn last_delta(batch: &OpenBatch, records: u32) -> Result<i32, RewriteError> {
     offset_delta(batch.records(), &parts).ok_or(RewriteError::Mismatch)
 }
 
-/// A record's offset, relative to its batch's.
+/// Returns a record's offset relative to its batch's base offset.
 pub fn offset_delta(records: &[u8], parts: &RecordParts) -> Option<i32> {
     let head = records.get(parts.head.clone())?;
-    // Attributes, and a VARLONG.
+    // Skip the attributes and the timestamp delta, which is a VARLONG.
     let behind = head.get(1..)?;
     let timestamp_bytes = behind.iter().position(|byte| byte & 0x80 == 0)?;
     let delta = behind.get(timestamp_bytes.checked_add(1)?..)?;

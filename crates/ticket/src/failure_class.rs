@@ -1,23 +1,23 @@
 //! Classifies object store failures by their consequence.
 
-/// What follows from a failure.
+/// The class of an object store failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
-    /// Try again: the store is slow, busy, or was not reached.
+    /// The store is slow, busy or unreachable. A retry may succeed.
     Transient,
-    /// There is no such object.
+    /// The object does not exist.
     Missing,
-    /// There is one, and it is not what the ticket says.
+    /// The object does not match its ticket.
     Corrupt,
-    /// Nothing will change until somebody changes the store, its rights or our configuration.
+    /// The failure persists until the store, its permissions or sizegate's configuration is changed.
     Config,
 }
 
 impl Class {
-    /// All of them.
+    /// All variants.
     pub const ALL: &'static [Self] = &[Self::Transient, Self::Missing, Self::Corrupt, Self::Config];
 
-    /// The metric label and log field.
+    /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Transient => "transient",

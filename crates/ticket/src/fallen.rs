@@ -1,6 +1,6 @@
-//! Names and reads the headers of a fallback record: those that it has beside the record's own.
+//! The headers that are added to a record when it is written to the fallback topic.
 //!
-//! One place for who writes them, who reads them back after a restart, and who shows them.
+//! The writer, the recovery after a restart and the commands that display fallback records all use these definitions.
 
 use sizegate_protocol::batch::{Headers, RecordParts};
 use uuid::Uuid;
@@ -8,20 +8,20 @@ use uuid::Uuid;
 use crate::open::OpenBatch;
 use crate::ticket::{Digest, Ticket};
 
-/// Why the record is there.
+/// The header with the reason why the ticket could not be redeemed.
 pub const ERROR: &str = "x-claim-error";
-/// The same, for people.
+/// The header with a human-readable description of the error.
 pub const ERROR_MESSAGE: &str = "x-claim-error-message";
-/// Where it was.
+/// The header with the original topic's name.
 pub const ORIGINAL_TOPIC: &str = "x-original-topic";
-/// The same topic's id, which tells its lives apart; absent on a cluster without topic ids.
+/// The header with the original topic's id, which distinguishes a recreated topic. Clusters without topic ids omit it.
 pub const ORIGINAL_TOPIC_ID: &str = "x-original-topic-id";
-/// Where it was.
+/// The header with the original partition.
 pub const ORIGINAL_PARTITION: &str = "x-original-partition";
-/// Where it was.
+/// The header with the original offset.
 pub const ORIGINAL_OFFSET: &str = "x-original-offset";
 
-/// All of them.
+/// All fallback headers.
 pub const FALLEN_HEADERS: [&str; 6] = [
     ERROR,
     ERROR_MESSAGE,
@@ -31,23 +31,23 @@ pub const FALLEN_HEADERS: [&str; 6] = [
     ORIGINAL_OFFSET,
 ];
 
-/// Where a record was that lies in a fallback topic.
+/// The original location of a record in the fallback topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FallenFrom {
-    /// Its topic.
+    /// The original topic.
     pub topic: String,
-    /// Its topic's id; nil: not told.
+    /// The original topic's id; nil if unknown.
     pub topic_id: Uuid,
-    /// Its partition.
+    /// The original partition.
     pub partition: i32,
-    /// Its offset.
+    /// The original offset.
     pub offset: i64,
-    /// Its value's, as the ticket says.
+    /// The digest of the original value, according to the ticket.
     pub sha256: Digest,
 }
 
 impl FallenFrom {
-    /// Of one record; `None`: it is no fallback record.
+    /// Reads the origin of a record. Returns `None` if it is not a fallback record.
     pub fn read(batch: &OpenBatch, parts: &RecordParts) -> Option<Self> {
         let records = batch.records();
         let headers = Headers::of(parts, records);

@@ -1,5 +1,5 @@
-//! Issues tickets for one topic: their place, their text, their signature, and how long all that will be before the
-//! value is hashed.
+//! Issues the tickets of one topic: chooses object keys, signs tickets, and predicts their size before a value is
+//! hashed.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,38 +11,38 @@ use crate::keys::{Keys, MARK_HEADER};
 use crate::object_key::{Layout, Namespace, ObjectKey};
 use crate::ticket::{ContentType, Digest, ObjectForm, Ticket};
 
-/// What goes into a record: the ticket as its value, the mark as its last header.
+/// A signed ticket, ready to be inserted as a record's value and last header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedTicket {
     pub(crate) value: Bytes,
-    /// Encoded, its lengths included.
+    /// The encoded ticket header, including its lengths.
     pub(crate) header: Bytes,
 }
 
-/// A moment of which there are 16 million milliseconds (four and a half hours) until the day ends.
+/// The base timestamp of placeholder tickets. At least 2^24 ms (about four and a half hours) of its day remain.
 const SOME_MORNING_MS: u64 = 1_000_000_000_000;
 
-/// Issues the tickets of one topic.
+/// The issuer of one topic's tickets.
 #[derive(Debug, Clone)]
 pub struct Issuer {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// Where its objects lie.
+    /// The namespace of the objects.
     pub namespace: Arc<Namespace>,
-    /// Who signs.
+    /// The signing keys.
     pub keys: Arc<Keys>,
-    /// How objects are named.
+    /// The naming scheme of the objects.
     pub layout: Layout,
 }
 
 impl Issuer {
-    /// The place of a value that is written now.
+    /// Returns the object key for a value that is written at `now`.
     pub fn place(&self, digest: &Digest, form: ObjectForm, now: SystemTime) -> ObjectKey {
         self.namespace
             .place(&self.topic, self.layout, form, digest, now)
     }
 
-    /// The ticket for a value at `place`; `object_bytes` where the object is not the value itself.
+    /// Builds the ticket for a value stored at `key`. `object_bytes` is recorded only for a compressed object.
     pub fn ticket(
         &self,
         place: &ObjectKey,
@@ -75,7 +75,7 @@ impl Issuer {
         }
     }
 
-    /// A ticket as long as that of a value of this size can be, and as little compressible.
+    /// Builds a placeholder that is as long and as incompressible as a real ticket for a value of this size can be.
     pub(crate) fn stand_in(
         &self,
         record: u32,
@@ -84,7 +84,8 @@ impl Issuer {
         form: ObjectForm,
     ) -> SignedTicket {
         let digest = Digest::of(&record.to_be_bytes());
-        // Of one day, as long as every moment until the year 2286, and each another: true ones differ in their last digits.
+        // Real timestamps have 13 digits (until the year 2286) and differ in the last ones. Use distinct ones within
+        // one day.
         let [first, second, third, ..] = digest.0;
         let spread_ms = u64::from(u32::from_be_bytes([0, first, second, third]));
         let now = UNIX_EPOCH
@@ -93,16 +94,17 @@ impl Issuer {
             ))
             .unwrap_or(UNIX_EPOCH);
         let place = self.place(&digest, form, now);
-        // No object is larger than its value: one that is not smaller is not compressed.
+        // An object is never larger than its value, because a value that does not shrink is stored uncompressed.
         self.sign(&self.ticket(&place, digest, size, content_type, (form, size), now))
     }
 }
 
-/// Bytes of the ticket for a value of a size whose kind is not known, and of the header's value that signs it.
+/// Returns the size of the ticket for a value of `value_bytes` and unknown content type, and the size of the ticket
+/// header's value.
 pub fn ticket_bytes(issuer: &Issuer, form: ObjectForm, value_bytes: u64) -> (u64, u64) {
     let length = TicketLength::of(issuer, form);
     let ticket = length.value_bytes(value_bytes, &ContentType::default());
-    // The header's name and value, each behind a length of one byte.
+    // Subtract the header's name and the two one-byte lengths.
     let around = (MARK_HEADER.len() as u64).saturating_add(2);
     (ticket, length.header_bytes.saturating_sub(around))
 }
@@ -116,14 +118,14 @@ fn encoded_header(name: &[u8], value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// How long the tickets of an issuer are.
+/// A size calculator for an issuer's tickets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TicketLength {
-    /// Of one without content type, for a size of no digits.
+    /// The size of a ticket without its content type and without the digits of its sizes.
     bare_bytes: u64,
-    /// Times that the size's digits are in it.
+    /// The number of size fields in a ticket.
     sizes: u64,
-    /// The header, encoded.
+    /// The encoded size of the ticket header.
     pub(crate) header_bytes: u64,
 }
 
@@ -141,7 +143,7 @@ impl TicketLength {
         }
     }
 
-    /// Of the ticket for a value of `size` bytes.
+    /// Returns the size of the ticket for a value of `size` bytes.
     pub(crate) fn value_bytes(&self, size: u64, content_type: &ContentType) -> u64 {
         let digits = u64::from(size.checked_ilog10().unwrap_or(0)).saturating_add(1);
         self.bare_bytes

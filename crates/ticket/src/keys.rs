@@ -1,8 +1,10 @@
-//! Signs tickets and verifies their signatures: the header `x-claim-check: 1;KEY-ID;MAC`.
+//! Signs and verifies tickets. The signature is stored in the *ticket header*, `x-claim-check: 1;KEY-ID;MAC`.
 //!
-//! It tells a ticket from JSON that only looks like one. Without the MAC anyone who can produce could make the proxy's
-//! credentials read another tenant's object. The first key signs, all are accepted: a new one is put in front, the old
-//! one leaves when the last ticket that it signed has.
+//! The header distinguishes a ticket from JSON that only looks like one. Without the MAC, any producer could use the
+//! proxy's credentials to read another tenant's object.
+//!
+//! The first key signs, and all keys verify. To rotate keys, put the new key first and remove the old one after the
+//! last ticket that it signed has expired.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,23 +16,23 @@ use sha2::Sha256;
 
 use crate::ticket::Ticket;
 
-/// The header's name.
+/// The name of the ticket header.
 pub const MARK_HEADER: &str = "x-claim-check";
 
-/// Of what the MAC covers and of the header.
+/// The format version of the header and of the signed message.
 const VERSION: &str = "1";
-/// HMAC-SHA-256, its first 128 bits.
+/// The MAC is HMAC-SHA-256, truncated to 128 bits.
 const MAC_BYTES: usize = 16;
-/// A key's id is read by people and stands in every record.
+/// The maximum length of a key id, which is stored in every record and shown to users.
 const MOST_ID_BYTES: usize = 32;
 /// RFC 2104 advises against keys shorter than the digest.
 const LEAST_SECRET_BYTES: usize = 32;
-/// Enough to tell keys apart.
+/// The length of a fingerprint, which only needs to distinguish keys.
 const FINGERPRINT_BYTES: usize = 8;
 /// Some editors on Windows start a file with this character.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// One key.
+/// A signing key and its id.
 #[derive(Clone)]
 pub struct SigningKey {
     id: String,
@@ -48,16 +50,16 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// Why a key cannot be one.
+/// The reason why a key or a list of keys is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyError {
-    /// An id of other than 1 to 32 letters, digits, `-` and `_`.
+    /// The id does not consist of 1 to 32 letters, digits, `-` and `_`.
     Id,
-    /// A secret below 32 bytes.
+    /// The secret is shorter than 32 bytes.
     ShortSecret,
-    /// Two keys of one id.
+    /// Two keys have the same id.
     SameId,
-    /// No key at all: nothing could be signed.
+    /// There is no key to sign with.
     None,
 }
 
@@ -75,7 +77,7 @@ impl fmt::Display for KeyError {
 impl std::error::Error for KeyError {}
 
 impl SigningKey {
-    /// A key from its id and its secret.
+    /// Creates a key from its id and its exact secret.
     ///
     /// # Errors
     /// See [`KeyError`].
@@ -133,13 +135,13 @@ impl SigningKey {
         &self.fingerprint
     }
 
-    /// Its id.
+    /// Returns the key's id.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// The MAC of what a ticket promises, and of whose it is. Each field behind its length, so that no two tickets
-    /// have the same bytes.
+    /// Computes the MAC of a ticket's URI, digest and size, bound to its cluster and topic. Each field is
+    /// length-prefixed, so that the encoding is unambiguous.
     fn covers(key: &Hmac<Sha256>, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
         let mut mac = key.clone();
         let size = ticket.size.to_be_bytes();
@@ -167,23 +169,23 @@ fn fingerprint_of(key: &Hmac<Sha256>) -> String {
     shown.map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Why a record that bears the mark is not one of ours.
+/// The reason why a record with a ticket header fails verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refuted {
-    /// The header's value is not what this writes, or there is more than one.
+    /// The header's value is malformed, or the header is repeated.
     Malformed,
-    /// The value beside it is no ticket.
+    /// The record's value is not a ticket.
     NotATicket,
-    /// Signed by a key that is not configured.
+    /// The signing key is not configured.
     UnknownKey,
-    /// The signature is not that of this ticket on this topic of this cluster.
+    /// The signature does not match this ticket, topic and cluster.
     WrongMac,
-    /// Rightly signed, but for a place outside the topic's own prefix.
+    /// The signature is valid, but the URI is outside the topic's own prefix.
     ForeignUri,
 }
 
 impl Refuted {
-    /// The metric label and log field.
+    /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Malformed => "malformed_mark",
@@ -203,7 +205,7 @@ impl fmt::Display for Refuted {
 
 impl std::error::Error for Refuted {}
 
-/// All keys: the first signs, all are accepted.
+/// The configured keys. The first key signs, and all keys verify.
 #[derive(Debug, Clone)]
 pub struct Keys {
     first: SigningKey,
@@ -211,10 +213,10 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Keys in the order of the configuration.
+    /// Creates the set from keys in configuration order.
     ///
     /// # Errors
-    /// There is none, or two have one id.
+    /// Fails if there is no key or an id is repeated.
     pub fn new(keys: impl IntoIterator<Item = SigningKey>) -> Result<Self, KeyError> {
         let mut keys = keys.into_iter();
         let first = keys.next().ok_or(KeyError::None)?;
@@ -245,7 +247,7 @@ impl Keys {
         self.iter().find(|key| key.id == id)
     }
 
-    /// The header's value for a ticket on a topic.
+    /// Signs a ticket for a topic and returns the value of the ticket header.
     pub fn sign(&self, cluster: &str, topic: &str, ticket: &Ticket) -> String {
         let mac = SigningKey::covers(&self.first.mac, cluster, topic, ticket)
             .finalize()
@@ -258,10 +260,11 @@ impl Keys {
         )
     }
 
-    /// Whether `mark` is the value that one of the keys gave to this ticket on this topic.
+    /// Verifies that `signature`, the value of a ticket header, was issued by one of the keys for this ticket and
+    /// topic.
     ///
     /// # Errors
-    /// It is not, and why.
+    /// Returns the check that failed.
     pub fn verify(
         &self,
         cluster: &str,
@@ -282,7 +285,7 @@ impl Keys {
             .filter(|mac| mac.len() == MAC_BYTES)
             .ok_or(Refuted::Malformed)?;
         let key = self.by_id(id).ok_or(Refuted::UnknownKey)?;
-        // In a time that says nothing of where the first difference is.
+        // Each comparison takes constant time.
         let mut spellings = std::iter::once(&key.mac).chain(&key.variants);
         let is_valid = spellings.any(|spelling| {
             let expected = SigningKey::covers(spelling, cluster, topic, ticket);
@@ -299,7 +302,7 @@ pub struct UsedKey {
     pub id: String,
     /// The key's [fingerprint](SigningKey::fingerprint).
     pub fingerprint: String,
-    /// When the key last signed a ticket, up to two hours too early.
+    /// The time at which the key last signed a ticket. It may be up to two hours too early.
     pub signed_at: std::time::SystemTime,
 }
 
@@ -331,7 +334,7 @@ mod tests {
     #[test]
     fn the_mark_is_the_hmac_of_what_the_ticket_promises() {
         let mark = keys(&["k1"]).sign("cl", "t", &ticket());
-        // The same by hand: each field behind its length.
+        // Compute the same MAC by hand, with each field length-prefixed.
         let mut message = Vec::new();
         let sha256 = Digest::of(b"value").0;
         for field in [
@@ -371,7 +374,7 @@ mod tests {
         for (cluster, topic, ticket) in [
             ("cl", "u", ticket()),
             ("cm", "t", ticket()),
-            // The same bytes with another border between two fields.
+            // The same bytes with a different boundary between two fields.
             ("clt", "", ticket()),
             ("cl", "t", changed(|t| t.uri.push('b'))),
             ("cl", "t", changed(|t| t.size = 6)),
@@ -395,7 +398,7 @@ mod tests {
             only_new.verify("cl", "t", &ticket(), old.as_bytes()),
             Err(Refuted::UnknownKey)
         );
-        // One key's signature under another's name.
+        // One key's signature with another key's id.
         let swapped = old.replacen("k1", "key2", 1);
         assert_eq!(
             both.verify("cl", "t", &ticket(), swapped.as_bytes()),

@@ -1,10 +1,24 @@
-//! Carries large values as tickets (a claim check): a message bears a ticket, its content lies in an object store.
+//! The I/O-free part of the claim check, which stores large values in an object store and sends tickets in their place.
 //!
-//! Producing, a value is *offloaded*: the object is written first, then the ticket goes on its way in the value's place.
-//! Consuming, it is *redeemed*: the original value comes back, byte for byte. Invariants: a batch is spliced, never
-//! built again from its records; a batch whose checksum is wrong is not touched; a ticket counts only with a valid
-//! signature and a place under its own topic's prefix; a null value is never offloaded and nothing is ever null or
-//! empty in a value's stead.
+//! On Produce, a value is *offloaded*: its object is written first, and then a ticket replaces it in the record. On
+//! Fetch, the ticket is *redeemed*: the original value is restored byte for byte.
+//!
+//! | Task | Start at |
+//! |---|---|
+//! | Ticket format and signatures | [`Ticket`], [`Keys`], [`Issuer`] |
+//! | Object names and store addresses | [`Namespace`], [`StoreUri`] |
+//! | Validating and decompressing a batch | [`OpenBatch`] |
+//! | Offloading | [`plan_offload`], then [`offload`] |
+//! | Redeeming | [`search`], [`tickets`], then [`deliver`] or [`redeem`] |
+//! | Store failures and the fallback topic | [`Class`], [`fallen`] |
+//! | Retention and capacity planning | [`Need`], [`Rates`] |
+//!
+//! Invariants:
+//!
+//! * A batch is spliced, never rebuilt from its records.
+//! * A batch with a wrong checksum is never modified.
+//! * A ticket is valid only if its signature is correct and its object is under its own topic's prefix.
+//! * A null value is never offloaded, and a value is never replaced with a null or empty one.
 
 #![cfg_attr(
     test,

@@ -1,8 +1,8 @@
-//! Names the places of objects: a prefix for each cluster and topic, and below it a name by one of three layouts.
+//! Object keys: a prefix for each cluster and topic, followed by a name in one of three layouts.
 //!
-//! Invariant: a place is under its topic's prefix whatever the topic is called, and no two topics share one. Every part
-//! of a key is made of `A–Z a–z 0–9 . _ - =`, none is `.`, `..` or empty: a folder's file names, a bucket's keys and an
-//! URI take them as they are.
+//! Invariant: a key is under its topic's prefix whatever the topic's name, and no two topics share a prefix. Every
+//! segment consists of `A–Z a–z 0–9 . _ - =` and is never empty, `.` or `..`. Keys therefore need no escaping in file
+//! names, bucket keys or URIs.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -13,43 +13,43 @@ use uuid::Uuid;
 
 use crate::ticket::{Digest, ObjectForm};
 
-/// The most bytes of a name that is kept readable: what a Kafka topic's name has at most, and a file system takes.
+/// The maximum length of a name that is not hashed. This is Kafka's limit for topic names, and file systems accept it.
 const MOST_NAME_BYTES: usize = 249;
 
-/// Where stores are tried: no encoded name is this.
+/// The folder of the objects that test the store; no encoded topic name is this.
 const TRIAL: &str = "=trial";
 
 /// The folder of key markers; no encoded topic name is this.
 const KEY_MARKERS: &str = "=keys";
 /// The marker below a topic's prefix; no layout produces this name.
 const TOPIC_MARKER: &str = "=topic";
-/// Below a topic's prefix: where its objects lie that nothing names any more. No name by any layout is this.
+/// The folder for unreferenced objects below a topic's prefix; no layout produces this name.
 const TRASH: &str = "trash";
 
 labelled! {
-    /// How objects below a topic's prefix are named.
+    /// The naming scheme for objects below a topic's prefix.
     Layout {
-        /// `dt=YYYY-MM-DD/SHA256`: the same value once a day, cleaned by age.
+        /// `dt=YYYY-MM-DD/SHA256`: identical values are stored once per day and can be expired by age.
         Day = "day",
-        /// `SHA256`: the same value once.
+        /// `SHA256`: identical values are stored once.
         Content = "content",
         /// A UUID: every record has its own object.
         Event = "event",
     }
 }
 
-/// Where one object lies, below the store's own folder.
+/// The key of an object, relative to the store's folder.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ObjectKey(String);
 
 impl ObjectKey {
-    /// The key below the store's folder, with `/` between its parts.
+    /// Returns the key, with `/` between its segments.
     pub fn key(&self) -> &str {
         &self.0
     }
 
-    /// Where its object lies once it has been put into the trash: below its topic's prefix too, so that whoever may read
-    /// the one may read the other.
+    /// Returns the key that the object has in the trash. The trash is also below the topic's prefix, so the same read
+    /// permission covers both.
     #[must_use]
     pub fn in_trash(&self) -> Self {
         let prefix = prefix_of(&self.0);
@@ -63,23 +63,23 @@ impl ObjectKey {
     }
 }
 
-/// The [prefix](Namespace::prefix) of the topic that a key is of: the cluster's and the topic's part, with its slash.
+/// Returns the cluster and topic segments of a key, ending with a slash. See [`Namespace::prefix`].
 pub fn prefix_of(key: &str) -> &str {
     let second = key.match_indices('/').nth(1);
     let end = second.map_or(0, |(at, _)| at.saturating_add(1));
     key.get(..end).unwrap_or_default()
 }
 
-/// What a key tells of an object of ours.
+/// A parsed key of an object that sizegate wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnKey {
-    /// Where it is, or was before it was put into the trash.
+    /// The object's key. For an object in the trash, this is its original key.
     pub place: ObjectKey,
-    /// It lies in the trash.
+    /// Whether the object is in the trash.
     pub is_trash: bool,
 }
 
-/// An URI that is not of this store, cluster and topic.
+/// The error for a URI that does not belong to the expected store, cluster and topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ForeignUri;
 
@@ -91,16 +91,16 @@ impl fmt::Display for ForeignUri {
 
 impl std::error::Error for ForeignUri {}
 
-/// The places of one cluster in one store.
+/// The object keys of one cluster in one store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Namespace {
-    /// The store's URI, without a slash at its end.
+    /// The store's URI, without a trailing slash.
     base: String,
     cluster: String,
 }
 
 impl Namespace {
-    /// `base` is the store's URI as it was configured, `cluster` the cluster's id.
+    /// Creates a namespace from the configured store URI and the cluster id.
     pub fn new(base: &str, cluster: &str) -> Self {
         Self {
             base: base.trim_end_matches('/').to_owned(),
@@ -108,27 +108,27 @@ impl Namespace {
         }
     }
 
-    /// The cluster's id.
+    /// Returns the cluster id.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// What all keys of a topic begin with; ends with a slash.
+    /// Returns the prefix of all keys of a topic, ending with a slash.
     pub fn prefix(&self, topic: &str) -> String {
         format!("{}/{}/", encoded(&self.cluster), encoded(topic))
     }
 
-    /// What all keys of the cluster begin with; ends with a slash.
+    /// Returns the prefix of all keys of the cluster, ending with a slash.
     pub fn root(&self) -> String {
         format!("{}/", encoded(&self.cluster))
     }
 
-    /// The key that an URI of this store names, whatever is there.
+    /// Returns the key part of a URI in this store, without validating it.
     pub fn key_of<'a>(&self, uri: &'a str) -> Option<&'a str> {
         uri.strip_prefix(&self.base)?.strip_prefix('/')
     }
 
-    /// Reads a key as this would have written it, for any topic. `None`: a trial, or nobody knows whose it is.
+    /// Parses the key of a value of any topic. Returns `None` for test objects and for keys that no layout produces.
     pub fn own_key(&self, key: &str) -> Option<OwnKey> {
         let below = key.strip_prefix(&self.root())?;
         let (topic, name) = below.split_once('/')?;
@@ -145,7 +145,7 @@ impl Namespace {
         })
     }
 
-    /// Whether a key is that of a [`Namespace::trial`].
+    /// Returns whether a key was produced by [`Namespace::trial`].
     pub fn is_trial(key: &str) -> bool {
         key.split('/').nth(1) == Some(TRIAL)
     }
@@ -180,7 +180,7 @@ impl Namespace {
         (encoded(&topic) == folder).then_some(topic)
     }
 
-    /// The place for a value written at `now`. The two forms of one value are two objects.
+    /// Returns the key for a value that is written at `now`. The plain and compressed forms have different keys.
     pub fn place(
         &self,
         topic: &str,
@@ -210,21 +210,22 @@ impl Namespace {
         })
     }
 
-    /// A place for trying the store, which no topic has.
+    /// Returns a unique key for testing the store, outside every topic's prefix.
     pub fn trial(&self) -> ObjectKey {
         let cluster = encoded(&self.cluster);
         ObjectKey(format!("{cluster}/{TRIAL}/{}", Uuid::new_v4()))
     }
 
-    /// What a ticket says of a place.
+    /// Returns the URI of an object, as stored in its ticket.
     pub fn uri(&self, place: &ObjectKey) -> String {
         format!("{}/{}", self.base, place.0)
     }
 
-    /// The place of a ticket on a topic, under any layout: the layout may have changed since.
+    /// Validates the URI of a ticket on `topic` and returns its key. Any layout is accepted, because the configured
+    /// layout may have changed since the ticket was issued.
     ///
     /// # Errors
-    /// It lies elsewhere, or is none that this would have written for that value.
+    /// Fails if the URI is outside the topic's prefix, or no layout produces it for this value.
     pub fn find(
         &self,
         topic: &str,
@@ -256,7 +257,7 @@ fn is_uuid(name: &str) -> bool {
     Uuid::parse_str(name).is_ok_and(|uuid| uuid.hyphenated().to_string() == name)
 }
 
-/// A name by one of the layouts, in one of the forms.
+/// Returns whether `name` is an object name in any layout and form.
 fn is_name(name: &str) -> bool {
     let is_digest = |name: &str| {
         name.len() == 64 && name.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
@@ -272,7 +273,7 @@ fn is_name(name: &str) -> bool {
     }
 }
 
-/// `YYYY-MM-DD`, UTC.
+/// Formats the UTC date as `YYYY-MM-DD`.
 fn day(now: SystemTime) -> String {
     first_chars(&rfc3339(now), "YYYY-MM-DD".len()).to_owned()
 }
@@ -287,8 +288,8 @@ fn is_day(folder: &str) -> bool {
     })
 }
 
-/// A name as one part of a key. What Kafka allows in a topic's name stays as it is, but for a dot in front; every other
-/// byte becomes `=XX`. A name that is too long for a file system becomes its digest.
+/// Encodes a name as one key segment. The characters that Kafka allows in topic names are kept, except for a leading
+/// dot. Every other byte becomes `=XX`. A name that is too long for a file system is replaced with its digest.
 fn encoded(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for (at, byte) in name.bytes().enumerate() {
@@ -394,7 +395,7 @@ mod tests {
                 let own = namespace.own_key(at.key());
                 assert_eq!(own, Some(OwnKey { place, is_trash }), "{at:?}");
             }
-            // Nothing in the trash is a ticket's.
+            // A ticket cannot refer to the trash.
             let uri = namespace.uri(&trash);
             assert_eq!(namespace.find("a.b", &uri, form, &digest), Err(ForeignUri));
         }

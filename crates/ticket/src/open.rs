@@ -1,7 +1,7 @@
-//! Opens a batch for rewriting: its header, its records uncompressed, and the certainty that both can be trusted.
+//! Validates and decompresses a batch so that it can be rewritten.
 //!
-//! What is opened has a right checksum (nothing that was damaged is ever signed again) and records that Kafka's readers
-//! read to their end, each as long as it says. Everything else stays closed, with the reason.
+//! An open batch has a correct checksum, so corrupted data never receives a new one. Kafka's readers can parse all of
+//! its records, and each record has its declared length. Any other batch is not opened.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -15,29 +15,29 @@ use sizegate_protocol::codec::{DecodeError, Decoders, Encoding, End, Output};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::Reader;
 
-/// Why a batch is not opened. The broker, or a consumer, gets it as it came.
+/// The reason why a batch cannot be opened. Such a batch is forwarded unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unopened {
-    /// Not one whole batch of magic 2, or with something behind it.
+    /// The input is not exactly one magic 2 batch.
     NotOneBatch,
-    /// The checksum is not that of the bytes.
+    /// The checksum is wrong.
     BadCrc,
-    /// A marker of a transaction's end.
+    /// The batch is a transaction marker.
     Control,
-    /// No records, or fewer than none.
+    /// The declared record count is zero or negative.
     NoRecords,
-    /// Codec ids 5 to 7 are nobody's.
+    /// The codec id is 5, 6 or 7, which are unassigned.
     UnknownCodec,
-    /// More uncompressed than may be held.
+    /// The uncompressed records exceed the memory limit.
     TooLarge,
-    /// The payload does not decompress.
+    /// The payload cannot be decompressed.
     Payload(DecodeError),
-    /// What is in it are not the declared records.
+    /// The payload does not consist of the declared records.
     Records(RecordError),
 }
 
 impl Unopened {
-    /// The fixed word for it.
+    /// Returns the reason used in logs, metrics and error messages.
     pub const fn label(self) -> &'static str {
         match self {
             Self::NotOneBatch => "not_one_batch",
@@ -60,7 +60,7 @@ impl fmt::Display for Unopened {
 
 impl std::error::Error for Unopened {}
 
-/// A sound batch with its records uncompressed.
+/// A validated batch with its records uncompressed.
 #[derive(Debug, Clone)]
 pub struct OpenBatch {
     header: BatchHeader,
@@ -70,8 +70,8 @@ pub struct OpenBatch {
 }
 
 impl OpenBatch {
-    /// Opens one batch: all of `batch`. Without compression nothing is copied, otherwise at most `most_records_bytes`
-    /// are made.
+    /// Opens `batch`, which must be exactly one batch with at most `max_records_bytes` of uncompressed records. An
+    /// uncompressed batch is not copied.
     ///
     /// # Errors
     /// See [`Unopened`].
@@ -102,7 +102,7 @@ impl OpenBatch {
             Codec::None => payload.clone(),
             _ => decode(codec, &payload, count, most_records_bytes, decoders)?,
         };
-        // Once, so that nobody need ask again.
+        // Validate the records once, so that later passes cannot fail.
         for record in RecordCursor::new(&records, count) {
             record.map_err(Unopened::Records)?;
         }
@@ -114,8 +114,8 @@ impl OpenBatch {
         })
     }
 
-    /// Bytes that [`OpenBatch::open`] would make: to take them from a budget first. Nothing is kept of them. `None`: more
-    /// than `most_bytes`, or it would not be opened at all.
+    /// Returns the number of bytes that [`OpenBatch::open`] would allocate, so that they can be reserved first. The
+    /// decoded output is discarded. Returns `None` if it exceeds `max_bytes` or the batch cannot be decoded.
     pub fn made_bytes(batch: &[u8], most_bytes: u64, decoders: &mut Decoders) -> Option<u64> {
         let header = BatchHeader::read(batch).ok()?;
         let payload = batch.get(BATCH_HEADER_BYTES..)?;
@@ -131,32 +131,32 @@ impl OpenBatch {
         }
     }
 
-    /// The same, with `permit` kept for as long as anybody has some of its records.
+    /// Attaches `permit` to the records. It is dropped with the last reference to them.
     #[must_use]
     pub fn held_by<P: Send + 'static>(self, permit: P) -> Self {
         let records = held(self.records, permit);
         Self { records, ..self }
     }
 
-    /// The header as it came.
+    /// Returns the original header.
     pub const fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// How the records came, and how they will go.
+    /// Returns the original encoding of the records, which a rewritten batch keeps.
     pub const fn encoding(&self) -> Encoding {
         self.encoding
     }
 
-    /// The records, uncompressed.
+    /// Returns the uncompressed records.
     pub const fn records(&self) -> &Bytes {
         &self.records
     }
 
-    /// The offset of one of its records.
+    /// Returns the absolute offset of a record.
     pub fn offset(&self, parts: &RecordParts) -> Option<i64> {
         let head = self.records.get(parts.head.clone())?;
-        // Attributes, and a VARLONG of up to ten bytes: the timestamp's delta.
+        // Skip the attributes and the timestamp delta, which is a VARLONG of up to ten bytes.
         let behind = head.get(1..)?;
         let end = behind.iter().position(|byte| byte & 0x80 == 0)?;
         let delta = behind.get(end.saturating_add(1)..)?;
@@ -164,15 +164,15 @@ impl OpenBatch {
         Some(self.header.base_offset.saturating_add(delta.into()))
     }
 
-    /// Each record's parts, as ranges of [`OpenBatch::records`]; with its index.
+    /// Iterates over each record's index and parts. The ranges refer to [`OpenBatch::records`].
     pub fn parts(&self) -> impl Iterator<Item = (u32, RecordParts)> + '_ {
         let cursor = RecordCursor::new(&self.records, self.count);
-        // All are sound: opening has gone through them.
+        // There are no errors, because `open` has validated the records.
         (0..).zip(cursor.map_while(Result::ok))
     }
 }
 
-/// Bytes that keep the permit for their memory until the last of them is gone.
+/// Attaches a memory permit to `bytes`. It is dropped with the last reference to them.
 pub fn held<P: Send + 'static>(bytes: Bytes, permit: P) -> Bytes {
     struct Held<P>(Bytes, P);
 
@@ -208,7 +208,7 @@ fn decode(
     }
 }
 
-/// Counts what the decoder produces.
+/// A decoder sink that only counts bytes.
 struct Counted(u64);
 
 impl Output for Counted {
@@ -218,7 +218,7 @@ impl Output for Counted {
     }
 }
 
-/// Keeps what the decoder produces, and follows its records to know where Kafka would stop reading.
+/// A decoder sink that keeps the output, and parses its records to find where Kafka would stop reading.
 struct DecodedRecords {
     bytes: Vec<u8>,
     stream: RecordStream,
@@ -247,7 +247,8 @@ impl Output for DecodedRecords {
         }
     }
 
-    /// Here Kafka's reader takes an end of the data for a byte. No client writes such a thing.
+    /// Rejects the batch if records are missing. Kafka would misread the end of data as a byte, and no client writes
+    /// this.
     fn false_end(&mut self) -> ControlFlow<()> {
         self.seam()?;
         self.error = Some(Unopened::Payload(DecodeError::Unsupported));

@@ -1,8 +1,8 @@
-//! Chooses the records of a batch that are offloaded. Pure.
+//! Chooses which records of a batch to offload.
 //!
-//! Every value above the threshold, and every record that breaks a gate by itself; then the largest first, until the
-//! batch holds the gates that look at all of it. Null values, values that a ticket would not be shorter than, and
-//! records that bear a valid ticket already are left alone.
+//! The plan starts with every value above the threshold and every record that violates a per-record gate. It then adds
+//! the largest remaining values until the batch passes the batch gates. Null values, values that a ticket would not
+//! shorten, and records that already have a valid ticket are never offloaded.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -17,66 +17,71 @@ use crate::open::OpenBatch;
 use crate::rewrite::{judge, offload};
 use crate::ticket::{ContentType, ObjectForm};
 
-/// The header that says what a value is (CloudEvents, and most others who say it at all).
+/// The header with a value's media type, as used by CloudEvents and most other conventions.
 const CONTENT_TYPE_HEADER: &[u8] = b"content-type";
 
-/// What true tickets may compress to above their stand-ins, of so many. A ticket has its digest twice, and an encoder that
-/// skips over what does not shrink (snappy, lz4) finds the second one or does not; all other digits are of the same
-/// alphabets. A test holds it over codecs, layouts and numbers of tickets. A batch that exceeds it all the same is judged
-/// again with its true tickets, and refused: nothing is forwarded on the strength of this.
+/// Returns the margin by which `tickets` real tickets may exceed their placeholders after compression.
+///
+/// A ticket contains its digest twice, and an encoder that skips incompressible data (snappy, lz4) may or may not find
+/// the repetition. All other characters come from the same alphabets as in the placeholder. A test checks the margin
+/// across codecs, layouts and ticket counts.
+///
+/// Correctness does not depend on this margin: the batch is checked again with its real tickets, and refused if too
+/// large.
 pub fn allowance(tickets: usize) -> u64 {
     ALLOWED_BYTES.saturating_add((tickets as u64).saturating_mul(DIGEST_DIGITS))
 }
 
-/// By so much an encoder's tables differ.
+/// The margin for differences in an encoder's tables.
 const ALLOWED_BYTES: u64 = 16;
-/// SHA-256 as text.
+/// The length of a SHA-256 digest in hexadecimal.
 const DIGEST_DIGITS: u64 = 64;
 
-/// Limits that a ticket can mend; `None` is no limit.
+/// The limits that offloading can help a batch to meet. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Fit {
-    /// One value.
+    /// The maximum size of one value.
     pub value_bytes: Option<u64>,
-    /// One record as encoded.
+    /// The maximum encoded size of one record.
     pub record_bytes: Option<u64>,
-    /// One record's estimate.
+    /// The maximum of the Java producer's estimate for one record.
     pub estimate_bytes: Option<u64>,
-    /// 61 + the records uncompressed.
+    /// The maximum size of the 61-byte header plus the uncompressed records.
     pub uncompressed_bytes: Option<u64>,
-    /// The batch as it travels.
+    /// The maximum wire size of the batch.
     pub batch_bytes: Option<u64>,
 }
 
 /// A record that is to be offloaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub record: u32,
-    /// Its value, as a range of [`OpenBatch::records`].
+    /// The record's value, as a range of [`OpenBatch::records`].
     pub value: Range<usize>,
-    /// What the value is.
+    /// The value's content type.
     pub content_type: ContentType,
 }
 
-/// What is to be offloaded, by ascending record; and how the objects are to lie in the store.
+/// The records to offload from one batch, and the form of their objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// One at least.
+    /// The records, sorted by index. There is at least one.
     pub claims: Vec<Claim>,
-    /// Compressed, where the batch was; a value that does not shrink lies plain.
+    /// The object form: compressed if the batch was. A value that does not shrink is stored uncompressed anyway.
     pub form: ObjectForm,
 }
 
 impl Plan {
-    /// Bytes of the values.
+    /// Returns the total size of the offloaded values.
     pub fn value_bytes(&self) -> u64 {
         self.claims
             .iter()
             .fold(0, |sum, claim| sum.saturating_add(claim.value.len() as u64))
     }
 
-    /// Tickets as long as the true ones can be: to judge the batch by before anything is written.
+    /// Returns placeholder tickets of the maximum real length, so that the batch can be checked before anything is
+    /// uploaded. A placeholder must never be forwarded.
     pub fn stand_ins(&self, issuer: &Issuer) -> Vec<SignedTicket> {
         let stand_in = |claim: &Claim| {
             let size = claim.value.len() as u64;
@@ -86,23 +91,23 @@ impl Plan {
     }
 }
 
-/// What was planned for a batch.
+/// The result of planning for a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Planned {
-    /// It goes as it is.
+    /// Nothing needs to be offloaded.
     Nothing,
     /// These records are offloaded.
     Offload(Plan),
-    /// This record bears the mark, but not a ticket of ours.
+    /// A record has a ticket header but fails verification.
     Forged {
-        /// Its index.
+        /// The record's index.
         record: u32,
-        /// What is wrong.
+        /// The check that failed.
         why: Refuted,
     },
 }
 
-/// Plans for one batch: values above `above_bytes`, then what `fit` needs.
+/// Plans to offload the values above `above_bytes`, and as many more as the batch needs to meet `limits`.
 pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, fit: &Fit, issuer: &Issuer) -> Planned {
     let form = match batch.encoding() {
         Encoding::None => ObjectForm::Plain,
@@ -135,7 +140,7 @@ struct Planner<'a> {
     length: TicketLength,
 }
 
-/// A claim, and by how much the records would shrink.
+/// A record that could be offloaded, and the number of bytes that this would save.
 struct Candidate {
     claim: Claim,
     gain: u64,
@@ -164,7 +169,7 @@ impl Planner<'_> {
         Ok(claims)
     }
 
-    /// Above the threshold, or over a gate that looks at one record.
+    /// Returns whether a record is above the threshold or violates a per-record gate.
     fn is_over(&self, parts: &RecordParts) -> bool {
         let sizes = &parts.sizes;
         let over = |size: u64, limit: Option<u64>| limit.is_some_and(|limit| size > limit);
@@ -188,7 +193,7 @@ impl Planner<'_> {
         Ok(ticket.is_some())
     }
 
-    /// The record with a ticket for its value, if that is shorter.
+    /// Returns the record as a candidate, if a ticket would shorten it.
     fn candidate(&self, record: u32, parts: &RecordParts) -> Option<Candidate> {
         let value = parts.value.clone()?;
         let content_type = self.content_type(parts);
@@ -229,7 +234,7 @@ impl Planner<'_> {
         with_length(body)
     }
 
-    /// All others that a ticket makes shorter, the largest value first.
+    /// Returns the candidates that are not in `claims`, largest value first.
     fn candidates(&self, claims: &[Claim]) -> Vec<Candidate> {
         let mut claimed = claims.iter().map(|claim| claim.record).peekable();
         let mut candidates = Vec::new();
@@ -244,7 +249,7 @@ impl Planner<'_> {
         candidates
     }
 
-    /// How many of the candidates it takes until all gates hold; all, if that is not enough.
+    /// Returns how many of the candidates are needed to pass the batch gates, or all of them if no number suffices.
     fn fewest(&self, claims: &[Claim], candidates: &[Candidate], records_bytes: u64) -> usize {
         let after = |more: usize| {
             let gain = |sum: u64, c: &Candidate| sum.saturating_add(c.gain);
@@ -256,7 +261,7 @@ impl Planner<'_> {
                 .collect();
             self.holds(&claims, records_bytes.saturating_sub(gained))
         };
-        // What does not hold with `low` of them may hold with `high`.
+        // Binary search for the smallest sufficient number.
         let (mut low, mut high) = (0, candidates.len());
         while low < high {
             let middle = low.saturating_add(high.saturating_sub(low) / 2);
@@ -269,7 +274,7 @@ impl Planner<'_> {
         high
     }
 
-    /// Whether the batch with these claims holds the gates that look at all of it.
+    /// Returns whether the batch passes the batch gates with these records offloaded.
     fn holds(&self, claims: &[Claim], records_bytes: u64) -> bool {
         let uncompressed = records_bytes.saturating_add(BATCH_HEADER_BYTES as u64);
         let within = |size: u64, limit: Option<u64>| limit.is_none_or(|limit| size <= limit);
@@ -293,7 +298,7 @@ impl Planner<'_> {
             claims,
             form: self.form,
         };
-        // There is no telling what it compresses to but to compress it.
+        // The compressed size can only be determined by compressing.
         offload(self.batch, &plan, &plan.stand_ins(self.issuer))
             .is_ok_and(|chain| (chain_bytes(&chain) as u64).saturating_add(allowed) <= limit)
     }

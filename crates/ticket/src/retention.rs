@@ -1,49 +1,49 @@
-//! Computes how long an object must be kept so that no ticket outlives it. Pure.
+//! Computes how long objects must be retained so that no ticket outlives its object.
 //!
-//! A ticket may lie in Kafka for `retention.ms` and, as a segment goes only when its youngest record may, for
-//! `segment.ms` more; whoever reads it last may be late; and a day is added because none of these is to the minute. "7
-//! days here and 7 days there" is the classic mistake.
+//! A ticket can stay in Kafka for `retention.ms` plus `segment.ms`, because a segment is deleted only when its newest
+//! record has expired. The consumer's lag is added to that, and one more day because none of these times is precise.
+//! The classic mistake is to retain both tickets and objects for seven days.
 
 use std::time::Duration;
 
 use sizegate_protocol::vocabulary::labelled;
 
-/// What is added to everything: lifecycles of buckets run once a day, segments roll by the minute, clocks differ.
+/// The fixed allowance for imprecision: bucket lifecycle rules run once a day, segments roll late and clocks differ.
 const ALLOWANCE: Duration = Duration::from_secs(86_400);
 
-/// Objects of which the last is nearly too old are worth a word.
+/// The margin below which a warning is given.
 const NARROW: Duration = Duration::from_secs(86_400);
 
 labelled! {
-    /// How an object's life compares with that of its ticket.
+    /// The adequacy of the objects' retention for their tickets.
     Cover {
-        /// Long enough.
+        /// The retention is long enough.
         Enough = "enough",
-        /// Long enough by less than a day.
+        /// The retention is long enough, but with less than a day's margin.
         Narrow = "narrow",
         /// A ticket may outlive its object.
         Short = "short",
     }
 }
 
-/// What a topic needs of the objects of its tickets.
+/// The required and the configured retention of a topic's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Need {
-    /// So long; `None`: for ever.
+    /// The required retention, or `None` if objects must be kept forever.
     pub needed: Option<Duration>,
-    /// So long they are kept.
+    /// The configured retention.
     pub kept: Duration,
 }
 
 impl Need {
-    /// Of a topic that keeps records for `stays` at most (`retention.ms` + `segment.ms`; `None`: for ever), with a consumer
-    /// that reads a record as late as `lag` after it might have gone.
+    /// Computes the requirement for a topic that keeps records for at most `record_lifetime` (`retention.ms` +
+    /// `segment.ms`, or `None` for forever). A consumer may read a record up to `lag` after it could have been deleted.
     pub fn new(stays: Option<Duration>, lag: Duration, kept: Duration) -> Self {
         let needed = stays.map(|stays| stays.saturating_add(lag).saturating_add(ALLOWANCE));
         Self { needed, kept }
     }
 
-    /// How the two compare.
+    /// Compares the configured retention with the required one.
     pub fn cover(&self) -> Cover {
         match self.needed.map(|needed| self.kept.checked_sub(needed)) {
             None | Some(None) => Cover::Short,
@@ -52,7 +52,8 @@ impl Need {
         }
     }
 
-    /// Seconds that are left over; negative: that are missing; `None`: no number is enough.
+    /// Returns the margin in seconds, which is negative if the retention is too short. Returns `None` if no retention
+    /// suffices.
     pub fn margin_seconds(&self) -> Option<i64> {
         let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
         Some(seconds(self.kept).saturating_sub(seconds(self.needed?)))
@@ -69,12 +70,12 @@ mod tests {
     #[test]
     fn an_object_is_kept_for_retention_segment_lag_and_a_day() {
         for (stays, lag, kept, cover, margin_days) in [
-            // Kafka's defaults, 7 d and 7 d, and ours.
+            // Kafka's defaults (7 days each) and sizegate's default (16 days).
             (Some(14), 0, 16, Cover::Enough, Some(1)),
             (Some(14), 1, 16, Cover::Narrow, Some(0)),
             (Some(14), 0, 15, Cover::Narrow, Some(0)),
             (Some(14), 2, 16, Cover::Short, Some(-1)),
-            // "7 days and 7 days".
+            // Seven days for both tickets and objects.
             (Some(14), 0, 7, Cover::Short, Some(-8)),
             (None, 0, 365, Cover::Short, None),
         ] {

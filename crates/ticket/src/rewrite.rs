@@ -1,10 +1,11 @@
-//! Puts other values into some records of a batch, which is spliced, never built again.
+//! Replaces the values of some records in a batch by splicing it.
 //!
-//! Copied as they are: base offset, leader epoch, magic, attributes, last offset delta, both timestamps, producer id and
-//! epoch, base sequence, record count; and of each record attributes, timestamp delta, offset delta, key and headers.
-//! New are the batch's length and checksum, and of a record that changes its length, its value and our own header.
-//! Building again from records would lose what they do not say: the last offset of a compacted tail, for one, and a
-//! consumer would fetch the same batch for ever.
+//! Only the batch's length and checksum change, and in each edited record its length, its value and the ticket header.
+//! Everything else is copied: the base offset, leader epoch, magic, attributes, last offset delta, timestamps, producer
+//! id and epoch, base sequence and record count, and each record's attributes, deltas, key and other headers.
+//!
+//! Rebuilding a batch from its records would lose information that only the header has. For example, without the last
+//! offset of a compacted batch, a consumer would fetch that batch forever.
 
 use std::fmt;
 use std::ops::Range;
@@ -24,12 +25,12 @@ use crate::open::OpenBatch;
 use crate::plan::Plan;
 use crate::ticket::Ticket;
 
-/// Why a batch cannot be rewritten.
+/// The reason why a batch cannot be rewritten.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RewriteError {
-    /// A record or the batch would have more bytes than its length can say.
+    /// A record or the batch would be too large for its length field.
     TooLarge,
-    /// What is to be put in does not fit what is there: not as many tickets as planned, no ticket in that record.
+    /// The edits do not match the batch: the number of tickets differs from the plan, or a record has no ticket.
     Mismatch,
     /// The encoder failed.
     Encode,
@@ -53,16 +54,16 @@ impl From<EncodeError> for RewriteError {
     }
 }
 
-/// A record that bears the mark.
+/// A record that has a ticket header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkedRecord {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub record: u32,
-    /// Its ticket and where the object is, or why it is not one of ours.
+    /// The verified ticket and its object key, or the check that failed.
     pub ticket: Result<(Ticket, ObjectKey), Refuted>,
 }
 
-/// All records that bear the mark, judged for their topic.
+/// Verifies each record that has a ticket header.
 pub fn tickets<'a>(
     batch: &'a OpenBatch,
     topic: &'a str,
@@ -72,7 +73,7 @@ pub fn tickets<'a>(
     tickets_from(0, batch, topic, namespace, keys)
 }
 
-/// The same, from this record on.
+/// Like [`tickets`], but starts at record `first`.
 pub fn tickets_from<'a>(
     first: u32,
     batch: &'a OpenBatch,
@@ -117,7 +118,7 @@ pub fn checked_tickets<'a>(
     })
 }
 
-/// `None`: the record does not bear the mark.
+/// Verifies one record's ticket. Returns `None` if the record has no ticket header.
 pub(crate) fn judge(
     records: &[u8],
     parts: &RecordParts,
@@ -143,15 +144,14 @@ pub(crate) fn judge(
     Ok(Some((ticket, place)))
 }
 
-/// Our header in a record.
+/// The byte ranges of a record's ticket header and of its value.
 struct Marked {
     header: Range<usize>,
     mark: Option<Range<usize>>,
 }
 
 impl Marked {
-    /// # Errors
-    /// There is more than one.
+    /// Finds a record's ticket header. Fails if there is more than one.
     fn find(records: &[u8], parts: &RecordParts) -> Result<Option<Self>, Refuted> {
         let headers = Headers::of(parts, records);
         let mut marked = headers
@@ -168,7 +168,7 @@ impl Marked {
     }
 }
 
-/// The batch with the planned records' tickets in place of their values; one ticket for each claim, in their order.
+/// Returns the batch with the planned values replaced by `tickets`, which has one ticket per claim, in the same order.
 ///
 /// # Errors
 /// See [`RewriteError`].
@@ -188,7 +188,8 @@ pub fn offload(
     rewrite(batch, edits)
 }
 
-/// The batch with original values in place of their tickets, and without our own header; by ascending record.
+/// Returns the batch with tickets replaced by their original values and the ticket headers removed. `originals` must be
+/// sorted by record index.
 ///
 /// # Errors
 /// See [`RewriteError`].
@@ -201,22 +202,22 @@ pub fn redeem(batch: &OpenBatch, originals: &[(u32, Bytes)]) -> Result<Vec<Bytes
     rewrite(batch, edits)
 }
 
-/// What changes in one record.
+/// A change to one record.
 pub(crate) struct Edit {
     pub(crate) record: u32,
     pub(crate) value: Bytes,
     pub(crate) mark: Mark,
 }
 
-/// What becomes of our header.
+/// A change to a record's headers.
 pub(crate) enum Mark {
-    /// It is added behind all others, encoded like this.
+    /// This encoded header is appended.
     Added(Bytes),
-    /// It goes.
+    /// The ticket header is removed.
     Removed,
 }
 
-/// Edits must come in the order of their records.
+/// Applies `edits`, which must be sorted by record index, and restores the batch's compression.
 fn rewrite(
     batch: &OpenBatch,
     edits: impl Iterator<Item = Edit>,
@@ -235,12 +236,12 @@ fn rewrite(
     seal(batch, payload)
 }
 
-/// Puts the header in front: as it was, but for length and checksum.
+/// Prepends the batch's original header, with a new length and checksum.
 fn seal(batch: &OpenBatch, payload: Vec<Bytes>) -> Result<Vec<Bytes>, RewriteError> {
     seal_with(*batch.header(), payload)
 }
 
-/// Puts this header in front, with the length and the checksum of what follows.
+/// Prepends `header`, with the length and checksum for `payload`.
 pub(crate) fn seal_with(
     mut header: BatchHeader,
     mut payload: Vec<Bytes>,
@@ -262,7 +263,7 @@ pub(crate) fn seal_with(
     Ok(payload)
 }
 
-/// The records, uncompressed, with the edits in them.
+/// Returns the uncompressed records with the edits applied.
 fn splice(
     batch: &OpenBatch,
     edits: impl Iterator<Item = Edit>,
@@ -270,7 +271,7 @@ fn splice(
     let records = batch.records();
     let mut edits = edits.peekable();
     let mut chain = Chain::default();
-    // What comes between two records that change is one piece.
+    // The unchanged records between two edits are shared as one buffer.
     let mut copied_to = 0;
     for (record, parts) in batch.parts() {
         if edits.peek().is_none() {
@@ -316,7 +317,7 @@ pub(crate) fn splice_record(
     put_varint(&mut value_length, int32(value.len())?);
     let mut count = Vec::with_capacity(5);
     put_varint(&mut count, int32(headers_count as usize)?);
-    // Attributes, timestamp delta, offset delta and the key stand in one piece.
+    // The attributes, timestamp delta, offset delta and key are contiguous.
     let front = parts.head.start..parts.value_field.start;
     let body_bytes = [
         front.len(),
@@ -344,7 +345,7 @@ pub(crate) fn splice_record(
     Ok(())
 }
 
-/// A range of the records, shared.
+/// Returns a range of the records without copying it.
 pub(crate) fn part(records: &Bytes, range: Range<usize>) -> Result<Bytes, RewriteError> {
     let part = records.get(range).ok_or(RewriteError::Mismatch)?;
     Ok(records.slice_ref(part))

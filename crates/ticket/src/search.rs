@@ -48,7 +48,7 @@ pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> 
         .decode(payload, &mut searcher);
     *budget_bytes = budget_bytes.saturating_sub(searcher.bytes);
     match end {
-        // Kafka's readers stop after the last record, so an error behind it does not hide a ticket.
+        // Kafka's readers stop after the last record, so an error after it does not hide a ticket.
         _ if searcher.is_found && end != Ok(End::OverCap) => Search::Found {
             decoded_bytes: searcher.bytes,
         },

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// What kind of store it is.
+/// The kind of object store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
     /// `file://`: a local directory.
@@ -16,18 +16,18 @@ pub enum Scheme {
     Azure,
 }
 
-/// Where the objects are: `file:///FOLDER`, `s3://BUCKET[/FOLDER]`, `gs://…`, `az://CONTAINER[/FOLDER]`.
+/// The address of a store: `file:///FOLDER`, `s3://BUCKET[/FOLDER]`, `gs://…` or `az://CONTAINER[/FOLDER]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreUri {
     scheme: Scheme,
-    /// The bucket or container; empty for a folder.
+    /// The bucket or container; empty for a local directory.
     pub bucket: String,
-    /// Without a slash at either end.
+    /// The folder, without leading or trailing slashes.
     folder: String,
 }
 
 impl StoreUri {
-    /// What may stand there.
+    /// The accepted formats, for error messages.
     pub const ALLOWED: &str =
         "file:///FOLDER, s3://BUCKET[/FOLDER], gs://BUCKET[/FOLDER] or az://CONTAINER[/FOLDER]";
 
@@ -97,7 +97,7 @@ impl fmt::Display for StoreUri {
     }
 }
 
-/// A store that cannot be one.
+/// An error in a store's address or options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreError(pub String);
 

@@ -1,30 +1,30 @@
-//! Writes and reads tickets: what a record's value is while its content lies in the store.
+//! The ticket format. A ticket replaces a record's value while that value is in the object store.
 //!
-//! JSON, so that people and other tools can read it: `claimUri`, `sha256`, `size` and `contentType` first and in this
-//! order, what sizegate adds behind them.
+//! Tickets are JSON, so that people and other tools can read them. `claimUri`, `sha256`, `size` and `contentType` come
+//! first, in this order. The fields specific to sizegate follow them.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The longest ticket that is read: an URI of a kilobyte and more besides.
+/// The maximum size of a ticket that is parsed. It leaves ample room for a URI of a kilobyte.
 pub(crate) const MOST_TICKET_BYTES: usize = 4 * 1024;
 
-/// The version of what this writes.
+/// The format version of the tickets that sizegate writes.
 const VERSION: u32 = 1;
 
-/// SHA-256 of an original value.
+/// The SHA-256 digest of an original value.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// Of `bytes`.
+    /// Computes the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 
-    /// 64 lower-case digits.
+    /// Formats the digest as 64 lowercase hexadecimal digits.
     pub fn hex(&self) -> String {
         let digit = |nibble: u8| char::from_digit(u32::from(nibble), 16).unwrap_or('0');
         self.0
@@ -33,7 +33,7 @@ impl Digest {
             .collect()
     }
 
-    /// Reads what [`Digest::hex`] writes, and nothing else.
+    /// Parses exactly the format of [`Digest::hex`].
     pub fn from_hex(hex: &str) -> Option<Self> {
         let nibble = |digit: u8| match digit {
             b'0'..=b'9' => Some(digit.wrapping_sub(b'0')),
@@ -64,7 +64,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// What a value is, as its producer says. Printable ASCII that JSON takes as it is.
+/// The media type that a producer declared for a value. It consists of printable ASCII that needs no escaping in JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentType(String);
 
@@ -72,7 +72,8 @@ impl ContentType {
     const UNKNOWN: &'static str = "application/octet-stream";
     const MOST_BYTES: usize = 127;
 
-    /// What a record's own header says, if it is a content type at all.
+    /// Returns the type in a record's `content-type` header, or `application/octet-stream` if that is missing or
+    /// invalid.
     pub fn of_header(value: Option<&[u8]>) -> Self {
         let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
         let value = value
@@ -82,7 +83,7 @@ impl ContentType {
         Self(value.unwrap_or(Self::UNKNOWN).to_owned())
     }
 
-    /// As text.
+    /// Returns the type as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -94,20 +95,21 @@ impl Default for ContentType {
     }
 }
 
-/// How an object lies in the store.
+/// The encoding of an object in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ObjectForm {
-    /// It is the value.
+    /// The object is the value itself.
     Plain,
-    /// A zstd frame: values of batches that travelled compressed, which would lose by their offloading.
+    /// The object is a zstd frame. Values from compressed batches use this form, so that offloading does not enlarge
+    /// them.
     Zstd,
 }
 
 impl ObjectForm {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 2] = [Self::Plain, Self::Zstd];
 
-    /// What a ticket's `enc` says.
+    /// Returns the value of a ticket's `enc` field.
     const fn enc(self) -> Option<&'static str> {
         match self {
             Self::Plain => None,
@@ -115,7 +117,7 @@ impl ObjectForm {
         }
     }
 
-    /// What an object's name ends in.
+    /// Returns the suffix of the object's name.
     pub(crate) const fn suffix(self) -> &'static str {
         match self {
             Self::Plain => "",
@@ -124,26 +126,42 @@ impl ObjectForm {
     }
 }
 
-/// A ticket.
+/// A reference to an offloaded value.
+///
+/// # Examples
+///
+/// ```
+/// use sizegate_ticket::{Digest, Ticket};
+///
+/// let sha256 = Digest::of(b"hello");
+/// let json = format!(
+///     r#"{{"claimUri":"s3://claims/a","sha256":"{sha256}","size":5,"contentType":"text/plain"}}"#
+/// );
+/// // Parsing does not verify a ticket. `Keys::verify` and `Namespace::find` do.
+/// let ticket = Ticket::from_json(json.as_bytes())?;
+/// assert_eq!((ticket.sha256, ticket.size), (sha256, 5));
+/// assert_eq!(ticket.to_json(), json.as_bytes());
+/// # Ok::<(), sizegate_ticket::TicketError>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ticket {
-    /// Where the object is.
+    /// The URI of the object.
     pub uri: String,
-    /// SHA-256 of the original value.
+    /// The digest of the original value.
     pub sha256: Digest,
-    /// Bytes of the original value.
+    /// The size of the original value in bytes.
     pub size: u64,
-    /// What the value is.
+    /// The media type of the original value.
     pub content_type: String,
-    /// When the object was written, in milliseconds since 1970; unknown in tickets of other tools.
+    /// The time at which the object was written, in milliseconds since the Unix epoch. Tickets of other tools lack it.
     pub at_ms: Option<u64>,
-    /// How the object lies in the store.
+    /// The encoding of the object.
     pub form: ObjectForm,
-    /// Bytes of the object, where it is not the value itself.
+    /// The size of the object, if it is compressed.
     pub object_bytes: Option<u64>,
 }
 
-/// A ticket's fields, in the order in which they are written.
+/// The JSON fields of a ticket, in output order.
 #[derive(Serialize, Deserialize)]
 struct Fields<'a> {
     #[serde(rename = "claimUri", borrow)]
@@ -163,19 +181,19 @@ struct Fields<'a> {
     enc_size: Option<u64>,
 }
 
-/// Why a value is no ticket.
+/// The reason why a value cannot be parsed as a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TicketError {
-    /// Longer than any ticket.
+    /// The value exceeds the maximum size of a ticket.
     TooLong,
-    /// Not the JSON of a ticket.
+    /// The value is not JSON with a ticket's fields.
     NotATicket,
-    /// Of a version that this does not read.
+    /// The ticket's version or object encoding is not supported.
     UnknownVersion,
 }
 
 impl TicketError {
-    /// The metric label and log field.
+    /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
             Self::TooLong => "ticket_too_long",
@@ -194,7 +212,7 @@ impl fmt::Display for TicketError {
 impl std::error::Error for TicketError {}
 
 impl Ticket {
-    /// As it travels.
+    /// Serializes the ticket.
     pub fn to_json(&self) -> Vec<u8> {
         let fields = Fields {
             claim_uri: self.uri.as_str().into(),
@@ -206,15 +224,14 @@ impl Ticket {
             enc: self.form.enc().map(Into::into),
             enc_size: self.form.enc().and(self.object_bytes),
         };
-        // Strings and numbers: there is nothing that could fail.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_vec(&fields).unwrap_or_default()
     }
 
-    /// Reads what stands in a record's value. Whether it is one of ours is another question: see
-    /// [`Keys::verify`](crate::Keys::verify).
+    /// Parses a record's value. This does not authenticate the ticket: see [`Keys::verify`](crate::Keys::verify).
     ///
     /// # Errors
-    /// It is no ticket.
+    /// See [`TicketError`].
     pub fn from_json(bytes: &[u8]) -> Result<Self, TicketError> {
         if bytes.len() > MOST_TICKET_BYTES {
             return Err(TicketError::TooLong);
@@ -330,7 +347,7 @@ mod tests {
         ] {
             assert_eq!(Ticket::from_json(json.as_bytes()), Err(expected), "{json}");
         }
-        // What a later version adds is passed over.
+        // Unknown fields are ignored, so that later versions can add some.
         let more = with("}", ",\"note\":[1,2]}");
         assert_eq!(Ticket::from_json(more.as_bytes()), Ok(ticket()));
     }

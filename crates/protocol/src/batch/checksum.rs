@@ -1,33 +1,34 @@
-//! Computes the checksum of a magic-2 batch: CRC-32C over everything from the attributes on (`DefaultRecordBatch`).
+//! The checksum of a magic 2 batch: CRC-32C from the attributes to the end of the batch (`DefaultRecordBatch`).
 //!
-//! What is in front of the attributes (base offset, length, leader epoch) is not covered: a broker changes it.
+//! The base offset, length and leader epoch precede the attributes and are not covered, so that a broker can change
+//! them.
 
 use super::BatchHeader;
 use crate::wire::record_batch::ATTRIBUTES_AT;
 
-/// A CRC-32C of bytes that are not in one piece.
+/// An incremental CRC-32C.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Checksum(u32);
 
 impl Checksum {
-    /// Of nothing yet.
+    /// Creates the checksum of an empty input.
     pub const fn new() -> Self {
         Self(0)
     }
 
-    /// The next bytes.
+    /// Appends bytes to the input.
     pub fn add(&mut self, piece: &[u8]) {
         self.0 = crc32c::crc32c_append(self.0, piece);
     }
 
-    /// Of all that was added.
+    /// Returns the checksum of the input so far.
     pub const fn value(self) -> u32 {
         self.0
     }
 }
 
-/// As the broker checks it (`DefaultRecordBatch.isValid`): from the attributes to the batch's end. `batch` begins with
-/// the bytes that `header` was read from.
+/// Returns whether the batch passes the broker's CRC check (`DefaultRecordBatch.isValid`). `batch` must start with the
+/// bytes that `header` was read from.
 pub fn is_crc_right(header: &BatchHeader, batch: &[u8]) -> bool {
     let end = usize::try_from(header.wire_bytes()).unwrap_or(usize::MAX);
     batch

@@ -1,7 +1,7 @@
-//! Yields where the parts of each record stand, in records that lie in memory as a whole.
+//! Iterators over the byte ranges of records and record headers that are entirely in memory.
 //!
-//! Reads as a consumer reads (`DefaultRecord.readFrom(ByteBuffer)`): a record's fields must add up to its declared
-//! length, and nothing may follow the last one. Every range that comes out lies within the records it was read from.
+//! The rules are those of a consumer (`DefaultRecord.readFrom(ByteBuffer)`): a record's fields must add up to its
+//! declared length, and nothing may follow the last record. Every returned range is within the input.
 
 use std::ops::Range;
 
@@ -9,30 +9,30 @@ use super::record::{RecordError, RecordSizes};
 use super::varint::signed;
 use super::walk::{read_fields, skip_nullable, varint};
 
-/// One record, as ranges of the records of its batch.
+/// The parts of one record, as byte ranges of its batch's records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordParts {
-    /// All of it, its length included.
+    /// The whole record, including its length.
     pub record: Range<usize>,
-    /// Attributes, timestamp delta, offset delta.
+    /// The attributes, timestamp delta and offset delta.
     pub head: Range<usize>,
-    /// The key with its length in front.
+    /// The key, including its length.
     pub key_field: Range<usize>,
-    /// The key; `None` is null.
+    /// The key, or `None` if it is null.
     pub key: Option<Range<usize>>,
-    /// The value with its length in front.
+    /// The value, including its length.
     pub value_field: Range<usize>,
-    /// The value; `None` is null.
+    /// The value, or `None` if it is null.
     pub value: Option<Range<usize>>,
-    /// The headers, without their count in front.
+    /// The headers, excluding their count.
     pub headers: Range<usize>,
-    /// How many they are.
+    /// The number of headers.
     pub headers_count: u32,
-    /// Its sizes.
+    /// The record's sizes.
     pub sizes: RecordSizes,
 }
 
-/// Goes through a declared number of records; ends behind the first error.
+/// An iterator over a declared number of records. Iteration ends after the first error.
 #[derive(Debug, Clone)]
 pub struct RecordCursor<'a> {
     records: &'a [u8],
@@ -42,7 +42,7 @@ pub struct RecordCursor<'a> {
 }
 
 impl<'a> RecordCursor<'a> {
-    /// Expects `count` records to be the whole of `records`.
+    /// Creates a cursor that expects `records` to consist of exactly `count` records.
     pub const fn new(records: &'a [u8], count: u32) -> Self {
         Self {
             records,
@@ -70,7 +70,7 @@ impl<'a> RecordCursor<'a> {
         self.rest = behind;
         let end = at(behind.len());
         sizes.record_bytes = end.saturating_sub(record_at) as u64;
-        // Places count what was left of the body; behind it stands the rest.
+        // Field positions are distances from the end of the record.
         let at = |left: usize| end.saturating_sub(left);
         let key = at(places.key)..at(places.value_length);
         let value = at(places.value)..at(places.headers_count);
@@ -106,18 +106,18 @@ impl Iterator for RecordCursor<'_> {
     }
 }
 
-/// One header, as ranges of the records of its batch.
+/// The parts of one record header, as byte ranges of its batch's records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeaderParts {
-    /// All of it: name and value, each with its length.
+    /// The whole header: its name and value, each with its length.
     pub header: Range<usize>,
-    /// Its name.
+    /// The name.
     pub name: Range<usize>,
-    /// Its value; `None` is null.
+    /// The value, or `None` if it is null.
     pub value: Option<Range<usize>>,
 }
 
-/// Goes through the headers of a record that a [`RecordCursor`] found sound.
+/// An iterator over the headers of a record that a [`RecordCursor`] has validated.
 #[derive(Debug, Clone)]
 pub struct Headers<'a> {
     whole: &'a [u8],
@@ -127,7 +127,7 @@ pub struct Headers<'a> {
 }
 
 impl<'a> Headers<'a> {
-    /// Those of `record`, which stands in `records`.
+    /// Iterates over the headers of `record`, whose ranges refer to `records`.
     pub fn of(record: &RecordParts, records: &'a [u8]) -> Self {
         let rest = records.get(record.headers.clone()).unwrap_or_default();
         Self {
@@ -138,7 +138,7 @@ impl<'a> Headers<'a> {
         }
     }
 
-    /// The bytes of one of the ranges.
+    /// Returns the bytes of a range of a [`HeaderParts`].
     pub fn bytes(&self, range: &Range<usize>) -> &'a [u8] {
         self.whole.get(range.clone()).unwrap_or_default()
     }
@@ -182,7 +182,7 @@ mod tests {
 
     type Nullable = Option<Vec<u8>>;
 
-    /// Key, value, headers.
+    /// A record's key, value and headers.
     #[derive(Debug, Clone)]
     struct Content(Nullable, Nullable, Vec<(Vec<u8>, Nullable)>);
 

@@ -1,23 +1,22 @@
-//! Estimates a record as Java's producer does before it compares with `max.request.size`
-//! (`AbstractRecords.estimateSizeInBytesUpperBound`): what is in it, and the most that may be around it.
+//! The Java producer's estimate of a record's size, which it compares with `max.request.size`
+//! (`AbstractRecords.estimateSizeInBytesUpperBound`): the record's content plus the maximum overhead.
 
 use super::varint::varint_bytes;
 use crate::wire::record_batch::BATCH_HEADER_BYTES;
 
-/// Bytes of a batch and of a record that `AbstractRecords.estimateSizeInBytesUpperBound` adds whatever the record
-/// holds: the batch header and `DefaultRecord.MAX_RECORD_OVERHEAD`.
+/// The fixed part of the estimate: the batch header plus `DefaultRecord.MAX_RECORD_OVERHEAD`.
 pub const ESTIMATE_OVERHEAD_BYTES: u64 = BATCH_HEADER_BYTES as u64 + 21;
 
-/// What `estimate_bytes` can exceed `record_bytes` by: the overhead above, less the four bytes that length,
-/// attributes, timestamp delta and offset delta take at least.
+/// The maximum by which `estimate_bytes` exceeds `record_bytes`: [`ESTIMATE_OVERHEAD_BYTES`] minus one byte each for
+/// the length, attributes, timestamp delta and offset delta.
 pub const ESTIMATE_SURPLUS_BYTES: u64 = ESTIMATE_OVERHEAD_BYTES - 4;
 
-/// The estimate of a record whose key, value and headers take so many bytes, their lengths included.
+/// Returns the estimate for a record whose key, value and headers take `fields_bytes`, including their lengths.
 pub const fn estimate(fields_bytes: u64) -> u64 {
     ESTIMATE_OVERHEAD_BYTES.saturating_add(fields_bytes)
 }
 
-/// Bytes that a nullable length and what it counts take in the estimate.
+/// Returns the estimated size of a nullable field of this length, including its length prefix.
 pub(super) const fn nullable_bytes(length: i32) -> u64 {
     if length < 0 {
         return 1;

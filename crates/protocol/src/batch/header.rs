@@ -1,42 +1,42 @@
-//! Reads the header of a magic-2 record batch (`DefaultRecordBatch`).
+//! The header of a magic 2 record batch (`DefaultRecordBatch`).
 
 use crate::vocabulary::Codec;
 use crate::wire::record_batch::{BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES};
 use crate::wire::{Malformed, Reader};
 
-/// The fields before the first record, in their order: all of the 61 bytes, so that what was read can be written.
+/// The fields before the first record, in wire order. All 61 bytes are kept, so a header can be written back unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the first record; 0 in Produce.
+    /// The offset of the first record; 0 in a Produce request.
     pub base_offset: i64,
-    /// Bytes behind this field.
+    /// The number of bytes after this field.
     pub batch_length: i32,
-    /// −1 in Produce; the broker's own otherwise.
+    /// The leader epoch that the broker assigned; −1 in a Produce request.
     pub partition_leader_epoch: i32,
-    /// Format version; the other fields are only meaningful when it is 2.
+    /// The format version. The other fields are meaningful only if it is 2.
     pub magic: i8,
-    /// CRC-32C of everything from `attributes` on.
+    /// The CRC-32C of everything from `attributes` on.
     pub crc: u32,
-    /// Codec (bits 0–2), timestamp type (3), transactional (4), control (5), delete horizon (6).
+    /// Flags: codec (bits 0–2), timestamp type (3), transactional (4), control (5), delete horizon (6).
     pub attributes: i16,
-    /// Offset of the last record, relative.
+    /// The offset of the last record, relative to `base_offset`.
     pub last_offset_delta: i32,
-    /// Timestamp of the first record.
+    /// The timestamp of the first record.
     pub base_timestamp_ms: i64,
-    /// Largest timestamp.
+    /// The largest timestamp in the batch.
     pub max_timestamp_ms: i64,
-    /// −1 when not idempotent.
+    /// The producer id; −1 if the producer is not idempotent.
     pub producer_id: i64,
-    /// −1 when not idempotent.
+    /// The producer epoch; −1 if the producer is not idempotent.
     pub producer_epoch: i16,
-    /// −1 when not idempotent.
+    /// The sequence number of the first record; −1 if the producer is not idempotent.
     pub base_sequence: i32,
-    /// Declared number of records.
+    /// The declared number of records.
     pub records_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the 61 bytes; says nothing of what follows them.
+    /// Parses the first 61 bytes of `bytes`. The records after them are not validated.
     #[inline]
     pub fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         let r = &mut Reader::new(bytes);
@@ -57,7 +57,7 @@ impl BatchHeader {
         })
     }
 
-    /// The 61 bytes.
+    /// Encodes the header.
     pub fn write(&self) -> [u8; BATCH_HEADER_BYTES] {
         let mut bytes = [0; BATCH_HEADER_BYTES];
         let mut rest = &mut bytes[..];
@@ -77,7 +77,7 @@ impl BatchHeader {
         bytes
     }
 
-    /// A stand-in for the largest message of an old message set, which has no header.
+    /// Builds a synthetic header that describes the largest message of a legacy message set, which has no batch header.
     pub const fn of_message(wire_bytes: u64, crc: u32, attributes: i16, messages: u32) -> Self {
         let length = wire_bytes.saturating_sub(LOG_OVERHEAD_BYTES as u64);
         Self {
@@ -105,29 +105,29 @@ impl BatchHeader {
         }
     }
 
-    /// What the broker compares with `max.message.bytes`: `DefaultRecordBatch.sizeInBytes`.
+    /// Returns the size that the broker compares with `max.message.bytes` (`DefaultRecordBatch.sizeInBytes`).
     #[inline]
     pub fn wire_bytes(&self) -> u64 {
         u64::from(self.batch_length.max(0).unsigned_abs()).saturating_add(LOG_OVERHEAD_BYTES as u64)
     }
 
-    /// The codec; `None` for an id that no codec has.
+    /// Returns the codec, or `None` if its id is unknown.
     pub const fn codec(&self) -> Option<Codec> {
         Codec::from_attributes(self.attributes)
     }
 
-    /// Part of a transaction.
+    /// Returns whether the batch is part of a transaction.
     pub const fn is_transactional(&self) -> bool {
         self.attributes & 0x10 != 0
     }
 
-    /// A marker of a transaction's end: its records are the broker's own.
+    /// Returns whether this is a control batch: a transaction marker whose records the broker wrote.
     pub const fn is_control(&self) -> bool {
         self.attributes & 0x20 != 0
     }
 }
 
-/// Writes `field` to the front of what is left.
+/// Writes `field` to the start of `rest` and advances `rest` past it.
 fn put<const N: usize>(rest: &mut &mut [u8], field: [u8; N]) {
     if let Some((front, behind)) = std::mem::take(rest).split_first_chunk_mut() {
         *front = field;
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::wire::record_batch as at;
 
-    /// Every byte another, so that a field in another's place shows.
+    /// Returns a header in which every byte is distinct, so that swapped fields are detected.
     fn bytes() -> [u8; BATCH_HEADER_BYTES] {
         std::array::from_fn(|i| 0x80 + i as u8)
     }

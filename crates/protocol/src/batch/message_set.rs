@@ -1,7 +1,8 @@
-//! Reads what Produce carried before version 3, until Kafka 3.9: message sets of magic 0 and 1, or batches in a row.
+//! Parsers for the payload of Produce versions 0–2, which Kafka accepts up to 3.9: a set of magic 0 or 1 messages, or a
+//! sequence of batches.
 //!
-//! Each message counts as a batch of its own (`AbstractLegacyRecordBatch`); a compressed one wraps others, one level
-//! deep. Offset, size and magic stand where they do in a batch of magic 2.
+//! Each message counts as a batch of its own (`AbstractLegacyRecordBatch`). A compressed message wraps other messages,
+//! one level deep. The offset, size and magic are at the same positions as in a magic 2 batch.
 
 use std::ops::ControlFlow;
 
@@ -11,44 +12,44 @@ use crate::vocabulary::Codec;
 use crate::wire::record_batch::{LEAST_LENGTH, LOG_OVERHEAD_BYTES, MAGIC_AT};
 use crate::wire::{Malformed, Reader, Reason};
 
-/// Where the CRC stands: behind offset and size, which the size does not count.
+/// The position of the CRC: after the offset and size fields, which the size does not include.
 const CRC_AT: usize = LOG_OVERHEAD_BYTES;
-/// Where what the CRC covers begins: at the magic.
+/// The position of the first byte that the CRC covers.
 const CRC_FROM: usize = MAGIC_AT;
-/// Everything up to the key's length, in magic 0 and in magic 1, which has a timestamp more.
+/// The size of the fields up to and including the key length, by magic. Magic 1 adds a timestamp.
 const HEAD_BYTES: [usize; 2] = [22, 30];
 
-/// One entry of a set.
+/// One entry of a message set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// 0 or 1; 2 is a whole batch of today's kind.
+    /// The format version: 0 or 1 for a message, 2 for a whole record batch.
     pub magic: i8,
-    /// Of magic 0 and 1: over all that follows it (CRC-32, not CRC-32C).
+    /// For magic 0 and 1, the CRC-32 (not CRC-32C) of everything after this field.
     pub crc: u32,
-    /// Bits 0–2 are the codec.
+    /// The attributes. Bits 0–2 are the codec.
     pub attributes: i16,
-    /// All of it, offset and size included: what the broker compares with `max.message.bytes`.
+    /// The whole entry, including its offset and size. The broker compares its length with `max.message.bytes`.
     pub bytes: &'a [u8],
 }
 
 impl<'a> Message<'a> {
-    /// Length of [`Self::bytes`].
+    /// Returns the length of [`Self::bytes`].
     pub const fn wire_bytes(&self) -> u64 {
         self.bytes.len() as u64
     }
 
-    /// What the checksum covers.
+    /// Returns the bytes that the checksum covers.
     pub fn checked(&self) -> &'a [u8] {
         self.bytes.get(CRC_FROM..).unwrap_or_default()
     }
 
-    /// Sizes of the message itself, compressed or not. `None` where its key is longer than it.
+    /// Returns the sizes of the message itself, without decompressing it, or `None` if its key extends past its end.
     pub fn sizes(&self) -> Option<RecordSizes> {
         let bytes = self.wire_bytes();
         Some(sizes(self.bytes, bytes)?.at(bytes))
     }
 
-    /// What a compressed message wraps.
+    /// Returns the value. The value of a compressed message holds the wrapped messages.
     pub fn value(&self) -> Option<&'a [u8]> {
         let head = sizes(self.bytes, self.wire_bytes())?;
         let from = head
@@ -59,12 +60,12 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The messages of a set, one after the other. One that is cut off at the end is none, as in the broker
-/// (`ByteBufferLogInputStream.nextBatch`): it stores those before it.
+/// Iterates over the messages of a set. A truncated last message is ignored, as in the broker
+/// (`ByteBufferLogInputStream.nextBatch`), which stores the messages before it.
 ///
 /// # Errors
-/// A size or a magic that no message has: the broker refuses the whole set for that, not for its size. Nothing follows
-/// an error.
+/// Yields an error and ends if a size or magic is invalid. The broker rejects the whole set for that reason, regardless
+/// of its size.
 pub fn messages(set: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Malformed>> {
     let mut rest = set;
     std::iter::from_fn(move || {
@@ -90,7 +91,7 @@ fn next_message<'a>(rest: &mut &'a [u8]) -> Result<Option<Message<'a>>, Malforme
     let crc = r.uint32("crc")?;
     r.int8("magic")?;
     let attributes = if magic == 2 {
-        // Behind the checksum of this format.
+        // In a magic 2 batch, the CRC comes between the magic and the attributes.
         r.uint32("crc")?;
         r.int16("attributes")?
     } else {
@@ -104,10 +105,10 @@ fn next_message<'a>(rest: &mut &'a [u8]) -> Result<Option<Message<'a>>, Malforme
     }))
 }
 
-/// The largest message of a set, and how many there are.
+/// Returns the largest message of a set and the number of messages.
 ///
 /// # Errors
-/// The set is empty, or as [`messages`].
+/// Fails if the set is empty or [`messages`] yields an error.
 pub fn largest_message(set: &[u8]) -> Result<(Message<'_>, u32), Malformed> {
     let mut largest: Option<Message<'_>> = None;
     let mut count = 0u32;
@@ -124,8 +125,9 @@ pub fn largest_message(set: &[u8]) -> Result<(Message<'_>, u32), Malformed> {
     }
 }
 
-/// What a set takes as the one batch that a broker makes of it (`LogValidator.convertAndAssignOffsetsNonCompressed`).
-/// `None` where a message is compressed, or cannot be: what a broker makes of it is not known from here.
+/// Measures the single batch to which a broker converts a set (`LogValidator.convertAndAssignOffsetsNonCompressed`).
+///
+/// Returns `None` if an entry is compressed, malformed or already a batch, because the result cannot be predicted then.
 pub fn as_one_batch(set: &[u8]) -> Option<Rewritten> {
     let mut batch = Rewritten::default();
     for message in messages(set) {
@@ -138,18 +140,18 @@ pub fn as_one_batch(set: &[u8]) -> Option<Rewritten> {
     Some(batch)
 }
 
-/// What the front of a message says.
+/// The parsed fields at the start of a message.
 #[derive(Clone, Copy)]
 struct Head {
     head_bytes: u64,
     key_bytes: u64,
-    /// −1 in magic 0, which has none.
+    /// The timestamp; −1 for magic 0, which has none.
     timestamp_ms: i64,
 }
 
 impl Head {
-    /// Sizes when so many bytes of the message are there. What Java's producer estimated for these formats is the
-    /// message's own size.
+    /// Returns the sizes of the first `bytes` bytes of the message. For these formats, the Java producer's estimate is
+    /// the message's own size.
     fn at(self, bytes: u64) -> RecordSizes {
         let behind_head = bytes.saturating_sub(self.head_bytes);
         let key_bytes = self.key_bytes.min(behind_head);
@@ -157,7 +159,7 @@ impl Head {
             record_bytes: bytes,
             estimate_bytes: bytes,
             key_bytes,
-            // All that is left: a value that claims less leaves bytes that nobody reads.
+            // The whole remainder counts, even if the value declares a shorter length.
             value_bytes: behind_head.saturating_sub(key_bytes).saturating_sub(4),
             headers_bytes: 0,
             timestamp_delta: self.timestamp_ms,
@@ -165,7 +167,7 @@ impl Head {
     }
 }
 
-/// Reads as much of a message of `length` bytes as [`HEAD_BYTES`] says. `None` where its key is longer than it.
+/// Parses the first [`HEAD_BYTES`] of a message of `length` bytes. Returns `None` if its key extends past its end.
 fn sizes(front: &[u8], length: u64) -> Option<Head> {
     let r = &mut Reader::new(front);
     r.take(CRC_FROM, "front").ok()?;
@@ -185,24 +187,25 @@ fn sizes(front: &[u8], length: u64) -> Option<Head> {
     })
 }
 
-/// Walks the messages inside a compressed one as they come out of a decoder, in pieces of any size.
+/// A streaming parser for the messages inside a compressed message. It accepts a decoder's output in chunks of any
+/// size.
 ///
-/// As in Kafka (`AbstractLegacyRecordBatch.DeepRecordsIterator`) they end where the bytes do, a last one that is cut
-/// off is no message, all have their wrapper's magic and none is compressed itself.
+/// The rules are Kafka's (`AbstractLegacyRecordBatch.DeepRecordsIterator`): the messages end where the input does, a
+/// truncated last message is ignored, and each message must be uncompressed and have the wrapper's magic.
 #[derive(Debug)]
 pub struct MessageStream {
     magic: i8,
     front: [u8; HEAD_BYTES[1]],
-    /// Bytes of the message at hand that came.
+    /// The number of bytes received of the current message.
     came: u64,
-    /// Its length, once known.
+    /// The length of the current message, once it is known.
     length: u64,
     head: Option<RecordSizes>,
     messages: u32,
 }
 
 impl MessageStream {
-    /// For what a message of `magic` wraps.
+    /// Creates a parser for the content of a wrapper message with this `magic`.
     pub const fn new(magic: i8) -> Self {
         Self {
             magic,
@@ -214,10 +217,10 @@ impl MessageStream {
         }
     }
 
-    /// Takes the next bytes; `each` is called at the end of every message.
+    /// Parses the next chunk and calls `each` at the end of every message.
     ///
     /// # Errors
-    /// What Kafka refuses too. The stream is of no use afterwards.
+    /// Fails on input that Kafka also rejects. The stream must not be used afterwards.
     pub fn feed(
         &mut self,
         mut bytes: &[u8],
@@ -257,7 +260,7 @@ impl MessageStream {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// The message at hand as far as it came.
+    /// Returns the sizes of the part of the current message that has been received.
     pub fn partial(&self) -> RecordSizes {
         match sizes(&self.front, self.length) {
             Some(head) if self.head.is_some() => head.at(self.came),
@@ -268,10 +271,10 @@ impl MessageStream {
         }
     }
 
-    /// At the end of the bytes: how many messages there were.
+    /// Returns the number of messages. Call this at the end of the input.
     ///
     /// # Errors
-    /// None: Kafka refuses a wrapper around nothing.
+    /// Fails if there were no messages, because Kafka rejects an empty wrapper.
     pub const fn finish(&self) -> Result<u32, RecordError> {
         match self.messages {
             0 => Err(RecordError::Truncated),
@@ -393,7 +396,7 @@ mod tests {
         ] {
             assert!(feed(magic, bytes).is_err());
         }
-        // Cut off: not there.
+        // A truncated message is ignored.
         let mut stream = MessageStream::new(0);
         let flow = stream.feed(&message(0, 0, 40)[..50], |_| panic!("not whole"));
         assert_eq!(

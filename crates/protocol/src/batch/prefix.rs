@@ -1,28 +1,27 @@
-//! Reads the prefix that a broker looks for in a batch or a message: offset, length and magic stand at the same places
-//! in every format.
+//! The prefix common to all batch and message formats: offset, length and magic are always at the same positions.
 
 use crate::wire::record_batch::{BATCH_LENGTH_AT, LEAST_LENGTH, LOG_OVERHEAD_BYTES, MAGIC_AT};
 use crate::wire::{Malformed, Reason};
 
-/// What is there (`ByteBufferLogInputStream.nextBatch`).
+/// The result of looking for a batch, as a broker does (`ByteBufferLogInputStream.nextBatch`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prefix {
-    /// Nothing: it ends before its batch does.
+    /// The input ends before the batch does.
     Cut,
-    /// A batch of so many bytes, of magic 0, 1 or 2.
+    /// A complete batch or message.
     Whole {
-        /// Its format.
+        /// The format version: 0, 1 or 2.
         magic: i8,
-        /// All of it, offset and length included.
+        /// The total size, including the offset and length fields.
         bytes: usize,
     },
-    /// A length or a magic that no batch has.
+    /// The length or magic is invalid.
     Broken(Malformed),
-    /// A length that overflows Java's int: an error that nobody foresaw, and the whole request fails.
+    /// The length overflows a Java `int`. The broker does not expect this and fails the whole request.
     Overflowing,
 }
 
-/// Looks for a batch at the front of `bytes`.
+/// Looks for a batch at the start of `bytes`.
 pub fn prefix(bytes: &[u8]) -> Prefix {
     let Some(length) = bytes.get(BATCH_LENGTH_AT..).and_then(<[u8]>::first_chunk) else {
         return Prefix::Cut;

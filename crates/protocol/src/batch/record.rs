@@ -1,41 +1,41 @@
-//! Names the sizes of one record, and what can be wrong with it. Sizes only: no content is kept or copied.
+//! The sizes of a record and the errors of parsing one. Record content is never kept or copied.
 
 use std::fmt;
 
-/// Sizes of one record.
+/// The sizes of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RecordSizes {
-    /// As encoded, its length varint included.
+    /// The encoded size, including the length varint.
     pub record_bytes: u64,
-    /// What the Java producer would compare with `max.request.size` (`DefaultRecord.recordSizeUpperBound` + 61).
+    /// The size that the Java producer compares with `max.request.size` (`DefaultRecord.recordSizeUpperBound` + 61).
     pub estimate_bytes: u64,
-    /// The key; 0 where it is null.
+    /// The size of the key; 0 if it is null.
     pub key_bytes: u64,
-    /// The value; 0 where it is null.
+    /// The size of the value; 0 if it is null.
     pub value_bytes: u64,
-    /// All header names and values, without their length varints.
+    /// The total size of the header names and values, excluding their length varints.
     pub headers_bytes: u64,
-    /// The timestamp, relative to the batch's base; of a message of magic 0 or 1 the timestamp itself.
+    /// The timestamp relative to the batch's base timestamp. For a magic 0 or 1 message, the absolute timestamp.
     pub timestamp_delta: i64,
 }
 
-/// Why a record cannot be read. A fixed set: it is a metric label.
+/// The reason why a record cannot be parsed. The set is fixed because it is used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordError {
-    /// The bytes end before the record, or before the declared number of records.
+    /// The input ends inside a record, or before the declared number of records.
     Truncated,
     /// Bytes follow the last declared record.
     TrailingBytes,
-    /// A varint of more bytes than its type has.
+    /// A varint is longer than its type allows.
     OverlongVarint,
-    /// A record, header count or header name of negative length.
+    /// A record length, header count or header name length is negative.
     NegativeLength,
     /// The record's fields do not add up to its declared length.
     LengthMismatch,
 }
 
 impl RecordError {
-    /// The metric label and log field.
+    /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Truncated => "truncated_records",

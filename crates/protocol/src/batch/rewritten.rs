@@ -1,12 +1,15 @@
-//! Computes the bytes of a batch that the broker writes again before it stores it.
+//! The size of a batch after the broker has rewritten it.
+//!
+//! A broker rewrites a batch if the topic has its own `compression.type`, and it converts a legacy message set to one
+//! batch. Records are measured as the broker stores them: limits apply to the larger of the received and rewritten
+//! sizes.
 
 use super::estimate::ESTIMATE_OVERHEAD_BYTES;
 use super::record::RecordSizes;
 use super::varint::{varint_bytes, varlong_bytes};
 
-/// The records of one batch as Kafka writes them (`DefaultRecord.writeTo`, `MemoryRecordsBuilder`): timestamps relative to
-/// the first record's, offsets 0, 1, 2 …, every number in the fewest bytes. A broker writes a batch again where the topic
-/// has a `compression.type` of its own, and makes one of an old message set.
+/// A size calculator for a batch as Kafka writes it (`DefaultRecord.writeTo`, `MemoryRecordsBuilder`): timestamps are
+/// relative to the first record's, offsets count up from 0, and every varint has its shortest encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rewritten {
     base_timestamp: Option<i64>,
@@ -15,13 +18,13 @@ pub struct Rewritten {
 }
 
 impl Rewritten {
-    /// What a record can grow by in a batch of so many: its timestamp delta from one byte to ten, its offset delta from
-    /// one to the last one's, and its length by one.
+    /// Returns the maximum growth of one record in a batch of `records` records. Its timestamp delta can grow from one
+    /// byte to ten, its offset delta from one byte to the size of the last one, and its length by one byte.
     pub const fn most_growth_bytes(records: u32) -> u64 {
         varint_bytes(records).saturating_add(9)
     }
 
-    /// The next record of a batch: its bytes.
+    /// Adds a record of a batch and returns its rewritten size.
     pub fn record(&mut self, sizes: &RecordSizes) -> u64 {
         self.add(
             sizes.estimate_bytes.saturating_sub(ESTIMATE_OVERHEAD_BYTES),
@@ -29,7 +32,7 @@ impl Rewritten {
         )
     }
 
-    /// The next message of an old set, or of what one wraps: its bytes as a record.
+    /// Adds a legacy message, top-level or wrapped, and returns its size as a record.
     pub fn message(&mut self, sizes: &RecordSizes) -> u64 {
         let of = |bytes: u64| {
             varint_bytes(u32::try_from(bytes).unwrap_or(u32::MAX)).saturating_add(bytes)
@@ -40,7 +43,7 @@ impl Rewritten {
         self.add(fields_bytes, sizes.timestamp_delta)
     }
 
-    /// `fields_bytes`: key, value and headers with their lengths.
+    /// Adds a record whose key, value and headers take `fields_bytes`, including their lengths.
     fn add(&mut self, fields_bytes: u64, timestamp: i64) -> u64 {
         let base = *self.base_timestamp.get_or_insert(timestamp);
         let body_bytes = fields_bytes
@@ -54,13 +57,13 @@ impl Rewritten {
         bytes
     }
 
-    /// The batch with its header, uncompressed, as far as its records came.
+    /// Returns the uncompressed size of the batch so far, including its header.
     pub const fn batch_bytes(&self) -> u64 {
         self.records_bytes
             .saturating_add(super::BATCH_HEADER_BYTES as u64)
     }
 
-    /// Records so far.
+    /// Returns the number of records added.
     pub const fn records(&self) -> u32 {
         self.records
     }

@@ -1,8 +1,8 @@
-//! Walks records that arrive in pieces from a decoder.
+//! A streaming parser for records that a decoder produces in chunks.
 //!
-//! Reads as the broker reads a compressed batch (`DefaultRecord.readPartiallyFrom(InputStream)`): field by field,
-//! so that the fields and not the declared record length say where a record ends. A record is never held: what
-//! is kept between two pieces is a few counters.
+//! The rules are those of the broker for a compressed batch (`DefaultRecord.readPartiallyFrom(InputStream)`): the
+//! fields, not the declared record length, determine where a record ends. Records are never buffered. Only a few
+//! counters are kept between chunks.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +11,7 @@ use super::record::{RecordError, RecordSizes};
 use super::varint::{signed, signed_long, varint_bytes};
 use super::walk::read_fields;
 
-/// What comes next in the record that is being read.
+/// The next field of the current record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RecordField {
     Length,
@@ -29,25 +29,25 @@ enum RecordField {
     HeaderValue,
 }
 
-/// Walks a declared number of records through pieces of any size.
+/// A parser for a declared number of records that arrive in chunks of any size.
 #[derive(Debug)]
 pub struct RecordStream {
     declared: u32,
     complete: u32,
     field: RecordField,
-    /// Bits gathered of the varint that is being read.
+    /// The bits accumulated of the current varint.
     varint: u32,
     varlong: u64,
     varint_bytes: u32,
-    /// Bytes of the key, value or header that are still to come.
+    /// The remaining bytes of the current key, value, header name or header value.
     to_skip: u32,
     headers_left: u32,
-    /// The record that is being read; lengths as declared.
+    /// The sizes of the current record, using its declared lengths.
     current: RecordSizes,
 }
 
 impl RecordStream {
-    /// Expects `count` records.
+    /// Creates a parser that expects `count` records.
     pub const fn new(count: u32) -> Self {
         Self {
             declared: count,
@@ -62,17 +62,17 @@ impl RecordStream {
         }
     }
 
-    /// Records read to their end so far.
+    /// Returns the number of records that have been read completely.
     pub const fn complete_records(&self) -> u32 {
         self.complete
     }
 
-    /// All declared records are read.
+    /// Returns whether all declared records have been read.
     pub const fn is_complete(&self) -> bool {
         self.complete == self.declared
     }
 
-    /// Sizes seen so far of the record that is being read: each a lower bound of what it will be.
+    /// Returns the sizes received so far of the current record. Each is a lower bound on the final size.
     pub fn partial(&self) -> RecordSizes {
         let mut seen = self.current;
         let missing = u64::from(self.to_skip);
@@ -88,14 +88,15 @@ impl RecordStream {
         seen
     }
 
-    /// The record that is being read, as large as the field in hand says that it will be at least; `None` between records.
+    /// Returns the sizes of the current record, counting the current field at its declared length, or `None` between
+    /// records.
     pub fn begun(&self) -> Option<RecordSizes> {
         let mut begun = self.current;
         begun.record_bytes = begun.record_bytes.saturating_add(self.to_skip.into());
         (begun.record_bytes > 0 && !self.is_complete()).then_some(begun)
     }
 
-    /// Reads the next piece; says each record that ends in it to `visit`, until it breaks.
+    /// Parses the next chunk and calls `visit` for each record that ends in it, until `visit` breaks.
     pub fn feed(
         &mut self,
         mut piece: &[u8],
@@ -120,18 +121,19 @@ impl RecordStream {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// The decoder is where Kafka's reader sees an end of data that is none (an empty lz4 block). Within a key, a
-    /// value or a header it tries again; before any other byte it takes the end, −1, for a byte: 0xFF. Call this
-    /// only while records are missing.
+    /// Handles a point at which Kafka's reader sees a spurious end of data, such as an empty lz4 block.
+    ///
+    /// Inside a key, value or header, Kafka retries the read. Anywhere else it mistakes the end marker, −1, for the
+    /// byte 0xFF. Call this only while records are missing.
     pub fn feed_false_end(&mut self) -> Result<(), RecordError> {
         if self.to_skip == 0 {
-            // No record ends with such a byte: it would need another one.
+            // This cannot end a record, because 0xFF has the continuation bit set.
             let _ = self.read_byte(0xff)?;
         }
         Ok(())
     }
 
-    /// Nothing more comes.
+    /// Checks at the end of the input that all declared records have been read.
     pub const fn finish(&self) -> Result<(), RecordError> {
         if self.is_complete() {
             Ok(())
@@ -140,13 +142,13 @@ impl RecordStream {
         }
     }
 
-    /// The fast way: a record that lies in the piece as a whole. False, and nothing read, where it does not.
+    /// Reads a record that is entirely within `piece` (the fast path). Otherwise consumes nothing and returns false.
     #[inline]
     fn read_whole(&mut self, piece: &mut &[u8]) -> Result<bool, RecordError> {
         let mut rest = *piece;
         let length_bytes = rest.iter().take(5).position(|byte| *byte < 0x80);
         let Some(last) = length_bytes else {
-            // Overlong or cut: the slow way tells which.
+            // The length is overlong or truncated. The slow path determines which.
             return Ok(false);
         };
         rest = rest.get(last.saturating_add(1)..).unwrap_or_default();
@@ -162,7 +164,7 @@ impl RecordStream {
         }
     }
 
-    /// The slow way: field by field, as far as the piece goes. Breaks at the end of a record.
+    /// Reads field by field until `piece` is exhausted (the slow path). Breaks at the end of a record.
     fn read_part(&mut self, piece: &mut &[u8]) -> Result<ControlFlow<()>, RecordError> {
         loop {
             if self.to_skip > 0 {
@@ -192,7 +194,7 @@ impl RecordStream {
         self.current.record_bytes = self.current.record_bytes.saturating_add(here as u64);
     }
 
-    /// One byte of a field that is not skipped. Breaks at the end of a record.
+    /// Consumes one byte of a field that is parsed rather than skipped. Breaks at the end of a record.
     fn read_byte(&mut self, byte: u8) -> Result<ControlFlow<()>, RecordError> {
         match self.field {
             RecordField::Attributes => self.field = RecordField::TimestampDelta,
@@ -227,7 +229,7 @@ impl RecordStream {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// A varint is whole. Breaks at the end of a record.
+    /// Handles a complete varint. Breaks at the end of a record.
     fn take_varint(&mut self, value: i32) -> Result<ControlFlow<()>, RecordError> {
         let length = value.max(0).unsigned_abs();
         match self.field {
@@ -267,7 +269,7 @@ impl RecordStream {
                 }
                 return Ok(ControlFlow::Continue(()));
             }
-            // Not varints; or skipped.
+            // These fields are skipped or are not varints.
             RecordField::Attributes
             | RecordField::TimestampDelta
             | RecordField::Key
@@ -292,7 +294,7 @@ impl RecordStream {
         self.add_estimate(nullable_bytes(length));
     }
 
-    /// The end of what was skipped; true at the end of a record.
+    /// Moves on from a skipped field. Returns true at the end of a record.
     fn leave_skipped(&mut self) -> bool {
         self.field = match self.field {
             RecordField::Key => RecordField::ValueLength,
@@ -320,7 +322,7 @@ impl RecordStream {
     }
 }
 
-/// A record of which nothing is read yet.
+/// The sizes of a record of which nothing has been read.
 const FRESH: RecordSizes = RecordSizes {
     record_bytes: 0,
     estimate_bytes: ESTIMATE_OVERHEAD_BYTES,

@@ -1,13 +1,13 @@
-//! Writes varints, tells how long they are, and undoes their zig-zag (`ByteUtils`).
+//! Zig-zag varints: encoding, decoding and encoded sizes (`ByteUtils`).
 
-/// Bytes of a VARINT that holds a length of `n` (`ByteUtils.sizeOfVarint`).
+/// Returns the size of the VARINT that encodes a length of `n` (`ByteUtils.sizeOfVarint`).
 pub const fn varint_bytes(n: u32) -> u64 {
     let zig_zag_bits = 33u32.saturating_sub((n | 1).leading_zeros());
-    // Seven bits a byte: ceil(bits / 7) for 2..=33 bits.
+    // Each byte holds seven bits: ceil(bits / 7) for 2..=33 bits.
     (zig_zag_bits.saturating_add(6) / 7) as u64
 }
 
-/// Appends a VARINT in the fewest bytes (`ByteUtils.writeVarint`).
+/// Appends a VARINT in its shortest encoding (`ByteUtils.writeVarint`).
 pub fn put_varint(out: &mut Vec<u8>, value: i32) {
     let mut rest = value.wrapping_shl(1).cast_unsigned() ^ value.wrapping_shr(31).cast_unsigned();
     while rest > 0x7f {
@@ -17,19 +17,19 @@ pub fn put_varint(out: &mut Vec<u8>, value: i32) {
     out.push(rest as u8);
 }
 
-/// Bytes of a VARLONG (`ByteUtils.sizeOfVarlong`).
+/// Returns the size of the VARLONG that encodes `n` (`ByteUtils.sizeOfVarlong`).
 pub(super) const fn varlong_bytes(n: i64) -> u64 {
     let zig_zag = (n.wrapping_shl(1) ^ n.wrapping_shr(63)) as u64;
     let bits = 64u32.saturating_sub((zig_zag | 1).leading_zeros());
     (bits.saturating_add(6) / 7) as u64
 }
 
-/// Zig-zag.
+/// Decodes a 64-bit zig-zag value.
 pub(super) const fn signed_long(raw: u64) -> i64 {
     (raw.wrapping_shr(1) as i64) ^ (raw & 1).wrapping_neg() as i64
 }
 
-/// Zig-zag.
+/// Decodes a 32-bit zig-zag value.
 pub(super) const fn signed(raw: u32) -> i32 {
     (raw.wrapping_shr(1) as i32) ^ (raw & 1).wrapping_neg() as i32
 }

@@ -1,7 +1,7 @@
-//! Walks records that lie in memory as a whole: codec none.
+//! A parser for uncompressed records that are entirely in memory.
 //!
-//! Reads as Kafka reads an uncompressed batch (`DefaultRecord.readFrom(ByteBuffer)`): each record's fields must
-//! add up to its declared length, and nothing may follow the last one.
+//! The rules are Kafka's for an uncompressed batch (`DefaultRecord.readFrom(ByteBuffer)`): each record's fields must
+//! add up to its declared length, and nothing may follow the last record.
 
 use std::ops::ControlFlow;
 
@@ -9,9 +9,10 @@ use super::estimate::{estimate, nullable_bytes};
 use super::record::{RecordError, RecordSizes};
 use super::varint::{signed, signed_long, varint_bytes};
 
-/// Walks `count` records and says each one's sizes to `visit`, in order, until it breaks.
+/// Parses `count` records and passes the sizes of each to `visit`, in order, until `visit` breaks.
 ///
-/// `Ok(Continue)`: all were visited and are the whole of `records`. The records before an error were visited.
+/// `Ok(Continue)` means that all records were visited and nothing follows them. After an error, the records before the
+/// faulty one have been visited.
 pub fn walk_records(
     records: &[u8],
     count: u32,
@@ -42,7 +43,7 @@ pub fn walk_records(
     }
 }
 
-/// Where a record's fields stand, as the bytes that were left in front of each.
+/// The positions of a record's fields, each as the number of input bytes remaining at the start of the field.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Places {
     pub(super) key_length: usize,
@@ -56,8 +57,10 @@ pub(super) struct Places {
     pub(super) headers_declared: u32,
 }
 
-/// A record's fields behind its length; leaves `record_bytes` to the caller. Fields that run out of `bytes` are
-/// [`RecordError::Truncated`]. Whoever wants sizes only pays for no places: they are known on the way.
+/// Parses the fields after a record's length. The caller sets `record_bytes`.
+///
+/// Fields that extend past `bytes` cause [`RecordError::Truncated`]. The positions are a by-product and cost nothing
+/// for callers that need only the sizes.
 #[inline(always)]
 pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, Places), RecordError> {
     skip(bytes, 1)?;
@@ -80,7 +83,7 @@ pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, Places), Re
         0 => 0,
         _ => read_headers(bytes, headers, &mut is_plain)?,
     };
-    // What the estimate counts stands there just so, if every length is written in the fewest bytes.
+    // If every length has its shortest encoding, the estimate counts exactly the bytes that were read.
     let fields_bytes = if is_plain {
         estimated.len().saturating_sub(bytes.len()) as u64
     } else {
@@ -108,7 +111,7 @@ pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, Places), Re
     Ok((sizes, places))
 }
 
-/// All names and values of so many headers.
+/// Skips `count` headers and returns the total size of their names and values.
 fn read_headers(bytes: &mut &[u8], count: i32, is_plain: &mut bool) -> Result<u64, RecordError> {
     let count = u32::try_from(count).map_err(|_| RecordError::NegativeLength)?;
     let mut total = 0u64;
@@ -125,8 +128,8 @@ fn read_headers(bytes: &mut &[u8], count: i32, is_plain: &mut bool) -> Result<u6
     Ok(total)
 }
 
-/// Bytes that key, value and headers would take if every length were written in the fewest bytes, as Java counts
-/// them. Reads what was read before.
+/// Returns the size of the key, value and headers with every length in its shortest encoding, as Java counts them.
+/// `fields` has already been parsed once.
 #[cold]
 fn fewest_bytes(mut fields: &[u8]) -> Result<u64, RecordError> {
     let bytes = &mut fields;
@@ -152,7 +155,7 @@ fn skip(bytes: &mut &[u8], n: usize) -> Result<(), RecordError> {
     Ok(())
 }
 
-/// Passes over what a nullable length counts: any negative length is null, as in Kafka.
+/// Skips a nullable field of this length and returns its size. As in Kafka, any negative length means null.
 #[inline(always)]
 pub(super) fn skip_nullable(bytes: &mut &[u8], length: i32) -> Result<u64, RecordError> {
     if length <= 0 {
@@ -163,8 +166,8 @@ pub(super) fn skip_nullable(bytes: &mut &[u8], length: i32) -> Result<u64, Recor
     Ok(u64::from(n))
 }
 
-/// A length or a count. `is_plain` ends with the first that is longer than two bytes, or than it need be, or negative
-/// and not −1.
+/// Reads a length or count. Clears `is_plain` if the varint is longer than two bytes, is longer than necessary, or
+/// encodes a negative number other than −1.
 #[inline(always)]
 fn length(bytes: &mut &[u8], is_plain: &mut bool) -> Result<i32, RecordError> {
     match *bytes {
@@ -187,7 +190,7 @@ fn length(bytes: &mut &[u8], is_plain: &mut bool) -> Result<i32, RecordError> {
     }
 }
 
-/// A VARINT before its zig-zag is undone: at most five bytes.
+/// Reads a VARINT of at most five bytes, without zig-zag decoding.
 #[inline(always)]
 pub(super) fn varint(bytes: &mut &[u8]) -> Result<u32, RecordError> {
     match *bytes {
@@ -219,7 +222,7 @@ fn long_varint(bytes: &mut &[u8]) -> Result<u32, RecordError> {
     Err(RecordError::OverlongVarint)
 }
 
-/// A VARLONG: at most ten bytes.
+/// Reads a VARLONG of at most ten bytes.
 #[inline(always)]
 fn varlong(bytes: &mut &[u8]) -> Result<i64, RecordError> {
     match bytes.split_first() {

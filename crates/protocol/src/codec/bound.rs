@@ -1,25 +1,30 @@
-//! Bounds a payload's decoded size by its headers alone.
+//! Upper bounds on a payload's decompressed size, computed without decompressing it.
 //!
-//! A bound is a proof only because the reader enforces it. Snappy and zstd declare sizes that their decoders
-//! refuse to miss, so a payload that decodes at all decodes to just that (zstd's not always: `zstd.rs`); lz4 and zstd
-//! blocks cannot exceed what their headers allow; deflate cannot exceed its highest ratio. gzip's own size field is no
-//! bound, although Kafka's reader checks it: Kafka ignores bytes behind a member, so the last four bytes need not belong
-//! to one, and only who reads all symbols before them knows. lz4's content size is no bound either: Kafka does not
-//! compare it with anything.
+//! A bound is a proof only if Kafka's reader enforces it:
+//!
+//! * Snappy and zstd declare sizes that their decoders verify, so a payload that decodes at all has exactly that size.
+//!   `zstd.rs` describes an exception.
+//! * An lz4 or zstd block cannot exceed the maximum that its headers allow.
+//! * Deflate cannot exceed its maximum compression ratio.
+//!
+//! The gzip size field is not a bound, although Kafka verifies it. Kafka ignores bytes after a member, so the last four
+//! bytes of a payload need not belong to one, and only a scan of all preceding symbols can tell. The lz4 content size
+//! is not a bound either, because Kafka never verifies it.
 
 use super::{DecodeError, Input, deflate, gzip, lz4, snappy, zstd};
 use crate::vocabulary::Codec;
 
-/// No more than so many bytes come out, or the payload does not decode.
+/// An upper bound on the decompressed size. It holds for any payload that decodes successfully.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpperBound {
-    /// The most.
+    /// The maximum size in bytes.
     pub at_most: u64,
-    /// It is just as many, if the payload decodes.
+    /// Whether the size is exactly `at_most`, provided that the payload decodes.
     pub is_exact: bool,
 }
 
-/// What the headers say; reads headers only. `None` where they are not sound: a decode must tell.
+/// Returns the bound that follows from the payload's headers alone, or `None` if they are invalid and a decode is
+/// needed.
 pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
     match codec {
         Codec::None => Some(UpperBound {
@@ -40,9 +45,10 @@ pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
     }
 }
 
-/// A closer look where headers say too little, at a fraction of a decode's cost: lz4's tokens, gzip's symbols. `None`
-/// where there is none to be had, or it says more than `ceiling`. It takes longer the longer the payload is:
-/// [`scan_cost_bytes`].
+/// Returns a tighter bound by scanning lz4 tokens or gzip symbols, at a fraction of the cost of a decode.
+///
+/// Returns `None` if the codec has no scan, the scan fails or the size exceeds `ceiling`. The cost grows with the
+/// payload: see [`scan_cost_bytes`].
 pub fn scanned_bound(codec: Codec, payload: &[u8], ceiling: u64) -> Option<UpperBound> {
     match codec {
         Codec::Gzip => gzip::scan(payload, ceiling).ok().flatten(),
@@ -51,10 +57,10 @@ pub fn scanned_bound(codec: Codec, payload: &[u8], ceiling: u64) -> Option<Upper
     }
 }
 
-/// What a scan costs, as bytes of a gzip decode that would take as long; 0 where there is no scan.
+/// Returns the cost of a scan, as the output size of a gzip decode that takes equally long; 0 if the codec has no scan.
 pub const fn scan_cost_bytes(codec: Codec, payload: &[u8]) -> u64 {
     match codec {
-        // 4.4 ns for a byte read, 2.5 for a byte made.
+        // A scan takes 4.4 ns per input byte, and a decode 2.5 ns per output byte.
         Codec::Gzip => (payload.len() as u64).saturating_mul(2),
         Codec::Lz4 => payload.len() as u64 / 8,
         Codec::None | Codec::Snappy | Codec::Zstd => 0,

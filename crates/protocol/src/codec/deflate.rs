@@ -1,42 +1,44 @@
-//! Counts the bytes that a deflate stream (RFC 1951) holds, without making them: its symbols are read, their lengths added.
+//! Computes the decompressed size of a deflate stream (RFC 1951) by adding up the lengths of its symbols.
 //!
-//! No window, no output, no checksum: about half of what decoding costs (benches/README.md). Invariant: a stream that decodes at all decodes
-//! to just the bytes counted here. Whether it does (distances that reach too far back, checksums) is not looked at;
-//! what zlib refuses for its codes is refused here too.
+//! A scan needs no window, output or checksum, and costs about half as much as a decode (benches/README.md).
+//!
+//! Invariant: a stream that decodes at all decodes to exactly the size computed here. The scan does not prove that a
+//! stream decodes, because it checks neither distances nor checksums. It does reject the Huffman codes that zlib
+//! rejects.
 
 use super::DecodeError;
 
-/// The highest ratio: a match of 258 bytes takes at least one bit for its length and one for its distance.
+/// The maximum compression ratio: a match of 258 bytes takes at least one bit for its length and one for its distance.
 pub(super) const MOST_PER_BYTE: u64 = 1032;
 
-/// The longest code.
+/// The maximum length of a Huffman code.
 const MOST_BITS: usize = 15;
-/// Codes up to so many bits are found in one step; longer ones, which are rare, bit by bit.
+/// Codes of up to this many bits take one table lookup. Longer codes are rare and are decoded bit by bit.
 const LITERAL_BITS: u32 = 11;
 const DISTANCE_BITS: u32 = 9;
 const LITERALS: usize = 288;
 const DISTANCES: usize = 32;
 const END_OF_BLOCK: usize = 256;
-/// How far is read before it is asked again whether enough is known.
+/// The number of input bytes between checks for an early result.
 const STRIDE_BYTES: usize = 512;
-/// The order in which a dynamic block gives the lengths of its code length code.
+/// The order in which a dynamic block lists the lengths of its code length code.
 const LENGTHS_ORDER: [u8; 19] = [
     16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15,
 ];
 
-/// What a scan found.
+/// The result of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scanned {
-    /// The stream ends within the input: bytes it holds, and bytes of input it takes.
+    /// The stream ends within the input. It decodes to `decoded_bytes` and occupies `input_bytes`.
     Whole { holds: u64, takes: usize },
-    /// Whatever follows, all of the input holds no more than this.
+    /// The whole input decodes to at most this size, whatever its unread part contains.
     Enough { at_most: u64 },
-    /// There is more than the ceiling.
+    /// The decoded size exceeds the ceiling.
     Over,
 }
 
-/// Reads a stream at the front of `input` until it ends, or until all of `input`, whatever it is, is known to hold
-/// no more than `ceiling`, or until it is known to hold more.
+/// Scans the stream at the start of `input`. Stops when the stream ends, or as soon as it is certain whether all of
+/// `input` decodes to more than `ceiling`.
 pub(super) fn scan(input: &[u8], ceiling: u64) -> Result<Scanned, DecodeError> {
     let mut scan = Scan {
         bits: Bits {
@@ -139,7 +141,7 @@ impl Scan<'_> {
             let length = self.bits.read(3)? as u8;
             set(&mut lengths, usize::from(*place), length);
         }
-        // Borrowed for the lengths of the other two.
+        // The distance table temporarily holds the code length code.
         self.distances
             .build(&lengths, DISTANCE_BITS, length_entry)?;
         if self.distances.is_incomplete {
@@ -182,7 +184,7 @@ impl Scan<'_> {
             .build(of_distances, DISTANCE_BITS, distance_entry)
     }
 
-    /// The symbols of a block, to its end; `Some` where enough is known before.
+    /// Scans a block's symbols to its end. Returns `Some` if the result is certain before then.
     fn symbols(&mut self) -> Result<Option<Scanned>, DecodeError> {
         loop {
             let decided = self.is_decided();
@@ -196,17 +198,17 @@ impl Scan<'_> {
         }
     }
 
-    /// As many symbols as begin before `pause_at`; true at the block's end.
+    /// Scans the symbols that start before `pause_at`. Returns true at the end of the block.
     fn symbols_until(&mut self, pause_at: usize) -> Result<bool, DecodeError> {
-        // Copies, so that they stay in registers.
+        // Local copies stay in registers.
         let mut bits = self.bits;
         let mut holds = self.holds;
         let is_end = loop {
             if bits.at >= pause_at {
                 break false;
             }
-            // 15 and 5 bits of length, 15 and 13 of distance: one refill serves them all. Where the last bytes are
-            // read ahead `at` moves no more, and the block ends or the input does.
+            // One refill covers a length (15 + 5 bits) and a distance (15 + 13 bits). Once the last bytes are buffered,
+            // `at` stops advancing, and the loop ends with the block or with the input.
             bits.refill();
             let mut entry = self.literals.peek(&bits);
             if entry.is_special() {
@@ -217,8 +219,8 @@ impl Scan<'_> {
                     break true;
                 }
             }
-            // Without a branch on what it is: which one it is cannot be predicted. A literal takes no extra bits,
-            // and a distance of none.
+            // This is branchless because literals and matches alternate unpredictably. A literal has no extra bits and
+            // an empty distance entry.
             let extra = bits.hold.wrapping_shr(entry.code_bits()) & entry.extra_mask();
             holds = holds.wrapping_add(entry.adds()).wrapping_add(extra);
             bits.take(entry.bits())?;
@@ -233,13 +235,13 @@ impl Scan<'_> {
     }
 }
 
-/// What a code stands for, and what it takes: code and extra bits in the lowest byte, extra bits in the next, flags,
-/// and what it adds in the upper half.
+/// A packed decoding table entry. The lowest byte is the number of code bits plus extra bits. The next byte holds the
+/// number of extra bits and the flags. The upper half is the base output length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Entry(u32);
 
 impl Entry {
-    /// A code that the table does not hold: longer, or of nothing.
+    /// The entry for a code that is not in the table, because it is too long or unassigned.
     const LONG: Self = Self(Self::SPECIAL);
     const SPECIAL: u32 = 1 << 14;
     const END: u32 = 1 << 13;
@@ -253,7 +255,7 @@ impl Entry {
         Self(self.0.wrapping_add(bits))
     }
 
-    /// Code and extra bits.
+    /// Returns the number of code bits plus extra bits.
     const fn bits(self) -> u32 {
         self.0 & 0xff
     }
@@ -282,18 +284,18 @@ impl Entry {
         self.0 & Self::END != 0
     }
 
-    /// 1 or 0.
+    /// Returns 1 for a match and 0 otherwise.
     const fn is_match(self) -> u32 {
         self.0.wrapping_shr(12) & 1
     }
 
-    /// Nothing, where `wanted` is 0 and not 1.
+    /// Returns the entry if `wanted` is 1, and an empty entry if it is 0.
     const fn only_if(self, wanted: u32) -> Self {
         Self(self.0 & 0u32.wrapping_sub(wanted))
     }
 }
 
-/// `None` for symbols that no code may have.
+/// Returns the entry for a literal/length symbol, or `None` if the symbol is invalid.
 fn literal_entry(symbol: usize) -> Option<Entry> {
     let symbol = symbol as u32;
     Some(match symbol {
@@ -322,13 +324,13 @@ fn length_entry(symbol: usize) -> Option<Entry> {
 
 /// A canonical Huffman code.
 struct Code<const TABLE: usize, const SYMBOLS: usize> {
-    /// By the next bits of input.
+    /// The lookup table, indexed by the next input bits.
     table: [Entry; TABLE],
-    /// How many codes there are of each length.
+    /// The number of codes of each length.
     counts: [u16; MOST_BITS + 1],
-    /// Symbols in the order of their codes.
+    /// The symbols in the order of their codes.
     symbols: [u16; SYMBOLS],
-    /// Makes an entry of a symbol.
+    /// The mapping from a symbol to its entry.
     entry: fn(usize) -> Option<Entry>,
     is_incomplete: bool,
 }
@@ -344,8 +346,8 @@ impl<const TABLE: usize, const SYMBOLS: usize> Code<TABLE, SYMBOLS> {
         }
     }
 
-    /// Takes each symbol's code length. Like zlib it refuses codes that overlap, and of those that leave gaps all but
-    /// a single code of one bit, or none.
+    /// Builds the code from each symbol's code length. Like zlib, this rejects over-subscribed codes, and accepts an
+    /// incomplete code only if it is empty or has a single one-bit code.
     fn build(
         &mut self,
         lengths: &[u8],
@@ -362,7 +364,7 @@ impl<const TABLE: usize, const SYMBOLS: usize> Code<TABLE, SYMBOLS> {
         self.counts[0] = 0;
         let mut free = 1i32;
         let mut longest = 0;
-        // Where the codes of each length begin: among the symbols, and as numbers.
+        // The first symbol index and the first code of each length.
         let mut places = [0u16; MOST_BITS + 2];
         let mut codes = [0u32; MOST_BITS + 2];
         for (length, count) in self.counts.iter().enumerate().skip(1) {
@@ -397,7 +399,8 @@ impl<const TABLE: usize, const SYMBOLS: usize> Code<TABLE, SYMBOLS> {
         Ok(())
     }
 
-    /// By length: what stands there for shorter codes is doubled, then the codes of this length are set.
+    /// Fills the table one length at a time: duplicates the entries of shorter codes, then sets the codes of this
+    /// length.
     fn fill_table(&mut self, first_codes: &[u32; MOST_BITS + 2], table_bits: u32) {
         let mut symbols = self.symbols.iter();
         set(&mut self.table, 0, Entry::LONG);
@@ -411,7 +414,7 @@ impl<const TABLE: usize, const SYMBOLS: usize> Code<TABLE, SYMBOLS> {
                     .for_each(|(to, from)| *to = *from);
             }
             for (symbol, code) in symbols.by_ref().take(usize::from(*count)).zip(*first..) {
-                // Codes are packed from their highest bit on, everything else from its lowest.
+                // Huffman codes are packed starting with their highest bit, unlike all other fields.
                 let place = code.reverse_bits().wrapping_shr(32u32.wrapping_sub(bits));
                 let entry = (self.entry)(usize::from(*symbol));
                 let entry = entry.map_or(Entry::LONG, |entry| entry.with_code_bits(bits));
@@ -420,14 +423,14 @@ impl<const TABLE: usize, const SYMBOLS: usize> Code<TABLE, SYMBOLS> {
         }
     }
 
-    /// What the table has for the next code.
+    /// Looks up the next code without consuming it.
     #[inline(always)]
     fn peek(&self, bits: &Bits<'_>) -> Entry {
         let place = (bits.hold as usize) & TABLE.wrapping_sub(1);
         self.table.get(place).copied().unwrap_or(Entry::LONG)
     }
 
-    /// The next code, bit by bit.
+    /// Decodes the next code bit by bit, without consuming it.
     #[cold]
     fn long(&self, bits: &Bits<'_>) -> Result<Entry, DecodeError> {
         let (mut code, mut first, mut index) = (0u32, 0u32, 0u32);
@@ -458,19 +461,19 @@ fn set<T>(slots: &mut [T], at: usize, value: T) {
     }
 }
 
-/// Input bit by bit, the lowest of each byte first.
+/// A bit reader that starts with the lowest bit of each byte.
 #[derive(Clone, Copy)]
 struct Bits<'a> {
     bytes: &'a [u8],
-    /// The next byte that is not in `hold`.
+    /// The index of the first byte that is not in `buffer`.
     at: usize,
-    /// Bits read ahead; above `count` there may be some of the bytes from `at` on, as they will come.
+    /// The buffered bits. Bits above `count` are either zero or the correct bits of the bytes from `at` on.
     hold: u64,
     count: u32,
 }
 
 impl Bits<'_> {
-    /// At least 56 bits ahead, or all there are.
+    /// Buffers at least 56 bits, or all remaining input.
     #[inline(always)]
     fn refill(&mut self) {
         let ahead = self.bytes.get(self.at..).and_then(<[u8]>::first_chunk);
@@ -492,7 +495,7 @@ impl Bits<'_> {
         }
     }
 
-    /// Some of the bits ahead, at most 32.
+    /// Consumes `n` buffered bits, at most 32.
     #[inline(always)]
     fn take(&mut self, n: u32) -> Result<u64, DecodeError> {
         let Some(left) = self.count.checked_sub(n) else {
@@ -509,13 +512,13 @@ impl Bits<'_> {
         self.take(n)
     }
 
-    /// Drops what is left of a byte, and gives back whole bytes that were read ahead.
+    /// Discards the rest of the current byte and returns whole buffered bytes to the input.
     fn align(&mut self) {
         self.at = self.at.saturating_sub((self.count / 8) as usize);
         (self.hold, self.count) = (0, 0);
     }
 
-    /// Only where [`Self::align`] was called.
+    /// Skips `n` bytes. Call [`Self::align`] first.
     fn skip_bytes(&mut self, n: usize) -> Result<(), DecodeError> {
         let at = self.at.saturating_add(n);
         if at > self.bytes.len() {
@@ -525,7 +528,7 @@ impl Bits<'_> {
         Ok(())
     }
 
-    /// Bytes not used up, a begun one among them.
+    /// Returns the number of unconsumed bytes, including a partly consumed one.
     fn rest_bytes(&self) -> usize {
         let ahead = self.count.div_ceil(8) as usize;
         self.bytes

@@ -1,7 +1,7 @@
-//! Encodes a batch's records as Kafka's clients do, at their usual levels, as a stream.
+//! Streaming compression of a batch's records, with the formats and default levels of Kafka's clients.
 //!
-//! A batch that is spliced keeps its codec: otherwise the neighbours of a large record would lose their compression and
-//! no longer fit.
+//! A spliced batch keeps its codec. Otherwise the other records in the batch would lose their compression and might not
+//! fit.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -16,28 +16,28 @@ use crate::vocabulary::Codec;
 const GZIP_LEVEL: u32 = 6;
 /// Kafka's default for zstd (`ZstdCompression`).
 const ZSTD_LEVEL: i32 = 3;
-/// What snappy-java compresses at once (`SnappyOutputStream.DEFAULT_BLOCK_SIZE`).
+/// The block size of snappy-java (`SnappyOutputStream.DEFAULT_BLOCK_SIZE`).
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 
-/// How the records of a batch are written: its codec, and of snappy's two ways the one that was found.
+/// The encoding of a batch's records: the codec and, for snappy, the framing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// As they are.
+    /// No compression.
     None,
-    /// One member.
+    /// One gzip member.
     Gzip,
-    /// Blocks behind a magic, as snappy-java and librdkafka's readers know them.
+    /// Snappy blocks after a xerial header, as snappy-java writes and librdkafka also reads them.
     SnappyXerial,
-    /// One raw block, as librdkafka, sarama and franz-go write.
+    /// One raw snappy block, as librdkafka, sarama and franz-go write it.
     SnappyRaw,
-    /// One frame of independent blocks of 64 KiB.
+    /// One lz4 frame of independent 64 KiB blocks.
     Lz4,
-    /// One frame.
+    /// One zstd frame.
     Zstd,
 }
 
 impl Encoding {
-    /// That of records which somebody else wrote.
+    /// Detects the encoding of an existing payload.
     pub fn of(codec: Codec, payload: &[u8]) -> Self {
         match codec {
             Codec::None => Self::None,
@@ -49,7 +49,7 @@ impl Encoding {
         }
     }
 
-    /// The codec that the batch's attributes name.
+    /// Returns the codec for the batch's attributes.
     pub const fn codec(self) -> Codec {
         match self {
             Self::None => Codec::None,
@@ -61,7 +61,8 @@ impl Encoding {
     }
 }
 
-/// The library would not write. What is written goes to memory, so that only a size beyond the format's is left.
+/// A failure of the compression library. Output goes to memory, so the only expected cause is input that is too large
+/// for the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodeError;
 
@@ -85,16 +86,16 @@ impl From<snap::Error> for EncodeError {
     }
 }
 
-/// Takes records in pieces of any size and gives what they are compressed to.
+/// A compressor that accepts records in chunks of any size.
 ///
-/// Holds its output, and of raw snappy, which is one block, also its input.
+/// The output is buffered. For raw snappy, which is a single block, the input is buffered too.
 pub struct Encoder(CodecWriter);
 
 enum CodecWriter {
     None(Vec<u8>),
     Gzip(GzEncoder<Vec<u8>>),
     Snappy(Snappy),
-    /// The frame's state is large.
+    /// Boxed because the encoder's state is large.
     Lz4(Box<FrameEncoder<Vec<u8>>>),
     Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
 }
@@ -106,10 +107,10 @@ impl fmt::Debug for Encoder {
 }
 
 impl Encoder {
-    /// Nothing is written yet.
+    /// Creates an encoder.
     ///
     /// # Errors
-    /// The library has no memory for its context.
+    /// Fails if the library cannot allocate its context.
     pub fn new(encoding: Encoding) -> Result<Self, EncodeError> {
         Ok(Self(match encoding {
             Encoding::None => CodecWriter::None(Vec::new()),
@@ -131,7 +132,7 @@ impl Encoder {
         }))
     }
 
-    /// The next bytes.
+    /// Compresses the next chunk.
     ///
     /// # Errors
     /// See [`EncodeError`].
@@ -146,7 +147,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// What all that was written is compressed to.
+    /// Ends the stream and returns the compressed payload.
     ///
     /// # Errors
     /// See [`EncodeError`].
@@ -161,19 +162,19 @@ impl Encoder {
     }
 }
 
-/// Both of snappy's ways: blocks of a fixed size behind a header, or one block of all there is.
+/// An encoder for both snappy framings: fixed-size blocks after a xerial header, or one raw block.
 #[derive(Default)]
 struct Snappy {
     is_xerial: bool,
     out: Vec<u8>,
-    /// Not compressed yet: less than a block.
+    /// The input that has not been compressed yet; less than one block.
     pending: Vec<u8>,
 }
 
 impl Snappy {
     fn xerial() -> Self {
         let mut out = snappy::XERIAL_MAGIC.to_vec();
-        // Version and least compatible version.
+        // The version and the minimum compatible version.
         out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
         Self {
             is_xerial: true,
@@ -199,7 +200,7 @@ impl Snappy {
         Ok(())
     }
 
-    /// What is pending, as a chunk behind its size.
+    /// Compresses the pending input and writes it as a length-prefixed chunk.
     fn chunk(&mut self) -> Result<(), EncodeError> {
         let block = snap::raw::Encoder::new().compress_vec(&self.pending)?;
         self.pending.clear();
@@ -254,7 +255,7 @@ mod tests {
         out.0
     }
 
-    /// Half of it compresses.
+    /// Returns data of which half is compressible.
     fn plain(len: usize) -> Vec<u8> {
         let noise = |i: usize| (i.wrapping_mul(0x9E37_79B1) >> 13) as u8;
         (0..len)

@@ -1,7 +1,7 @@
-//! Estimates what a codec would make of a payload, by a sample of it: large uncompressed batches are worth a word to
-//! their producer, pictures are not.
+//! Estimates from a sample how much a codec would shrink a payload. Producers are advised to compress large batches
+//! only if that helps, which it does not for images, for example.
 //!
-//! Invariant: at most [`SAMPLE_BYTES`] are compressed, whatever the payload is, and at most as many decompressed.
+//! Invariant: at most [`SAMPLE_BYTES`] are compressed and at most as many decompressed, whatever the payload.
 
 use std::io::Write as _;
 use std::ops::ControlFlow;
@@ -9,15 +9,15 @@ use std::ops::ControlFlow;
 use super::{Decoders, Output};
 use crate::vocabulary::Codec;
 
-/// Bytes of a sample: lz4 and snappy take some hundredths of a millisecond for it, zstd about a tenth.
+/// The size of a sample. Compressing it takes tens of microseconds with lz4 or snappy, and about 100 µs with zstd.
 const SAMPLE_BYTES: usize = 32 * 1024;
 
-/// Places of an uncompressed payload that a sample is taken from: its front alone may be a header of text before a
-/// picture.
+/// The number of slices that are sampled from an uncompressed payload. The start alone could be a text header before an
+/// image.
 const PLACES: usize = 4;
 
-/// What `with` saves of a sample of `payload`, in hundredths of it; 0 where it saves nothing. `None` where the payload
-/// cannot be read, or `with` does not compress.
+/// Returns the percentage that the codec `with` saves on a sample of `payload`, or 0 if it saves nothing. Returns
+/// `None` if the payload cannot be decoded or `with` is [`Codec::None`].
 pub fn gain_percent(
     payload: &[u8],
     codec: Codec,
@@ -39,7 +39,7 @@ pub fn gain_percent(
     saved.saturating_mul(100).checked_div(whole)
 }
 
-/// Equal pieces from all over the payload.
+/// Concatenates equal slices from across the payload.
 fn pieces_of(payload: &[u8]) -> Vec<u8> {
     if payload.len() <= SAMPLE_BYTES {
         return payload.to_vec();
@@ -53,7 +53,7 @@ fn pieces_of(payload: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// The size of `plain`, compressed as fast as the codec can.
+/// Returns the size of `plain` after compression at the codec's fastest level.
 fn compressed_bytes(plain: &[u8], with: Codec) -> Option<u64> {
     let bytes = match with {
         Codec::None => return None,
@@ -89,7 +89,7 @@ impl Output for Sample {
 mod tests {
     use super::*;
 
-    /// Bytes that nothing compresses (xorshift).
+    /// Returns incompressible bytes (xorshift).
     fn noise(bytes: usize) -> Vec<u8> {
         let mut state = 0x9e37_79b9_7f4a_7c15u64;
         let mut noise = Vec::with_capacity(bytes + 8);
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_sample_is_taken_from_all_over_an_uncompressed_payload() {
-        // A quarter of text before noise: by its front alone it would seem to shrink to nothing.
+        // The first quarter is text and the rest is noise. A sample of the start alone would shrink to almost nothing.
         let mut payload = vec![b' '; 100_000];
         payload.extend(noise(300_000));
         let gain = gain_percent(&payload, Codec::None, Codec::Lz4, &mut Decoders::default());

@@ -1,5 +1,5 @@
-//! Decodes gzip as `java.util.zip.GZIPInputStream` reads it: members one behind the other, each with its checksum and
-//! size verified; bytes behind a member that are no header are ignored.
+//! A gzip decoder that behaves like `java.util.zip.GZIPInputStream`. It reads consecutive members and verifies the
+//! checksum and size of each. Bytes after a member are ignored unless they are a valid header.
 
 use flate2::{Crc, Decompress, FlushDecompress, Status};
 
@@ -13,7 +13,7 @@ const FLAG_EXTRA: u8 = 0x04;
 const FLAG_NAME: u8 = 0x08;
 const FLAG_COMMENT: u8 = 0x10;
 
-/// The inflate state, reused.
+/// The reusable inflate state.
 pub(super) struct Inflater(Decompress);
 
 impl Default for Inflater {
@@ -33,8 +33,8 @@ impl Inflater {
         read_header(input)?;
         loop {
             self.read_member(input, buffer, tap)?;
-            // Whether Kafka goes on to a next member depends on its JVM and on where the member ends in an 8 KiB
-            // buffer. Whoever has all records stops; whoever has not needs the next member.
+            // Whether Kafka continues with the next member depends on its JVM and on where this member ends in an 8 KiB
+            // buffer. The sink stops if it has all its records, and otherwise needs the next member.
             tap.seam()?;
             if read_header(input).is_err() {
                 return Ok(());
@@ -80,10 +80,10 @@ impl Inflater {
     }
 }
 
-/// Bytes that a payload decodes to, if it decodes, by its symbols alone. `None` where they are more than `ceiling`, or
-/// its last bytes claim so: then a decode must tell anyway.
+/// Bounds the decompressed size by scanning the symbols. Returns `None` if the size exceeds `ceiling` or the trailer
+/// claims that it does. A decode is needed anyway in that case.
 pub(super) fn scan(payload: &[u8], ceiling: u64) -> Result<Option<UpperBound>, DecodeError> {
-    // A claim only, and all that hangs on it is whether it is worth while to look.
+    // The trailer is untrusted. It only decides whether a scan is worthwhile.
     if let Some(claim) = payload.last_chunk::<4>()
         && u64::from(u32::from_le_bytes(*claim)) > ceiling
     {
@@ -117,12 +117,12 @@ pub(super) fn scan(payload: &[u8], ceiling: u64) -> Result<Option<UpperBound>, D
         if read_header(input).is_err() {
             return Ok(Some(bound));
         }
-        // Whether Kafka goes on to the next member is not certain.
+        // Kafka may or may not read the next member.
         bound.is_exact = false;
     }
 }
 
-/// RFC 1952, section 2.3. Reserved flags are ignored, as in Java.
+/// Reads a member's header (RFC 1952, section 2.3). As in Java, reserved flags are ignored.
 fn read_header(input: &mut Input<'_>) -> Result<(), DecodeError> {
     let start = input.rest;
     if input.array()? != MAGIC {
@@ -132,7 +132,7 @@ fn read_header(input: &mut Input<'_>) -> Result<(), DecodeError> {
         return Err(DecodeError::Unsupported);
     }
     let flags = input.byte()?;
-    // Time, extra flags, operating system.
+    // The modification time, extra flags and operating system.
     input.take(6)?;
     if flags & FLAG_EXTRA != 0 {
         let length = u16::from_le_bytes(input.array()?);
@@ -155,7 +155,7 @@ fn read_header(input: &mut Input<'_>) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Text that ends with a zero byte.
+/// Skips a zero-terminated string.
 fn skip_text(input: &mut Input<'_>) -> Result<(), DecodeError> {
     let end = input
         .rest

@@ -1,6 +1,7 @@
-//! Decodes lz4 frames as Kafka's `Lz4BlockInputStream` reads them: one frame of independent blocks. Content size and
-//! content checksum are passed over unverified, block checksums are verified, bytes behind the end mark ignored, linked
-//! blocks and dictionaries refused.
+//! An lz4 decoder that behaves like Kafka's `Lz4BlockInputStream`. It reads one frame of independent blocks.
+//!
+//! Block checksums are verified. The content size, the content checksum and any bytes after the end mark are ignored.
+//! Linked blocks and dictionaries are rejected.
 
 use std::hash::Hasher;
 
@@ -9,11 +10,11 @@ use super::{DecodeError, Halt, Input, Output, Tap};
 const MAGIC: u32 = 0x184d_2204;
 const VERSION: u8 = 1;
 const STORED: u32 = 0x8000_0000;
-/// A sequence of no literals and a match of no extra length is a token and an offset; beyond that each byte of
-/// input adds at most 255 of output.
+/// The maximum compression ratio. The shortest sequence is a token and an offset, and each further input byte adds at
+/// most 255 output bytes.
 pub(super) const MOST_PER_BYTE: u64 = 255;
 
-/// What the frame's first bytes say.
+/// The frame descriptor.
 pub(super) struct FrameHeader {
     has_block_checksums: bool,
     has_content_checksum: bool,
@@ -21,7 +22,7 @@ pub(super) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// With `is_sound` its checksum must be right.
+    /// Parses the descriptor, and verifies its checksum if `verify_checksum` is set.
     pub(super) fn read(input: &mut Input<'_>, is_sound: bool) -> Result<Self, DecodeError> {
         if input.u32_le()? != MAGIC {
             return Err(DecodeError::Corrupt);
@@ -56,7 +57,7 @@ impl FrameHeader {
         })
     }
 
-    /// The next block; `None` at the end mark.
+    /// Returns the next block, or `None` at the end mark.
     pub(super) fn next_block<'a>(
         &self,
         input: &mut Input<'a>,
@@ -93,7 +94,7 @@ pub(super) struct Block<'a> {
     checksum: Option<u32>,
 }
 
-/// Holds one decoded block: grows to the largest block size that frames used, at most 4 MiB.
+/// A buffer for one decoded block. It grows to the largest block size seen, at most 4 MiB.
 #[derive(Default)]
 pub(super) struct BlockBuffer(Vec<u8>);
 
@@ -132,8 +133,8 @@ impl BlockBuffer {
     }
 }
 
-/// Bytes that a compressed block decodes to, if it decodes: a walk over its tokens, without its content. Ends early
-/// above `ceiling`.
+/// Returns the decoded size of a compressed block by adding up its tokens, assuming that the block decodes. Stops early
+/// once the size exceeds `ceiling`.
 pub(super) fn scan_block(block: &[u8], ceiling: u64) -> Result<u64, DecodeError> {
     let input = &mut Input::new(block);
     let mut total = 0u64;

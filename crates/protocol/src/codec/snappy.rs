@@ -1,36 +1,36 @@
-//! Decodes Snappy as snappy-java's `SnappyInputStream` reads it: xerial chunks, headers repeated between them; or one
-//! raw block where the bytes do not begin with the xerial magic.
+//! A snappy decoder that behaves like snappy-java's `SnappyInputStream`. It reads xerial chunks, possibly with repeated
+//! headers between them, or one raw block if the payload does not start with the xerial magic.
 //!
-//! A block of up to 1 MiB is decoded as a whole, a larger one through a sliding window: snappy's own format lets a
-//! copy reach back to the block's first byte, encoders reach back 64 KiB (Google's) to 4 MiB (klauspost/s2, in
-//! franz-go and sarama).
+//! A block of up to 1 MiB is decoded in one piece, and a larger one through a sliding window. The format lets a copy
+//! refer back to the first byte of its block. In practice, encoders refer back between 64 KiB (Google's) and 4 MiB
+//! (klauspost/s2, used by franz-go and sarama).
 
 use super::{DecodeError, Halt, Input, Output, Tap, UpperBound};
 
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// What Kafka asks of the reader at once (`SnappyCompression.decompressionOutputSize`).
+/// The size of Kafka's reads from the stream (`SnappyCompression.decompressionOutputSize`).
 const FILL_BYTES: usize = 2 * 1024;
-/// Magic, version, compatible version.
+/// The size of the magic, the version and the compatible version.
 const XERIAL_HEADER_BYTES: usize = 16;
 /// `SnappyInputStream.MAX_CHUNK_SIZE`
 const MAX_CHUNK_BYTES: u32 = 512 * 1024 * 1024;
 
-/// Blocks up to this size are decoded as a whole, by the `snap` crate; larger ones slide, with this much between two
-/// pieces.
+/// The largest block that the `snap` crate decodes in one piece. Larger blocks use the sliding window, which emits
+/// chunks of about this size.
 const PIECE_BYTES: usize = 1024 * 1024;
-/// The furthest reach that is held, like the window of zstd.
+/// The maximum back-reference distance, equal to the maximum zstd window.
 const REACH_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// What the window keeps allocated between batches.
+/// The maximum buffer size that is retained between batches.
 const KEPT_BYTES: usize = 2 * PIECE_BYTES;
-/// A copy is at most so long.
+/// The maximum length of a copy.
 const COPY_BYTES_MAX: usize = 64;
 
-/// As snappy-java and the Java client write it, not as one raw block.
+/// Returns whether the payload has the xerial framing of snappy-java and the Java client.
 pub(super) fn is_xerial(payload: &[u8]) -> bool {
     payload.len() >= XERIAL_HEADER_BYTES && payload.starts_with(&XERIAL_MAGIC)
 }
 
-/// What all blocks together declare; each block's decoder refuses to miss its own.
+/// Returns the sum of the blocks' declared sizes. The decoder verifies each of them.
 pub(super) fn declared(payload: &[u8]) -> Result<UpperBound, DecodeError> {
     let mut bound = UpperBound {
         at_most: 0,
@@ -43,24 +43,24 @@ pub(super) fn declared(payload: &[u8]) -> Result<UpperBound, DecodeError> {
                 let declared = read_preamble(&mut Input::new(block))?;
                 bound.at_most = bound.at_most.saturating_add(u64::from(declared));
             }
-            // Kafka may stop there.
+            // Kafka may stop here.
             Part::BrokenHeader => bound.is_exact = false,
             Part::End => return Ok(bound),
         }
     }
 }
 
-/// The blocks of a payload.
+/// A parser that splits a payload into blocks.
 struct Blocks<'a> {
     input: Input<'a>,
     is_raw: bool,
 }
 
-/// What comes next in a payload.
+/// The next part of a payload.
 enum Part<'a> {
     Block(&'a [u8]),
-    /// The first half of a xerial magic without the second: Java passes over it, but sees the end of the data there
-    /// if it has nothing else to return.
+    /// A header in which only the first half of the xerial magic is correct. Java skips it, but reports the end of the
+    /// data if it has nothing else to return.
     BrokenHeader,
     End,
 }
@@ -92,7 +92,7 @@ impl<'a> Blocks<'a> {
             });
         }
         loop {
-            // Up to three bytes behind the last chunk are ignored, as in Java.
+            // As in Java, up to three bytes after the last chunk are ignored.
             let Ok(word) = self.input.array::<4>() else {
                 return Ok(Part::End);
             };
@@ -116,7 +116,7 @@ impl<'a> Blocks<'a> {
     }
 }
 
-/// A block's declared size: a varint of at most 32 bits, and no more than a Java array holds.
+/// Reads a block's declared size: a varint of at most 32 bits that must not exceed the maximum size of a Java array.
 fn read_preamble(input: &mut Input<'_>) -> Result<u32, DecodeError> {
     let mut value = 0u32;
     for shift in [0u32, 7, 14, 21, 28] {
@@ -163,7 +163,7 @@ fn read_element<'a>(input: &mut Input<'a>, tag: u8) -> Result<Element<'a>, Decod
     })
 }
 
-/// Lengths of 61 bytes and more stand in one to four bytes of their own.
+/// Reads a literal of 61 bytes or more, whose length is stored in one to four extra bytes.
 fn read_long_literal<'a>(input: &mut Input<'a>, upper: usize) -> Result<&'a [u8], DecodeError> {
     let mut word = [0u8; 4];
     let length_bytes = upper.saturating_sub(59);
@@ -173,8 +173,8 @@ fn read_long_literal<'a>(input: &mut Input<'a>, upper: usize) -> Result<&'a [u8]
     input.take((u32::from_le_bytes(word) as usize).saturating_add(1))
 }
 
-/// How far copies of a block reach back; fails where the block does not decode to what it declares. Reads
-/// tags only.
+/// Returns the largest copy offset in a block, reading only the tags. Fails if the block would not decode to its
+/// declared size.
 fn furthest_reach(mut input: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
     let (mut produced, mut reach) = (0usize, 0usize);
     while !input.rest.is_empty() {
@@ -201,13 +201,13 @@ fn furthest_reach(mut input: Input<'_>, declared: usize) -> Result<usize, Decode
     }
 }
 
-/// What was decoded last, as far back as copies reach.
+/// A sliding window that holds the most recent output, as far back as copies refer.
 #[derive(Default)]
 pub(super) struct Window {
     buffer: Vec<u8>,
-    /// End of what is decoded in `buffer`.
+    /// The end of the decoded bytes in `buffer`.
     filled: usize,
-    /// End of what was handed on of it.
+    /// The end of the bytes that have been passed to the sink.
     handed: usize,
 }
 
@@ -218,7 +218,7 @@ impl Window {
         tap: &mut Tap<'_, O>,
     ) -> Result<(), Halt> {
         let mut blocks = Blocks::new(payload)?;
-        // Bytes since Kafka last began to fill its buffer.
+        // The output since Kafka last started to fill an empty buffer.
         let mut in_fills = 0usize;
         loop {
             match blocks.next_part()? {
@@ -257,7 +257,7 @@ impl Window {
         Ok(declared)
     }
 
-    /// A block that is decoded in one piece.
+    /// Decodes a block in one piece.
     fn decode_whole<O: Output>(
         &mut self,
         block: &[u8],
@@ -275,15 +275,15 @@ impl Window {
         tap.piece(room)
     }
 
-    /// Makes the buffer large enough; says how much must stay in it when it slides.
+    /// Grows the buffer for a block and returns how many bytes must be kept when the window slides.
     fn make_room(&mut self, elements: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
         (self.filled, self.handed) = (0, 0);
-        // The size of the buffer comes from copies that are there, not from the declared size.
+        // The buffer size depends on the actual copies, not on the declared size.
         let reach = furthest_reach(elements, declared)?;
         if reach > REACH_BYTES_MAX {
             return Err(DecodeError::WindowTooLarge);
         }
-        // Copies may write up to their greatest length at once.
+        // A copy of any length may write up to the maximum length.
         let room = reach
             .saturating_add(PIECE_BYTES)
             .saturating_add(COPY_BYTES_MAX);
@@ -344,7 +344,7 @@ impl Window {
         }
     }
 
-    /// Room for a copy's greatest length is there.
+    /// Executes a copy. The caller guarantees room for a copy of the maximum length.
     #[inline(always)]
     fn copy(&mut self, offset: usize, length: usize) -> Result<(), DecodeError> {
         let start = match self.filled.checked_sub(offset) {
@@ -353,7 +353,7 @@ impl Window {
         };
         let end = self.filled.saturating_add(length);
         if offset >= 16 {
-            // In strides of 16: what is written beyond the end is overwritten by the next element.
+            // Copy 16 bytes at a time. The next element overwrites any excess.
             let (mut from, mut to) = (start, self.filled);
             while to < end {
                 let stride = *self
@@ -370,7 +370,7 @@ impl Window {
                 to = to.saturating_add(16);
             }
         } else {
-            // A short pattern, doubled until it is long enough.
+            // The pattern is short, so double it until it is long enough.
             let mut to = self.filled;
             while to < end {
                 let n = to.saturating_sub(start).min(end.saturating_sub(to));
@@ -382,7 +382,7 @@ impl Window {
         Ok(())
     }
 
-    /// Hands on what is new and moves the last `kept_behind` bytes to the front.
+    /// Flushes new output and moves the last `window_bytes` bytes to the start of the buffer.
     #[cold]
     fn slide<O: Output>(&mut self, kept_behind: usize, tap: &mut Tap<'_, O>) -> Result<(), Halt> {
         self.hand_on(tap)?;

@@ -1,25 +1,26 @@
-//! Decodes zstd as zstd-jni's `ZstdInputStreamNoFinalizer` reads it: frames one behind the other, skippable ones among
-//! them; anything else behind a frame is an error. A cut frame is one too, but for [`ends_for_kafka`].
+//! A zstd decoder that behaves like zstd-jni's `ZstdInputStreamNoFinalizer`. It reads consecutive frames, including
+//! skippable ones. Any other bytes after a frame are an error. So is a truncated frame, except as in
+//! [`ends_for_kafka`].
 
 use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 use super::{DecodeError, Halt, Input, Output, Tap};
 
-/// log2 of the largest window: the library's default, which Kafka's reader keeps (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`).
-/// A smaller cap would refuse batches that brokers accept. The library touches a window's memory only as output
-/// fills it, so that a claimed window of 128 MiB costs what is really decoded, which the decode's own cap bounds.
+/// The base 2 logarithm of the maximum window. This is the library's default (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`), which
+/// Kafka keeps, so a lower limit would reject batches that brokers accept. The library touches window memory only as
+/// output fills it, so even a declared window of 128 MiB costs no more than the decode's output limit.
 const WINDOW_LOG_MAX: u32 = 27;
 
-/// A context above this size is not kept: windows of real clients are at most 8 MiB (kafka-go, levels to 19).
+/// The largest context that is kept for reuse. Real clients use windows of at most 8 MiB (kafka-go, levels up to 19).
 const KEPT_BYTES: usize = 9 * 1024 * 1024;
 
 const MAGIC: u32 = 0xfd2f_b528;
 const SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
 const BLOCK_BYTES_MAX: u64 = 128 * 1024;
-/// What zstd-jni reads at once (`ZSTD_DStreamInSize`).
+/// The size of zstd-jni's reads (`ZSTD_DStreamInSize`).
 const READ_BYTES: usize = 128 * 1024 + 3;
 
-/// The library's context, reused.
+/// The library's reusable context.
 pub(super) type Context = DCtx<'static>;
 
 pub(super) fn decode<O: Output>(
@@ -76,15 +77,15 @@ fn decode_frames<O: Output>(
     }
 }
 
-/// Whether zstd-jni takes the end of the input for the end of the data although a frame is cut there: it remembers that
-/// a frame was complete until it reads again, and reads in pieces.
+/// Returns whether zstd-jni accepts the end of the input despite a truncated frame. It reads in chunks, and its "frame
+/// complete" flag stays set until the next read.
 const fn ends_for_kafka(payload_bytes: usize, last_frame_end: usize) -> bool {
     let last_byte = payload_bytes.saturating_sub(1);
     let last_read = last_byte.saturating_sub(last_byte % READ_BYTES);
     last_frame_end > last_read
 }
 
-/// The library's error codes are negative numbers of type `size_t`.
+/// Maps a library error code, which is a negative number stored in a `size_t`.
 fn library_error(code: usize) -> DecodeError {
     const CHECKSUM_WRONG: usize = 22;
     const WINDOW_TOO_LARGE: usize = 16;
@@ -97,16 +98,16 @@ fn library_error(code: usize) -> DecodeError {
     }
 }
 
-/// What the headers of one frame and of its blocks say of its decoded size.
+/// The bounds on a frame's decoded size that follow from its frame and block headers.
 pub(super) struct FrameBound {
-    /// Declared content size, where it can be believed: the library refuses a frame that decodes to anything else, but
-    /// not if its last block is empty, and only once it has decoded all of it.
+    /// The declared content size, if it can be trusted. The library rejects a frame that decodes to another size, but
+    /// only after decoding all of it, and not if its last block is empty.
     pub(super) content_bytes: Option<u64>,
-    /// No more than the blocks can hold.
+    /// The maximum that the blocks can hold.
     pub(super) blocks_at_most: u64,
 }
 
-/// Walks one frame by its headers (RFC 8878, section 3.1); its blocks are passed over.
+/// Reads the headers of one frame and skips the content of its blocks (RFC 8878, section 3.1).
 pub(super) fn read_frame(input: &mut Input<'_>) -> Result<FrameBound, DecodeError> {
     let magic = input.u32_le()?;
     if magic & 0xffff_fff0 == SKIPPABLE_MAGIC {
@@ -149,17 +150,17 @@ pub(super) fn read_frame(input: &mut Input<'_>) -> Result<FrameBound, DecodeErro
     })
 }
 
-/// What the headers of a frame's blocks say.
+/// A summary of a frame's block headers.
 struct Blocks {
-    /// They hold no more.
+    /// The maximum that the blocks can hold.
     at_most: u64,
-    /// The last one is empty.
+    /// Whether the last block is empty.
     end_empty: bool,
 }
 
 impl Blocks {
-    /// The declared content is what they hold, if the frame decodes; and a broker that tries does not decode much more
-    /// before it finds that it does not.
+    /// Returns whether the declared size can be trusted: it is exact if the frame decodes, and otherwise a broker finds
+    /// the mismatch without decoding much more.
     fn can_hold(&self, content_bytes: u64) -> bool {
         let credible = content_bytes
             .saturating_mul(16)

@@ -1,4 +1,4 @@
-//! Measures a compressed payload: by a bound, then by a decode.
+//! Inspection of a compressed batch: first by an upper bound, then by decoding it.
 
 use std::ops::ControlFlow;
 
@@ -14,7 +14,7 @@ use crate::codec::{
 use crate::inspect::RecordAt;
 use crate::vocabulary::{Codec, Size};
 
-/// As [`super::look_at_plain`], for a payload that is compressed.
+/// Inspects a compressed batch. This is the counterpart of [`super::look_at_plain`].
 pub(super) fn look(
     codec: Codec,
     header: &BatchHeader,
@@ -60,7 +60,7 @@ pub(super) fn look(
     };
     match proven {
         None => decoded,
-        // Decoded for measures only: what it met on the way changes nothing.
+        // The decode served only for measurements, so its errors do not change the verdict.
         Some(within) => Inspection {
             finding: within.finding,
             proof: within.proof,
@@ -74,8 +74,8 @@ pub(super) fn look(
     }
 }
 
-/// Within every limit by what the payload's headers allow, or its symbols; whether it is far from them, too; and what
-/// it cost to look at these.
+/// Tries to prove from the payload's headers or symbols that the batch is within all limits. Returns the proof, whether
+/// the batch is also far from all limits, and the cost of the scan.
 fn within_by_bound(
     codec: Codec,
     payload: &[u8],
@@ -127,9 +127,9 @@ const fn uncompressed(records_bytes: u64) -> u64 {
     records_bytes.saturating_add(BATCH_HEADER_BYTES as u64)
 }
 
-/// Takes what the decoder produces and walks its records.
+/// A decoder sink that parses and tallies records.
 struct RecordSink<'a> {
-    /// The walk, or why it ended.
+    /// The record parser, or the error that ended it.
     stream: Result<RecordStream, RecordError>,
     needs_records: bool,
     decoded: u64,
@@ -169,7 +169,7 @@ impl Output for RecordSink<'_> {
 }
 
 impl RecordSink<'_> {
-    /// Records cannot be told apart any more; bytes can still be counted, if that is all that the limits need.
+    /// Handles a parse error. Decoding continues if the limits need only the total size.
     fn lose_records(&mut self, error: RecordError) -> ControlFlow<()> {
         self.stream = Err(error);
         if self.needs_records {
@@ -179,7 +179,7 @@ impl RecordSink<'_> {
         }
     }
 
-    /// The largest record that began: of the one that is being read, what its lengths declare counts.
+    /// Returns the largest record seen. The current, incomplete record counts with its declared lengths.
     fn seen(&self) -> Option<RecordAt> {
         let largest = self.tally.largest;
         let stream = self.stream.as_ref().ok();
@@ -199,7 +199,7 @@ impl RecordSink<'_> {
         let so_far = uncompressed(self.decoded).max(self.tally.rewritten_bytes());
         let is_whole = match end {
             Ok(End::Complete) => true,
-            // Stopped at a seam.
+            // The decode stopped between gzip members or at a spurious end of data.
             Ok(End::Stopped) => records.is_ok(),
             Ok(End::OverCap) | Err(_) => false,
         };

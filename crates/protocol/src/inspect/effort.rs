@@ -1,6 +1,6 @@
-//! Says how much of a batch is looked at.
+//! Options that control how much work an inspection does.
 
-/// How much one inspection does.
+/// The scope and budget of one inspection.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Effort {
     measures: bool,
@@ -10,7 +10,7 @@ pub struct Effort {
 }
 
 impl Effort {
-    /// Only what the limits need.
+    /// Only the work that the limits require.
     pub const VERDICT: Self = Self {
         measures: false,
         all_gates: false,
@@ -18,7 +18,7 @@ impl Effort {
         decode_at_most_bytes: u64::MAX,
     };
 
-    /// All measures, for metrics, whether or not a limit needs them.
+    /// All measurements, for metrics, whether or not a limit needs them.
     pub const MEASURES: Self = Self {
         measures: true,
         all_gates: false,
@@ -26,8 +26,10 @@ impl Effort {
         decode_at_most_bytes: u64::MAX,
     };
 
-    /// Decompresses no more than so many bytes, and scans no longer than that takes. Where that does not suffice for a verdict the finding is
-    /// [`Unfinished`](super::Judgement::Unfinished); where it does not suffice for measures, they are missing.
+    /// Limits decompression to `bytes`, and scanning to the time that this would take.
+    ///
+    /// If the budget does not suffice for a verdict, the result is [`Unfinished`](super::Judgement::Unfinished). If it
+    /// does not suffice for the measurements, they are omitted.
     pub const fn decode_at_most(self, bytes: u64) -> Self {
         Self {
             decode_at_most_bytes: bytes,
@@ -35,8 +37,8 @@ impl Effort {
         }
     }
 
-    /// Notices sizes above this share of their limit ([`Inspection::near`](super::Inspection::near)): what would prove
-    /// a batch within its limits must then prove it far from them, or the next rung is climbed.
+    /// Reports sizes above this fraction of their limit in [`Inspection::near`](super::Inspection::near). A proof that
+    /// the batch is within its limits must then also show that it is far from them, or the next method is tried.
     pub const fn noticing_near(self, share: f64) -> Self {
         Self {
             near_share: Some(share),
@@ -44,7 +46,8 @@ impl Effort {
         }
     }
 
-    /// Does not stop at the first violation: [`Scratch::overs`](super::Scratch::overs) has one for every gate.
+    /// Continues after the first violation, so that [`Scratch::overs`](super::Scratch::overs) has one per violated
+    /// gate.
     pub const fn of_all_gates(self) -> Self {
         Self {
             all_gates: true,

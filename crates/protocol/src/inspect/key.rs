@@ -1,5 +1,4 @@
-//! Reads the key of one record of a batch: which record it was that was refused, for those who ask
-//! (`refusals.record_key`).
+//! Extracts the key of one record, so that a refusal can identify the record (`refusals.record_key`).
 
 use std::ops::ControlFlow;
 
@@ -9,16 +8,16 @@ use crate::codec::Output;
 use crate::vocabulary::Codec;
 use crate::wire::Reader;
 
-/// A longer key is not read.
+/// The maximum size of a key that is extracted.
 const MOST_KEY_BYTES: usize = 64 * 1024;
 
-/// What stands before the key at most: length, attributes, timestamp delta, offset delta, key length.
+/// The maximum size of the fields before the key: length, attributes, timestamp delta, offset delta and key length.
 const MOST_HEAD_BYTES: usize = 5 + 1 + 10 + 5 + 5;
 
-/// Uncompressed bytes that are looked through for the record.
+/// The maximum that is decompressed in search of the record.
 const MOST_DECODED_BYTES: u64 = 64 << 20;
 
-/// The key of the record of this index; `None` where it is null, or cannot be read without much work.
+/// Returns the key of the record at `index`, or `None` if it is null, malformed or too expensive to reach.
 pub fn key_of(
     header: &BatchHeader,
     batch: &[u8],
@@ -42,20 +41,20 @@ pub fn key_of(
         }
         codec => {
             let decoder = scratch.decoders.decoder(codec, MOST_DECODED_BYTES);
-            // What was found before an error is found all the same.
+            // A key that precedes a decoding error is still returned.
             let _ = decoder.decode(payload, &mut search);
         }
     }
     search.key()
 }
 
-/// Follows the records up to the one that is looked for, and keeps its beginning.
+/// A decoder sink that skips to the wanted record and keeps its first bytes.
 struct Search {
     stream: RecordStream,
     index: u32,
-    /// Where the record begins in what is decoded, once all before it are complete.
+    /// The position of the record in the decoded output. It is final once all earlier records are complete.
     begins_at: u64,
-    /// Bytes of earlier pieces.
+    /// The total size of the previous chunks.
     passed: u64,
     head: Vec<u8>,
 }
@@ -63,7 +62,7 @@ struct Search {
 impl Search {
     const MOST: usize = MOST_HEAD_BYTES + MOST_KEY_BYTES;
 
-    /// Keeps what of this piece belongs to the record.
+    /// Keeps the part of this chunk that starts at the record.
     fn keep(&mut self, piece: &[u8]) {
         let skipped =
             usize::try_from(self.begins_at.saturating_sub(self.passed)).unwrap_or(usize::MAX);
@@ -77,7 +76,7 @@ impl Search {
         let r = &mut Reader::new(&self.head);
         r.varint("length").ok()?;
         r.int8("attributes").ok()?;
-        // A VARLONG.
+        // Skip a VARLONG.
         while r.int8("timestamp_delta").ok()? < 0 {}
         r.varint("offset_delta").ok()?;
         let length = usize::try_from(r.varint("key_length").ok()?).ok()?;
@@ -178,7 +177,7 @@ mod tests {
             .collect();
         let records: Vec<Vec<u8>> = (0..)
             .zip(&keys)
-            // The values of some are larger than a decoder's piece.
+            // Some values are larger than a decoder's chunk.
             .map(|(n, key)| record(n, key.as_deref(), (n as usize % 7) * 50_000))
             .collect();
         let mut scratch = Scratch::new();

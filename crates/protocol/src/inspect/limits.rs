@@ -1,40 +1,41 @@
-//! Limits inside a batch, and what they come to for one batch.
+//! The limits on a batch's content, and their resolved form for one batch.
 
 use super::near::{NearGates, far_bytes, is_near};
 use super::{Effort, Over};
 use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES, RecordSizes, Rewritten};
 use crate::vocabulary::{Gate, Size};
 
-/// The gate `ratio` looks at batches above this uncompressed size only.
+/// The `ratio` gate applies only to batches above this uncompressed size.
 pub const RATIO_FROM_BYTES: u64 = 1024 * 1024;
 
-/// Decoded behind the limit of a batch's own size, for what its records are over: a bomb must not cost more.
+/// The maximum that is decoded beyond a batch's size limit to find violations of the record gates. This bounds the cost
+/// of a decompression bomb.
 const BEHIND_LIMIT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Limits of the gates that look inside a batch; strictly more is over.
+/// The limits of the gates that depend on a batch's content. A size equal to its limit passes.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct DeepLimits {
-    /// Gate `uncompressed`.
+    /// The limit of the `uncompressed` gate.
     pub uncompressed_bytes: Option<u64>,
-    /// Gate `record`.
+    /// The limit of the `record` gate.
     pub record_bytes: Option<u64>,
-    /// Gate `estimate`.
+    /// The limit of the `estimate` gate.
     pub estimate_bytes: Option<u64>,
-    /// Gate `key`.
+    /// The limit of the `key` gate.
     pub key_bytes: Option<u64>,
-    /// Gate `value`.
+    /// The limit of the `value` gate.
     pub value_bytes: Option<u64>,
-    /// Gate `headers`.
+    /// The limit of the `headers` gate.
     pub headers_bytes: Option<u64>,
-    /// Gate `ratio`: uncompressed / wire.
+    /// The limit of the `ratio` gate: the uncompressed size divided by the wire size.
     pub ratio: Option<f64>,
-    /// The broker writes the records again before it stores them ([`Rewritten`](crate::batch::Rewritten)): of what came
-    /// and what it writes, the larger counts.
+    /// Whether the broker rewrites the records before storing them ([`Rewritten`]). If so, the larger of the received
+    /// and rewritten sizes counts.
     pub is_rewritten: bool,
 }
 
 impl DeepLimits {
-    /// Nothing inside the batch is limited.
+    /// No limits.
     pub const NONE: Self = Self {
         uncompressed_bytes: None,
         record_bytes: None,
@@ -46,12 +47,12 @@ impl DeepLimits {
         is_rewritten: false,
     };
 
-    /// Whether nothing inside the batch is limited.
+    /// Returns whether no limit is set.
     pub const fn is_none(&self) -> bool {
         self.uncompressed_bytes.is_none() && self.ratio.is_none() && !self.limits_records()
     }
 
-    /// Whether records are looked at one by one.
+    /// Returns whether any per-record limit is set.
     pub const fn limits_records(&self) -> bool {
         self.record_bytes.is_some()
             || self.estimate_bytes.is_some()
@@ -61,7 +62,7 @@ impl DeepLimits {
     }
 }
 
-/// The limits for one batch of known wire bytes: numbers only, no limit is `u64::MAX`.
+/// The limits in bytes for one batch of known wire size. `u64::MAX` means no limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ceilings {
     record: u64,
@@ -69,22 +70,22 @@ pub(super) struct Ceilings {
     key: u64,
     value: u64,
     headers: u64,
-    /// A record of so many bytes exceeds none of the above.
+    /// The largest record size that cannot exceed any per-record limit.
     pub(super) harmless_record: u64,
     pub(super) limits_records: bool,
-    /// The smaller of `uncompressed` and `ratio`.
+    /// The smaller of the `uncompressed` and `ratio` limits.
     pub(super) uncompressed: u64,
     uncompressed_gate: Gate,
-    /// Both, the gate's own first.
+    /// The `uncompressed` and `ratio` limits, in this order.
     of_batch: [(Gate, u64); 2],
-    /// The share of a limit above which a size is near it.
+    /// The fraction of a limit above which a size counts as near it.
     near_share: Option<f64>,
-    /// A record of so many bytes is near none of the limits of records.
+    /// The largest record size that cannot be near any per-record limit.
     pub(super) far_record: u64,
-    /// A batch of so many uncompressed bytes is near none of its limits.
+    /// The largest uncompressed size that is not near a batch limit.
     far_uncompressed: u64,
     pub(super) is_rewritten: bool,
-    /// What all records, and each of them, may grow by when they are written again.
+    /// The maximum growth from rewriting: of all records together, and of one record.
     growth: (u64, u64),
 }
 
@@ -139,7 +140,7 @@ impl Ceilings {
         }
     }
 
-    /// The same for a batch of so many records: what they may grow by is allowed for.
+    /// Adds an allowance for the growth of `records` records, if the broker rewrites them.
     pub(super) fn for_records(self, records: i32) -> Self {
         if !self.is_rewritten {
             return self;
@@ -152,7 +153,7 @@ impl Ceilings {
         }
     }
 
-    /// Whether a batch of at most so many uncompressed bytes is within every limit, whatever is in it.
+    /// Returns whether every batch of up to `at_most` uncompressed bytes is within all limits.
     pub(super) fn hold(&self, at_most: u64) -> bool {
         let records_bytes = at_most.saturating_sub(BATCH_HEADER_BYTES as u64);
         let (of_all, of_each) = self.growth;
@@ -160,8 +161,8 @@ impl Ceilings {
             && records_bytes.saturating_add(of_each) <= self.harmless_record
     }
 
-    /// Whether a batch of at most so many uncompressed bytes is near none of the limits, whatever is in it.
-    /// `is_exact`: it is just as many, so that nothing is left to find out about the batch's own size.
+    /// Returns whether no batch of up to `at_most` uncompressed bytes can be near a limit. If `is_exact` is set, the
+    /// batch's own size is already known, so only the per-record limits are considered.
     pub(super) fn are_far(&self, at_most: u64, is_exact: bool) -> bool {
         let (of_all, of_each) = self.growth;
         let records_bytes = at_most.saturating_sub(BATCH_HEADER_BYTES as u64);
@@ -170,21 +171,21 @@ impl Ceilings {
             && records_bytes.saturating_add(of_each) <= self.far_record
     }
 
-    /// Of an uncompressed batch its size alone decides: it is within every limit, and near none that its records must be
-    /// walked for.
+    /// Returns whether the size of an uncompressed batch is conclusive: the batch is within all limits, and no record
+    /// can be near one.
     pub(super) fn are_held_by_header(&self, uncompressed: u64) -> bool {
         self.batch_over(Size::Exact(uncompressed)).is_none()
             && self.hold(uncompressed)
             && self.are_far(uncompressed, true)
     }
 
-    /// [`Self::are_far`] for an old message.
+    /// Like [`Self::are_far`], for a legacy message with `overhead_bytes` around `inner_bytes` of wrapped messages.
     pub(super) fn are_far_from_message(&self, around: u64, wraps: u64, is_exact: bool) -> bool {
         (is_exact || around.saturating_add(wraps) <= self.far_uncompressed)
             && wraps <= self.far_record
     }
 
-    /// The gates of the whole batch that so many uncompressed bytes are near.
+    /// Returns the batch gates whose limits this uncompressed size is near.
     pub(super) fn batch_near(&self, uncompressed: Size) -> NearGates {
         let Size::Exact(bytes) = uncompressed else {
             return NearGates::NONE;
@@ -192,7 +193,7 @@ impl Ceilings {
         self.near(self.of_batch.map(|(gate, limit)| (gate, bytes, limit)))
     }
 
-    /// The gates of one record that its sizes are near.
+    /// Returns the record gates whose limits these sizes are near.
     pub(super) fn record_near(&self, sizes: &RecordSizes) -> NearGates {
         self.near(self.of_record(sizes))
     }
@@ -207,7 +208,7 @@ impl Ceilings {
             .fold(NearGates::NONE, |near, (gate, ..)| near.with(gate))
     }
 
-    /// The most bytes of records that [`Self::hold`], whatever they are.
+    /// Returns the largest size of the records for which [`Self::hold`] is true.
     pub(super) fn held_records_bytes(&self) -> u64 {
         let (of_all, of_each) = self.growth;
         self.uncompressed
@@ -215,14 +216,14 @@ impl Ceilings {
             .min(self.harmless_record.saturating_sub(of_each))
     }
 
-    /// Whether an old message is within every limit that has so many bytes around what it wraps, and wraps at most
-    /// so many.
+    /// Returns whether a legacy message with `overhead_bytes` around at most `max_inner_bytes` of wrapped messages is
+    /// within all limits.
     pub(super) fn hold_message(&self, around: u64, wraps_at_most: u64) -> bool {
         around.saturating_add(wraps_at_most) <= self.uncompressed
             && wraps_at_most <= self.harmless_record
     }
 
-    /// The most uncompressed bytes that are worth a decode: none behind a limit, unless all gates are looked at.
+    /// Returns the largest uncompressed size worth decoding. Decoding stops at the limit unless all gates are checked.
     pub(super) fn decode_at_most(&self, effort: Effort) -> u64 {
         if effort.is_of_all_gates() {
             self.uncompressed.saturating_add(BEHIND_LIMIT_BYTES)
@@ -231,7 +232,7 @@ impl Ceilings {
         }
     }
 
-    /// The batch's own violation, if so many uncompressed bytes are one.
+    /// Returns the violation of the lower batch limit, if this uncompressed size exceeds it.
     pub(super) fn batch_over(&self, uncompressed: Size) -> Option<Over> {
         (uncompressed.bytes() > self.uncompressed).then_some(Over {
             gate: self.uncompressed_gate,
@@ -241,7 +242,7 @@ impl Ceilings {
         })
     }
 
-    /// Every violation of the whole batch.
+    /// Returns the violations of all batch gates.
     pub(super) fn batch_overs(&self, uncompressed: Size) -> impl Iterator<Item = Over> {
         let is_over = move |(_, limit): &(Gate, u64)| uncompressed.bytes() > *limit;
         let overs = self.of_batch.into_iter().filter(is_over);
@@ -253,7 +254,7 @@ impl Ceilings {
         })
     }
 
-    /// Every violation of one record: gate, size, limit.
+    /// Returns all violations of one record, as (gate, size, limit).
     pub(super) fn record_overs(
         &self,
         sizes: &RecordSizes,
@@ -262,7 +263,7 @@ impl Ceilings {
         sizes.filter(|(_, size, limit)| size > limit)
     }
 
-    /// A record's first violation: gate, size, limit.
+    /// Returns the first violation of one record, as (gate, size, limit).
     #[inline]
     pub(super) fn record_over(&self, sizes: &RecordSizes) -> Option<(Gate, u64, u64)> {
         if sizes.record_bytes <= self.harmless_record {
@@ -273,7 +274,7 @@ impl Ceilings {
             .find(|(_, size, limit)| size > limit)
     }
 
-    /// What is compared of one record: gate, size, limit.
+    /// Returns the comparisons for one record, as (gate, size, limit).
     const fn of_record(&self, sizes: &RecordSizes) -> [(Gate, u64, u64); 5] {
         [
             (Gate::Record, sizes.record_bytes, self.record),
@@ -285,9 +286,9 @@ impl Ceilings {
     }
 }
 
-/// The most uncompressed bytes that a ratio allows a batch.
+/// Returns the maximum uncompressed size that `ratio` allows for a batch of `wire_bytes`.
 pub fn ratio_bytes(ratio: f64, wire_bytes: u64) -> u64 {
-    // A product beyond 2^53 is rounded; a batch is below 2^32. `as` saturates, and takes NaN for 0.
+    // Products above 2^53 are rounded, but a batch is smaller than 2^32 bytes. `as` saturates and maps NaN to 0.
     let allowed = (ratio * wire_bytes as f64).floor() as u64;
     allowed.max(RATIO_FROM_BYTES)
 }

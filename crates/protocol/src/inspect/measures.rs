@@ -1,25 +1,25 @@
-//! Concludes from the largest sizes in a batch, once somebody has measured all of it, what [`inspect`](super::inspect)
-//! would find by decoding it again.
+//! Derives the verdict of [`inspect`](super::inspect) for a batch that has already been measured, without decoding it
+//! again.
 //!
-//! Invariant: it says no more than that a batch is within its limits, and near which. Of one that is over, which record
-//! is at fault and by how much is for `inspect` to say.
+//! Invariant: this module only concludes that a batch is within its limits, and which of them it is near. For a batch
+//! that exceeds a limit, `inspect` determines the offending record and its size.
 
 use super::limits::Ceilings;
 use super::{DeepLimits, Effort, Inspection, Judgement, Proof};
 use crate::batch::{BatchHeader, RecordSizes};
 use crate::vocabulary::Size;
 
-/// The largest of each size in a batch that was measured to its end.
+/// The maximum of each size in a fully measured batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Measures {
-    /// 61 + records after decompression.
+    /// The size of the 61-byte header plus the decompressed records.
     pub uncompressed_bytes: u64,
-    /// Of each size the largest; not of one and the same record.
+    /// The maximum of each record size. The maxima may come from different records.
     pub largest: RecordSizes,
 }
 
 impl Measures {
-    /// One record more.
+    /// Adds a record.
     #[inline]
     pub fn record(&mut self, sizes: &RecordSizes) {
         let largest = &mut self.largest;
@@ -30,8 +30,8 @@ impl Measures {
         largest.headers_bytes = largest.headers_bytes.max(sizes.headers_bytes);
     }
 
-    /// The batch is within all of these limits; `None` where it is not, or where the broker writes its records again and
-    /// so stores other sizes than were measured.
+    /// Returns the inspection if the batch is within `limits`. Returns `None` if it is not, or if the broker rewrites
+    /// its records, because the stored sizes then differ from the measured ones.
     pub fn within(
         &self,
         header: &BatchHeader,

@@ -1,8 +1,11 @@
-//! Messages of magic 0 and 1 (Produce before version 3): the same gates, measured as their formats have them.
+//! Inspection of legacy message sets (magic 0 and 1, Produce versions 0–2), with the same gates as for batches.
 //!
-//! A message is a batch of its own: its uncompressed bytes are its wire bytes with what it wraps decompressed. Record
-//! bytes, and the estimate, are a message's own bytes, offset and size included; there are no headers. But a broker makes
-//! one batch of magic 2 of all messages, or of what a compressed one wraps: its size counts too.
+//! Each message counts as a batch of its own. Its uncompressed size is its wire size with the value decompressed. The
+//! record size and the estimate are both the message's size, including its offset and size fields. There are no
+//! headers.
+//!
+//! A broker converts the whole set, or the content of a compressed message, to one magic 2 batch. The size of that
+//! batch is checked too.
 
 use std::ops::ControlFlow;
 
@@ -19,8 +22,8 @@ use crate::batch::{
 use crate::codec::{DecodeError, End, Output, crc32, upper_bound};
 use crate::vocabulary::{Codec, Size};
 
-/// Inspects a message set. Its proof is the dearest that a message needed; its `uncompressed` that of the largest
-/// message, `records` and `largest` are not given.
+/// Inspects a message set. In the result, `proof` is the most expensive method that any message needed, and
+/// `uncompressed` is the largest uncompressed size found. `records` and `largest` are not set.
 pub fn inspect_message_set(
     set: &[u8],
     limits: &DeepLimits,
@@ -32,7 +35,7 @@ pub fn inspect_message_set(
     let mut whole = Inspection::new(Judgement::Within, Proof::Header);
     let mut index = 0u32;
     for message in messages(set) {
-        // What is not a message set is refused by the broker for that.
+        // The broker rejects a malformed set itself.
         let Ok(message) = message else { break };
         let left = effort.less(whole.spent_bytes());
         let (one, count) = match (message.magic, BatchHeader::read(message.bytes)) {
@@ -87,7 +90,7 @@ fn larger(a: Option<Size>, b: Option<Size>) -> Option<Size> {
     [a, b].into_iter().flatten().max_by_key(|size| size.bytes())
 }
 
-/// A record's index counts from the first message of the set.
+/// Adds `index` to the offending record's index, so that it counts from the start of the set.
 fn behind(finding: Judgement, index: u32) -> Judgement {
     match finding {
         Judgement::Over(mut over) => {
@@ -100,7 +103,7 @@ fn behind(finding: Judgement, index: u32) -> Judgement {
     }
 }
 
-/// One message, and how many are in it.
+/// Inspects one message. Also returns the number of messages that it contains.
 fn inspect_message(
     message: &Message<'_>,
     limits: &DeepLimits,
@@ -144,7 +147,7 @@ fn look(
     if codec == Codec::None {
         let size = Size::Exact(message.wire_bytes());
         let mut tally = Tally::new(ceilings, ceilings.batch_over(size), None).of_all_gates(overs);
-        // It is the only one: where it ends, so does the walk.
+        // There is only one record, so a break makes no difference.
         let _ = tally.record(&sizes);
         if let Some(overs) = tally.overs.take() {
             overs.extend(ceilings.batch_overs(size));
@@ -157,14 +160,14 @@ fn look(
         return (inspection, 1);
     }
     let around = message.wire_bytes().saturating_sub(value.len() as u64);
-    // As a batch it has a header that is larger than what is around the messages; each of these gets smaller.
+    // The converted batch has a header that is larger than the wrapper's overhead, but each inner message shrinks.
     let around_batch = around.max(BATCH_HEADER_BYTES as u64);
     let bound = upper_bound(codec, value)
         .filter(|bound| ceilings.hold_message(around_batch, bound.at_most));
     if let Some(bound) = bound
         && ceilings.are_far_from_message(around_batch, bound.at_most, bound.is_exact)
     {
-        // How many are in it is not known; nothing behind it is numbered by that but for a text.
+        // The number of inner messages is unknown. This affects only the record indexes in error messages.
         let mut within = Inspection::new(Judgement::Within, Proof::UpperBound);
         if bound.is_exact {
             let size = around.saturating_add(bound.at_most);
@@ -191,7 +194,7 @@ fn look(
     let is_cut = end == Ok(End::OverCap) && cap == effort.decode_at_most_bytes();
     let mut found = Inspection { is_cut, ..decoded };
     if bound.is_some() {
-        // Decoded for what it is near only: what it met on the way changes nothing.
+        // The decode served only to find near limits, so its errors do not change the verdict.
         found = Inspection {
             finding: Judgement::Within,
             proof: Proof::UpperBound,
@@ -202,11 +205,11 @@ fn look(
     (found, count)
 }
 
-/// Takes what the decoder produces and walks its messages.
+/// A decoder sink that parses and tallies wrapped messages.
 struct MessageSink<'a> {
     stream: Result<MessageStream, RecordError>,
     tally: Tally<'a>,
-    /// The batch that a broker makes of them.
+    /// The batch to which a broker converts the messages.
     as_batch: Rewritten,
     decoded: u64,
 }

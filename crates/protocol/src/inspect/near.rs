@@ -1,16 +1,16 @@
-//! Notes the gates at which a batch is within its limits, but near one: `near_limit` in the configuration.
+//! Detects sizes that are within a limit but near it (`near_limit` in the configuration).
 //!
-//! Invariant: every gate inside a batch is noticed here and nowhere else, so that what counts as near does not depend
-//! on the codec, nor on what else is measured.
+//! Invariant: every gate on a batch's content uses this module, so the result depends neither on the codec nor on what
+//! else is measured.
 
 use crate::vocabulary::Gate;
 
-/// A set of gates.
+/// The set of gates whose limits a batch is near.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NearGates(u16);
 
 impl NearGates {
-    /// At no gate.
+    /// The empty set.
     pub const NONE: Self = Self(0);
 
     pub(super) const fn with(self, gate: Gate) -> Self {
@@ -21,28 +21,28 @@ impl NearGates {
         Self(self.0 | other.0)
     }
 
-    /// Whether a size was near this gate's limit.
+    /// Returns whether a size was near this gate's limit.
     pub const fn has(self, gate: Gate) -> bool {
         self.0 & (1 << gate as u16) != 0
     }
 
-    /// The gates, in their order.
+    /// Iterates over the gates in declaration order.
     pub fn gates(self) -> impl Iterator<Item = Gate> {
-        // Nearly always there is none.
+        // The set is almost always empty.
         let all = if self == Self::NONE { &[] } else { Gate::ALL };
         all.iter().copied().filter(move |gate| self.has(*gate))
     }
 }
 
-/// A size that is within the limit, but above the share of it that counts as near.
+/// Returns whether `size` is within `limit` but above the fraction `share` of it.
 pub fn is_near(size: u64, limit: u64, share: f64) -> bool {
     size <= limit && size as f64 > limit as f64 * share
 }
 
-/// The largest size that [`is_near`] does not take; `u64::MAX` is no limit.
+/// Returns the largest size that is not yet [near](is_near) `limit`. `u64::MAX` means no limit.
 pub(super) fn far_bytes(limit: u64, share: Option<f64>) -> u64 {
     match share {
-        // A limit beyond 2^53 bytes is rounded. `as` saturates, and takes NaN for 0.
+        // Limits above 2^53 bytes are rounded. `as` saturates and maps NaN to 0.
         Some(share) if limit != u64::MAX => ((limit as f64 * share).floor() as u64).min(limit),
         _ => u64::MAX,
     }

@@ -1,14 +1,14 @@
-//! Names one record of a batch by its place and its sizes.
+//! Identifies a record in a batch without revealing its content.
 
-/// One record of a batch.
+/// The index and sizes of one record of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordAt {
-    /// Counted from 0, as `record_errors` counts.
+    /// The zero-based index, as in the `record_errors` of a Produce response.
     pub index: u32,
-    /// Its encoded size.
+    /// The encoded size of the record.
     pub record_bytes: u64,
-    /// Its key's length; never its content.
+    /// The size of the key.
     pub key_bytes: u64,
-    /// All header names and values.
+    /// The total size of the header names and values.
     pub headers_bytes: u64,
 }

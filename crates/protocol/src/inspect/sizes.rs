@@ -1,29 +1,29 @@
-//! Gathers the record sizes of one batch by the buckets of the histograms, so that metrics take a batch at once.
+//! Aggregates the record sizes of one batch into histogram buckets, so that metrics are updated once per batch.
 
 use crate::batch::RecordSizes;
 use crate::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};
 
 const BOUNDS: usize = SIZE_BOUNDS_BYTES.len();
 
-/// Sizes of one batch's records.
+/// The record sizes of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sizes {
-    /// As encoded.
+    /// The encoded sizes.
     pub record_bytes: SizesTally,
-    /// As Java estimates.
+    /// The Java producer's estimates.
     pub estimate_bytes: SizesTally,
-    /// The largest key, value and headers; not of one and the same record.
+    /// The largest key, value and headers, which may come from different records.
     pub largest: LargestParts,
 }
 
-/// The largest of each part of a record.
+/// The maximum size of each part of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LargestParts {
-    /// A key.
+    /// The size of the largest key.
     pub key_bytes: u64,
-    /// A value.
+    /// The size of the largest value.
     pub value_bytes: u64,
-    /// All header names and values of a record.
+    /// The largest total size of one record's header names and values.
     pub headers_bytes: u64,
 }
 
@@ -45,10 +45,10 @@ impl Sizes {
     }
 }
 
-/// How many sizes fell under each bound.
+/// A histogram of sizes with the bounds of [`SIZE_BOUNDS_BYTES`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SizesTally {
-    /// The last is of what exceeds every bound.
+    /// The count per bucket. The last bucket holds sizes above all bounds.
     under: [u32; BOUNDS + 1],
     count: u32,
     sum: u64,
@@ -57,40 +57,40 @@ pub struct SizesTally {
 }
 
 impl SizesTally {
-    /// How many there are.
+    /// Returns the number of sizes.
     pub const fn count(&self) -> u32 {
         self.count
     }
 
-    /// Their sum.
+    /// Returns the sum of the sizes.
     pub const fn sum_bytes(&self) -> u64 {
         self.sum
     }
 
-    /// The last one; 0 before the first.
+    /// Returns the most recent size, or 0 if there is none.
     pub const fn last_bytes(&self) -> u64 {
         self.last
     }
 
-    /// The largest; 0 before the first.
+    /// Returns the largest size, or 0 if there is none.
     pub const fn largest_bytes(&self) -> u64 {
         self.largest
     }
 
-    /// How many are in each bucket, up to that of the largest.
+    /// Returns the count per bucket, up to the bucket of the largest size.
     pub fn by_bucket(&self) -> &[u32] {
         self.under
             .get(..=size_bucket(self.largest))
             .unwrap_or_default()
     }
 
-    /// One more.
+    /// Adds a size.
     #[inline]
     pub fn add(&mut self, bytes: u64) {
         self.add_times(bytes, 1);
     }
 
-    /// One more that stands for so many, itself included.
+    /// Adds a size with a weight of `times`.
     #[inline]
     pub fn add_times(&mut self, bytes: u64, times: u32) {
         if let Some(under) = self.under.get_mut(size_bucket(bytes)) {

@@ -1,4 +1,4 @@
-//! Gathers sizes while the records of one batch go by.
+//! Accumulates sizes and violations while the records of one batch are parsed.
 
 use std::ops::ControlFlow;
 
@@ -10,25 +10,25 @@ use crate::batch::{RecordSizes, Rewritten};
 use crate::inspect::RecordAt;
 use crate::vocabulary::Size;
 
-/// How far measuring goes on behind the first violation, so that a person reads an exact size, and what else is in
-/// the batch, instead of "at least" wherever that costs little: about 2 ms of gzip, 0.5 ms of lz4.
+/// The number of bytes that are measured after the first violation. This lets a refusal report an exact size and the
+/// rest of the batch instead of "at least", where that is cheap: about 2 ms for gzip and 0.5 ms for lz4.
 pub(super) const GRACE_BYTES: u64 = 1024 * 1024;
 
-/// Counts records and keeps the first violation.
+/// An accumulator that counts records and keeps the first violation.
 pub(super) struct Tally<'a> {
     ceilings: &'a Ceilings,
     sizes: Option<&'a mut Sizes>,
-    /// One violation for every gate.
+    /// The first violation of each gate, if requested.
     pub(super) overs: Option<&'a mut Vec<Over>>,
     index: u32,
     grace_left: u64,
-    /// A record of so many bytes changes nothing but the index.
+    /// Records up to this size affect nothing except the index.
     unremarkable: u64,
-    /// The records as the broker writes them, where it does.
+    /// The rewritten batch, if the broker rewrites it.
     rewritten: Option<Rewritten>,
     pub(super) over: Option<Over>,
     pub(super) largest: Option<RecordAt>,
-    /// The gates of records that one of them was near.
+    /// The record gates whose limits some record was near.
     pub(super) near: NearGates,
 }
 
@@ -52,19 +52,19 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Goes on behind a violation, for those of the other gates.
+    /// Collects the first violation of each gate in `violations`, instead of stopping after the first overall.
     pub(super) fn of_all_gates(mut self, overs: Option<&'a mut Vec<Over>>) -> Self {
         self.overs = overs;
         self
     }
 
-    /// The batch as the broker writes it, as far as its records came; 0 where it writes it as it came.
+    /// Returns the size of the rewritten batch so far, or 0 if the broker stores the batch unchanged.
     pub(super) fn rewritten_bytes(&self) -> u64 {
         self.rewritten
             .map_or(0, |rewritten| rewritten.batch_bytes())
     }
 
-    /// The next record, read to its end. Breaks when enough is known.
+    /// Adds a complete record. Breaks when no more records are needed.
     #[inline(always)]
     pub(super) fn record(&mut self, sizes: &RecordSizes) -> ControlFlow<()> {
         if let Some(rewritten) = &mut self.rewritten {
@@ -123,7 +123,7 @@ impl<'a> Tally<'a> {
                 ControlFlow::Continue(())
             }
             Some(over) if over.is_partial(index) => {
-                // It was over before its end came; now all of it is known.
+                // The violation was found while the record was incomplete. Replace it with the exact size.
                 self.over = self.violation(index, sizes, Size::Exact).or(self.over);
                 ControlFlow::Continue(())
             }
@@ -131,7 +131,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// The record that is being read, as far as it came with the last `new_bytes`. Breaks when enough is known.
+    /// Checks the incomplete current record after `new_bytes` more bytes of output. Breaks when no more output is
+    /// needed.
     pub(super) fn partial_record(
         &mut self,
         sizes: &RecordSizes,
@@ -156,7 +157,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// The first violation of each gate.
+    /// Records the first violation of each gate.
     fn note_overs(&mut self, index: u32, sizes: &RecordSizes, size: impl Fn(u64) -> Size) {
         let Some(overs) = &mut self.overs else { return };
         for (gate, bytes, limit_bytes) in self.ceilings.record_overs(sizes) {
@@ -195,7 +196,7 @@ impl<'a> Tally<'a> {
                 self.grace_left = left;
                 ControlFlow::Continue(())
             }
-            // Whoever asked for measures of all records gets them.
+            // Measurements and per-gate violations need all records.
             None if self.sizes.is_some() || self.overs.is_some() => ControlFlow::Continue(()),
             None => ControlFlow::Break(()),
         }
@@ -203,7 +204,7 @@ impl<'a> Tally<'a> {
 }
 
 impl Over {
-    /// Whether it is of a record whose end had not come.
+    /// Returns whether this violation is of record `index` and was found before that record was complete.
     fn is_partial(&self, index: u32) -> bool {
         matches!(self.size, Size::AtLeast(_))
             && self.record.is_some_and(|record| record.index == index)

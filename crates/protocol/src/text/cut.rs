@@ -1,11 +1,11 @@
-//! Cuts what others wrote to a length, at a boundary between characters.
+//! Truncates strings at character boundaries.
 
-/// The first `most` bytes of `text`, less what would split a character.
+/// Returns the longest prefix of `text` that has at most `max` bytes and does not split a character.
 pub fn first_bytes(text: &str, most: usize) -> &str {
     text.get(..text.floor_char_boundary(most)).unwrap_or(text)
 }
 
-/// The first `most` characters of `text`.
+/// Returns the first `max` characters of `text`.
 pub fn first_chars(text: &str, most: usize) -> &str {
     let end = text.char_indices().nth(most).map(|(end, _)| end);
     end.and_then(|end| text.get(..end)).unwrap_or(text)

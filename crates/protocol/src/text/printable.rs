@@ -1,10 +1,10 @@
-//! Makes a peer's own words fit for logs and pages.
+//! Sanitizes strings from a peer for logs and web pages.
 
-/// Characters that are kept.
+/// The maximum number of characters that are kept.
 const MOST: usize = 256;
 
-/// `bytes` as text: at most 256 characters, none of them a control character, none that turns the direction of what is
-/// read (U+202E and its like).
+/// Decodes `bytes` as lossy UTF-8 and keeps at most 256 characters. Control characters, zero-width characters and
+/// bidirectional overrides such as U+202E are replaced with U+FFFD.
 pub fn printable(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes)
         .chars()

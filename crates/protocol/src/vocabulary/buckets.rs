@@ -1,7 +1,8 @@
-//! Names the buckets of all histograms: their upper bounds, for sizes and for times.
+//! The bucket bounds of all size and time histograms.
 
-/// Bytes: powers of two from 256 B to 1 GiB, and 1,048,588 (the broker's default `message.max.bytes`) beside
-/// 1,048,576, so that what fits a default broker is told from what does not.
+/// The upper bounds of the size buckets: the powers of two from 256 B to 1 GiB, plus 1,048,588. The latter is the
+/// broker's default `message.max.bytes` and separates the batches that a default broker accepts from those that it
+/// rejects.
 pub const SIZE_BOUNDS_BYTES: [u64; 24] = [
     1 << 8,
     1 << 9,
@@ -29,7 +30,7 @@ pub const SIZE_BOUNDS_BYTES: [u64; 24] = [
     1 << 30,
 ];
 
-/// Nanoseconds: 10 µs (a hop's own share) to 30 s (a broker that is stuck).
+/// The upper bounds of the time buckets, from 10 µs (the proxy's own latency) to 30 s (a stuck broker).
 pub const TIME_BOUNDS_NANOS: &[u64] = &[
     10_000,
     25_000,
@@ -53,8 +54,7 @@ pub const TIME_BOUNDS_NANOS: &[u64] = &[
     30_000_000_000,
 ];
 
-/// The bounds of sizes that `histograms: few` shows: what lies between can be told by the largest and by what is near a
-/// limit.
+/// The size bounds that `histograms: few` exports. The maximum and near-limit metrics make up for the lower resolution.
 pub const FEW_BYTES: [f64; 9] = [
     1_024.0,
     4_096.0,
@@ -66,18 +66,18 @@ pub const FEW_BYTES: [f64; 9] = [
     4_194_304.0,
     16_777_216.0,
 ];
-/// The same for times.
+/// The time bounds that `histograms: few` exports.
 pub const FEW_SECONDS: [f64; 5] = [0.1, 0.5, 1.0, 5.0, 30.0];
 
 const SMALLEST_BITS: u32 = 8;
 const MEBIBYTE: u64 = 1024 * 1024;
-/// `message.max.bytes` by default: 1 MiB and the 12 bytes before a batch's length.
+/// The default `message.max.bytes`: 1 MiB plus the 12 bytes of a batch's offset and length.
 const BROKER_DEFAULT: u64 = MEBIBYTE + 12;
-/// The place of `BROKER_DEFAULT` among the bounds.
+/// The index of `BROKER_DEFAULT` in [`SIZE_BOUNDS_BYTES`].
 const BROKER_DEFAULT_AT: usize = 13;
 
-/// The bucket of a size: where in [`SIZE_BOUNDS_BYTES`] the smallest bound stands that it does not exceed; behind its
-/// end, where there is none.
+/// Returns the index of the smallest bound in [`SIZE_BOUNDS_BYTES`] that `bytes` does not exceed, or the number of
+/// bounds if it exceeds all of them.
 #[inline]
 pub fn size_bucket(bytes: u64) -> usize {
     let bits = 64u32.saturating_sub(bytes.saturating_sub(1).leading_zeros());

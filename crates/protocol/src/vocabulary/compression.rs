@@ -1,23 +1,23 @@
-//! Codecs of record batches, and what a topic stores batches with.
+//! The codecs of record batches and the `compression.type` of topics.
 
 labelled! {
-    /// Compression of a record batch: bits 0–2 of its attributes.
+    /// The compression codec of a record batch, stored in bits 0–2 of its attributes.
     Codec {
-        /// 0
+        /// No compression (id 0).
         None = "none",
-        /// 1
+        /// Gzip (id 1).
         Gzip = "gzip",
-        /// 2
+        /// Snappy (id 2).
         Snappy = "snappy",
-        /// 3
+        /// LZ4 (id 3).
         Lz4 = "lz4",
-        /// 4
+        /// Zstandard (id 4).
         Zstd = "zstd",
     }
 }
 
 impl Codec {
-    /// The codec in the attributes of a batch (or a magic 0/1 message); `None` for the ids 5–7.
+    /// Returns the codec in the attributes of a batch or legacy message, or `None` for the unassigned ids 5–7.
     pub const fn from_attributes(attributes: i16) -> Option<Self> {
         match attributes & 0x07 {
             0 => Some(Self::None),
@@ -29,7 +29,7 @@ impl Codec {
         }
     }
 
-    /// This codec's of values that each codec has one of, in the order of [`Codec::ALL`].
+    /// Returns this codec's element of `values`, which is in the order of [`Codec::ALL`].
     pub const fn of_each<T>(self, values: &[T; Self::ALL.len()]) -> &T {
         let [none, gzip, snappy, lz4, zstd] = values;
         match self {
@@ -41,7 +41,7 @@ impl Codec {
         }
     }
 
-    /// As `compression.type` names it.
+    /// Returns the codec's name as a value of `compression.type`.
     pub const fn stored_label(self) -> &'static str {
         match self {
             Self::None => "uncompressed",
@@ -53,14 +53,15 @@ impl Codec {
 /// A topic's `compression.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
-    /// Batches are stored as they come.
+    /// Batches are stored with the producer's codec.
     Producer,
-    /// Batches are stored by this codec (`uncompressed` is [`Codec::None`]); the rewritten batch must fit too.
+    /// Batches are stored with this codec (`uncompressed` is [`Codec::None`]). The rewritten batch must also fit the
+    /// limit.
     Stored(Codec),
 }
 
 impl CompressionType {
-    /// As `compression.type` has it.
+    /// Returns the value of `compression.type`.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Producer => "producer",
@@ -68,7 +69,7 @@ impl CompressionType {
         }
     }
 
-    /// What a value of `compression.type` means.
+    /// Parses a value of `compression.type`.
     pub fn from_label(label: &str) -> Option<Self> {
         match label {
             "producer" => Some(Self::Producer),

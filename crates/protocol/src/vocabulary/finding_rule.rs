@@ -1,65 +1,66 @@
-//! Names the rules of `check --cluster`: what `ignore` acknowledges and what findings bear.
+//! The checks that `check --cluster` runs.
 
 labelled! {
-    /// What is compared.
+    /// The check that produced a finding. The `ignore` setting refers to checks by their labels.
     FindingRule {
-        /// A family's member takes less than its main topic and headroom.
+        /// A family member's limit is below that of its main topic plus the headroom.
         FamilyMemberTooSmall = "family_member_too_small",
-        /// What writes a family's member may take less than the main topic's limits let pass.
+        /// The producer that writes to a family member may accept less than the main topic's limits allow.
         FamilyWriterTooSmall = "family_writer_too_small",
-        /// Families of which each has the other as a member.
+        /// Families contain each other as members.
         FamilyCircle = "family_circle",
-        /// A family's member that the configuration names does not exist.
+        /// A family member named in the configuration does not exist.
         FamilyMemberAbsent = "family_member_absent",
-        /// A family's member is stored with another codec than its main topic.
+        /// A family member is stored with a different codec than its main topic.
         FamilyCodec = "family_codec",
-        /// What travels compressed to the main topic need not fit its dead-letter topic uncompressed.
+        /// A record that fits the main topic when compressed may not fit its dead-letter topic uncompressed.
         FamilyUncompressed = "family_uncompressed",
         /// `segment.bytes` is below the limit.
         SegmentBelowLimit = "segment_below_limit",
-        /// `max.decompressed.message.bytes` is below what our limits let pass.
+        /// `max.decompressed.message.bytes` is below the size that sizegate's limits allow.
         DecompressedBelowLimit = "decompressed_below_limit",
-        /// `socket.request.max.bytes` is below what the limits need.
+        /// `socket.request.max.bytes` is too small for the limits.
         SocketBelowLimit = "socket_below_limit",
-        /// `listener.frame_bytes` is below what the limits need.
+        /// `listener.frame_bytes` is too small for the limits.
         FrameBelowLimit = "frame_below_limit",
-        /// `listener.frame_bytes` lets pass what the broker closes the connection for.
+        /// `listener.frame_bytes` allows requests that make the broker close the connection.
         FrameAboveSocket = "frame_above_socket",
-        /// A topic's override is above what it would inherit.
+        /// A topic's override is above the broker default.
         OverrideAboveBroker = "override_above_broker",
-        /// Brokers have different `message.max.bytes`.
+        /// Brokers have different values of `message.max.bytes`.
         BrokersDiffer = "brokers_differ",
-        /// Replicas' fetch settings are below the limit.
+        /// The replica fetch settings are below the limit.
         ReplicaFetchBelowLimit = "replica_fetch_below_limit",
         /// The broker's `fetch.max.bytes` is below the limit.
         FetchBelowLimit = "fetch_below_limit",
-        /// The topic stores batches with a codec of its own: they are judged again.
+        /// The topic has its own codec, so the broker recompresses batches and checks their size again.
         Recompressed = "recompressed",
-        /// A batch limit that no batching client can keep.
+        /// A batch limit is too small for clients that batch records.
         SmallBatchLimit = "small_batch_limit",
         /// A rule matches no topic.
         RuleMatchesNoTopic = "rule_matches_no_topic",
-        /// Earlier rules take every topic that a rule matches.
+        /// Earlier rules match every topic that a rule matches.
         RuleNeverReached = "rule_never_reached",
-        /// The limits in force refuse what topics take that Kafka, Streams, Connect or MirrorMaker keep for themselves.
+        /// The effective limits refuse records that an internal topic of Kafka, Streams, Connect or MirrorMaker
+        /// accepts.
         InternalTopic = "internal_topic",
-        /// A topic has a config that its rule lets nobody set.
+        /// A topic has a config value that its rule forbids.
         TopicConfigBroken = "topic_config_broken",
-        /// A topic that holds tickets keeps them for longer than the store keeps their objects.
+        /// A topic retains tickets for longer than the store retains their objects.
         ClaimRetentionShort = "claim_retention_short",
         /// A topic that holds tickets is compacted.
         ClaimCompacted = "claim_compacted",
-        /// A compacted topic whose lost records would be left out.
+        /// A compacted topic is configured to omit records whose values are lost.
         ClaimCompactedFallback = "claim_compacted_fallback",
-        /// A topic whose lost records go to a topic that does not exist.
+        /// A topic's fallback topic does not exist.
         ClaimFallbackMissing = "claim_fallback_missing",
-        /// A retry or dead-letter topic of a topic that is offloaded and redeemed is not offloaded.
+        /// A topic is offloaded and redeemed, but its retry or dead-letter topic is not offloaded.
         ClaimMemberInline = "claim_member_inline",
         /// A topic holds tickets, but the configuration has no `claim_check`.
         ClaimCheckMissing = "claim_check_missing",
         /// Tickets were signed with a key that is no longer configured.
         ClaimKeyMissing = "claim_key_missing",
-        /// Tickets were signed with another secret than their key has now.
+        /// Tickets were signed with a different secret than their key currently has.
         ClaimKeyChanged = "claim_key_changed",
         /// The bootstrap servers belong to different clusters.
         BootstrapClustersDiffer = "bootstrap_clusters_differ",

@@ -1,20 +1,20 @@
-//! Names the configs of Kafka's topics and brokers that decide about sizes.
+//! The names of the Kafka topic and broker configs that affect sizes and retention.
 
-/// Of a topic: the largest batch that it takes.
+/// The topic config for the maximum batch size.
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
-/// Of a topic: the size of its segments; no batch is larger.
+/// The topic config for the segment size, which also limits the batch size.
 pub const SEGMENT_BYTES: &str = "segment.bytes";
-/// Of a topic: the largest batch after decompression.
+/// The topic config for the maximum batch size after decompression.
 pub const MAX_DECOMPRESSED_MESSAGE_BYTES: &str = "max.decompressed.message.bytes";
-/// Of a topic: how long its records are kept.
+/// The topic config for the retention time.
 pub const RETENTION_MS: &str = "retention.ms";
-/// Of a topic: how long a segment is written to.
+/// The topic config for the time after which a segment is rolled.
 pub const SEGMENT_MS: &str = "segment.ms";
-/// Of a topic: what becomes of its old records.
+/// The topic config that selects deletion or compaction.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
-/// Of a topic or a broker: what batches are stored with.
+/// The topic and broker config for the codec of stored batches.
 pub const COMPRESSION_TYPE: &str = "compression.type";
-/// Of a broker: [`MAX_MESSAGE_BYTES`] for topics that have none of their own.
+/// The broker config that provides the default for [`MAX_MESSAGE_BYTES`].
 pub const MESSAGE_MAX_BYTES: &str = "message.max.bytes";
-/// Of a broker: the largest request; it closes the connection on more.
+/// The broker config for the maximum request size. The broker closes a connection that exceeds it.
 pub const SOCKET_REQUEST_MAX_BYTES: &str = "socket.request.max.bytes";

@@ -1,4 +1,4 @@
-//! Holds a measured size, and the number that it may not exceed.
+//! Measured sizes and the limits that they are compared with.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use super::{Gate, Source};
 /// A measured size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Size {
-    /// Exactly so many bytes.
+    /// An exact size in bytes.
     Exact(u64),
-    /// At least so many: measuring stopped there.
+    /// A lower bound in bytes, because measuring stopped early.
     AtLeast(u64),
 }
 
 impl Size {
-    /// The number, whichever it is.
+    /// Returns the size or its lower bound.
     pub const fn bytes(self) -> u64 {
         match self {
             Self::Exact(bytes) | Self::AtLeast(bytes) => bytes,
@@ -22,34 +22,33 @@ impl Size {
     }
 }
 
-/// A number that a size may not exceed, and where it comes from.
+/// A size limit and its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limit {
-    /// Which size.
+    /// The gate that the limit applies to.
     pub gate: Gate,
-    /// Bytes; strictly more is a violation. In a violation of the gate `ratio`: the uncompressed bytes it allows.
+    /// The limit in bytes. A size equal to it passes. In a violation of the `ratio` gate, this is the uncompressed size
+    /// that the ratio allows.
     pub value: u64,
-    /// Where it comes from.
+    /// The origin of the limit.
     pub source: Source,
-    /// The rule's name, or `limits`, where the source is [`Source::Rule`]; the member where it is
-    /// [`Source::Family`].
+    /// The name of the rule (or `limits`) for [`Source::Rule`], or of the member topic for [`Source::Family`].
     pub name: Option<Arc<str>>,
-    /// What `families.headroom` did to the number: taken off the member's own where the source is
-    /// [`Source::Family`]; else added, because the topic has the limits of its main topic.
+    /// The adjustment by `families.headroom`. For [`Source::Family`], it was subtracted from the member's limit.
+    /// Otherwise it was added, because the topic inherits the limits of its main topic.
     pub headroom_bytes: u64,
-    /// What sets the member's number, where the source is [`Source::Family`] and it is not the member's own limit at
-    /// its broker.
+    /// For [`Source::Family`], the origin of the member's limit, unless that is the broker's limit for the member.
     pub member_limit: Option<MemberLimit>,
 }
 
-/// What keeps a family's member small, other than its broker.
+/// The origin of a family member's limit, other than its broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberLimit {
-    /// A rule of ours, or `limits`.
+    /// A configured rule, or the `limits` section.
     Rule(Arc<str>),
-    /// The producer that writes it: its `max.request.size`.
+    /// The `max.request.size` of the producer that writes to the member.
     Writer,
 }
 
-/// The name of the `limits` section, where a rule's would stand.
+/// The name that takes the place of a rule name for limits from the `limits` section.
 pub const LIMITS: &str = "limits";

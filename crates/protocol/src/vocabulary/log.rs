@@ -1,7 +1,7 @@
-//! Names what is logged and counted, and in how much detail.
+//! The settings for the format and level of detail of logs and metrics.
 
 labelled! {
-    /// How log lines look.
+    /// The format of log lines.
     LogFormat {
         /// `key=value` text.
         Text = "text",
@@ -11,39 +11,39 @@ labelled! {
 }
 
 labelled! {
-    /// What is told of the key of a record that was refused.
+    /// The part of a refused record's key that is reported.
     RecordKey {
         /// Nothing.
         None = "none",
-        /// The first 8 bytes of its SHA-256.
+        /// The first 8 bytes of the key's SHA-256.
         Hash = "hash",
-        /// Its first 8 characters.
+        /// The first 8 characters of the key.
         Prefix = "prefix",
-        /// Its first 256 characters.
+        /// The first 256 characters of the key.
         Full = "full",
     }
 }
 
 labelled! {
-    /// Which histograms a topic has in `/metrics`.
+    /// The per-topic histograms that `/metrics` exports.
     Histograms {
-        /// None: counts and the largest sizes only.
+        /// No histograms, only counts and maximum sizes.
         None = "none",
-        /// Batches on the wire and records, in a few buckets; of other sizes number and sum.
+        /// A few buckets for wire batch sizes and record sizes; only the count and sum for other sizes.
         Few = "few",
-        /// All, in powers of two.
+        /// All histograms, with power-of-two buckets.
         All = "all",
     }
 }
 
 labelled! {
-    /// How severe an event must be to be logged.
+    /// The minimum severity of logged events.
     LogLevel {
-        /// What needs someone now.
+        /// Problems that need immediate attention.
         Error = "error",
-        /// What should be looked at; refusals.
+        /// Problems that should be investigated, and refusals.
         Warn = "warn",
-        /// Start, stop, reloads, connections refused.
+        /// Startup, shutdown, reloads and refused connections.
         Info = "info",
         /// Each connection.
         Debug = "debug",

@@ -1,9 +1,11 @@
-//! Rewrites every response that carries a broker's address, so that clients come back through the proxy.
+//! Rewrites the broker addresses in responses, so that clients keep connecting through the proxy.
 //!
-//! The list follows the message definitions of Apache Kafka 4.4.0: Metadata, FindCoordinator,
-//! DescribeCluster, DescribeQuorum, and the `NodeEndpoints` of Produce, Fetch, ShareFetch and
-//! ShareAcknowledge (KIP-951). An address is replaced, never passed on: a client must not learn a way around
-//! the proxy.
+//! In the message definitions of Apache Kafka 4.4.0, addresses occur in Metadata, FindCoordinator, DescribeCluster and
+//! DescribeQuorum, and in the `NodeEndpoints` of Produce, Fetch, ShareFetch and ShareAcknowledge (KIP-951). Metadata is
+//! rewritten only up to the end of its broker list, and Fetch and ShareFetch only in their tail. The other responses
+//! are rewritten whole.
+//!
+//! Invariant: a broker's address is never passed on, because a client could use it to bypass the proxy.
 
 mod tail;
 
@@ -11,18 +13,18 @@ pub use tail::{TailKind, has_addresses, rewrite_tail, rewrite_tail_in_place};
 
 use super::{Malformed, Reader, Reason, Writer, api};
 
-/// What clients are told instead of a broker's own address.
+/// The mapping from brokers to the addresses that are advertised to clients.
 pub trait AddressMap {
-    /// The address for a node.
+    /// Returns the host and port to advertise for a node.
     fn address(&self, node_id: i32) -> (Vec<u8>, i32);
-    /// A Metadata response says where a broker really is.
+    /// Records a broker's real address from a Metadata response.
     fn learn(&self, node_id: i32, host: &[u8], port: i32);
 }
 
 /// The tag of `NodeEndpoints` in Produce and Fetch responses.
 const NODE_ENDPOINTS_TAG: u32 = 0;
 
-/// Rewrites a whole response frame. `api_key` is one for which [`is_rewritten_whole`] holds.
+/// Rewrites a whole response frame. `api_key` must satisfy [`is_rewritten_whole`].
 pub fn rewrite(
     frame: &[u8],
     api_key: i16,
@@ -53,7 +55,7 @@ pub fn rewrite(
     Ok(w.into_frame())
 }
 
-/// Responses small enough to be held and rewritten whole.
+/// Returns whether this API's responses contain addresses and are small enough to be buffered and rewritten whole.
 pub const fn is_rewritten_whole(api_key: i16) -> bool {
     matches!(
         api_key,
@@ -71,11 +73,11 @@ const fn is_flexible(api_key: i16, version: i16) -> bool {
     }
 }
 
-/// A Metadata response's head: everything up to the end of its broker list, which comes before the topics.
-/// `None` while the list is not all here.
+/// Rewrites a Metadata response up to the end of its broker list, which precedes the topics.
 ///
-/// `head` begins with the frame's length prefix; the rewritten head bears the length of the whole rewritten
-/// frame. The second value is how many bytes of `head` it replaces.
+/// `head` starts with the frame's length prefix. Returns the new head, whose prefix is the length of the whole
+/// rewritten frame, and the number of bytes of `head` that it replaces. Returns `None` if the broker list is still
+/// incomplete.
 pub fn rewrite_metadata_head(
     head: &[u8],
     version: i16,
@@ -125,7 +127,7 @@ fn metadata_brokers(
     if version >= 3 {
         copy.int32("throttle_time_ms")?;
     }
-    // Not `Reader::count`: the list may be longer than what is here of the frame, but not than the frame.
+    // `Reader::count` cannot be used, because the list may extend past `head`. The frame length bounds it instead.
     let brokers = if copy.flexible {
         copy.unsigned_varint("brokers")?.saturating_sub(1)
     } else {
@@ -244,7 +246,7 @@ fn share_acknowledge(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malf
     endpoints(copy)
 }
 
-/// The tagged fields at the end of a Produce or Fetch response, with the addresses in `NodeEndpoints` replaced.
+/// Rewrites the `NodeEndpoints` in the tagged fields at the end of a Produce or Fetch response.
 pub fn rewrite_endpoint_tags(tags: &[u8], map: &dyn AddressMap) -> Result<Vec<u8>, Malformed> {
     let r = &mut Reader::new(tags);
     let mut w = Writer::part();
@@ -290,13 +292,14 @@ fn endpoints(copy: &mut Copier<'_, '_>) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// Copies a response field by field, but for addresses.
+/// A helper that copies a response field by field and replaces its addresses.
 struct Copier<'c, 'a> {
     r: &'c mut Reader<'a>,
     w: &'c mut Writer,
     flexible: bool,
     map: &'c dyn AddressMap,
-    /// The message names brokers by the address of the listener it came from: only Metadata is sure to.
+    /// Whether to record the real addresses. Only Metadata is certain to return those of the listener that it came
+    /// from.
     learns: bool,
 }
 
@@ -338,7 +341,8 @@ impl Copier<'_, '_> {
         Ok(())
     }
 
-    /// `node_id`, `host`, `port`, in this order in every message. A node that is none (−1) keeps its empty address.
+    /// Rewrites `node_id`, `host` and `port`, which have this order in every message. The placeholder for no node (id
+    /// −1) keeps its empty address.
     fn node(&mut self, field: &'static str) -> Result<(), Malformed> {
         let node_id = self.int32(field)?;
         let host = self.r.string(self.flexible, "host")?.unwrap_or_default();

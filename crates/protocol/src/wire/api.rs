@@ -1,4 +1,4 @@
-//! Lists the requests, says which of them must be read, and reads the head that every frame has.
+//! API keys, the versions that sizegate supports, and the header fields common to all frames.
 
 use super::{Malformed, Reader, Reason};
 
@@ -6,48 +6,48 @@ use super::{Malformed, Reader, Reason};
 /// stored even if it is pointed at a proxy.
 pub const STORED_RECORDS_CLIENT_ID: &str = "sizegate-stored-records";
 
-/// Produce
+/// The API key of Produce.
 pub const PRODUCE: i16 = 0;
-/// Fetch
+/// The API key of Fetch.
 pub const FETCH: i16 = 1;
-/// ListOffsets
+/// The API key of ListOffsets.
 pub const LIST_OFFSETS: i16 = 2;
-/// Metadata
+/// The API key of Metadata.
 pub const METADATA: i16 = 3;
-/// OffsetFetch
+/// The API key of OffsetFetch.
 pub const OFFSET_FETCH: i16 = 9;
-/// FindCoordinator
+/// The API key of FindCoordinator.
 pub const FIND_COORDINATOR: i16 = 10;
-/// JoinGroup
+/// The API key of JoinGroup.
 pub const JOIN_GROUP: i16 = 11;
-/// SaslHandshake
+/// The API key of SaslHandshake.
 pub const SASL_HANDSHAKE: i16 = 17;
-/// ApiVersions
+/// The API key of ApiVersions.
 pub const API_VERSIONS: i16 = 18;
-/// SaslAuthenticate
+/// The API key of SaslAuthenticate.
 pub const SASL_AUTHENTICATE: i16 = 36;
-/// CreateTopics
+/// The API key of CreateTopics.
 pub const CREATE_TOPICS: i16 = 19;
-/// AlterConfigs
+/// The API key of AlterConfigs.
 pub const ALTER_CONFIGS: i16 = 33;
-/// IncrementalAlterConfigs
+/// The API key of IncrementalAlterConfigs.
 pub const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
-/// DescribeQuorum
+/// The API key of DescribeQuorum.
 pub const DESCRIBE_QUORUM: i16 = 55;
-/// DescribeCluster
+/// The API key of DescribeCluster.
 pub const DESCRIBE_CLUSTER: i16 = 60;
-/// ConsumerGroupHeartbeat
+/// The API key of ConsumerGroupHeartbeat.
 pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
-/// ShareFetch
+/// The API key of ShareFetch.
 pub const SHARE_FETCH: i16 = 78;
-/// ShareAcknowledge
+/// The API key of ShareAcknowledge.
 pub const SHARE_ACKNOWLEDGE: i16 = 79;
-/// StreamsGroupHeartbeat
+/// The API key of StreamsGroupHeartbeat.
 pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
-/// The highest version of each request this product reads, or whose response it rewrites. Every other request
-/// passes in whatever version; these are clamped in the ApiVersions response, because a response that cannot be
-/// rewritten would send the client past the proxy.
+/// The maximum version of each API whose request sizegate parses or whose response it rewrites. The ApiVersions
+/// response is clamped to these versions, because a response that cannot be rewritten would let the client bypass the
+/// proxy. All other APIs are forwarded in any version.
 ///
 /// Source: the message definitions of Apache Kafka 4.4.0.
 const HIGHEST_READ: [(i16, i16); 13] = [
@@ -66,7 +66,7 @@ const HIGHEST_READ: [(i16, i16); 13] = [
     (STREAMS_GROUP_HEARTBEAT, 1),
 ];
 
-/// The highest version of `api_key` this product understands; `None` where it need not understand any.
+/// Returns the maximum supported version of `api_key`, or `None` if every version is forwarded.
 pub fn highest_version(api_key: i16) -> Option<i16> {
     HIGHEST_READ
         .iter()
@@ -74,30 +74,30 @@ pub fn highest_version(api_key: i16) -> Option<i16> {
         .map(|(_, version)| *version)
 }
 
-/// Bytes of a frame up to and including its correlation id.
+/// The size of a request frame up to and including its correlation id.
 pub const HEAD_BYTES: usize = 12;
 
-/// Bytes of the length prefix.
+/// The size of a frame's length prefix.
 pub const PREFIX_BYTES: usize = 4;
 
-/// The shortest request: api key, version, correlation id.
+/// The minimum size of a request: its API key, version and correlation id.
 pub const SHORTEST_REQUEST_BYTES: u32 = 8;
 
 /// The first twelve bytes of a request frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHead {
-    /// Bytes of the request, this prefix excluded.
+    /// The size of the request, excluding the length prefix.
     pub request_bytes: u32,
-    /// Which request.
+    /// The API key.
     pub api_key: i16,
-    /// In which version.
+    /// The API version.
     pub api_version: i16,
-    /// What its response will bear.
+    /// The correlation id, which the response repeats.
     pub correlation_id: i32,
 }
 
 impl FrameHead {
-    /// Reads the head; `bytes` holds at least [`HEAD_BYTES`].
+    /// Parses the first [`HEAD_BYTES`] of a request frame.
     pub fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         let r = &mut Reader::new(bytes);
         Ok(Self {
@@ -108,13 +108,14 @@ impl FrameHead {
         })
     }
 
-    /// Bytes of the whole frame, its length prefix included.
+    /// Returns the size of the whole frame, including its length prefix.
     pub const fn frame_bytes(&self) -> usize {
         (self.request_bytes as usize).saturating_add(PREFIX_BYTES)
     }
 }
 
-/// The response at the front of `here`, its length prefix included, if it is whole and bears this correlation id.
+/// Returns the response frame at the start of `input`, including its length prefix, if it is complete and has this
+/// correlation id.
 pub fn whole_response(here: &[u8], correlation_id: i32) -> Option<&[u8]> {
     let r = &mut Reader::new(here);
     let response = r.bytes(false, "response").ok()??;
@@ -122,7 +123,7 @@ pub fn whole_response(here: &[u8], correlation_id: i32) -> Option<&[u8]> {
     here.get(..r.position()).filter(|_| is_expected)
 }
 
-/// Returns whether `here` begins like the response to the request with this correlation id.
+/// Returns whether `input` starts like the response to the request with this correlation id.
 pub fn begins_response(here: &[u8], correlation_id: i32) -> bool {
     let r = &mut Reader::new(here);
     let has_length = r.int32("response_length").is_ok_and(|length| length >= 4);
@@ -132,7 +133,7 @@ pub fn begins_response(here: &[u8], correlation_id: i32) -> bool {
 /// The name that [`foreign_protocol`] gives to HAProxy's PROXY protocol.
 pub const PROXY_PROTOCOL: &str = "proxy_protocol";
 
-/// A request's declared length, if a request can have it: Kafka closes on anything below a header.
+/// Validates a request's declared length. Kafka closes the connection if it is too short for a header.
 pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     match u32::try_from(declared) {
         Err(_) => Err(Malformed::new("request_length", Reason::NegativeLength)),
@@ -143,7 +144,7 @@ pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     }
 }
 
-/// What speaks on the connection instead of Kafka, told by its first four bytes.
+/// Identifies a protocol other than Kafka's from the first four bytes of a connection.
 pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
     match first {
         // A TLS record: handshake, major version 3 (RFC 8446, section 5.1).
@@ -158,12 +159,12 @@ pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
     }
 }
 
-/// The client id of a request: INT16-prefixed in every header version; null and invalid UTF-8 are legal.
+/// Reads a request's client id, which has an INT16 length in every header version. Null and invalid UTF-8 are legal.
 pub fn client_id<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
     r.string(false, "client_id")
 }
 
-/// The client id of a whole request frame; `None` where there is none.
+/// Returns the client id of a whole request frame, or `None` if it is null or malformed.
 pub fn frame_client_id(frame: &[u8]) -> Option<&[u8]> {
     let r = &mut Reader::new(frame);
     r.take(HEAD_BYTES, "request_header").ok()?;

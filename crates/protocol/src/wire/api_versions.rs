@@ -1,8 +1,9 @@
-//! Reads from ApiVersions which client speaks, and clamps the response to what this product reads.
+//! Reads the client's software from an ApiVersions request, and clamps the response to the versions that sizegate
+//! supports.
 //!
-//! Only keys in [`api::highest_version`] are clamped, and only at their upper end; unknown keys pass. The
-//! response's header is always version 0, and a broker that does not know the request's version answers in
-//! version 0 with code 35 (KIP-511).
+//! Only the maximum versions of the APIs in [`api::highest_version`] are lowered. Unknown APIs pass unchanged. The
+//! response header always has version 0. A broker that does not support the request's version responds in version 0
+//! with `UNSUPPORTED_VERSION (35)` (KIP-511).
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,7 +11,7 @@ use super::{Malformed, Reader, Reason, api};
 use crate::error_code::UNSUPPORTED_VERSION;
 use crate::text::{first_chars, printable};
 
-/// What a client says of itself (KIP-511, version 3 and up).
+/// The software that a client reports (KIP-511, from version 3).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientSoftware {
     /// `client_software_name`
@@ -19,10 +20,10 @@ pub struct ClientSoftware {
     pub version: String,
 }
 
-/// Names longer than this are cut: they become labels and log fields.
+/// The length at which names and versions are truncated, because they become metric labels and log fields.
 const LONGEST_NAME: usize = 64;
 
-/// Reads name and version from a whole request frame; `None` before version 3.
+/// Reads the client's software from a whole request frame. Returns `None` before version 3.
 pub fn client_software(frame: &[u8], version: i16) -> Result<Option<ClientSoftware>, Malformed> {
     if version < 3 {
         return Ok(None);
@@ -41,14 +42,15 @@ pub fn client_software(frame: &[u8], version: i16) -> Result<Option<ClientSoftwa
     }))
 }
 
-/// A name or version, cut.
+/// Sanitizes and truncates a name or version.
 fn word(bytes: &[u8]) -> String {
     first_chars(&printable(bytes), LONGEST_NAME).to_owned()
 }
 
-/// The request as it goes to the broker. In a version that this product does not read, the broker's response could
-/// not be clamped, so it is asked in one that no broker has: it answers in version 0, with the versions it does
-/// have (KIP-511).
+/// Returns the request to send to the broker.
+///
+/// The response to a version that sizegate does not support could not be clamped. Such a version is replaced with one
+/// that no broker supports, so that the broker lists its versions in a version 0 response (KIP-511).
 pub fn forwarded(frame: Bytes, version: i16) -> Bytes {
     if (i16::MIN..=5).contains(&version) {
         return frame;
@@ -60,8 +62,7 @@ pub fn forwarded(frame: Bytes, version: i16) -> Bytes {
     changed.freeze()
 }
 
-/// Lowers `max_version` of the keys this product reads. `frame` is a whole response frame, changed in place: no
-/// length changes.
+/// Lowers `max_version` of the APIs that sizegate parses. `frame` is a whole response frame and is changed in place.
 pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
     let mut sites = Vec::new();
     let r = &mut Reader::new(frame);

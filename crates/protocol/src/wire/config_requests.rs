@@ -1,8 +1,9 @@
-//! Reads CreateTopics 0–7, AlterConfigs 0–2 and IncrementalAlterConfigs 0–1 as a layout over their own bytes: which
-//! topic or broker each entry is for, what it does to the configs that can be governed, and where it stands, so that a
-//! request can be spliced without some of its entries.
+//! Parses CreateTopics 0–7, AlterConfigs 0–2 and IncrementalAlterConfigs 0–1 into byte ranges of the frame.
 //!
-//! Invariant: of configs that nobody governs nothing is remembered, and nothing is allocated by a declared count.
+//! For each entry, the layout has the topic or broker, the operations on configs that sizegate can govern, and the
+//! entry's position, so that the request can be spliced without it.
+//!
+//! Invariant: other configs are not retained, and nothing is allocated based on a declared count.
 
 pub mod streams;
 
@@ -11,7 +12,7 @@ use std::ops::Range;
 use super::splice::{Piece, Pieces};
 use super::{Malformed, Reader, Reason, api};
 
-/// Entries of one request, and governed configs in them, together; a controller takes 10,000 at most
+/// The maximum number of entries plus governed configs in one request. A controller accepts at most 10,000
 /// (`MAX_RECORDS_PER_USER_OP`).
 pub const MOST_ENTRIES: usize = 32 * 1024;
 
@@ -26,19 +27,19 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Which of the three.
+/// The kind of a request that sets configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigApi {
-    /// Topics come into being; what is not given is inherited.
+    /// CreateTopics. Omitted configs are inherited.
     Create,
-    /// All overrides of a resource are replaced: what is not given is inherited again.
+    /// AlterConfigs, which replaces all overrides of a resource. Omitted configs revert to their inherited values.
     Replace,
-    /// Some overrides change.
+    /// IncrementalAlterConfigs, which changes only the listed overrides.
     Change,
 }
 
 impl ConfigApi {
-    /// The kind of a request in a version that is read here.
+    /// Returns the kind of a request, or `None` for other APIs and unsupported versions.
     pub fn of(api_key: i16, version: i16) -> Option<Self> {
         let kind = match api_key {
             api::CREATE_TOPICS => Self::Create,
@@ -50,7 +51,7 @@ impl ConfigApi {
         (0..=highest).contains(&version).then_some(kind)
     }
 
-    /// From its first flexible version on arrays are compact and sections end in tagged fields.
+    /// Returns whether this version has compact arrays and tagged fields.
     pub const fn is_flexible(self, version: i16) -> bool {
         match self {
             Self::Create => version >= 5,
@@ -60,14 +61,14 @@ impl ConfigApi {
     }
 }
 
-/// A config that can be governed, by the name that a topic or a broker has for it.
+/// A topic or broker config that sizegate can govern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigKey {
-    /// `max.message.bytes`; of a broker `message.max.bytes`.
+    /// `max.message.bytes` of a topic, or `message.max.bytes` of a broker.
     MaxMessageBytes,
-    /// `segment.bytes`; of a broker `log.segment.bytes`.
+    /// `segment.bytes` of a topic, or `log.segment.bytes` of a broker.
     SegmentBytes,
-    /// `internal.segment.bytes`, from Kafka 4.1: where it is set it stands over `segment.bytes`.
+    /// `internal.segment.bytes` (from Kafka 4.1), which overrides `segment.bytes`.
     InternalSegmentBytes,
     /// `compression.type`
     CompressionType,
@@ -98,54 +99,55 @@ impl ConfigKey {
     }
 }
 
-/// What a request does to one config.
+/// An operation on one config. Values are byte ranges of the frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// It gets this value.
+    /// SET: the config gets this value.
     Set(Range<usize>),
-    /// Its override goes away: DELETE, or a null value.
+    /// DELETE, or SET with a null value: the override is removed.
     Delete,
-    /// APPEND, which brokers take for lists alone: these are added to what is in force.
+    /// APPEND: these items are added to the effective value. Brokers allow this only for lists.
     Append(Range<usize>),
-    /// SUBTRACT, for lists alone: these are taken from what is in force.
+    /// SUBTRACT: these items are removed from the effective value. Brokers allow this only for lists.
     Subtract(Range<usize>),
-    /// What is no operation: the broker refuses it.
+    /// An invalid operation, which the broker rejects.
     Other,
 }
 
 /// One topic or broker of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
-    /// `resource_type`; [`RESOURCE_TOPIC`] in CreateTopics.
+    /// The `resource_type`; always [`RESOURCE_TOPIC`] in CreateTopics.
     pub resource_type: i8,
-    /// The bytes of its name.
+    /// The byte range of the name.
     pub name: Range<usize>,
-    /// The whole entry.
+    /// The byte range of the whole entry.
     entry: Range<usize>,
-    /// Its governed configs, in [`Layout::configs`].
+    /// The entry's governed configs, as indexes into [`Layout::configs`].
     configs: Range<usize>,
 }
 
-/// Where everything stands in one request frame.
+/// The positions of the entries in one request frame.
 #[derive(Debug)]
 pub struct Layout {
-    /// Which request.
+    /// The kind of request.
     pub kind: ConfigApi,
     version: i16,
-    /// The topics or brokers, in their order.
+    /// The topics or brokers, in request order.
     pub resources: Vec<Resource>,
     configs: Vec<(ConfigKey, Operation)>,
-    /// Where the count of resources begins.
+    /// The position of the resource count.
     resources_at: usize,
-    /// What follows them, the request's tagged fields included; what may stand behind is ignored, as the broker does.
+    /// The fields after the resources, including the request's tagged fields. Like the broker, sizegate ignores any
+    /// trailing bytes.
     rest: Range<usize>,
 }
 
 impl Layout {
-    /// Reads a whole frame, length prefix included.
+    /// Parses a whole frame, including its length prefix.
     ///
     /// # Errors
-    /// [`Malformed`] where Kafka itself would close the connection, and where there are more than [`MOST_ENTRIES`].
+    /// Fails if Kafka would close the connection, or if there are more than [`MOST_ENTRIES`] entries.
     pub fn read(frame: &[u8], kind: ConfigApi, version: i16) -> Result<Self, Malformed> {
         let flexible = kind.is_flexible(version);
         let r = &mut Reader::new(frame);
@@ -213,14 +215,14 @@ impl Layout {
         Ok(())
     }
 
-    /// What a resource's entry does to the governed configs, in its order.
+    /// Returns a resource's operations on governed configs, in request order.
     pub fn configs_of(&self, resource: &Resource) -> &[(ConfigKey, Operation)] {
         self.configs
             .get(resource.configs.clone())
             .unwrap_or_default()
     }
 
-    /// The request with only these resources, spliced: ranges of the original frame and what is new between them.
+    /// Splices a request that has only the resources at the indexes in `kept`.
     pub fn splice(&self, kept: &[usize]) -> Vec<Piece> {
         let flexible = self.kind.is_flexible(self.version);
         let mut pieces = Pieces::default();
@@ -234,13 +236,13 @@ impl Layout {
     }
 }
 
-/// A count that must be there.
+/// Reads the count of a non-nullable array.
 fn count(r: &mut Reader<'_>, flexible: bool, field: &'static str) -> Result<usize, Malformed> {
     r.count(flexible, field)?
         .ok_or(Malformed::new(field, Reason::NegativeLength))
 }
 
-/// Partitions, replication factor, and where replicas are to be.
+/// Skips the partition count, the replication factor and the replica assignments.
 fn pass_assignments(r: &mut Reader<'_>, flexible: bool) -> Result<(), Malformed> {
     r.int32("num_partitions")?;
     r.int16("replication_factor")?;
@@ -256,7 +258,7 @@ fn pass_assignments(r: &mut Reader<'_>, flexible: bool) -> Result<(), Malformed>
     Ok(())
 }
 
-/// One config of an entry; `None`: nobody governs it.
+/// Reads one config of an entry. Returns `None` if it is not a governed config.
 fn read_config(
     r: &mut Reader<'_>,
     kind: ConfigApi,

@@ -1,23 +1,25 @@
-//! Makes the response to CreateTopics, AlterConfigs and IncrementalAlterConfigs, or puts refusals in front of the
-//! entries of a broker's. Clients match entries by name; the broker keeps no order.
+//! Builds responses to CreateTopics, AlterConfigs and IncrementalAlterConfigs, or adds refusals to a broker's response.
+//!
+//! Refusals are inserted before the broker's entries. This is safe because clients match entries by name, and the
+//! broker does not preserve their order either.
 
 use super::config_requests::ConfigApi;
 use super::{Malformed, Reader, Writer};
 
-/// The entry of a topic or broker that was not forwarded.
+/// The response entry for a topic or broker that was not forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedResource {
-    /// `resource_type`; not in the response to CreateTopics.
+    /// The `resource_type`. CreateTopics responses omit it.
     pub resource_type: i8,
-    /// Its name as the request spells it.
+    /// The name, exactly as in the request.
     pub name: Vec<u8>,
     /// `error_code`
     pub error_code: i16,
-    /// The text a person reads.
+    /// The error message.
     pub message: String,
 }
 
-/// A response with these entries and nothing else.
+/// Builds a response frame that consists only of these entries.
 pub fn response(
     kind: ConfigApi,
     version: i16,
@@ -43,7 +45,7 @@ pub fn response(
     w.into_frame()
 }
 
-/// A broker's whole response frame with these entries added; all of its own bytes stay as they came.
+/// Returns a broker's whole response frame with these entries added. The broker's entries are copied unchanged.
 pub fn merge(
     frame: &[u8],
     kind: ConfigApi,
@@ -86,7 +88,7 @@ fn write(w: &mut Writer, kind: ConfigApi, version: i16, resource: &RefusedResour
     if kind == ConfigApi::Create {
         w.string(flexible, Some(&resource.name));
         if version >= 7 {
-            // topic_id: none came into being.
+            // topic_id: no topic was created.
             w.raw(&[0; 16]);
         }
         w.int16(resource.error_code);
@@ -94,7 +96,7 @@ fn write(w: &mut Writer, kind: ConfigApi, version: i16, resource: &RefusedResour
             w.string(flexible, message);
         }
         if version >= 5 {
-            // num_partitions, replication_factor, and no configs: as the controller writes them with an error.
+            // num_partitions, replication_factor and empty configs, as in the controller's error responses.
             w.int32(-1);
             w.int16(-1);
             w.count(flexible, 0);

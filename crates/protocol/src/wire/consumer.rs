@@ -1,8 +1,7 @@
-//! Reads what a consumer asks for beside Fetch that tells how it came to an offset: ListOffsets (by time), OffsetFetch
-//! (what its group has committed), JoinGroup and ConsumerGroupHeartbeat (KIP-848). They stream past and are only looked
-//! at.
+//! Observes the requests that show how a consumer chose its offset: ListOffsets (by timestamp), OffsetFetch (the
+//! group's committed offsets), JoinGroup and ConsumerGroupHeartbeat (KIP-848). They stream through unchanged.
 //!
-//! Invariant: memory is bounded by one string, whatever the client declares; what cannot be understood is not seen.
+//! Invariant: memory is bounded by one string, whatever the client declares. Anything that cannot be parsed is ignored.
 
 use std::ops::RangeInclusive;
 
@@ -12,36 +11,37 @@ use super::walk::{
 };
 use super::{HEAD_BYTES, Malformed, api};
 
-/// `ListOffsetsRequest.LATEST_TIMESTAMP`: to know how far behind one is.
+/// `ListOffsetsRequest.LATEST_TIMESTAMP`, which consumers use to compute their lag.
 const LATEST: i64 = -1;
 
-/// Is told what a consumer asks for.
+/// An observer of a consumer's requests.
 pub trait Positioned {
-    /// The request's `client_id`; always first.
+    /// Receives the request's `client_id`. This is always called first.
     fn client_id(&mut self, client_id: Option<&[u8]>);
-    /// It asks what this group has committed.
+    /// Receives the group that the request refers to.
     fn group(&mut self, group_id: &[u8]);
-    /// It joins a group, for the first time if it has no id yet.
+    /// Reports that the consumer joins a group. It has no member id when it joins for the first time.
     fn joins(&mut self, has_member_id: bool);
-    /// A member of a group of the newer protocol is alive, in this epoch of its group.
+    /// Reports a heartbeat of a KIP-848 group member with this epoch.
     fn is_in(&mut self, member_id: &[u8], epoch: i32);
-    /// It asks where the partition begins, or where a time is in it.
+    /// Reports a lookup of a partition's earliest offset, or of its offset for a timestamp.
     fn resets(&mut self, topic: &[u8], partition: i32);
 }
 
-/// A request in progress.
+/// A streaming parser for one request.
 #[derive(Debug)]
 pub struct ConsumerRequest {
     walker: Walker,
-    /// Bytes of the frame's head still to come.
+    /// The number of bytes of the frame head that remain to be skipped.
     head_left: usize,
-    /// The topic or member in hand.
+    /// The current topic name or member id.
     name: Vec<u8>,
     partition: i32,
 }
 
 impl ConsumerRequest {
-    /// A request whose frame has so many bytes, length prefix included; `None` if it is not one of these.
+    /// Creates a parser for a frame of `frame_bytes`, including its length prefix. Returns `None` for other APIs and
+    /// unsupported versions.
     pub fn new(api_key: i16, version: i16, frame_bytes: usize) -> Option<Self> {
         let (message, versions) = message(api_key)?;
         let body_bytes = frame_bytes.saturating_sub(HEAD_BYTES);
@@ -53,10 +53,10 @@ impl ConsumerRequest {
         })
     }
 
-    /// The next bytes of the frame.
+    /// Parses the next chunk of the frame.
     ///
     /// # Errors
-    /// It is not what its head says; the broker will say so.
+    /// Fails if the request is malformed. The broker reports that to the client.
     pub fn read(&mut self, chunk: &[u8], told: &mut dyn Positioned) -> Result<(), Malformed> {
         let skipped = self.head_left.min(chunk.len());
         self.head_left = self.head_left.saturating_sub(skipped);

@@ -13,7 +13,7 @@ const PERMISSIONS_VERSION: i16 = 8;
 
 /// Responses are matched by order, so any value will do.
 const CORRELATION_ID: i32 = 0x5347;
-/// Tells these requests from the client's own in the broker's request log.
+/// The client id that distinguishes these requests from the client's own in the broker's request log.
 const CLIENT_ID: &[u8] = b"sizegate";
 
 /// The bit of `AclOperation.WRITE` in `topic_authorized_operations`.
@@ -32,8 +32,8 @@ pub enum WriteAccess {
 /// The response to a probe.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProbeAnswer<'a> {
-    /// The broker served the request. In the middle of a SASL exchange it sends an error response instead, which lists
-    /// no brokers, and then closes the connection.
+    /// Whether the broker served the request. During a SASL exchange it sends an error response instead, which lists no
+    /// brokers, and then closes the connection.
     pub is_served: bool,
     /// Each topic's name and the client's access to it.
     pub topics: Vec<(&'a [u8], WriteAccess)>,
@@ -185,7 +185,7 @@ mod tests {
             let answer = read_answer(&frame, PERMISSIONS_VERSION).unwrap();
             assert!(answer.is_served);
             assert_eq!(answer.topics, [(&b"orders"[..], access)]);
-            // All but the cluster's operations, which are not read, must be there.
+            // Everything except the cluster's operations, which are not read, must be present.
             for cut in 0..frame.len() - 4 {
                 assert!(read_answer(&frame[..cut], PERMISSIONS_VERSION).is_err());
             }

@@ -1,7 +1,10 @@
-//! Reads a Produce request as a layout over its own bytes: where each topic and partition stands, so that a request
-//! with some of them left out can be spliced from the original bytes.
+//! Parses a Produce request (versions 0–13) into the byte ranges of its topics and partitions.
 //!
-//! Versions 0–13. Version 13 names topics by id instead of by name (KIP-516).
+//! Nothing is copied, and nothing is allocated based on a declared count. A request without some of its partitions can
+//! be spliced from the original bytes. Version 13 identifies topics by id instead of by name (KIP-516).
+//!
+//! A request can be parsed in three ways: [`Layout::read`] for a complete frame, [`Layout::read_ahead`] for an
+//! incomplete one, and [`Layout::read_same_shape`] for one that repeats the previous request's header.
 
 mod ahead;
 mod shape;
@@ -15,38 +18,38 @@ pub use self::shape::SameShape;
 use super::splice::{Piece, Pieces, chain_bytes};
 use super::{Malformed, Reader, Reason, api};
 
-/// From this version on arrays are compact and sections end in tagged fields.
+/// The first version with compact arrays and tagged fields.
 pub const FIRST_FLEXIBLE_VERSION: i16 = 9;
-/// From this version on topics are named by id.
+/// The first version that identifies topics by id.
 pub const FIRST_TOPIC_ID_VERSION: i16 = 13;
 
-/// Topics and partitions of one request, together. Kafka has no bound, but what is remembered of an entry is ten
-/// times the bytes of the shortest one; no cluster leads so many partitions on one broker.
+/// The maximum number of topic and partition entries in one request. Kafka has no limit, but a parsed entry takes ten
+/// times the size of the shortest encoded one. No broker leads this many partitions.
 pub const MOST_ENTRIES: usize = 128 * 1024;
 
-/// Bytes of `index`, in front of a partition's records.
+/// The size of `index`, which precedes a partition's records.
 const INDEX_BYTES: usize = 4;
 
-/// Tagged fields that Kafka 4.4 takes in one section.
+/// The maximum number of tagged fields that Kafka 4.4 accepts in one section.
 const MOST_TAGS: u32 = 10_000;
 
-/// How a request names a topic. Borrowed from the request.
+/// The identifier of a topic, borrowed from a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKey<'a> {
-    /// Up to version 12.
+    /// A name, up to version 12.
     Name(&'a [u8]),
-    /// From version 13 on.
+    /// An id, from version 13.
     Id([u8; 16]),
 }
 
 /// One topic entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicEntry {
-    /// The name or the id, as encoded (length included).
+    /// The byte range of the encoded name or id, including any length prefix.
     pub key: Range<usize>,
-    /// Its partitions in [`Layout::partitions`].
+    /// The topic's partitions, as indexes into [`Layout::partitions`].
     pub partitions: Range<usize>,
-    /// The entry's tagged fields; empty before version 9.
+    /// The byte range of the entry's tagged fields; empty before version 9.
     pub tags: Range<usize>,
 }
 
@@ -55,14 +58,14 @@ pub struct TopicEntry {
 pub struct PartitionEntry {
     /// `index`
     pub index: i32,
-    /// The whole entry: index, records, tagged fields.
+    /// The byte range of the whole entry: index, records and tagged fields.
     pub entry: Range<usize>,
-    /// The bytes of `records`; `None` is null.
+    /// The byte range of `records`, or `None` if they are null.
     pub records: Option<Range<usize>>,
 }
 
 impl PartitionEntry {
-    /// Index and tagged fields as they are, with other records between them.
+    /// Appends this entry to `pieces` with its records replaced by `chain`.
     fn splice_records(
         &self,
         pieces: &mut Pieces,
@@ -80,38 +83,39 @@ impl PartitionEntry {
     }
 }
 
-/// Where everything stands in one request frame. Reused from request to request.
+/// The positions of the fields in one request frame. A layout is reused across requests.
 #[derive(Debug, Default)]
 pub struct Layout {
     /// `api_version`
     pub version: i16,
     /// `client_id`
     pub client_id: Option<Range<usize>>,
-    /// A section has more tagged fields than Kafka 4.4 takes: it closes the connection, Kafka 4.3 does not.
+    /// Whether a section has more tagged fields than Kafka 4.4 accepts. Kafka 4.4 then closes the connection, but 4.3
+    /// does not.
     pub has_many_tags: bool,
-    /// A transactional id is present.
+    /// Whether the request has a transactional id.
     pub is_transactional: bool,
     /// `acks`
     pub acks: i16,
     /// `timeout_ms`
     pub timeout_ms: i32,
-    /// Where the count of topics begins.
+    /// The position of the topic count.
     topics_at: usize,
-    /// The request's own tagged fields; what may stand behind them is ignored, as the broker does.
+    /// The request's own tagged fields. Like the broker, sizegate ignores any trailing bytes.
     tags: Range<usize>,
-    /// All topic entries, in their order.
+    /// All topic entries, in request order.
     pub topics: Vec<TopicEntry>,
-    /// All partition entries, in their order.
+    /// All partition entries, in request order.
     pub partitions: Vec<PartitionEntry>,
-    /// The bytes between the correlation id and the only partition, where they are kept.
+    /// The bytes between the correlation id and the only partition, if [`Layout::keep_shape`] saved them.
     shape: Vec<u8>,
 }
 
 impl Layout {
-    /// Reads a whole frame, length prefix included, into this layout.
+    /// Parses a whole frame, including its length prefix, into this layout.
     ///
     /// # Errors
-    /// [`Malformed`] where Kafka itself would close the connection.
+    /// Fails if Kafka would close the connection, or if there are more than [`MOST_ENTRIES`] entries.
     pub fn read(&mut self, frame: &[u8], version: i16) -> Result<(), Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let r = &mut Reader::new(frame);
@@ -128,7 +132,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Up to the count of topics.
+    /// Resets the layout and reads the fields before the topic count.
     fn read_start(&mut self, r: &mut Reader<'_>, version: i16) -> Result<(), Malformed> {
         self.shape.clear();
         self.topics.clear();
@@ -153,7 +157,7 @@ impl Layout {
         Ok(())
     }
 
-    /// A count of entries that may still be remembered.
+    /// Reads an entry count and checks the total against [`MOST_ENTRIES`].
     fn count(
         &self,
         r: &mut Reader<'_>,
@@ -187,7 +191,7 @@ impl Layout {
         self.end_topic(r, flexible, (key, first))
     }
 
-    /// What is behind a partition's records, and the partition itself: its index, where it began, and its records.
+    /// Reads the fields after a partition's records and adds the partition.
     fn end_partition(
         &mut self,
         r: &mut Reader<'_>,
@@ -205,7 +209,7 @@ impl Layout {
         Ok(())
     }
 
-    /// What is behind a topic's partitions, and the topic itself: its key and its first partition.
+    /// Reads the fields after a topic's partitions and adds the topic. `first` is the index of its first partition.
     fn end_topic(
         &mut self,
         r: &mut Reader<'_>,
@@ -224,7 +228,7 @@ impl Layout {
         Ok(())
     }
 
-    /// How the request names `topic`.
+    /// Returns the name or id of `topic`.
     pub fn topic_key<'a>(
         &self,
         frame: &'a [u8],
@@ -236,14 +240,16 @@ impl Layout {
         encoded_key(encoded, self.version)
     }
 
-    /// The request with only these partitions, spliced: ranges of the original frame and what is new between
-    /// them. `kept` names topic entries with the partition entries to keep, each by index into this layout; a
-    /// topic named several times becomes one (a broker takes seconds over a topic repeated a thousand times).
+    /// Splices a request that has only the partitions in `kept`.
+    ///
+    /// `kept` pairs each topic entry with the partition entries to keep, all as indexes into this layout. This can
+    /// merge the entries of a repeated topic: a broker takes seconds to process a topic that is repeated a thousand
+    /// times.
     pub fn splice(&self, kept: &[(usize, Vec<usize>)]) -> Vec<Piece> {
         self.splice_with(kept, |_| None)
     }
 
-    /// As [`Layout::splice`], with other records for the partition entries that have some in `records`.
+    /// Like [`Layout::splice`], but replaces the records of each partition entry for which `records` returns `Some`.
     pub fn splice_with<'a>(
         &self,
         kept: &[(usize, Vec<usize>)],
@@ -277,12 +283,12 @@ impl Layout {
     }
 }
 
-/// The last `n` bytes that `r` has read.
+/// Returns the range of the last `n` bytes that `r` has read.
 fn before(r: &Reader<'_>, n: usize) -> Range<usize> {
     r.position().saturating_sub(n)..r.position()
 }
 
-/// A topic as requests and responses of `version` encode it.
+/// Decodes a topic name or id from a request or response of this version.
 pub fn encoded_key(encoded: &[u8], version: i16) -> Result<TopicKey<'_>, Malformed> {
     read_key(&mut Reader::new(encoded), version)
 }
@@ -301,7 +307,7 @@ mod tests {
     use super::*;
     use crate::wire::Writer;
 
-    /// Two topics of two partitions each; records and tags that tell them apart.
+    /// Builds a request for two topics of two partitions each, with distinct records and tags.
     fn frame(version: i16) -> Vec<u8> {
         request(version, |topic, partition| {
             vec![topic * 16 + partition; usize::from(topic) * 100 + 3]

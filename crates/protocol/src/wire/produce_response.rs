@@ -1,7 +1,6 @@
-//! Makes the response to Produce, versions 0–13, or merges refusals into a broker's.
+//! Parses and builds Produce responses (versions 0–13), and merges refusals into a broker's response.
 //!
-//! Clients match partitions by name or id; the broker keeps no order of topics. What is not understood
-//! (tagged fields) is kept as it came.
+//! Clients match topics by name or id, and the broker does not preserve their order. Tagged fields are kept unchanged.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +8,7 @@ use super::addresses::{self, AddressMap};
 use super::produce::{FIRST_FLEXIBLE_VERSION, FIRST_TOPIC_ID_VERSION};
 use super::{Malformed, Reader, Writer};
 
-/// First version with `record_errors` and `error_message` (KIP-467).
+/// The first version with `record_errors` and `error_message` (KIP-467).
 pub const FIRST_MESSAGE_VERSION: i16 = 8;
 
 /// `batch_index` and `batch_index_error_message`.
@@ -22,22 +21,22 @@ pub struct PartitionResult {
     pub index: i32,
     /// `error_code`; 0 is success.
     pub error_code: i16,
-    /// −1 in a refusal.
+    /// The offset of the batch's first record; −1 in a refusal.
     pub base_offset: i64,
-    /// −1 unless the topic stamps records itself.
+    /// The append time; −1 unless the topic uses `LogAppendTime`.
     pub log_append_time_ms: i64,
-    /// −1 in a refusal.
+    /// The partition's first offset; −1 in a refusal.
     pub log_start_offset: i64,
-    /// `batch_index` and message of each record at fault; sorted.
+    /// The `batch_index` and message of each offending record, sorted by index.
     pub record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// The text a person reads.
+    /// The error message.
     pub error_message: Option<Vec<u8>>,
-    /// Tagged fields as encoded, their count included.
+    /// The encoded tagged fields, including their count.
     pub tags: Vec<u8>,
 }
 
 impl PartitionResult {
-    /// About the memory it takes beyond its own size.
+    /// Returns the approximate heap memory of this result.
     pub fn remembered_bytes(&self) -> usize {
         let errors = self.record_errors.len();
         let text = self.error_message.as_ref().map_or(0, Vec::len);
@@ -47,7 +46,7 @@ impl PartitionResult {
             .saturating_add(self.tags.len())
     }
 
-    /// A refusal with a text; `record_errors` names records at fault.
+    /// Creates a refusal. `record_errors` lists the indexes of the offending records.
     pub fn refused(index: i32, error_code: i16, message: String, record_errors: Vec<i32>) -> Self {
         Self {
             index,
@@ -65,29 +64,29 @@ impl PartitionResult {
 /// One topic's results.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicResult {
-    /// The name or id, as encoded in the request (length included): the response uses the same encoding.
+    /// The encoded name or id, including any length prefix. Requests and responses use the same encoding.
     pub key: Vec<u8>,
-    /// Its partitions.
+    /// The results by partition.
     pub partitions: Vec<PartitionResult>,
-    /// Tagged fields as encoded, their count included.
+    /// The encoded tagged fields, including their count.
     pub tags: Vec<u8>,
 }
 
-/// A whole response.
+/// A parsed Produce response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProduceResponse {
-    /// Of the request.
+    /// The request's correlation id.
     pub correlation_id: i32,
-    /// Results by topic.
+    /// The results by topic.
     pub topics: Vec<TopicResult>,
     /// `throttle_time_ms`
     pub throttle_time_ms: i32,
-    /// Tagged fields as encoded, their count included.
+    /// The encoded tagged fields, including their count.
     pub tags: Vec<u8>,
 }
 
-/// `throttle_time_ms` of a response that needs no second look: no error and no addresses in it. `None` of one that does.
-/// Allocates nothing.
+/// Returns `throttle_time_ms` if the response has no errors and no addresses, and can therefore be forwarded unchanged.
+/// Returns `None` otherwise. This does not allocate.
 pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malformed> {
     let flexible = version >= FIRST_FLEXIBLE_VERSION;
     let r = &mut Reader::new(frame);
@@ -126,7 +125,7 @@ pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malf
 }
 
 impl ProduceResponse {
-    /// A response with these results and nothing else.
+    /// Creates a response that consists only of these results.
     pub fn new(correlation_id: i32, topics: Vec<TopicResult>) -> Self {
         Self {
             correlation_id,
@@ -136,7 +135,7 @@ impl ProduceResponse {
         }
     }
 
-    /// Reads a whole frame, length prefix included.
+    /// Parses a whole frame, including its length prefix.
     pub fn read(frame: &[u8], version: i16) -> Result<Self, Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let r = &mut Reader::new(frame);
@@ -171,8 +170,8 @@ impl ProduceResponse {
         })
     }
 
-    /// Adds results under their topics' entries, or under new ones. A partition that the broker has answered, because
-    /// another of its batches was forwarded, keeps the broker's result.
+    /// Adds results to their topics' entries, creating entries as needed. If the broker has a result for the same
+    /// partition, because another of its batches was forwarded, the broker's result is kept.
     pub fn merge(&mut self, refused: Vec<TopicResult>) {
         let mut refused: HashMap<Vec<u8>, TopicResult> = refused
             .into_iter()
@@ -194,13 +193,13 @@ impl ProduceResponse {
         self.topics.extend(refused.into_values());
     }
 
-    /// Rewrites the leaders' addresses (`NodeEndpoints`, version 10 and up).
+    /// Rewrites the leaders' addresses (`NodeEndpoints`, from version 10).
     pub fn rewrite_addresses(&mut self, map: &dyn AddressMap) -> Result<(), Malformed> {
         self.tags = addresses::rewrite_endpoint_tags(&self.tags, map)?;
         Ok(())
     }
 
-    /// The whole frame, length prefix included.
+    /// Encodes the whole frame, including its length prefix.
     pub fn encode(&self, version: i16) -> Vec<u8> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut w = Writer::frame(256);
@@ -225,7 +224,7 @@ impl ProduceResponse {
     }
 }
 
-/// Bytes of base offset, log append time (version 2) and log start offset (version 5).
+/// Returns the size of the base offset, the log append time (from version 2) and the log start offset (from version 5).
 const fn offsets_bytes(version: i16) -> usize {
     match version {
         ..=1 => 8,

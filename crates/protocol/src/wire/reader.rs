@@ -1,43 +1,43 @@
-//! Reads Kafka's primitive types, bounds checked, from bytes that are all here.
+//! A bounds-checked reader for Kafka's primitive types.
 //!
-//! Invariant: a `Reader` never looks outside its slice and never trusts a declared length or count.
+//! Invariant: a [`Reader`] never reads outside its slice and never trusts a declared length or count.
 
 use std::fmt;
 
-/// A peer's bytes are not what the protocol says.
+/// A protocol violation in a peer's bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Malformed {
-    /// The field being read, by its name in the protocol.
+    /// The protocol's name for the field that was being read.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// The kind of violation.
     pub reason: Reason,
 }
 
-/// What is wrong with a field. A fixed set: it is a metric label.
+/// The kind of a protocol violation. The set is fixed because it is used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// The bytes end before the field does.
+    /// The input ends inside the field.
     Truncated,
-    /// A length that may not be negative is.
+    /// A non-nullable length is negative.
     NegativeLength,
-    /// A count that the remaining bytes cannot hold.
+    /// A count is too large for the remaining bytes.
     ImpossibleCount,
-    /// A varint of more bytes than its type has.
+    /// A varint is longer than its type allows.
     OverlongVarint,
-    /// A value that the protocol does not have.
+    /// A value is not defined by the protocol.
     InvalidValue,
-    /// A version this product does not read although it must.
+    /// The message must be parsed, but sizegate does not support its version.
     UnsupportedVersion,
-    /// A response whose correlation id is not the one expected next.
+    /// A response does not have the next expected correlation id.
     UnexpectedCorrelationId,
-    /// A response that nobody asked for.
+    /// A response arrived with no request in flight.
     UnexpectedResponse,
-    /// Longer than this product holds.
+    /// A size or count exceeds one of sizegate's own limits.
     TooLong,
 }
 
 impl Reason {
-    /// The metric label and log field.
+    /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Truncated => "truncated",
@@ -62,14 +62,26 @@ impl fmt::Display for Malformed {
 impl std::error::Error for Malformed {}
 
 impl Malformed {
-    /// `field` is wrong in the way of `reason`.
+    /// Creates an error for `field`.
     #[inline]
     pub const fn new(field: &'static str, reason: Reason) -> Self {
         Self { field, reason }
     }
 }
 
-/// Reads forward over a slice.
+/// A forward-only reader over a byte slice. Each read takes the field's name, for use in errors.
+///
+/// # Examples
+///
+/// ```
+/// use sizegate_protocol::wire::{Malformed, Reader, Reason};
+///
+/// // An INT16 and a STRING, followed by a truncated INT32.
+/// let mut reader = Reader::new(b"\x00\x01\x00\x06orders\x00");
+/// assert_eq!(reader.int16("acks"), Ok(1));
+/// assert_eq!(reader.string(false, "topic"), Ok(Some(&b"orders"[..])));
+/// assert_eq!(reader.int32("index"), Err(Malformed::new("index", Reason::Truncated)));
+/// ```
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     whole: &'a [u8],
@@ -79,7 +91,7 @@ pub struct Reader<'a> {
 type Result<T> = std::result::Result<T, Malformed>;
 
 impl<'a> Reader<'a> {
-    /// Starts at the first byte.
+    /// Creates a reader at the start of `bytes`.
     #[inline]
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self {
@@ -88,25 +100,25 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     #[inline]
     pub const fn position(&self) -> usize {
         self.whole.len().saturating_sub(self.rest.len())
     }
 
-    /// Bytes not yet read.
+    /// Returns the number of unread bytes.
     #[inline]
     pub const fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// All that is left, without reading it.
+    /// Returns the unread bytes without consuming them.
     #[inline]
     pub const fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// The next `n` bytes.
+    /// Reads the next `n` bytes.
     #[inline]
     pub fn take(&mut self, n: usize, field: &'static str) -> Result<&'a [u8]> {
         let (taken, rest) = self
@@ -117,7 +129,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// The next `N` bytes, by value.
+    /// Reads the next `N` bytes into an array.
     #[inline]
     pub fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N]> {
         let (taken, rest) = self
@@ -128,40 +140,40 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    /// INT8
+    /// Reads an INT8.
     #[inline]
     pub fn int8(&mut self, field: &'static str) -> Result<i8> {
         self.array(field).map(i8::from_be_bytes)
     }
 
-    /// INT16
+    /// Reads an INT16.
     #[inline]
     pub fn int16(&mut self, field: &'static str) -> Result<i16> {
         self.array(field).map(i16::from_be_bytes)
     }
 
-    /// INT32
+    /// Reads an INT32.
     #[inline]
     pub fn int32(&mut self, field: &'static str) -> Result<i32> {
         self.array(field).map(i32::from_be_bytes)
     }
 
-    /// UINT32
+    /// Reads a UINT32.
     #[inline]
     pub fn uint32(&mut self, field: &'static str) -> Result<u32> {
         self.array(field).map(u32::from_be_bytes)
     }
 
-    /// INT64
+    /// Reads an INT64.
     #[inline]
     pub fn int64(&mut self, field: &'static str) -> Result<i64> {
         self.array(field).map(i64::from_be_bytes)
     }
 
-    /// UNSIGNED_VARINT: at most five bytes.
+    /// Reads an UNSIGNED_VARINT of at most five bytes.
     #[inline]
     pub fn unsigned_varint(&mut self, field: &'static str) -> Result<u32> {
-        // Nearly all of them: counts, sections of tags, short texts.
+        // Almost all varints take one byte: counts, tagged-field sections and the lengths of short strings.
         if let [byte @ 0..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(u32::from(*byte));
@@ -182,13 +194,13 @@ impl<'a> Reader<'a> {
         Err(Malformed::new(field, Reason::OverlongVarint))
     }
 
-    /// VARINT: zig-zag, at most five bytes.
+    /// Reads a zig-zag VARINT of at most five bytes.
     pub fn varint(&mut self, field: &'static str) -> Result<i32> {
         let raw = self.unsigned_varint(field)?;
         Ok((raw.wrapping_shr(1) as i32) ^ (raw & 1).wrapping_neg() as i32)
     }
 
-    /// A count of items that take at least one byte each: NULLABLE ARRAY or COMPACT NULLABLE ARRAY, null is `None`.
+    /// Reads the count of a nullable ARRAY or COMPACT_ARRAY whose items take at least one byte each. Null is `None`.
     #[inline]
     pub fn count(&mut self, flexible: bool, field: &'static str) -> Result<Option<usize>> {
         let count = self.length(flexible, field)?;
@@ -198,7 +210,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// BYTES or COMPACT BYTES, nullable.
+    /// Reads nullable BYTES or COMPACT_BYTES.
     #[inline]
     pub fn bytes(&mut self, flexible: bool, field: &'static str) -> Result<Option<&'a [u8]>> {
         match self.length(flexible, field)? {
@@ -207,7 +219,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// STRING or COMPACT STRING, nullable, as bytes: brokers take invalid UTF-8 in some places.
+    /// Reads a nullable STRING or COMPACT_STRING. The result is bytes, because brokers accept invalid UTF-8 in some
+    /// fields.
     #[inline]
     pub fn string(&mut self, flexible: bool, field: &'static str) -> Result<Option<&'a [u8]>> {
         if flexible {
@@ -219,7 +232,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A section of tagged fields, passed over. Tells how many there are.
+    /// Skips a section of tagged fields and returns their number.
     #[inline]
     pub fn skip_tags(&mut self, field: &'static str) -> Result<u32> {
         let tags = self.unsigned_varint(field)?;
@@ -239,8 +252,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Every negative length is null, as in Kafka's generated readers. A varint beyond Java's int would be, too, but is
-    /// left a length that nothing can have: others read what was read here, and may allocate by it.
+    /// Reads a nullable length. As in Kafka's generated readers, every negative length means null.
+    ///
+    /// Kafka would also treat a varint that overflows a Java `int` as null. Here it remains an impossibly large length
+    /// and is rejected, because other parsers read the same bytes later and might allocate that much.
     #[inline]
     pub(super) fn length(&mut self, flexible: bool, field: &'static str) -> Result<Option<usize>> {
         if flexible {

@@ -1,29 +1,29 @@
-//! Reads who authenticates from the SASL exchange that passes by. The name only, never the secret.
+//! Extracts the user name from a SASL exchange that passes through the proxy. The secret is never extracted.
 //!
 //! Sources: KIP-43 and KIP-152 (SaslHandshake, SaslAuthenticate), RFC 4616 (PLAIN), RFC 5802 (SCRAM).
 //!
-//! Invariant: a name is read whole or not at all. One cut short could be somebody else's.
+//! Invariant: a name is never truncated, because a truncated name could be another user's.
 
 use super::{Malformed, Reader, api};
 
-/// How a client authenticates, as far as its name can be seen.
+/// A SASL mechanism, classified by how its user name is extracted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mechanism {
     /// PLAIN
     Plain,
     /// SCRAM-SHA-256 or SCRAM-SHA-512
     Scram,
-    /// One whose messages tell no name that we could read: OAUTHBEARER, GSSAPI, …
+    /// A mechanism without a readable user name, such as OAUTHBEARER or GSSAPI.
     Other,
 }
 
-/// The highest version of SaslAuthenticate (request and response) that is read here.
+/// The maximum supported version of SaslAuthenticate requests and responses.
 pub const HIGHEST_AUTHENTICATE: i16 = 2;
 
-/// Longer names are not read: they are labels in logs, and patterns in rules.
+/// The maximum length of a name. Longer names are ignored, because names are logged and matched against rules.
 const LONGEST_NAME: usize = 256;
 
-/// The mechanism that a whole SaslHandshake frame asks for (versions 0 and 1 are alike).
+/// Returns the mechanism that a whole SaslHandshake frame requests. Versions 0 and 1 have the same format.
 pub fn mechanism(frame: &[u8]) -> Result<Mechanism, Malformed> {
     let r = &mut Reader::new(frame);
     r.take(api::HEAD_BYTES, "request_header")?;
@@ -35,8 +35,8 @@ pub fn mechanism(frame: &[u8]) -> Result<Mechanism, Malformed> {
     })
 }
 
-/// The name that the first message of an exchange claims, from a whole SaslAuthenticate frame. `None` where the
-/// mechanism shows none, or none that can be shown.
+/// Returns the user name in the first SaslAuthenticate frame of an exchange. Returns `None` if there is no name, or if
+/// it is too long or has control characters.
 pub fn claimed_name(
     frame: &[u8],
     version: i16,
@@ -61,8 +61,8 @@ pub fn claimed_name(
     Ok(name.filter(shown))
 }
 
-/// Whether a whole SaslAuthenticate response says that the client is who it claimed to be. SCRAM takes two rounds, of
-/// which only the last proves it: it carries the server's signature.
+/// Returns whether a whole SaslAuthenticate response confirms the client's identity. SCRAM takes two rounds, and only
+/// the last, which has the server's signature, is a confirmation.
 pub fn is_authenticated(
     frame: &[u8],
     version: i16,
@@ -84,15 +84,15 @@ pub fn is_authenticated(
     Ok(error_code == 0 && is_last)
 }
 
-/// `authzid NUL authcid NUL password`: Kafka takes the second for the name, and the first must be empty or the same.
+/// Parses `authzid NUL authcid NUL password`. Kafka uses `authcid` as the name. `authzid` must be empty or equal to it.
 fn plain_name(message: &[u8]) -> Option<String> {
     let mut parts = message.splitn(3, |byte| *byte == 0);
     let (_authzid, name, _secret) = (parts.next()?, parts.next()?, parts.next()?);
     Some(std::str::from_utf8(name).ok()?.to_owned())
 }
 
-/// `n,[a=authzid],n=name,r=nonce[,extensions]`. With a delegation token (`tokenauth=true`) the name is the token's
-/// id, and who owns it cannot be seen.
+/// Parses `n,[a=authzid],n=name,r=nonce[,extensions]`. With a delegation token (`tokenauth=true`), the name is the
+/// token's id and does not reveal its owner, so the result is `None`.
 fn scram_name(message: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(message).ok()?;
     let mut parts = text.split(',');
@@ -105,7 +105,7 @@ fn scram_name(message: &[u8]) -> Option<String> {
     unescaped(name)
 }
 
-/// `=2C` is a comma and `=3D` an equals sign; any other `=` is none of RFC 5802.
+/// Decodes `=2C` as a comma and `=3D` as an equals sign. Any other `=` violates RFC 5802.
 fn unescaped(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut whole = parts.next()?.to_owned();

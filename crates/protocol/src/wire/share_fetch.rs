@@ -10,16 +10,16 @@ pub use self::response::ShareResponse;
 use super::produce::MOST_ENTRIES;
 use super::{Malformed, Reader, Reason, Writer, api};
 
-/// What is asked of one topic.
+/// The requested partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareTopic {
     /// `topic_id`
     pub id: [u8; 16],
-    /// `partition_index` of each.
+    /// The `partition_index` of each partition.
     pub partitions: Vec<i32>,
 }
 
-/// A partition that is refused.
+/// The error for a refused partition.
 #[derive(Debug, Clone, Copy)]
 pub struct ShareRefusal<'a> {
     /// `error_code`
@@ -28,10 +28,10 @@ pub struct ShareRefusal<'a> {
     pub text: &'a str,
 }
 
-/// The topics that a whole request frame asks for.
+/// Returns the topics in a whole request frame.
 ///
 /// # Errors
-/// [`Malformed`] where Kafka itself would close the connection.
+/// Fails if Kafka would close the connection.
 pub fn topics(frame: &[u8], version: i16) -> Result<Vec<ShareTopic>, Malformed> {
     ShareRequest::read(frame, version).map(|request| request.topics)
 }
@@ -136,7 +136,7 @@ fn partition(r: &mut Reader<'_>) -> Result<i32, Malformed> {
     Ok(index)
 }
 
-/// A response in which every partition of these topics is refused, and nothing else is.
+/// Builds a response that consists only of errors for all partitions of these topics.
 pub fn refusing<'a>(
     correlation_id: i32,
     topics: impl ExactSizeIterator<Item = (&'a ShareTopic, ShareRefusal<'a>)>,

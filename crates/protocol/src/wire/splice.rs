@@ -1,6 +1,5 @@
-//! Makes a frame of ranges of another and of what is new between them: nothing that stays is copied.
-//!
-//! For requests and responses alike.
+//! Builds a request or response frame from ranges of another frame and new bytes between them. Unchanged bytes are not
+//! copied.
 
 use std::ops::Range;
 
@@ -11,13 +10,13 @@ use super::Writer;
 /// A part of a spliced frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
-    /// Bytes of the original frame.
+    /// A range of the original frame.
     Original(Range<usize>),
-    /// Bytes made here, or brought.
+    /// New bytes.
     Made(Bytes),
 }
 
-/// Collects pieces, joining what is adjacent.
+/// A builder for a spliced frame. Adjacent ranges of the original are merged.
 #[derive(Debug, Default)]
 pub struct Pieces {
     pieces: Vec<Piece>,
@@ -25,7 +24,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// A range of the original frame.
+    /// Appends a range of the original frame.
     pub fn original(&mut self, range: Range<usize>) {
         self.bytes = self.bytes.saturating_add(range.len());
         match self.pieces.last_mut() {
@@ -35,14 +34,14 @@ impl Pieces {
         }
     }
 
-    /// What `write` writes.
+    /// Appends the bytes that `write` produces.
     pub fn made(&mut self, write: impl FnOnce(&mut Writer)) {
         let mut w = Writer::part();
         write(&mut w);
         self.brought(w.into_part().into());
     }
 
-    /// Bytes that are somebody's already.
+    /// Appends an existing buffer without copying it.
     pub fn brought(&mut self, bytes: Bytes) {
         self.bytes = self.bytes.saturating_add(bytes.len());
         if !bytes.is_empty() {
@@ -50,7 +49,7 @@ impl Pieces {
         }
     }
 
-    /// Puts the length prefix in front.
+    /// Prepends the length prefix and returns the pieces.
     pub fn finish(mut self) -> Vec<Piece> {
         let length = u32::try_from(self.bytes).unwrap_or(u32::MAX);
         let prefix = Bytes::copy_from_slice(&length.to_be_bytes());
@@ -59,7 +58,7 @@ impl Pieces {
     }
 }
 
-/// Bytes of a chain.
+/// Returns the total length of a sequence of buffers.
 pub fn chain_bytes(chain: &[Bytes]) -> usize {
     chain
         .iter()

@@ -1,9 +1,10 @@
-//! Walks a message that streams past, and resumes where it stopped: it sees every field and keeps none of the bytes.
+//! A resumable, schema-driven parser for messages that stream through the proxy.
 //!
-//! Used where a message must be understood but not held: Fetch and ShareFetch responses (their tail carries
-//! addresses), Metadata responses (they name topics) and Produce requests above the frame limit (names and partitions
-//! are read on the way).
-//! Invariant: memory is bounded by the deepest nesting and one string, whatever the peer declares.
+//! The parser reports every field to a [`Visitor`] and does not buffer the message. Examples are Fetch and ShareFetch
+//! responses (for the addresses in their tail), Metadata responses (for their topics) and Produce requests above the
+//! frame limit (for their topics and partitions).
+//!
+//! Invariant: memory is bounded by the nesting depth plus one string, whatever the peer declares.
 
 mod messages;
 
@@ -15,20 +16,20 @@ pub use messages::{
 
 use super::{Malformed, Reason};
 
-/// What a field looks like.
+/// The wire type of a field.
 #[derive(Debug, Clone, Copy)]
 pub enum FieldKind {
-    /// A number or id of so many bytes, at most 16.
+    /// A number or id of this many bytes, at most 16.
     Fixed(usize),
-    /// STRING or COMPACT STRING.
+    /// A STRING or COMPACT_STRING.
     Text,
-    /// BYTES or COMPACT BYTES of any length: shown in pieces, as they come.
+    /// BYTES or COMPACT_BYTES of any length, reported in chunks as they arrive.
     Bytes,
-    /// ARRAY or COMPACT ARRAY of INT32: passed over.
+    /// An ARRAY or COMPACT_ARRAY of INT32, which is skipped.
     Int32s,
-    /// ARRAY or COMPACT ARRAY of structs.
+    /// An ARRAY or COMPACT_ARRAY of structs.
     Array(&'static [MessageField]),
-    /// A struct of its own: in flexible versions its tagged fields follow.
+    /// A nested struct. In flexible versions, its tagged fields follow it.
     Struct(&'static [MessageField]),
     /// The walk ends before this field.
     Tail,
@@ -37,7 +38,7 @@ pub enum FieldKind {
 /// A field and the versions that have it.
 #[derive(Debug, Clone, Copy)]
 pub struct MessageField {
-    /// Its name in the message definition.
+    /// The field's name in the message definition.
     pub name: &'static str,
     kind: FieldKind,
     since: i16,
@@ -65,41 +66,41 @@ impl MessageField {
     }
 }
 
-/// A message as a walk sees it.
+/// The fields of a message.
 #[derive(Debug)]
 pub struct Schema {
-    /// First flexible version (KIP-482).
+    /// The first flexible version (KIP-482).
     flexible_since: i16,
     fields: &'static [MessageField],
 }
 
-/// Sees the fields in their order. Every method may be left out.
+/// A receiver for the fields of a message, in wire order.
 pub trait Visitor {
-    /// A field of fixed width: its bytes.
+    /// Receives the bytes of a fixed-width field.
     fn fixed(&mut self, field: &'static str, bytes: &[u8]);
-    /// A string; `None` is null.
+    /// Receives a string, or `None` if it is null.
     fn text(&mut self, field: &'static str, bytes: Option<&[u8]>);
-    /// A field of so many bytes begins.
+    /// Reports the start and length of a bytes field.
     fn begins(&mut self, _field: &'static str, _bytes: u64) {}
-    /// A piece of a field of bytes.
+    /// Receives a chunk of a bytes field.
     fn bytes(&mut self, _field: &'static str, _piece: &[u8]) {}
-    /// So many bytes of a field passed unseen.
+    /// Reports that part of a bytes field was forwarded without being read.
     fn passed(&mut self, _field: &'static str, _bytes: u64) {}
 }
 
-/// The longest string Kafka reads.
+/// The maximum string length that Kafka accepts.
 const LONGEST_TEXT: usize = i16::MAX as usize;
 
-/// One struct being walked.
+/// The progress within one struct.
 #[derive(Debug, Clone, Copy)]
 struct Level {
     fields: &'static [MessageField],
     next: usize,
-    /// Structs of this array still to come behind this one.
+    /// The number of structs that follow this one in its array.
     more: u64,
 }
 
-/// What the next bytes are.
+/// The parser's state: the item that it expects next.
 #[derive(Debug, Clone, Copy)]
 enum Expect {
     /// The next field of the innermost level.
@@ -119,7 +120,7 @@ enum Expect {
     Tail,
 }
 
-/// A walk in progress.
+/// A streaming parser for one message.
 #[derive(Debug)]
 pub struct Walker {
     flexible: bool,
@@ -127,14 +128,14 @@ pub struct Walker {
     levels: Vec<Level>,
     expect: Expect,
     name: &'static str,
-    /// The part of a number or string that has arrived.
+    /// The received part of the current number or string.
     partial: Vec<u8>,
-    /// Bytes of the message not yet walked: bounds every count.
+    /// The number of unparsed bytes of the message, which bounds every count.
     left: u64,
 }
 
 impl Walker {
-    /// A walk over a message of `message_bytes` bytes.
+    /// Creates a parser for a message of `message_bytes` bytes.
     pub fn new(message: &'static Schema, version: i16, message_bytes: u64) -> Self {
         Self {
             flexible: version >= message.flexible_since,
@@ -151,12 +152,12 @@ impl Walker {
         }
     }
 
-    /// The tail is reached: what is left is not walked.
+    /// Returns whether the parser has reached the tail, which it does not parse.
     pub const fn is_at_tail(&self) -> bool {
         matches!(self.expect, Expect::Tail)
     }
 
-    /// Bytes still to come of the field of bytes that the walk is in; 0 where it is in none.
+    /// Returns the remaining length of the current bytes field, or 0 outside such a field.
     pub const fn bytes_left(&self) -> u64 {
         match self.expect {
             Expect::Bytes(n) => n,
@@ -164,7 +165,7 @@ impl Walker {
         }
     }
 
-    /// Walks over `bytes` of the field of bytes that the walk is in, which nobody sees. At most [`Walker::bytes_left`].
+    /// Skips `bytes` of the current bytes field without reading them. `bytes` must not exceed [`Walker::bytes_left`].
     pub fn pass(&mut self, bytes: u64, visitor: &mut dyn Visitor) -> Result<(), Malformed> {
         let left = self
             .bytes_left()
@@ -176,12 +177,11 @@ impl Walker {
             0 => Expect::Field,
             left => Expect::Bytes(left),
         };
-        // What follows may need no byte: a field of a later version, the tail.
+        // The next step may need no input: a field that this version lacks, or the tail.
         self.advance(&[], visitor).map(|_| ())
     }
 
-    /// Walks as far as `input` goes and returns how many of its bytes were walked: all of them, unless the tail
-    /// was reached.
+    /// Parses `input` and returns the number of bytes consumed. This is all of them, unless the tail was reached.
     pub fn advance(&mut self, input: &[u8], visitor: &mut dyn Visitor) -> Result<usize, Malformed> {
         let mut rest = input;
         loop {
@@ -197,14 +197,14 @@ impl Walker {
         Ok(input.len().saturating_sub(rest.len()))
     }
 
-    /// Decides what the next field is; consumes nothing.
+    /// Selects the next field without consuming input.
     fn enter_field(&mut self) -> Result<(), Malformed> {
         let Some(level) = self.levels.last_mut() else {
             self.expect = Expect::Tail;
             return Ok(());
         };
         let Some(field) = level.fields.get(level.next) else {
-            // The struct's fields are over: its tagged fields follow, then the next struct of the array.
+            // After a struct's fields come its tagged fields, and then the next struct of the array.
             self.expect = if self.flexible {
                 Expect::TagCount
             } else {
@@ -356,7 +356,7 @@ impl Walker {
         self.expect = next;
     }
 
-    /// Moves bytes to `partial` until it holds `n`.
+    /// Moves input to `partial` until it holds `n` bytes. Returns whether it does.
     fn gather(&mut self, rest: &mut &[u8], n: usize) -> Result<bool, Malformed> {
         let wanted = n.saturating_sub(self.partial.len()).min(rest.len());
         let (taken, after) = rest
@@ -391,7 +391,7 @@ impl Walker {
         Ok(())
     }
 
-    /// An UNSIGNED_VARINT, once all of it is here.
+    /// Reads an UNSIGNED_VARINT. Returns `None` while it is incomplete.
     fn varint(&mut self, rest: &mut &[u8]) -> Result<Option<u32>, Malformed> {
         while !rest.is_empty() {
             let so_far = self.partial.len();
@@ -408,7 +408,8 @@ impl Walker {
         Ok(None)
     }
 
-    /// A length or count: INT32 or a varint plus one. The inner `None` is null: any negative one, as in Kafka.
+    /// Reads a length or count: an INT32, or a varint that is one higher. The outer `None` means incomplete. The inner
+    /// `None` means null, which in Kafka is any negative length.
     fn length(&mut self, rest: &mut &[u8]) -> Result<Option<Option<u64>>, Malformed> {
         if self.flexible {
             return Ok(self.varint(rest)?.map(|n| u64::from(n).checked_sub(1)));
@@ -420,7 +421,7 @@ impl Walker {
         Ok(Some(u64::try_from(length).ok()))
     }
 
-    /// A string's length: INT16 or a varint plus one. The inner `None` is null.
+    /// Reads a string's length: an INT16, or a varint that is one higher. The result is as for [`Self::length`].
     fn text_length(&mut self, rest: &mut &[u8]) -> Result<Option<Option<usize>>, Malformed> {
         if self.text_is_compact() {
             return Ok(self.varint(rest)?.map(|n| (n as usize).checked_sub(1)));
@@ -432,7 +433,7 @@ impl Walker {
         Ok(Some(usize::try_from(length).ok()))
     }
 
-    /// A request header's client id is never compact (KIP-482), in whatever version.
+    /// Returns whether the current string is compact. A request header's client id never is (KIP-482).
     fn text_is_compact(&self) -> bool {
         self.flexible && self.name != "client_id"
     }

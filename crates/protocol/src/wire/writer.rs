@@ -1,27 +1,28 @@
-//! Builds responses and rewritten frames. The counterpart of [`Reader`]: it can copy what a reader passes.
+//! A writer for Kafka's primitive types, used to build responses and rewritten frames. It can also copy fields from a
+//! [`Reader`].
 
 use super::{Malformed, Reader};
 
-/// Appends Kafka's primitive types to a buffer.
+/// A buffer to which Kafka's primitive types are appended.
 #[derive(Debug, Default)]
 pub struct Writer {
     bytes: Vec<u8>,
 }
 
 impl Writer {
-    /// An empty frame: its length prefix is set by [`Writer::into_frame`].
+    /// Starts a frame. [`Writer::into_frame`] fills in its length prefix.
     pub fn frame(capacity: usize) -> Self {
         let mut bytes = Vec::with_capacity(capacity.saturating_add(4));
         bytes.extend_from_slice(&[0; 4]);
         Self { bytes }
     }
 
-    /// A part of a frame, without a length prefix.
+    /// Starts a part of a frame, without a length prefix.
     pub fn part() -> Self {
         Self::default()
     }
 
-    /// The frame with its length prefix.
+    /// Fills in the length prefix and returns the frame.
     pub fn into_frame(mut self) -> Vec<u8> {
         let length = u32::try_from(self.bytes.len().saturating_sub(4)).unwrap_or(u32::MAX);
         if let Some(prefix) = self.bytes.first_chunk_mut::<4>() {
@@ -30,42 +31,42 @@ impl Writer {
         self.bytes
     }
 
-    /// The bytes as they are.
+    /// Returns the written bytes unchanged.
     pub fn into_part(self) -> Vec<u8> {
         self.bytes
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Nothing written yet.
+    /// Returns whether nothing has been written.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// Bytes as they are.
+    /// Appends bytes unchanged.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// INT16
+    /// Writes an INT16.
     pub fn int16(&mut self, value: i16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// INT32
+    /// Writes an INT32.
     pub fn int32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// INT64
+    /// Writes an INT64.
     pub fn int64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// UNSIGNED_VARINT
+    /// Writes an UNSIGNED_VARINT.
     pub fn unsigned_varint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.bytes.push((value & 0x7f) as u8 | 0x80);
@@ -74,7 +75,7 @@ impl Writer {
         self.bytes.push(value as u8);
     }
 
-    /// The count of an ARRAY or COMPACT ARRAY.
+    /// Writes the count of an ARRAY or COMPACT_ARRAY.
     pub fn count(&mut self, flexible: bool, count: usize) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         if flexible {
@@ -84,7 +85,7 @@ impl Writer {
         }
     }
 
-    /// STRING or COMPACT STRING, nullable.
+    /// Writes a nullable STRING or COMPACT_STRING.
     pub fn string(&mut self, flexible: bool, value: Option<&[u8]>) {
         match (flexible, value) {
             (true, None) => self.unsigned_varint(0),
@@ -100,7 +101,7 @@ impl Writer {
         }
     }
 
-    /// Copies what `pass` reads from `r`.
+    /// Calls `read` and copies the bytes that it consumes from `r`.
     pub fn copy<'a, T>(
         &mut self,
         r: &mut Reader<'a>,

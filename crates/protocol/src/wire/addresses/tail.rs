@@ -1,20 +1,23 @@
-//! Addresses at the end of responses that stream past: Fetch and ShareFetch.
+//! Rewrites the addresses at the end of Fetch and ShareFetch responses.
 //!
-//! Where the response's length has left already, the tail keeps its length.
+//! A streamed response's length is forwarded before its tail arrives, so the rewritten tail must keep its length. A
+//! shorter tail is padded with an unknown tagged field. If the new addresses are longer, they are omitted and the
+//! client requests metadata, as clients did before KIP-951. A response that arrives in one piece is rewritten without
+//! these adjustments.
 
 use super::{AddressMap, Copier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
 use crate::wire::{Malformed, Reader, Reason, Writer};
 
-/// What the tail of a streamed response is.
+/// The format of a response's tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TailKind {
-    /// Tagged fields with `NodeEndpoints` among them.
+    /// Tagged fields that may include `NodeEndpoints`.
     Fetch,
-    /// `NodeEndpoints`, an ordinary array, and tagged fields.
+    /// A `NodeEndpoints` array followed by tagged fields.
     ShareFetch,
 }
 
-/// The tail names at least one broker.
+/// Returns whether the tail may contain a broker's address.
 pub fn has_addresses(tail: &[u8], kind: TailKind) -> Result<bool, Malformed> {
     let r = &mut Reader::new(tail);
     match kind {
@@ -23,7 +26,7 @@ pub fn has_addresses(tail: &[u8], kind: TailKind) -> Result<bool, Malformed> {
     }
 }
 
-/// The tail with its addresses replaced; its length may change.
+/// Returns the tail with its addresses replaced. Its length may change.
 pub fn rewrite_tail(
     tail: &[u8],
     kind: TailKind,
@@ -45,9 +48,8 @@ pub fn rewrite_tail(
     Ok(w.into_part())
 }
 
-/// The tail with its addresses replaced and its length kept: what is shorter is filled up with a tagged field
-/// that nobody reads; where the new addresses are longer, none is given, and the client asks for metadata as it
-/// does after every other error.
+/// Returns the tail with its addresses replaced, padded to its original length. If the new addresses do not fit, they
+/// are omitted, and the client requests metadata as it does after any other error.
 pub fn rewrite_tail_in_place(
     tail: &[u8],
     kind: TailKind,
@@ -94,7 +96,7 @@ fn without_endpoints(tail: &[u8], kind: TailKind) -> Result<Vec<u8>, Malformed> 
     Ok(w.into_part())
 }
 
-/// Reads over the array `NodeEndpoints`.
+/// Skips the `NodeEndpoints` array.
 fn pass_endpoints(r: &mut Reader<'_>) -> Result<(), Malformed> {
     endpoints(&mut Copier {
         r,
@@ -105,7 +107,7 @@ fn pass_endpoints(r: &mut Reader<'_>) -> Result<(), Malformed> {
     })
 }
 
-/// A map for addresses that are thrown away.
+/// An address map for output that is discarded.
 struct Nobody;
 
 impl AddressMap for Nobody {
@@ -116,10 +118,10 @@ impl AddressMap for Nobody {
     fn learn(&self, _: i32, _: &[u8], _: i32) {}
 }
 
-/// The tag of the filling: the highest of one byte, far above what KIPs have given out.
+/// The tag of the padding field: the highest one-byte tag, far above those that KIPs have assigned.
 const FILLING_TAG: u32 = 127;
 
-/// Makes the tagged fields at the end of a tail `missing` bytes longer.
+/// Pads the tagged fields at the end of a tail by `missing` bytes.
 fn pad_tags(tail: &[u8], kind: TailKind, missing: usize) -> Result<Vec<u8>, Malformed> {
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
@@ -132,11 +134,11 @@ fn pad_tags(tail: &[u8], kind: TailKind, missing: usize) -> Result<Vec<u8>, Malf
     let fields = r.rest();
     let count_bytes = tags_at.len().saturating_sub(fields.len());
     let more = count.saturating_add(1);
-    // One field more may make the count itself longer.
+    // An additional field may lengthen the count itself.
     let growth = varint_bytes(more).saturating_sub(count_bytes);
     match missing.saturating_sub(growth) {
         _ if missing == 0 => w.raw(tags_at),
-        // Too little for a field: a varint may be written longer than it need be.
+        // There is no room for a field, so use a longer encoding of the count.
         ..=1 => {
             varint_of_bytes(&mut w, count, count_bytes.saturating_add(missing))?;
             w.raw(fields);
@@ -153,13 +155,13 @@ fn pad_tags(tail: &[u8], kind: TailKind, missing: usize) -> Result<Vec<u8>, Malf
     Ok(w.into_part())
 }
 
-/// Bytes of the shortest varint for a number.
+/// Returns the size of the shortest UNSIGNED_VARINT that encodes `n`.
 pub const fn varint_bytes(n: u32) -> usize {
     let bits = 32u32.saturating_sub((n | 1).leading_zeros());
     bits.div_ceil(7) as usize
 }
 
-/// A varint of so many bytes, five at most.
+/// Writes `n` as a varint of exactly `bytes` bytes, at most five.
 fn varint_of_bytes(w: &mut Writer, n: u32, bytes: usize) -> Result<(), Malformed> {
     if bytes > 5 {
         return Err(Malformed::new("tags", Reason::InvalidValue));
@@ -174,7 +176,7 @@ fn varint_of_bytes(w: &mut Writer, n: u32, bytes: usize) -> Result<(), Malformed
     Ok(())
 }
 
-/// Bytes behind `count` tagged fields.
+/// Returns the number of bytes after `count` tagged fields.
 fn behind_tags(fields: &[u8], count: u32) -> Result<usize, Malformed> {
     let r = &mut Reader::new(fields);
     for _ in 0..count {
@@ -185,9 +187,9 @@ fn behind_tags(fields: &[u8], count: u32) -> Result<usize, Malformed> {
     Ok(r.remaining())
 }
 
-/// A size and as many zeros, `bytes` bytes together.
+/// Writes a field size and that many zeros, `bytes` bytes in total.
 fn filling(w: &mut Writer, bytes: usize) {
-    // Five bytes of varint, or one if there is room for no more.
+    // The size is a five-byte varint if there is room, and a one-byte varint otherwise.
     if bytes < 5 {
         w.unsigned_varint(u32::try_from(bytes.saturating_sub(1)).unwrap_or(0));
         w.raw(&vec![0; bytes.saturating_sub(1)]);
@@ -218,7 +220,7 @@ mod tests {
         fn learn(&self, _: i32, _: &[u8], _: i32) {}
     }
 
-    /// Tagged fields: `others` that nobody knows, and one broker's address.
+    /// Returns tagged fields with one broker's address and `others` unknown fields.
     fn tail(others: u32) -> Vec<u8> {
         let mut w = Writer::part();
         w.unsigned_varint(others + 1);
@@ -259,7 +261,7 @@ mod tests {
     #[test]
     fn an_address_that_does_not_fit_is_left_out_and_the_other_fields_stay() {
         let made = rewrite_tail_in_place(&tail(2), TailKind::Fetch, &Fixed(40)).unwrap();
-        // Three fields: the two empty ones, then the filling.
+        // Three fields: the two empty ones, then the padding.
         assert_eq!(made[..6], [3, 1, 0, 2, 0, 127]);
     }
 

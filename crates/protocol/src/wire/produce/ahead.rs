@@ -1,9 +1,9 @@
-//! Reads a Produce request of which only the front is here, and tells whether its shape is certain before the last
-//! batch's records have come.
+//! Parses an incomplete Produce request and determines whether its layout is certain before the last batch's records
+//! arrive.
 //!
-//! Invariant: what is called [`Ahead::Known`] can be read in one way only, whatever the bytes are that have yet to come. The
-//! last batch's records are followed by exactly as many bytes as its empty sections of tagged fields take: any other bytes
-//! in their places are malformed, and the broker closes.
+//! Invariant: a request reported as [`Ahead::Known`] has only one valid parse, whatever the remaining bytes are. The
+//! last batch is followed by exactly enough bytes for empty tagged-field sections. Any other bytes in their place are
+//! malformed and make the broker close the connection.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::{FIRST_FLEXIBLE_VERSION, Layout, PartitionEntry, TopicEntry, read_key
 use crate::wire::record_batch::BATCH_HEADER_BYTES;
 use crate::wire::{Malformed, Reader, Reason};
 
-/// Tagged fields of the last partition, its topic and the request: an empty section takes one byte.
+/// Returns the empty tagged-field sections of the last partition, its topic and the request, which take one byte each.
 pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
     if version >= FIRST_FLEXIBLE_VERSION {
         &[0; 3]
@@ -20,23 +20,23 @@ pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
     }
 }
 
-/// A request for more partitions is held: what is remembered of them is not worth less than their records, and a front is
-/// laid out again whenever more of it comes.
+/// The maximum number of partitions in a request that is parsed early. A larger request is buffered instead, because
+/// its layout would cost as much as its records, and it would be parsed again after every read.
 const MOST_PARTITIONS: usize = 1_000;
 
-/// What the front of a request tells of it.
+/// The result of parsing an incomplete request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ahead {
-    /// Where everything stands; all that is missing are bytes of the last batch's records, and empty tags.
+    /// The layout is complete. Only bytes of the last batch's records and the empty tagged fields are missing.
     Known,
-    /// Nothing yet: so many bytes of the frame must be here first.
+    /// The result is unknown until at least this many bytes of the frame have arrived.
     Later(usize),
-    /// Nothing before it is whole.
+    /// The request must be complete before it can be parsed.
     Never,
 }
 
 impl Layout {
-    /// Reads the front of a frame of `frame_bytes`, as far as it is here, into this layout.
+    /// Parses `input`, the start of a frame of `frame_bytes`, into this layout.
     pub fn read_ahead(&mut self, here: &[u8], frame_bytes: usize, version: i16) -> Ahead {
         match self.look_ahead(here, frame_bytes, version) {
             Ok(ahead) => ahead,
@@ -85,7 +85,7 @@ impl Layout {
                     return Ok(self.is_known(&records, here.len(), frame_bytes));
                 }
                 if records.end > here.len() {
-                    // The head of the next one is not shorter.
+                    // At least the next batch's header is needed too.
                     return Ok(Ahead::Later(records.end.saturating_add(BATCH_HEADER_BYTES)));
                 }
                 r.take(bytes, "records")?;
@@ -96,7 +96,7 @@ impl Layout {
         Ok(Ahead::Never)
     }
 
-    /// The last partition's records are all that is left, and the head of their batch is here.
+    /// Checks that the frame ends with the last partition's records, and that their batch header has arrived.
     fn is_known(&self, last: &Range<usize>, here: usize, frame_bytes: usize) -> Ahead {
         let tags_bytes = empty_tags(self.version).len();
         let head_end = last.start.saturating_add(BATCH_HEADER_BYTES);
@@ -112,7 +112,7 @@ impl Layout {
         }
     }
 
-    /// A count of entries that take at least a byte each, of which most have yet to come.
+    /// Reads an entry count. Most entries have not arrived yet, so the count is checked against the frame's length.
     fn count_ahead(
         &self,
         r: &mut Reader<'_>,
@@ -139,7 +139,7 @@ mod tests {
     use crate::wire::Writer;
     use crate::wire::produce::FIRST_TOPIC_ID_VERSION;
 
-    /// Two topics, with records of these sizes; no tags.
+    /// Builds a request for two topics with records of these sizes and no tagged fields.
     fn frame(version: i16, sizes: [&[usize]; 2]) -> Vec<u8> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut w = Writer::frame(0);

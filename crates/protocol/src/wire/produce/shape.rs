@@ -1,20 +1,24 @@
-//! Reads a Produce request by the shape of the one before: a producer that sends small requests sends one batch in each, and
-//! the same heads again and again.
+//! A fast path that parses a Produce request by comparing it with the previous one.
 //!
-//! Invariant: [`Layout::read`] would read such a request alike. Every byte that it goes by is compared or read here.
+//! A producer of small requests sends one batch in each, with the same client id, acks and topic every time. These
+//! bytes are the request's *shape*. Only the shape is cached, never a verdict, so a changed rule or limit has nothing
+//! to invalidate.
+//!
+//! Invariant: [`Layout::read`] would give the same result. Every byte that it depends on is compared or read here.
 
 use super::ahead::empty_tags;
 use super::{FIRST_FLEXIBLE_VERSION, Layout};
 use crate::wire::Reader;
 use crate::wire::api::{self, FrameHead};
 
-/// Longer heads are not kept: a topic's name has 249 bytes at most, and ids are mostly shorter.
+/// The maximum size of a cached shape. A topic name has at most 249 bytes, and client and transactional ids are usually
+/// shorter.
 const LONGEST_SHAPE: usize = 512;
 
-/// A request that differs from the one laid out in its correlation id, its partition and its records only.
+/// A request that differs from the cached one only in its correlation id, partition and records.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SameShape<'a> {
-    /// Its first bytes.
+    /// The frame head.
     pub head: FrameHead,
     /// `index`
     pub partition: i32,
@@ -23,7 +27,8 @@ pub struct SameShape<'a> {
 }
 
 impl Layout {
-    /// Keeps the heads of the frame that was read last, until another is read; if it is for one partition.
+    /// Caches the shape of `frame`, which was parsed last, if it has a single partition. The next parse clears the
+    /// cache.
     pub fn keep_shape(&mut self, frame: &[u8]) {
         self.shape.clear();
         if let ([_], [partition]) = (self.topics.as_slice(), self.partitions.as_slice())
@@ -34,8 +39,8 @@ impl Layout {
         }
     }
 
-    /// The frame at the front of `here`, if it is whole and has the shape that was kept. What this layout says of the client,
-    /// the acks and the topic holds for it too.
+    /// Parses the frame at the start of `input` if it is complete and has the cached shape. This layout's client id,
+    /// acks and topic then apply to it too.
     #[inline]
     pub fn read_same_shape<'a>(&self, here: &'a [u8]) -> Option<SameShape<'a>> {
         let head = FrameHead::read(here).ok()?;
@@ -66,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// As another library writes it.
+    /// Encodes a request with an independent library.
     fn frame(version: i16, partitions: &[i32], records: &[u8]) -> Vec<u8> {
         let records = Some(Bytes::copy_from_slice(records));
         let data = PartitionProduceData::default().with_records(records);

@@ -1,4 +1,4 @@
-//! Names and successes read from frames of every version, and from frames that lie.
+//! Tests of name extraction and authentication results, for all versions and for malformed frames.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{

@@ -1,8 +1,8 @@
-//! Declares the messages that are walked, field by field, after the message definitions of Apache Kafka 4.4.0.
+//! The schemas of the streamed messages, from the message definitions of Apache Kafka 4.4.0.
 
 use super::{FieldKind, Schema, field};
 
-/// Fetch response, versions 4–18, behind the correlation id. The tail is `NodeEndpoints` (version 16, tag 0).
+/// Fetch response, versions 4–18, after the correlation id. The tail has `NodeEndpoints` (version 16, tag 0).
 pub static FETCH_RESPONSE: Schema = Schema {
     flexible_since: 12,
     fields: &[
@@ -41,7 +41,7 @@ pub static FETCH_RESPONSE: Schema = Schema {
     ],
 };
 
-/// ShareFetch response, versions 0–2, behind the correlation id. The tail is `NodeEndpoints`, an ordinary array.
+/// ShareFetch response, versions 0–2, after the correlation id. The tail starts with the `NodeEndpoints` array.
 pub static SHARE_FETCH_RESPONSE: Schema = Schema {
     flexible_since: 0,
     fields: &[
@@ -86,7 +86,7 @@ pub static SHARE_FETCH_RESPONSE: Schema = Schema {
     ],
 };
 
-/// Metadata response, versions 10–13, behind its broker list: the topics it names. The tail is what follows them.
+/// Metadata response, versions 10–13, after the broker list. The tail is everything after the topics.
 pub static METADATA_TOPICS: Schema = Schema {
     flexible_since: 9,
     fields: &[
@@ -118,8 +118,7 @@ pub static METADATA_TOPICS: Schema = Schema {
     ],
 };
 
-/// Fetch request, versions 4–18, from its client id on: what a consumer asks for. The tail is what it no longer asks
-/// for (KIP-227), and where it runs.
+/// Fetch request, versions 4–18, from the client id. The tail has the forgotten topics (KIP-227) and the rack id.
 pub static FETCH_REQUEST: Schema = Schema {
     flexible_since: 12,
     fields: &[
@@ -154,7 +153,7 @@ pub static FETCH_REQUEST: Schema = Schema {
     ],
 };
 
-/// ListOffsets request, versions 0–11, from its client id on.
+/// ListOffsets request, versions 0–11, from the client id.
 pub static LIST_OFFSETS_REQUEST: Schema = Schema {
     flexible_since: 6,
     fields: &[
@@ -181,7 +180,7 @@ pub static LIST_OFFSETS_REQUEST: Schema = Schema {
     ],
 };
 
-/// OffsetFetch request, versions 0–10, from its client id to the first group's name.
+/// OffsetFetch request, versions 0–10, from the client id to the first group id.
 pub static OFFSET_FETCH_REQUEST: Schema = Schema {
     flexible_since: 6,
     fields: &[
@@ -200,7 +199,7 @@ pub static OFFSET_FETCH_REQUEST: Schema = Schema {
     ],
 };
 
-/// JoinGroup request, versions 0–9, from its client id to the member's id.
+/// JoinGroup request, versions 0–9, from the client id to the member id.
 pub static JOIN_GROUP_REQUEST: Schema = Schema {
     flexible_since: 6,
     fields: &[
@@ -214,7 +213,7 @@ pub static JOIN_GROUP_REQUEST: Schema = Schema {
     ],
 };
 
-/// ConsumerGroupHeartbeat request, versions 0–1, from its client id to the member's epoch.
+/// ConsumerGroupHeartbeat request, versions 0–1, from the client id to the member epoch.
 pub static CONSUMER_GROUP_HEARTBEAT_REQUEST: Schema = Schema {
     flexible_since: 0,
     fields: &[
@@ -227,7 +226,7 @@ pub static CONSUMER_GROUP_HEARTBEAT_REQUEST: Schema = Schema {
     ],
 };
 
-/// Produce request, versions 0–13, from its client id on: what a refusal must name.
+/// Produce request, versions 0–13, from the client id. The fields identify the partitions that a refusal must list.
 pub static PRODUCE_REQUEST: Schema = Schema {
     flexible_since: 9,
     fields: &[
