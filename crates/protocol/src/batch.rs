@@ -5,7 +5,7 @@
 //! * [`RecordStream`] reports the sizes of records that a decoder produces in chunks.
 //! * [`RecordCursor`] yields the byte range of each part of a record, for splicing.
 //! * [`messages`] and [`MessageStream`] read the legacy message sets of Produce versions 0–2.
-//! * [`estimate`] and [`Rewritten`] compute the sizes that the Java producer and the broker see.
+//! * [`estimate()`] and [`Rewritten`] compute the sizes that the Java producer and the broker see.
 
 mod checksum;
 mod cursor;

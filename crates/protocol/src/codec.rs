@@ -33,7 +33,7 @@ pub use gain::gain_percent;
 use crate::vocabulary::Codec;
 
 /// The size of the output buffer for gzip and zstd, as recommended by `ZSTD_DStreamOutSize`.
-const PIECE_BYTES: usize = 128 * 1024;
+const CHUNK_BYTES: usize = 128 * 1024;
 
 /// A sink for a decoder's output.
 pub trait Output {
@@ -140,12 +140,12 @@ impl Decoders {
             decoders: self,
             codec,
             max_output_bytes,
-            has_sound_lz4_header: true,
+            verify_lz4_header: true,
         }
     }
 
     fn piece_buffer(piece: &mut Vec<u8>) -> &mut [u8] {
-        piece.resize(PIECE_BYTES, 0);
+        piece.resize(CHUNK_BYTES, 0);
         piece.as_mut_slice()
     }
 }
@@ -156,7 +156,7 @@ pub struct Decoder<'a> {
     decoders: &'a mut Decoders,
     codec: Codec,
     max_output_bytes: u64,
-    has_sound_lz4_header: bool,
+    verify_lz4_header: bool,
 }
 
 impl Decoder<'_> {
@@ -164,14 +164,14 @@ impl Decoder<'_> {
     /// header, so Kafka ignores it (KAFKA-3160, `Lz4BlockInputStream.ignoreFlagDescriptorChecksum`).
     pub const fn of_magic_0(self) -> Self {
         Self {
-            has_sound_lz4_header: false,
+            verify_lz4_header: false,
             ..self
         }
     }
 
     /// Decodes `payload` into `out` in chunks, until the payload ends, the limit is exceeded or `out` breaks.
     pub fn decode(self, payload: &[u8], out: &mut impl Output) -> Result<End, DecodeError> {
-        let tap = &mut Tap {
+        let sink = &mut LimitedOutput {
             out,
             left: self.max_output_bytes,
         };
@@ -183,56 +183,56 @@ impl Decoder<'_> {
             piece,
         } = self.decoders;
         let done = match self.codec {
-            Codec::None => tap.piece(payload),
+            Codec::None => sink.piece(payload),
             Codec::Gzip => {
                 gzip.get_or_insert_default()
-                    .decode(payload, Decoders::piece_buffer(piece), tap)
+                    .decode(payload, Decoders::piece_buffer(piece), sink)
             }
-            Codec::Snappy => snappy.decode(payload, tap),
-            Codec::Lz4 => lz4.decode(payload, self.has_sound_lz4_header, tap),
-            Codec::Zstd => zstd::decode(zstd, payload, Decoders::piece_buffer(piece), tap),
+            Codec::Snappy => snappy.decode(payload, sink),
+            Codec::Lz4 => lz4.decode(payload, self.verify_lz4_header, sink),
+            Codec::Zstd => zstd::decode(zstd, payload, Decoders::piece_buffer(piece), sink),
         };
         match done {
             Ok(()) => Ok(End::Complete),
-            Err(Halt::Stopped) => Ok(End::Stopped),
-            Err(Halt::OverCap) => Ok(End::OverCap),
-            Err(Halt::Broken(error)) => Err(error),
+            Err(Interrupt::Stopped) => Ok(End::Stopped),
+            Err(Interrupt::OverCap) => Ok(End::OverCap),
+            Err(Interrupt::Broken(error)) => Err(error),
         }
     }
 }
 
 /// The reason why a decoder stops early.
 #[derive(Debug)]
-enum Halt {
+enum Interrupt {
     Stopped,
     OverCap,
     Broken(DecodeError),
 }
 
-impl From<DecodeError> for Halt {
+impl From<DecodeError> for Interrupt {
     fn from(error: DecodeError) -> Self {
         Self::Broken(error)
     }
 }
 
 /// A wrapper around a sink that enforces the output limit.
-struct Tap<'a, O> {
+struct LimitedOutput<'a, O> {
     out: &'a mut O,
     left: u64,
 }
 
-impl<O: Output> Tap<'_, O> {
-    fn piece(&mut self, bytes: &[u8]) -> Result<(), Halt> {
+impl<O: Output> LimitedOutput<'_, O> {
+    fn piece(&mut self, bytes: &[u8]) -> Result<(), Interrupt> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let shown = usize::try_from(self.left.saturating_add(1))
+        let allowed = usize::try_from(self.left.saturating_add(1))
             .unwrap_or(usize::MAX)
             .min(bytes.len());
-        let flow = self.out.piece(bytes.get(..shown).unwrap_or_default());
+        let flow = self.out.piece(bytes.get(..allowed).unwrap_or_default());
         match self.left.checked_sub(bytes.len() as u64) {
-            _ if flow.is_break() => Err(Halt::Stopped),
-            None => Err(Halt::OverCap),
+            _ if flow.is_break() => Err(Interrupt::Stopped),
+            None => Err(Interrupt::OverCap),
             Some(left) => {
                 self.left = left;
                 Ok(())
@@ -240,17 +240,17 @@ impl<O: Output> Tap<'_, O> {
         }
     }
 
-    fn seam(&mut self) -> Result<(), Halt> {
+    fn seam(&mut self) -> Result<(), Interrupt> {
         if self.out.seam().is_break() {
-            Err(Halt::Stopped)
+            Err(Interrupt::Stopped)
         } else {
             Ok(())
         }
     }
 
-    fn false_end(&mut self) -> Result<(), Halt> {
+    fn false_end(&mut self) -> Result<(), Interrupt> {
         if self.out.false_end().is_break() {
-            Err(Halt::Stopped)
+            Err(Interrupt::Stopped)
         } else {
             Ok(())
         }

@@ -29,7 +29,7 @@ use std::ops::ControlFlow;
 
 pub use effort::Effort;
 pub use key::key_of;
-use limits::Ceilings;
+use limits::ResolvedLimits;
 pub use limits::{DeepLimits, RATIO_FROM_BYTES, ratio_bytes};
 pub use measures::Measures;
 pub use message_set::inspect_message_set;
@@ -152,6 +152,7 @@ pub struct Inspection {
 }
 
 impl Inspection {
+    #[inline]
     const fn new(finding: Judgement, proof: Proof) -> Self {
         Self {
             finding,
@@ -168,10 +169,12 @@ impl Inspection {
     }
 
     /// Returns the total cost, in decoded bytes.
+    #[inline]
     pub const fn spent_bytes(&self) -> u64 {
         self.decoded_bytes.saturating_add(self.scanned_bytes)
     }
 
+    #[inline]
     const fn measured(self, uncompressed: Size) -> Self {
         Self {
             uncompressed: Some(uncompressed),
@@ -201,11 +204,13 @@ impl Scratch {
 
     /// Returns the record sizes of the last inspected batch. They are complete if its [`Inspection::records`] is
     /// `Some`, and empty otherwise.
+    #[inline]
     pub const fn sizes(&self) -> &Sizes {
         &self.sizes
     }
 
     /// Returns the first violation of each gate in the last batch, if it was inspected with [`Effort::of_all_gates`].
+    #[inline]
     pub fn overs(&self) -> &[Over] {
         &self.overs
     }
@@ -221,10 +226,11 @@ pub fn inspect(
     scratch: &mut Scratch,
 ) -> Inspection {
     scratch.overs.clear();
-    inspect_more(header, batch, limits, effort, scratch)
+    inspect_keeping_violations(header, batch, limits, effort, scratch)
 }
 
 /// Returns the result of [`inspect`] if the header alone proves that the batch is within all limits.
+#[inline]
 pub fn within_by_header(
     header: &BatchHeader,
     limits: &DeepLimits,
@@ -236,16 +242,18 @@ pub fn within_by_header(
     if header.codec() != Some(Codec::None) {
         return limits.is_none().then_some(within);
     }
-    let ceilings =
-        Ceilings::new(limits, wire_bytes, effort.near_share()).for_records(header.records_count);
-    ceilings.are_held_by_header(wire_bytes).then(|| Inspection {
-        near: ceilings.batch_near(size),
-        ..within.measured(size)
-    })
+    let resolved = ResolvedLimits::new(limits, wire_bytes, effort.near_share())
+        .for_records(header.records_count);
+    resolved
+        .are_decided_by_header(wire_bytes)
+        .then(|| Inspection {
+            near: resolved.batch_near(size),
+            ..within.measured(size)
+        })
 }
 
 /// Inspects a batch without clearing the violations of earlier batches.
-fn inspect_more(
+fn inspect_keeping_violations(
     header: &BatchHeader,
     batch: &[u8],
     limits: &DeepLimits,
@@ -253,7 +261,7 @@ fn inspect_more(
     scratch: &mut Scratch,
 ) -> Inspection {
     scratch.sizes.clear();
-    let inspection = look(header, batch, limits, effort, scratch);
+    let inspection = inspect_batch(header, batch, limits, effort, scratch);
     if inspection.records.is_none() {
         scratch.sizes.clear();
     }
@@ -267,7 +275,7 @@ fn inspect_more(
     }
 }
 
-fn look(
+fn inspect_batch(
     header: &BatchHeader,
     batch: &[u8],
     limits: &DeepLimits,
@@ -275,23 +283,23 @@ fn look(
     scratch: &mut Scratch,
 ) -> Inspection {
     let wire_bytes = header.wire_bytes();
-    let is_free = limits.is_none();
-    if is_free && !effort.measures() {
+    let is_unlimited = limits.is_none();
+    if is_unlimited && !effort.measures() {
         let inspection = Inspection::new(Judgement::Within, Proof::Header);
         return match header.codec() {
             Some(Codec::None) => inspection.measured(Size::Exact(wire_bytes)),
             _ => inspection,
         };
     }
-    let ceilings =
-        Ceilings::new(limits, wire_bytes, effort.near_share()).for_records(header.records_count);
+    let resolved = ResolvedLimits::new(limits, wire_bytes, effort.near_share())
+        .for_records(header.records_count);
     // A parse failure matters only if some limit needs the content.
-    let unreadable = |why| {
+    let unreadable = |reason| {
         Inspection::new(
-            if is_free {
+            if is_unlimited {
                 Judgement::Within
             } else {
-                Judgement::Undecodable(why)
+                Judgement::Undecodable(reason)
             },
             Proof::Header,
         )
@@ -304,30 +312,32 @@ fn look(
     };
     match header.codec() {
         None => unreadable(Undecodable::UnknownCodec),
-        Some(Codec::None) => look_at_plain(header, records, &ceilings, effort, scratch),
-        Some(codec) => decode::look(codec, header, records, &ceilings, effort, scratch),
+        Some(Codec::None) => inspect_uncompressed(header, records, &resolved, effort, scratch),
+        Some(codec) => {
+            decode::inspect_compressed(codec, header, records, &resolved, effort, scratch)
+        }
     }
 }
 
 /// Inspects an uncompressed batch. The header and a pass over the record lengths give exact sizes.
-fn look_at_plain(
+fn inspect_uncompressed(
     header: &BatchHeader,
     records: &[u8],
-    ceilings: &Ceilings,
+    resolved: &ResolvedLimits,
     effort: Effort,
     scratch: &mut Scratch,
 ) -> Inspection {
     let uncompressed = (records.len() as u64).saturating_add(BATCH_HEADER_BYTES as u64);
-    let over = ceilings.batch_over(Size::Exact(uncompressed));
-    let is_decided = over.is_some() || ceilings.hold(uncompressed);
+    let over = resolved.batch_violation(Size::Exact(uncompressed));
+    let is_decided = over.is_some() || resolved.admits(uncompressed);
     let finding = over.map_or(Judgement::Within, Judgement::Over);
     let size = Size::Exact(uncompressed);
     let decided = Inspection {
-        near: ceilings.batch_near(size),
+        near: resolved.batch_near(size),
         ..Inspection::new(finding, Proof::Header).measured(size)
     };
     // A batch that exceeds a limit is still walked, to report whether a single record is the cause.
-    if ceilings.are_held_by_header(uncompressed) && !effort.measures() {
+    if resolved.are_decided_by_header(uncompressed) && !effort.measures() {
         return decided;
     }
     let Ok(count @ 1..) = u32::try_from(header.records_count) else {
@@ -341,18 +351,23 @@ fn look_at_plain(
         };
     };
     let mut tally = Tally::new(
-        ceilings,
+        resolved,
         over,
         effort.measures().then_some(&mut scratch.sizes),
     )
-    .of_all_gates(effort.is_of_all_gates().then_some(&mut scratch.overs));
+    .collect_violations(effort.checks_all_gates().then_some(&mut scratch.overs));
     let walked = walk_records(records, count, |sizes| tally.record(sizes));
     let is_whole = walked == Ok(ControlFlow::Continue(()));
     let size = Size::Exact(uncompressed.max(tally.rewritten_bytes()));
-    if let Some(overs) = tally.overs.take() {
-        overs.extend(ceilings.batch_overs(size));
+    if let Some(overs) = tally.violations.take() {
+        overs.extend(resolved.batch_violations(size));
     }
-    let finding = match (tally.over.or_else(|| ceilings.batch_over(size)), walked) {
+    let finding = match (
+        tally
+            .first_violation
+            .or_else(|| resolved.batch_violation(size)),
+        walked,
+    ) {
         (Some(over), _) => Judgement::Over(over),
         (None, Err(error)) if !is_decided => Judgement::Undecodable(Undecodable::Records(error)),
         (None, _) => Judgement::Within,
@@ -367,7 +382,7 @@ fn look_at_plain(
         records: is_whole.then_some(count),
         largest: if is_whole { tally.largest } else { None },
         seen: tally.largest,
-        near: ceilings.batch_near(size).and(tally.near),
+        near: resolved.batch_near(size).and(tally.near),
         ..decided.measured(size)
     }
 }

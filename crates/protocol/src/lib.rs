@@ -11,7 +11,7 @@
 //! | [`batch`], [`codec`] | Parse batches and records; compress and decompress them. |
 //! | [`wire`] | Reads, writes and splices request and response frames. |
 //! | [`vocabulary`], [`error_code`] | Define the terms shared by all crates, and Kafka's error codes. |
-//! | [`text`], [`count`] | Format numbers, tables and timestamps; count without overflow. |
+//! | [`text`], [`count`], [`backoff`] | Format values for display; count without overflow; compute retry delays. |
 
 #![cfg_attr(
     test,

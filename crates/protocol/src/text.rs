@@ -1,15 +1,15 @@
 //! Formats numbers, tables, timestamps and untrusted strings for display. This module depends on no other.
 
-mod cut;
-mod moments;
 mod printable;
+mod timestamp;
+mod truncate;
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-pub use cut::{first_bytes, first_chars};
-pub use moments::{as_rfc3339, rfc3339};
 pub use printable::printable;
+pub use timestamp::{as_rfc3339, rfc3339};
+pub use truncate::{first_bytes, first_chars};
 
 /// Formats a number with thousands separators: 70112 becomes `70,112`.
 pub fn grouped(n: u64) -> String {
@@ -25,17 +25,17 @@ pub fn grouped(n: u64) -> String {
 }
 
 /// Formats a count with its noun, which is given in the singular: `1 record`, `1,204 records`, `0 batches`.
-pub fn counted(n: u64, what: &str) -> String {
-    format!("{} {}", grouped(n), noun(n, what))
+pub fn counted(n: u64, singular: &str) -> String {
+    format!("{} {}", grouped(n), noun(n, singular))
 }
 
 /// Returns `singular` if `n` is 1, and its plural otherwise. Only the last word is inflected.
-pub fn noun(n: u64, what: &str) -> Cow<'_, str> {
-    match what.strip_suffix('y') {
-        _ if n == 1 => what.into(),
+pub fn noun(n: u64, singular: &str) -> Cow<'_, str> {
+    match singular.strip_suffix('y') {
+        _ if n == 1 => singular.into(),
         Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{stem}ies").into(),
-        _ if what.ends_with("ch") => format!("{what}es").into(),
-        _ => format!("{what}s").into(),
+        _ if singular.ends_with("ch") => format!("{singular}es").into(),
+        _ => format!("{singular}s").into(),
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn what_is_counted_is_one_or_many() {
-        for (n, what, text) in [
+        for (n, singular, text) in [
             (0, "record", "0 records"),
             (1, "record", "1 record"),
             (1_204, "uncompressed record", "1,204 uncompressed records"),
@@ -81,7 +81,7 @@ mod tests {
             (3, "copy", "3 copies"),
             (7, "day", "7 days"),
         ] {
-            assert_eq!(counted(n, what), text);
+            assert_eq!(counted(n, singular), text);
         }
     }
 }

@@ -16,6 +16,7 @@ macro_rules! labelled {
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
             /// Returns the name used in the configuration, metrics, logs and error messages.
+            #[inline]
             pub const fn label(self) -> &'static str {
                 match self { $(Self::$variant => $label),+ }
             }

@@ -148,7 +148,7 @@ impl Rates {
 
     fn costs(&self, prices: &Prices, account: &Capacity) -> Costs {
         let gb = |bytes: u64| bytes as f64 / GB;
-        let a_month = self.events_per_day as f64 * MONTH_DAYS;
+        let events_per_month = self.events_per_day as f64 * MONTH_DAYS;
         // Each replica except the leader receives the data once over the network.
         let copies = self.replication.saturating_sub(1) as f64;
         let kafka = |kept_bytes: u64| {
@@ -156,15 +156,15 @@ impl Rates {
                 .kafka_days
                 .max(1)
                 .saturating_mul(self.replication.max(1));
-            let a_day = gb(kept_bytes) / copies_kept as f64;
+            let gb_per_day = gb(kept_bytes) / copies_kept as f64;
             gb(kept_bytes) * prices.kafka_gb_month
-                + a_day * MONTH_DAYS * copies * prices.replicated_gb
+                + gb_per_day * MONTH_DAYS * copies * prices.replicated_gb
         };
         Costs {
             without: kafka(account.kafka_without_bytes),
             with_kafka: kafka(account.kafka_with_bytes),
             with_store: gb(account.store_bytes) * prices.store_gb_month,
-            with_requests: a_month / THOUSAND
+            with_requests: events_per_month / THOUSAND
                 * (prices.puts_1000 + self.reads as f64 * prices.gets_1000),
         }
     }

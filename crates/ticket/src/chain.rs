@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// The minimum size of a shared buffer. Below it, sharing costs about as much as copying, so buffers are coalesced.
-const LEAST_SHARED_BYTES: usize = 512;
+const MIN_SHARED_BYTES: usize = 512;
 
 /// A builder for a sequence of buffers.
 #[derive(Debug, Default)]
@@ -16,11 +16,11 @@ pub(crate) struct Chain {
 impl Chain {
     /// Appends a buffer, sharing it if it is large enough.
     pub(crate) fn share(&mut self, bytes: Bytes) {
-        if bytes.len() < LEAST_SHARED_BYTES {
+        if bytes.len() < MIN_SHARED_BYTES {
             self.copy(&bytes);
             return;
         }
-        self.seal();
+        self.flush();
         self.pieces.push(bytes);
     }
 
@@ -35,11 +35,11 @@ impl Chain {
     }
 
     pub(crate) fn finish(mut self) -> Vec<Bytes> {
-        self.seal();
+        self.flush();
         self.pieces
     }
 
-    fn seal(&mut self) {
+    fn flush(&mut self) {
         if !self.copied.is_empty() {
             self.pieces.push(std::mem::take(&mut self.copied).into());
         }

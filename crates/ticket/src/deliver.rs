@@ -8,12 +8,11 @@
 //! batch ends at the offset of the last record that was processed.
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{RecordParts, put_varint};
-use sizegate_protocol::wire::Reader;
+use sizegate_protocol::batch::put_varint;
 
 use crate::chain::Chain;
-use crate::open::OpenBatch;
-use crate::rewrite::{Edit, Mark, RewriteError, part, seal_with, splice_record};
+use crate::open::{OpenBatch, offset_delta};
+use crate::rewrite::{Edit, HeaderEdit, RewriteError, part, seal_with, splice_record};
 
 /// The codec bits of a batch's attributes.
 const CODEC_BITS: i16 = 0x07;
@@ -47,10 +46,10 @@ pub fn encoded_header(name: &str, value: &str) -> Bytes {
 pub fn deliver(
     batch: &OpenBatch,
     records: u32,
-    fates: &[(u32, Delivery)],
+    deliveries: &[(u32, Delivery)],
 ) -> Result<Vec<Bytes>, RewriteError> {
     let all = batch.records();
-    let mut fates = fates.iter().peekable();
+    let mut deliveries = deliveries.iter().peekable();
     let mut chain = Chain::default();
     let mut copied_to = 0;
     let mut header = *batch.header();
@@ -62,29 +61,29 @@ pub fn deliver(
             copied_to = all.len();
             break;
         }
-        let Some((_, fate)) = fates.next_if(|(of, _)| *of == record) else {
+        let Some((_, delivery)) = deliveries.next_if(|(index, _)| *index == record) else {
             count = count.saturating_add(1);
             continue;
         };
         chain.share(part(all, copied_to..parts.record.start)?);
         copied_to = parts.record.end;
-        let edit = match fate {
+        let edit = match delivery {
             Delivery::LeftOut => continue,
             Delivery::Redeemed(value) => Edit {
                 record,
                 value: value.clone(),
-                mark: Mark::Removed,
+                header_edit: HeaderEdit::Removed,
             },
             Delivery::Explained(header) => Edit {
                 record,
                 value: part(all, parts.value.clone().ok_or(RewriteError::Mismatch)?)?,
-                mark: Mark::Added(header.clone()),
+                header_edit: HeaderEdit::Added(header.clone()),
             },
         };
         count = count.saturating_add(1);
         splice_record(&mut chain, all, &parts, edit)?;
     }
-    if fates.peek().is_some() {
+    if deliveries.peek().is_some() {
         return Err(RewriteError::Mismatch);
     }
     chain.share(part(all, copied_to..all.len())?);
@@ -101,14 +100,4 @@ fn last_delta(batch: &OpenBatch, records: u32) -> Result<i32, RewriteError> {
         .find(|(record, _)| *record == last)
         .ok_or(RewriteError::Mismatch)?;
     offset_delta(batch.records(), &parts).ok_or(RewriteError::Mismatch)
-}
-
-/// Returns a record's offset relative to its batch's base offset.
-pub fn offset_delta(records: &[u8], parts: &RecordParts) -> Option<i32> {
-    let head = records.get(parts.head.clone())?;
-    // Skip the attributes and the timestamp delta, which is a VARLONG.
-    let behind = head.get(1..)?;
-    let timestamp_bytes = behind.iter().position(|byte| byte & 0x80 == 0)?;
-    let delta = behind.get(timestamp_bytes.checked_add(1)?..)?;
-    Reader::new(delta).varint("offset_delta").ok()
 }

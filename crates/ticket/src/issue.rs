@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use sizegate_protocol::batch::put_varint;
 
+use crate::deliver::encoded_header;
 use crate::keys::{Keys, MARK_HEADER};
 use crate::object_key::{Layout, Namespace, ObjectKey};
 use crate::ticket::{ContentType, Digest, ObjectForm, Ticket};
@@ -20,7 +20,7 @@ pub struct SignedTicket {
 }
 
 /// The base timestamp of placeholder tickets. At least 2^24 ms (about four and a half hours) of its day remain.
-const SOME_MORNING_MS: u64 = 1_000_000_000_000;
+const PLACEHOLDER_BASE_MS: u64 = 1_000_000_000_000;
 
 /// The issuer of one topic's tickets.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ impl Issuer {
     /// Builds the ticket for a value stored at `key`. `object_bytes` is recorded only for a compressed object.
     pub fn ticket(
         &self,
-        place: &ObjectKey,
+        key: &ObjectKey,
         digest: Digest,
         size: u64,
         content_type: &ContentType,
@@ -54,7 +54,7 @@ impl Issuer {
     ) -> Ticket {
         let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         Ticket {
-            uri: self.namespace.uri(place),
+            uri: self.namespace.uri(key),
             sha256: digest,
             size,
             content_type: content_type.as_str().to_owned(),
@@ -66,17 +66,17 @@ impl Issuer {
 
     /// Signs a ticket.
     pub fn sign(&self, ticket: &Ticket) -> SignedTicket {
-        let mark = self
+        let signature = self
             .keys
             .sign(self.namespace.cluster(), &self.topic, ticket);
         SignedTicket {
             value: ticket.to_json().into(),
-            header: encoded_header(MARK_HEADER.as_bytes(), mark.as_bytes()).into(),
+            header: encoded_header(MARK_HEADER, &signature),
         }
     }
 
     /// Builds a placeholder that is as long and as incompressible as a real ticket for a value of this size can be.
-    pub(crate) fn stand_in(
+    pub(crate) fn placeholder(
         &self,
         record: u32,
         size: u64,
@@ -90,37 +90,28 @@ impl Issuer {
         let spread_ms = u64::from(u32::from_be_bytes([0, first, second, third]));
         let now = UNIX_EPOCH
             .checked_add(std::time::Duration::from_millis(
-                SOME_MORNING_MS.saturating_add(spread_ms),
+                PLACEHOLDER_BASE_MS.saturating_add(spread_ms),
             ))
             .unwrap_or(UNIX_EPOCH);
-        let place = self.place(&digest, form, now);
+        let key = self.place(&digest, form, now);
         // An object is never larger than its value, because a value that does not shrink is stored uncompressed.
-        self.sign(&self.ticket(&place, digest, size, content_type, (form, size), now))
+        self.sign(&self.ticket(&key, digest, size, content_type, (form, size), now))
     }
 }
 
 /// Returns the size of the ticket for a value of `value_bytes` and unknown content type, and the size of the ticket
 /// header's value.
 pub fn ticket_bytes(issuer: &Issuer, form: ObjectForm, value_bytes: u64) -> (u64, u64) {
-    let length = TicketLength::of(issuer, form);
+    let length = TicketSizer::of(issuer, form);
     let ticket = length.value_bytes(value_bytes, &ContentType::default());
     // Subtract the header's name and the two one-byte lengths.
-    let around = (MARK_HEADER.len() as u64).saturating_add(2);
-    (ticket, length.header_bytes.saturating_sub(around))
-}
-
-fn encoded_header(name: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut out = Vec::new();
-    for field in [name, value] {
-        put_varint(&mut out, i32::try_from(field.len()).unwrap_or(i32::MAX));
-        out.extend_from_slice(field);
-    }
-    out
+    let overhead_bytes = (MARK_HEADER.len() as u64).saturating_add(2);
+    (ticket, length.header_bytes.saturating_sub(overhead_bytes))
 }
 
 /// A size calculator for an issuer's tickets.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TicketLength {
+pub(crate) struct TicketSizer {
     /// The size of a ticket without its content type and without the digits of its sizes.
     bare_bytes: u64,
     /// The number of size fields in a ticket.
@@ -129,10 +120,10 @@ pub(crate) struct TicketLength {
     pub(crate) header_bytes: u64,
 }
 
-impl TicketLength {
+impl TicketSizer {
     pub(crate) fn of(issuer: &Issuer, form: ObjectForm) -> Self {
         let empty = ContentType::default();
-        let signed = issuer.stand_in(0, 0, &empty, form);
+        let signed = issuer.placeholder(0, 0, &empty, form);
         let sizes = if form == ObjectForm::Plain { 1 } else { 2 };
         Self {
             bare_bytes: (signed.value.len() as u64)

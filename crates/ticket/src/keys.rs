@@ -24,9 +24,9 @@ const VERSION: &str = "1";
 /// The MAC is HMAC-SHA-256, truncated to 128 bits.
 const MAC_BYTES: usize = 16;
 /// The maximum length of a key id, which is stored in every record and shown to users.
-const MOST_ID_BYTES: usize = 32;
+const MAX_ID_BYTES: usize = 32;
 /// RFC 2104 advises against keys shorter than the digest.
-const LEAST_SECRET_BYTES: usize = 32;
+const MIN_SECRET_BYTES: usize = 32;
 /// The length of a fingerprint, which only needs to distinguish keys.
 const FINGERPRINT_BYTES: usize = 8;
 /// Some editors on Windows start a file with this character.
@@ -82,11 +82,11 @@ impl SigningKey {
     /// # Errors
     /// See [`KeyError`].
     pub fn new(id: &str, secret: &[u8]) -> Result<Self, KeyError> {
-        let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        if !(1..=MOST_ID_BYTES).contains(&id.len()) || !id.bytes().all(is_letter) {
+        let is_id_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        if !(1..=MAX_ID_BYTES).contains(&id.len()) || !id.bytes().all(is_id_byte) {
             return Err(KeyError::Id);
         }
-        if secret.len() < LEAST_SECRET_BYTES {
+        if secret.len() < MIN_SECRET_BYTES {
             return Err(KeyError::ShortSecret);
         }
         let mac = Hmac::new_from_slice(secret).map_err(|_| KeyError::ShortSecret)?;
@@ -131,6 +131,7 @@ impl SigningKey {
         self.fingerprint.clone()
     }
 
+    /// Like [`SigningKey::fingerprint`], without allocating.
     pub fn fingerprint_text(&self) -> &str {
         &self.fingerprint
     }
@@ -142,7 +143,7 @@ impl SigningKey {
 
     /// Computes the MAC of a ticket's URI, digest and size, bound to its cluster and topic. Each field is
     /// length-prefixed, so that the encoding is unambiguous.
-    fn covers(key: &Hmac<Sha256>, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
+    fn ticket_mac(key: &Hmac<Sha256>, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
         let mut mac = key.clone();
         let size = ticket.size.to_be_bytes();
         let fields: [&[u8]; 6] = [
@@ -249,7 +250,7 @@ impl Keys {
 
     /// Signs a ticket for a topic and returns the value of the ticket header.
     pub fn sign(&self, cluster: &str, topic: &str, ticket: &Ticket) -> String {
-        let mac = SigningKey::covers(&self.first.mac, cluster, topic, ticket)
+        let mac = SigningKey::ticket_mac(&self.first.mac, cluster, topic, ticket)
             .finalize()
             .into_bytes();
         let mac = mac.get(..MAC_BYTES).unwrap_or_default();
@@ -270,10 +271,10 @@ impl Keys {
         cluster: &str,
         topic: &str,
         ticket: &Ticket,
-        mark: &[u8],
+        signature: &[u8],
     ) -> Result<(), Refuted> {
-        let mark = std::str::from_utf8(mark).map_err(|_| Refuted::Malformed)?;
-        let mut parts = mark.split(';');
+        let signature = std::str::from_utf8(signature).map_err(|_| Refuted::Malformed)?;
+        let mut parts = signature.split(';');
         let (Some(VERSION), Some(id), Some(mac), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
@@ -288,7 +289,7 @@ impl Keys {
         // Each comparison takes constant time.
         let mut spellings = std::iter::once(&key.mac).chain(&key.variants);
         let is_valid = spellings.any(|spelling| {
-            let expected = SigningKey::covers(spelling, cluster, topic, ticket);
+            let expected = SigningKey::ticket_mac(spelling, cluster, topic, ticket);
             expected.verify_truncated_left(&mac).is_ok()
         });
         is_valid.then_some(()).ok_or(Refuted::WrongMac)
@@ -333,7 +334,7 @@ mod tests {
 
     #[test]
     fn the_mark_is_the_hmac_of_what_the_ticket_promises() {
-        let mark = keys(&["k1"]).sign("cl", "t", &ticket());
+        let signature = keys(&["k1"]).sign("cl", "t", &ticket());
         // Compute the same MAC by hand, with each field length-prefixed.
         let mut message = Vec::new();
         let sha256 = Digest::of(b"value").0;
@@ -352,18 +353,18 @@ mod tests {
         mac.update(&message);
         let full = mac.finalize().into_bytes();
         assert_eq!(
-            mark,
+            signature,
             format!("1;k1;{}", URL_SAFE_NO_PAD.encode(&full[..16]))
         );
-        assert_eq!(mark.len(), 27);
+        assert_eq!(signature.len(), 27);
     }
 
     #[test]
     fn any_change_of_what_is_promised_is_found() {
         let keys = keys(&["k1"]);
-        let mark = keys.sign("cl", "t", &ticket());
+        let signature = keys.sign("cl", "t", &ticket());
         let verify = |cluster: &str, topic: &str, ticket: &Ticket| {
-            keys.verify(cluster, topic, ticket, mark.as_bytes())
+            keys.verify(cluster, topic, ticket, signature.as_bytes())
         };
         assert_eq!(verify("cl", "t", &ticket()), Ok(()));
         let changed = |change: fn(&mut Ticket)| {
@@ -390,8 +391,11 @@ mod tests {
         let both = keys(&["key2", "k1"]);
         let new = both.sign("cl", "t", &ticket());
         assert!(new.starts_with("1;key2;"), "{new}");
-        for mark in [&old, &new] {
-            assert_eq!(both.verify("cl", "t", &ticket(), mark.as_bytes()), Ok(()));
+        for signature in [&old, &new] {
+            assert_eq!(
+                both.verify("cl", "t", &ticket(), signature.as_bytes()),
+                Ok(())
+            );
         }
         let only_new = keys(&["key2"]);
         assert_eq!(
@@ -418,7 +422,8 @@ mod tests {
             assert_eq!(key.fingerprint(), verbatim(&secret).fingerprint());
             assert_eq!(sign(key.clone()), sign(verbatim(&secret)));
             let keys = Keys::new([key]).unwrap();
-            let verify = |mark: String| keys.verify("cl", "t", &ticket(), mark.as_bytes());
+            let verify =
+                |signature: String| keys.verify("cl", "t", &ticket(), signature.as_bytes());
             for earlier in &spellings {
                 assert_eq!(verify(sign(verbatim(earlier))), Ok(()), "{earlier:?}");
             }
@@ -432,9 +437,9 @@ mod tests {
     #[test]
     fn a_mark_of_another_form_is_malformed() {
         let keys = keys(&["k1"]);
-        let mark = keys.sign("cl", "t", &ticket());
-        let mac = &mark[5..];
-        for mark in [
+        let signature = keys.sign("cl", "t", &ticket());
+        let mac = &signature[5..];
+        for signature in [
             String::new(),
             mac.to_owned(),
             format!("2;k1;{mac}"),
@@ -444,8 +449,8 @@ mod tests {
             format!("1;k1;{mac}AAAA"),
             "1;k1;".to_owned(),
         ] {
-            let verified = keys.verify("cl", "t", &ticket(), mark.as_bytes());
-            assert_eq!(verified, Err(Refuted::Malformed), "{mark}");
+            let verified = keys.verify("cl", "t", &ticket(), signature.as_bytes());
+            assert_eq!(verified, Err(Refuted::Malformed), "{signature}");
         }
         assert_eq!(
             keys.verify("cl", "t", &ticket(), &[0xff]),

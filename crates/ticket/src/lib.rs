@@ -9,7 +9,7 @@
 //! | Object names and store addresses | [`Namespace`], [`StoreUri`] |
 //! | Validating and decompressing a batch | [`OpenBatch`] |
 //! | Offloading | [`plan_offload`], then [`offload`] |
-//! | Redeeming | [`search`], [`tickets`], then [`deliver`] or [`redeem`] |
+//! | Redeeming | [`search()`], [`tickets`], then [`deliver()`] or [`redeem`] |
 //! | Store failures and the fallback topic | [`Class`], [`fallen`] |
 //! | Retention and capacity planning | [`Need`], [`Rates`] |
 //!
@@ -50,20 +50,19 @@ mod rewrite;
 mod search;
 mod store_uri;
 pub mod ticket;
+mod verify;
 
 pub use capacity::{Capacity, Costs, Prices, Rates};
-pub use deliver::{Delivery, deliver, encoded_header, offset_delta};
+pub use deliver::{Delivery, deliver, encoded_header};
 pub use failure_class::Class;
 pub use issue::{Issuer, SignedTicket, ticket_bytes};
 pub use keys::{KeyError, Keys, MARK_HEADER, Refuted, SigningKey, UsedKey};
 pub use object_key::{ForeignUri, Layout, Namespace, ObjectKey, OwnKey, prefix_of};
-pub use open::{OpenBatch, Unopened};
+pub use open::{OpenBatch, Unopened, held, offset_delta};
 pub use plan::{Claim, Fit, Plan, Planned, allowance, plan_offload};
 pub use retention::{Cover, Need};
-pub use rewrite::{
-    InvalidTicket, MarkedRecord, RewriteError, checked_tickets, offload, redeem, tickets,
-    tickets_from,
-};
+pub use rewrite::{RewriteError, offload, redeem};
 pub use search::{MAX_SEARCHED_BYTES, Search, search};
 pub use store_uri::{Scheme, StoreError, StoreUri};
 pub use ticket::{ContentType, Digest, ObjectForm, Ticket, TicketError};
+pub use verify::{InvalidTicket, MarkedRecord, checked_tickets, tickets, tickets_from};

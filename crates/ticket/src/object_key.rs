@@ -14,10 +14,10 @@ use uuid::Uuid;
 use crate::ticket::{Digest, ObjectForm};
 
 /// The maximum length of a name that is not hashed. This is Kafka's limit for topic names, and file systems accept it.
-const MOST_NAME_BYTES: usize = 249;
+const MAX_NAME_BYTES: usize = 249;
 
 /// The folder of the objects that test the store; no encoded topic name is this.
-const TRIAL: &str = "=trial";
+const TEST_FOLDER: &str = "=trial";
 
 /// The folder of key markers; no encoded topic name is this.
 const KEY_MARKERS: &str = "=keys";
@@ -132,22 +132,22 @@ impl Namespace {
     pub fn own_key(&self, key: &str) -> Option<OwnKey> {
         let below = key.strip_prefix(&self.root())?;
         let (topic, name) = below.split_once('/')?;
-        if topic == TRIAL {
+        if topic == TEST_FOLDER {
             return None;
         }
-        let kept = name
+        let trashed = name
             .strip_prefix(TRASH)
             .and_then(|name| name.strip_prefix('/'));
-        let name = kept.unwrap_or(name);
+        let name = trashed.unwrap_or(name);
         is_name(name).then(|| OwnKey {
             place: ObjectKey(format!("{}{topic}/{name}", self.root())),
-            is_trash: kept.is_some(),
+            is_trash: trashed.is_some(),
         })
     }
 
     /// Returns whether a key was produced by [`Namespace::trial`].
     pub fn is_trial(key: &str) -> bool {
-        key.split('/').nth(1) == Some(TRIAL)
+        key.split('/').nth(1) == Some(TEST_FOLDER)
     }
 
     /// Returns whether a key is that of a topic marker or a key marker.
@@ -158,7 +158,7 @@ impl Namespace {
 
     /// Returns whether a folder below the [root](Namespace::root) belongs to no topic.
     pub fn is_reserved(folder: &str) -> bool {
-        [TRIAL, KEY_MARKERS].contains(&folder)
+        [TEST_FOLDER, KEY_MARKERS].contains(&folder)
     }
 
     /// Returns the prefix of the key markers, ending with a slash.
@@ -166,6 +166,7 @@ impl Namespace {
         format!("{}{KEY_MARKERS}/", self.root())
     }
 
+    /// Returns the key of the marker which records that a signing key has been used.
     pub fn key_marker(&self, id: &str, fingerprint: &str) -> ObjectKey {
         ObjectKey(format!("{}{id}.{fingerprint}", self.key_markers()))
     }
@@ -213,12 +214,12 @@ impl Namespace {
     /// Returns a unique key for testing the store, outside every topic's prefix.
     pub fn trial(&self) -> ObjectKey {
         let cluster = encoded(&self.cluster);
-        ObjectKey(format!("{cluster}/{TRIAL}/{}", Uuid::new_v4()))
+        ObjectKey(format!("{cluster}/{TEST_FOLDER}/{}", Uuid::new_v4()))
     }
 
     /// Returns the URI of an object, as stored in its ticket.
-    pub fn uri(&self, place: &ObjectKey) -> String {
-        format!("{}/{}", self.base, place.0)
+    pub fn uri(&self, key: &ObjectKey) -> String {
+        format!("{}/{}", self.base, key.0)
     }
 
     /// Validates the URI of a ticket on `topic` and returns its key. Any layout is accepted, because the configured
@@ -241,11 +242,11 @@ impl Namespace {
             .strip_prefix(&self.prefix(topic))
             .and_then(|name| name.strip_suffix(form.suffix()))
             .ok_or(ForeignUri)?;
-        let is_ours = match name.split_once('/') {
+        let is_valid = match name.split_once('/') {
             Some((folder, name)) => is_day(folder) && name == digest.hex(),
             None => name == digest.hex() || is_uuid(name),
         };
-        if is_ours {
+        if is_valid {
             Ok(ObjectKey(key.to_owned()))
         } else {
             Err(ForeignUri)
@@ -299,7 +300,7 @@ fn encoded(name: &str) -> String {
             _ => out.push_str(&format!("={byte:02X}")),
         }
     }
-    if out.len() > MOST_NAME_BYTES {
+    if out.len() > MAX_NAME_BYTES {
         return format!("=h{}", Digest::of(name.as_bytes()));
     }
     if out.is_empty() {

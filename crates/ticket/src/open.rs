@@ -77,7 +77,7 @@ impl OpenBatch {
     /// See [`Unopened`].
     pub fn open(
         batch: &Bytes,
-        most_records_bytes: u64,
+        max_records_bytes: u64,
         decoders: &mut Decoders,
     ) -> Result<Self, Unopened> {
         let header = BatchHeader::read(batch).map_err(|_| Unopened::NotOneBatch)?;
@@ -96,11 +96,11 @@ impl OpenBatch {
         }
         let payload = batch.slice(BATCH_HEADER_BYTES.min(batch.len())..);
         let records = match codec {
-            Codec::None if payload.len() as u64 > most_records_bytes => {
+            Codec::None if payload.len() as u64 > max_records_bytes => {
                 return Err(Unopened::TooLarge);
             }
             Codec::None => payload.clone(),
-            _ => decode(codec, &payload, count, most_records_bytes, decoders)?,
+            _ => decode(codec, &payload, count, max_records_bytes, decoders)?,
         };
         // Validate the records once, so that later passes cannot fail.
         for record in RecordCursor::new(&records, count) {
@@ -116,17 +116,17 @@ impl OpenBatch {
 
     /// Returns the number of bytes that [`OpenBatch::open`] would allocate, so that they can be reserved first. The
     /// decoded output is discarded. Returns `None` if it exceeds `max_bytes` or the batch cannot be decoded.
-    pub fn made_bytes(batch: &[u8], most_bytes: u64, decoders: &mut Decoders) -> Option<u64> {
+    pub fn made_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> Option<u64> {
         let header = BatchHeader::read(batch).ok()?;
         let payload = batch.get(BATCH_HEADER_BYTES..)?;
         let codec = header.codec()?;
         if codec == Codec::None {
             return Some(0);
         }
-        let mut counted = Counted(0);
-        let decoder = decoders.decoder(codec, most_bytes);
-        match decoder.decode(payload, &mut counted) {
-            Ok(End::Complete | End::Stopped) => Some(counted.0),
+        let mut counter = ByteCounter(0);
+        let decoder = decoders.decoder(codec, max_bytes);
+        match decoder.decode(payload, &mut counter) {
+            Ok(End::Complete | End::Stopped) => Some(counter.0),
             Ok(End::OverCap) | Err(_) => None,
         }
     }
@@ -155,12 +155,7 @@ impl OpenBatch {
 
     /// Returns the absolute offset of a record.
     pub fn offset(&self, parts: &RecordParts) -> Option<i64> {
-        let head = self.records.get(parts.head.clone())?;
-        // Skip the attributes and the timestamp delta, which is a VARLONG of up to ten bytes.
-        let behind = head.get(1..)?;
-        let end = behind.iter().position(|byte| byte & 0x80 == 0)?;
-        let delta = behind.get(end.saturating_add(1)..)?;
-        let delta = Reader::new(delta).varint("offset_delta").ok()?;
+        let delta = offset_delta(&self.records, parts)?;
         Some(self.header.base_offset.saturating_add(delta.into()))
     }
 
@@ -170,6 +165,16 @@ impl OpenBatch {
         // There are no errors, because `open` has validated the records.
         (0..).zip(cursor.map_while(Result::ok))
     }
+}
+
+/// Returns a record's offset relative to its batch's base offset.
+pub fn offset_delta(records: &[u8], parts: &RecordParts) -> Option<i32> {
+    let head = records.get(parts.head.clone())?;
+    // Skip the attributes and the timestamp delta, which is a VARLONG.
+    let rest = head.get(1..)?;
+    let timestamp_bytes = rest.iter().position(|byte| byte & 0x80 == 0)?;
+    let delta = rest.get(timestamp_bytes.checked_add(1)?..)?;
+    Reader::new(delta).varint("offset_delta").ok()
 }
 
 /// Attaches a memory permit to `bytes`. It is dropped with the last reference to them.
@@ -189,29 +194,29 @@ fn decode(
     codec: Codec,
     payload: &[u8],
     count: u32,
-    most_bytes: u64,
+    max_bytes: u64,
     decoders: &mut Decoders,
 ) -> Result<Bytes, Unopened> {
-    let mut gathered = DecodedRecords {
+    let mut sink = DecodedRecords {
         bytes: Vec::new(),
         stream: RecordStream::new(count),
         error: None,
     };
     let end = decoders
-        .decoder(codec, most_bytes)
-        .decode(payload, &mut gathered);
-    match (gathered.error, end) {
+        .decoder(codec, max_bytes)
+        .decode(payload, &mut sink);
+    match (sink.error, end) {
         (Some(error), _) => Err(error),
         (None, Err(error)) => Err(Unopened::Payload(error)),
         (None, Ok(End::OverCap)) => Err(Unopened::TooLarge),
-        (None, Ok(End::Complete | End::Stopped)) => Ok(gathered.bytes.into()),
+        (None, Ok(End::Complete | End::Stopped)) => Ok(sink.bytes.into()),
     }
 }
 
 /// A decoder sink that only counts bytes.
-struct Counted(u64);
+struct ByteCounter(u64);
 
-impl Output for Counted {
+impl Output for ByteCounter {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.0 = self.0.saturating_add(bytes.len() as u64);
         ControlFlow::Continue(())

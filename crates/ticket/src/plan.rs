@@ -11,11 +11,12 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, Headers, RecordParts, varint_
 use sizegate_protocol::codec::Encoding;
 use sizegate_protocol::wire::splice::chain_bytes;
 
-use crate::issue::{Issuer, SignedTicket, TicketLength};
+use crate::issue::{Issuer, SignedTicket, TicketSizer};
 use crate::keys::Refuted;
 use crate::open::OpenBatch;
-use crate::rewrite::{judge, offload};
+use crate::rewrite::offload;
 use crate::ticket::{ContentType, ObjectForm};
+use crate::verify::verify_record;
 
 /// The header with a value's media type, as used by CloudEvents and most other conventions.
 const CONTENT_TYPE_HEADER: &[u8] = b"content-type";
@@ -29,11 +30,11 @@ const CONTENT_TYPE_HEADER: &[u8] = b"content-type";
 /// Correctness does not depend on this margin: the batch is checked again with its real tickets, and refused if too
 /// large.
 pub fn allowance(tickets: usize) -> u64 {
-    ALLOWED_BYTES.saturating_add((tickets as u64).saturating_mul(DIGEST_DIGITS))
+    BASE_MARGIN_BYTES.saturating_add((tickets as u64).saturating_mul(DIGEST_DIGITS))
 }
 
 /// The margin for differences in an encoder's tables.
-const ALLOWED_BYTES: u64 = 16;
+const BASE_MARGIN_BYTES: u64 = 16;
 /// The length of a SHA-256 digest in hexadecimal.
 const DIGEST_DIGITS: u64 = 64;
 
@@ -83,11 +84,11 @@ impl Plan {
     /// Returns placeholder tickets of the maximum real length, so that the batch can be checked before anything is
     /// uploaded. A placeholder must never be forwarded.
     pub fn stand_ins(&self, issuer: &Issuer) -> Vec<SignedTicket> {
-        let stand_in = |claim: &Claim| {
+        let placeholder = |claim: &Claim| {
             let size = claim.value.len() as u64;
-            issuer.stand_in(claim.record, size, &claim.content_type, self.form)
+            issuer.placeholder(claim.record, size, &claim.content_type, self.form)
         };
-        self.claims.iter().map(stand_in).collect()
+        self.claims.iter().map(placeholder).collect()
     }
 }
 
@@ -108,7 +109,7 @@ pub enum Planned {
 }
 
 /// Plans to offload the values above `above_bytes`, and as many more as the batch needs to meet `limits`.
-pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, fit: &Fit, issuer: &Issuer) -> Planned {
+pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, limits: &Fit, issuer: &Issuer) -> Planned {
     let form = match batch.encoding() {
         Encoding::None => ObjectForm::Plain,
         _ => ObjectForm::Zstd,
@@ -116,10 +117,10 @@ pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, fit: &Fit, issuer: &Iss
     let planner = Planner {
         batch,
         above_bytes,
-        fit,
+        limits,
         issuer,
         form,
-        length: TicketLength::of(issuer, form),
+        length: TicketSizer::of(issuer, form),
     };
     match planner.plan() {
         Err((record, why)) => Planned::Forged { record, why },
@@ -134,16 +135,16 @@ pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, fit: &Fit, issuer: &Iss
 struct Planner<'a> {
     batch: &'a OpenBatch,
     above_bytes: u64,
-    fit: &'a Fit,
+    limits: &'a Fit,
     issuer: &'a Issuer,
     form: ObjectForm,
-    length: TicketLength,
+    length: TicketSizer,
 }
 
 /// A record that could be offloaded, and the number of bytes that this would save.
 struct Candidate {
     claim: Claim,
-    gain: u64,
+    saved_bytes: u64,
 }
 
 impl Planner<'_> {
@@ -155,16 +156,16 @@ impl Planner<'_> {
             if is_ticket || !self.is_over(&parts) {
                 continue;
             }
-            if let Some(Candidate { claim, gain }) = self.candidate(record, &parts) {
-                records_bytes = records_bytes.saturating_sub(gain);
+            if let Some(Candidate { claim, saved_bytes }) = self.candidate(record, &parts) {
+                records_bytes = records_bytes.saturating_sub(saved_bytes);
                 claims.push(claim);
             }
         }
-        if self.holds(&claims, records_bytes) {
+        if self.fits(&claims, records_bytes) {
             return Ok(claims);
         }
         let candidates = self.candidates(&claims);
-        let more = self.fewest(&claims, &candidates, records_bytes);
+        let more = self.needed_candidates(&claims, &candidates, records_bytes);
         claims.extend(candidates.into_iter().take(more).map(|c| c.claim));
         Ok(claims)
     }
@@ -174,9 +175,9 @@ impl Planner<'_> {
         let sizes = &parts.sizes;
         let over = |size: u64, limit: Option<u64>| limit.is_some_and(|limit| size > limit);
         sizes.value_bytes > self.above_bytes
-            || over(sizes.value_bytes, self.fit.value_bytes)
-            || over(sizes.record_bytes, self.fit.record_bytes)
-            || over(sizes.estimate_bytes, self.fit.estimate_bytes)
+            || over(sizes.value_bytes, self.limits.value_bytes)
+            || over(sizes.record_bytes, self.limits.record_bytes)
+            || over(sizes.estimate_bytes, self.limits.estimate_bytes)
     }
 
     fn is_ticket(&self, parts: &RecordParts) -> Result<bool, Refuted> {
@@ -189,7 +190,7 @@ impl Planner<'_> {
             keys,
             ..
         } = self.issuer;
-        let ticket = judge(self.batch.records(), parts, topic, namespace, keys)?;
+        let ticket = verify_record(self.batch.records(), parts, topic, namespace, keys)?;
         Ok(ticket.is_some())
     }
 
@@ -198,13 +199,13 @@ impl Planner<'_> {
         let value = parts.value.clone()?;
         let content_type = self.content_type(parts);
         let before = parts.record.len() as u64;
-        let gain = before.checked_sub(self.record_bytes_after(parts, &content_type))?;
+        let saved_bytes = before.checked_sub(self.record_bytes_after(parts, &content_type))?;
         let claim = Claim {
             record,
             value,
             content_type,
         };
-        (gain > 0).then_some(Candidate { claim, gain })
+        (saved_bytes > 0).then_some(Candidate { claim, saved_bytes })
     }
 
     fn content_type(&self, parts: &RecordParts) -> ContentType {
@@ -250,16 +251,21 @@ impl Planner<'_> {
     }
 
     /// Returns how many of the candidates are needed to pass the batch gates, or all of them if no number suffices.
-    fn fewest(&self, claims: &[Claim], candidates: &[Candidate], records_bytes: u64) -> usize {
+    fn needed_candidates(
+        &self,
+        claims: &[Claim],
+        candidates: &[Candidate],
+        records_bytes: u64,
+    ) -> usize {
         let after = |more: usize| {
-            let gain = |sum: u64, c: &Candidate| sum.saturating_add(c.gain);
-            let gained = candidates.iter().take(more).fold(0, gain);
+            let saved_bytes = |sum: u64, c: &Candidate| sum.saturating_add(c.saved_bytes);
+            let total_saved = candidates.iter().take(more).fold(0, saved_bytes);
             let claims: Vec<Claim> = claims
                 .iter()
                 .chain(candidates.iter().take(more).map(|c| &c.claim))
                 .cloned()
                 .collect();
-            self.holds(&claims, records_bytes.saturating_sub(gained))
+            self.fits(&claims, records_bytes.saturating_sub(total_saved))
         };
         // Binary search for the smallest sufficient number.
         let (mut low, mut high) = (0, candidates.len());
@@ -275,14 +281,15 @@ impl Planner<'_> {
     }
 
     /// Returns whether the batch passes the batch gates with these records offloaded.
-    fn holds(&self, claims: &[Claim], records_bytes: u64) -> bool {
+    fn fits(&self, claims: &[Claim], records_bytes: u64) -> bool {
         let uncompressed = records_bytes.saturating_add(BATCH_HEADER_BYTES as u64);
         let within = |size: u64, limit: Option<u64>| limit.is_none_or(|limit| size <= limit);
-        within(uncompressed, self.fit.uncompressed_bytes) && self.holds_batch(claims, uncompressed)
+        within(uncompressed, self.limits.uncompressed_bytes)
+            && self.fits_on_wire(claims, uncompressed)
     }
 
-    fn holds_batch(&self, claims: &[Claim], uncompressed: u64) -> bool {
-        let Some(limit) = self.fit.batch_bytes else {
+    fn fits_on_wire(&self, claims: &[Claim], uncompressed: u64) -> bool {
+        let Some(limit) = self.limits.batch_bytes else {
             return true;
         };
         if self.batch.encoding() == Encoding::None {

@@ -12,7 +12,7 @@ use sizegate_protocol::vocabulary::labelled;
 const ALLOWANCE: Duration = Duration::from_secs(86_400);
 
 /// The margin below which a warning is given.
-const NARROW: Duration = Duration::from_secs(86_400);
+const NARROW_MARGIN: Duration = Duration::from_secs(86_400);
 
 labelled! {
     /// The adequacy of the objects' retention for their tickets.
@@ -38,8 +38,12 @@ pub struct Need {
 impl Need {
     /// Computes the requirement for a topic that keeps records for at most `record_lifetime` (`retention.ms` +
     /// `segment.ms`, or `None` for forever). A consumer may read a record up to `lag` after it could have been deleted.
-    pub fn new(stays: Option<Duration>, lag: Duration, kept: Duration) -> Self {
-        let needed = stays.map(|stays| stays.saturating_add(lag).saturating_add(ALLOWANCE));
+    pub fn new(record_lifetime: Option<Duration>, lag: Duration, kept: Duration) -> Self {
+        let needed = record_lifetime.map(|record_lifetime| {
+            record_lifetime
+                .saturating_add(lag)
+                .saturating_add(ALLOWANCE)
+        });
         Self { needed, kept }
     }
 
@@ -47,7 +51,7 @@ impl Need {
     pub fn cover(&self) -> Cover {
         match self.needed.map(|needed| self.kept.checked_sub(needed)) {
             None | Some(None) => Cover::Short,
-            Some(Some(margin)) if margin < NARROW => Cover::Narrow,
+            Some(Some(margin)) if margin < NARROW_MARGIN => Cover::Narrow,
             Some(Some(_)) => Cover::Enough,
         }
     }
@@ -69,7 +73,7 @@ mod tests {
 
     #[test]
     fn an_object_is_kept_for_retention_segment_lag_and_a_day() {
-        for (stays, lag, kept, cover, margin_days) in [
+        for (record_lifetime, lag, kept, cover, margin_days) in [
             // Kafka's defaults (7 days each) and sizegate's default (16 days).
             (Some(14), 0, 16, Cover::Enough, Some(1)),
             (Some(14), 1, 16, Cover::Narrow, Some(0)),
@@ -79,10 +83,18 @@ mod tests {
             (Some(14), 0, 7, Cover::Short, Some(-8)),
             (None, 0, 365, Cover::Short, None),
         ] {
-            let need = Need::new(stays.map(|days| DAY * days), DAY * lag, DAY * kept);
-            assert_eq!(need.cover(), cover, "{stays:?} {lag} {kept}");
+            let need = Need::new(
+                record_lifetime.map(|days| DAY * days),
+                DAY * lag,
+                DAY * kept,
+            );
+            assert_eq!(need.cover(), cover, "{record_lifetime:?} {lag} {kept}");
             let margin = margin_days.map(|days: i64| days * 86_400);
-            assert_eq!(need.margin_seconds(), margin, "{stays:?} {lag} {kept}");
+            assert_eq!(
+                need.margin_seconds(),
+                margin,
+                "{record_lifetime:?} {lag} {kept}"
+            );
         }
     }
 }

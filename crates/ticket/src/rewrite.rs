@@ -11,7 +11,7 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{BatchHeader, Checksum, Headers, RecordParts, put_varint};
+use sizegate_protocol::batch::{BatchHeader, Checksum, RecordParts, put_varint};
 use sizegate_protocol::codec::{EncodeError, Encoder, Encoding};
 use sizegate_protocol::wire::record_batch::{
     ATTRIBUTES_AT, BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES,
@@ -19,11 +19,9 @@ use sizegate_protocol::wire::record_batch::{
 
 use crate::chain::Chain;
 use crate::issue::SignedTicket;
-use crate::keys::{Keys, MARK_HEADER, Refuted};
-use crate::object_key::{Namespace, ObjectKey};
 use crate::open::OpenBatch;
 use crate::plan::Plan;
-use crate::ticket::Ticket;
+use crate::verify::TicketHeader;
 
 /// The reason why a batch cannot be rewritten.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,120 +52,6 @@ impl From<EncodeError> for RewriteError {
     }
 }
 
-/// A record that has a ticket header.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MarkedRecord {
-    /// The record's index in the batch.
-    pub record: u32,
-    /// The verified ticket and its object key, or the check that failed.
-    pub ticket: Result<(Ticket, ObjectKey), Refuted>,
-}
-
-/// Verifies each record that has a ticket header.
-pub fn tickets<'a>(
-    batch: &'a OpenBatch,
-    topic: &'a str,
-    namespace: &'a Namespace,
-    keys: &'a Keys,
-) -> impl Iterator<Item = MarkedRecord> + 'a {
-    tickets_from(0, batch, topic, namespace, keys)
-}
-
-/// Like [`tickets`], but starts at record `first`.
-pub fn tickets_from<'a>(
-    first: u32,
-    batch: &'a OpenBatch,
-    topic: &'a str,
-    namespace: &'a Namespace,
-    keys: &'a Keys,
-) -> impl Iterator<Item = MarkedRecord> + 'a {
-    checked_tickets(first, batch, topic, namespace, keys).map(|(record, checked)| MarkedRecord {
-        record,
-        ticket: checked.map_err(|invalid| invalid.why),
-    })
-}
-
-/// A record that has the ticket header and fails verification.
-pub struct InvalidTicket {
-    /// The check that failed.
-    pub why: Refuted,
-    /// The record's value, if it has the form of a ticket. Nothing in it can be trusted.
-    pub ticket: Option<Box<Ticket>>,
-}
-
-/// Verifies each record that has the ticket header, starting at record `first`.
-pub fn checked_tickets<'a>(
-    first: u32,
-    batch: &'a OpenBatch,
-    topic: &'a str,
-    namespace: &'a Namespace,
-    keys: &'a Keys,
-) -> impl Iterator<Item = (u32, Result<(Ticket, ObjectKey), InvalidTicket>)> + 'a {
-    let parts = batch.parts().filter(move |(record, _)| *record >= first);
-    parts.filter_map(move |(record, parts)| {
-        let checked = judge(batch.records(), &parts, topic, namespace, keys).transpose()?;
-        let invalid = |why| {
-            let value = parts.value.and_then(|value| batch.records().get(value));
-            let ticket = value.and_then(|value| Ticket::from_json(value).ok());
-            InvalidTicket {
-                why,
-                ticket: ticket.map(Box::new),
-            }
-        };
-        Some((record, checked.map_err(invalid)))
-    })
-}
-
-/// Verifies one record's ticket. Returns `None` if the record has no ticket header.
-pub(crate) fn judge(
-    records: &[u8],
-    parts: &RecordParts,
-    topic: &str,
-    namespace: &Namespace,
-    keys: &Keys,
-) -> Result<Option<(Ticket, ObjectKey)>, Refuted> {
-    let Some(marked) = Marked::find(records, parts)? else {
-        return Ok(None);
-    };
-    let bytes = |range: Range<usize>| records.get(range);
-    let value = parts
-        .value
-        .clone()
-        .and_then(bytes)
-        .ok_or(Refuted::NotATicket)?;
-    let ticket = Ticket::from_json(value).map_err(|_| Refuted::NotATicket)?;
-    let mark = marked.mark.and_then(bytes).ok_or(Refuted::Malformed)?;
-    keys.verify(namespace.cluster(), topic, &ticket, mark)?;
-    let place = namespace
-        .find(topic, &ticket.uri, ticket.form, &ticket.sha256)
-        .map_err(|_| Refuted::ForeignUri)?;
-    Ok(Some((ticket, place)))
-}
-
-/// The byte ranges of a record's ticket header and of its value.
-struct Marked {
-    header: Range<usize>,
-    mark: Option<Range<usize>>,
-}
-
-impl Marked {
-    /// Finds a record's ticket header. Fails if there is more than one.
-    fn find(records: &[u8], parts: &RecordParts) -> Result<Option<Self>, Refuted> {
-        let headers = Headers::of(parts, records);
-        let mut marked = headers
-            .clone()
-            .filter(|header| headers.bytes(&header.name) == MARK_HEADER.as_bytes());
-        match (marked.next(), marked.next()) {
-            (None, _) => Ok(None),
-            (Some(header), None) => Ok(Some(Self {
-                header: header.header,
-                mark: header.value,
-            })),
-            _ => Err(Refuted::Malformed),
-        }
-    }
-}
-
 /// Returns the batch with the planned values replaced by `tickets`, which has one ticket per claim, in the same order.
 ///
 /// # Errors
@@ -183,7 +67,7 @@ pub fn offload(
     let edits = plan.claims.iter().zip(tickets).map(|(claim, ticket)| Edit {
         record: claim.record,
         value: ticket.value.clone(),
-        mark: Mark::Added(ticket.header.clone()),
+        header_edit: HeaderEdit::Added(ticket.header.clone()),
     });
     rewrite(batch, edits)
 }
@@ -197,7 +81,7 @@ pub fn redeem(batch: &OpenBatch, originals: &[(u32, Bytes)]) -> Result<Vec<Bytes
     let edits = originals.iter().map(|(record, value)| Edit {
         record: *record,
         value: value.clone(),
-        mark: Mark::Removed,
+        header_edit: HeaderEdit::Removed,
     });
     rewrite(batch, edits)
 }
@@ -206,11 +90,11 @@ pub fn redeem(batch: &OpenBatch, originals: &[(u32, Bytes)]) -> Result<Vec<Bytes
 pub(crate) struct Edit {
     pub(crate) record: u32,
     pub(crate) value: Bytes,
-    pub(crate) mark: Mark,
+    pub(crate) header_edit: HeaderEdit,
 }
 
 /// A change to a record's headers.
-pub(crate) enum Mark {
+pub(crate) enum HeaderEdit {
     /// This encoded header is appended.
     Added(Bytes),
     /// The ticket header is removed.
@@ -249,10 +133,10 @@ pub(crate) fn seal_with(
     let payload_bytes = payload
         .iter()
         .fold(0usize, |sum, piece| sum.saturating_add(piece.len()));
-    let behind_length = BATCH_HEADER_BYTES
+    let batch_length = BATCH_HEADER_BYTES
         .saturating_sub(LOG_OVERHEAD_BYTES)
         .saturating_add(payload_bytes);
-    header.batch_length = i32::try_from(behind_length).map_err(|_| RewriteError::TooLarge)?;
+    header.batch_length = i32::try_from(batch_length).map_err(|_| RewriteError::TooLarge)?;
     let mut checksum = Checksum::new();
     checksum.add(header.write().get(ATTRIBUTES_AT..).unwrap_or_default());
     for piece in &payload {
@@ -297,14 +181,19 @@ pub(crate) fn splice_record(
     parts: &RecordParts,
     edit: Edit,
 ) -> Result<(), RewriteError> {
-    let Edit { value, mark, .. } = edit;
-    let (kept, added) = match mark {
-        Mark::Added(header) => ([parts.headers.clone(), 0..0], Some(header)),
-        Mark::Removed => {
-            let marked = Marked::find(records, parts).ok().flatten();
-            let gone = marked.ok_or(RewriteError::Mismatch)?.header;
+    let Edit {
+        value, header_edit, ..
+    } = edit;
+    let (kept, added) = match header_edit {
+        HeaderEdit::Added(header) => ([parts.headers.clone(), 0..0], Some(header)),
+        HeaderEdit::Removed => {
+            let ticket_header = TicketHeader::find(records, parts).ok().flatten();
+            let removed = ticket_header.ok_or(RewriteError::Mismatch)?.header;
             (
-                [parts.headers.start..gone.start, gone.end..parts.headers.end],
+                [
+                    parts.headers.start..removed.start,
+                    removed.end..parts.headers.end,
+                ],
                 None,
             )
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The maximum size of a ticket that is parsed. It leaves ample room for a URI of a kilobyte.
-pub(crate) const MOST_TICKET_BYTES: usize = 4 * 1024;
+pub(crate) const MAX_TICKET_BYTES: usize = 4 * 1024;
 
 /// The format version of the tickets that sizegate writes.
 const VERSION: u32 = 1;
@@ -70,14 +70,14 @@ pub struct ContentType(String);
 
 impl ContentType {
     const UNKNOWN: &'static str = "application/octet-stream";
-    const MOST_BYTES: usize = 127;
+    const MAX_BYTES: usize = 127;
 
     /// Returns the type in a record's `content-type` header, or `application/octet-stream` if that is missing or
     /// invalid.
     pub fn of_header(value: Option<&[u8]>) -> Self {
         let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
         let value = value
-            .filter(|value| (1..=Self::MOST_BYTES).contains(&value.len()))
+            .filter(|value| (1..=Self::MAX_BYTES).contains(&value.len()))
             .filter(|value| value.iter().all(is_plain))
             .and_then(|value| std::str::from_utf8(value).ok());
         Self(value.unwrap_or(Self::UNKNOWN).to_owned())
@@ -233,7 +233,7 @@ impl Ticket {
     /// # Errors
     /// See [`TicketError`].
     pub fn from_json(bytes: &[u8]) -> Result<Self, TicketError> {
-        if bytes.len() > MOST_TICKET_BYTES {
+        if bytes.len() > MAX_TICKET_BYTES {
             return Err(TicketError::TooLong);
         }
         let fields: Fields<'_> =
@@ -310,14 +310,14 @@ mod tests {
 
     #[test]
     fn what_is_no_ticket_is_told_from_one() {
-        let sound = String::from_utf8(ticket().to_json()).unwrap();
-        let with = |from: &str, to: &str| sound.replacen(from, to, 1);
+        let valid = String::from_utf8(ticket().to_json()).unwrap();
+        let with = |from: &str, to: &str| valid.replacen(from, to, 1);
         for (json, expected) in [
             (String::new(), TicketError::NotATicket),
             ("{}".into(), TicketError::NotATicket),
             ("null".into(), TicketError::NotATicket),
-            (sound[..200].into(), TicketError::NotATicket),
-            (format!("{sound}{sound}"), TicketError::NotATicket),
+            (valid[..200].into(), TicketError::NotATicket),
+            (format!("{valid}{valid}"), TicketError::NotATicket),
             (with("307206", "-1"), TicketError::NotATicket),
             (with("307206", "1e5"), TicketError::NotATicket),
             (

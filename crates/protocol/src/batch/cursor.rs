@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::record::{RecordError, RecordSizes};
-use super::varint::signed;
+use super::varint::zig_zag_decode;
 use super::walk::{read_fields, skip_nullable, varint};
 
 /// The parts of one record, as byte ranges of its batch's records.
@@ -38,7 +38,7 @@ pub struct RecordCursor<'a> {
     records: &'a [u8],
     rest: &'a [u8],
     left: u32,
-    is_over: bool,
+    is_done: bool,
 }
 
 impl<'a> RecordCursor<'a> {
@@ -48,41 +48,41 @@ impl<'a> RecordCursor<'a> {
             records,
             rest: records,
             left: count,
-            is_over: false,
+            is_done: false,
         }
     }
 
     fn next_record(&mut self) -> Result<RecordParts, RecordError> {
-        let whole = self.records.len();
-        let at = |left: usize| whole.saturating_sub(left);
+        let total_bytes = self.records.len();
+        let at = |left: usize| total_bytes.saturating_sub(left);
         let record_at = at(self.rest.len());
         let mut rest = self.rest;
-        let length = signed(varint(&mut rest)?);
+        let length = zig_zag_decode(varint(&mut rest)?);
         let length = usize::try_from(length).map_err(|_| RecordError::NegativeLength)?;
-        let (mut body, behind) = rest
+        let (mut body, after) = rest
             .split_at_checked(length)
             .ok_or(RecordError::Truncated)?;
         let head_at = at(rest.len());
-        let (mut sizes, places) = read_fields(&mut body)?;
+        let (mut sizes, positions) = read_fields(&mut body)?;
         if !body.is_empty() {
             return Err(RecordError::LengthMismatch);
         }
-        self.rest = behind;
-        let end = at(behind.len());
+        self.rest = after;
+        let end = at(after.len());
         sizes.record_bytes = end.saturating_sub(record_at) as u64;
         // Field positions are distances from the end of the record.
         let at = |left: usize| end.saturating_sub(left);
-        let key = at(places.key)..at(places.value_length);
-        let value = at(places.value)..at(places.headers_count);
+        let key = at(positions.key)..at(positions.value_length);
+        let value = at(positions.value)..at(positions.headers_count);
         Ok(RecordParts {
             record: record_at..end,
-            head: head_at..at(places.key_length),
-            key_field: at(places.key_length)..key.end,
-            key: (!places.is_key_null).then_some(key),
-            value_field: at(places.value_length)..value.end,
-            value: (!places.is_value_null).then_some(value),
-            headers: at(places.headers)..end,
-            headers_count: places.headers_declared,
+            head: head_at..at(positions.key_length),
+            key_field: at(positions.key_length)..key.end,
+            key: (!positions.is_key_null).then_some(key),
+            value_field: at(positions.value_length)..value.end,
+            value: (!positions.is_value_null).then_some(value),
+            headers: at(positions.headers)..end,
+            headers_count: positions.headers_declared,
             sizes,
         })
     }
@@ -92,16 +92,16 @@ impl Iterator for RecordCursor<'_> {
     type Item = Result<RecordParts, RecordError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.is_over {
+        if self.is_done {
             return None;
         }
         let Some(left) = self.left.checked_sub(1) else {
-            self.is_over = true;
+            self.is_done = true;
             return (!self.rest.is_empty()).then_some(Err(RecordError::TrailingBytes));
         };
         self.left = left;
         let record = self.next_record();
-        self.is_over = record.is_err();
+        self.is_done = record.is_err();
         Some(record)
     }
 }
@@ -120,7 +120,7 @@ pub struct HeaderParts {
 /// An iterator over the headers of a record that a [`RecordCursor`] has validated.
 #[derive(Debug, Clone)]
 pub struct Headers<'a> {
-    whole: &'a [u8],
+    records: &'a [u8],
     rest: &'a [u8],
     end: usize,
     left: u32,
@@ -131,7 +131,7 @@ impl<'a> Headers<'a> {
     pub fn of(record: &RecordParts, records: &'a [u8]) -> Self {
         let rest = records.get(record.headers.clone()).unwrap_or_default();
         Self {
-            whole: records,
+            records,
             rest,
             end: record.headers.end,
             left: record.headers_count,
@@ -140,18 +140,18 @@ impl<'a> Headers<'a> {
 
     /// Returns the bytes of a range of a [`HeaderParts`].
     pub fn bytes(&self, range: &Range<usize>) -> &'a [u8] {
-        self.whole.get(range.clone()).unwrap_or_default()
+        self.records.get(range.clone()).unwrap_or_default()
     }
 
-    fn here(&self) -> usize {
+    fn offset(&self) -> usize {
         self.end.saturating_sub(self.rest.len())
     }
 
     fn field(&mut self) -> Option<Option<Range<usize>>> {
-        let length = signed(varint(&mut self.rest).ok()?);
-        let from = self.here();
+        let length = zig_zag_decode(varint(&mut self.rest).ok()?);
+        let from = self.offset();
         skip_nullable(&mut self.rest, length).ok()?;
-        Some((length >= 0).then_some(from..self.here()))
+        Some((length >= 0).then_some(from..self.offset()))
     }
 }
 
@@ -160,11 +160,11 @@ impl Iterator for Headers<'_> {
 
     fn next(&mut self) -> Option<HeaderParts> {
         self.left = self.left.checked_sub(1)?;
-        let from = self.here();
+        let from = self.offset();
         let name = self.field()??;
         let value = self.field()?;
         Some(HeaderParts {
-            header: from..self.here(),
+            header: from..self.offset(),
             name,
             value,
         })
@@ -275,7 +275,7 @@ mod tests {
                             prop_assert!(header.header.end <= parts.record.end);
                         }
                     }
-                    Err(why) => error = Some(why),
+                    Err(reason) => error = Some(reason),
                 }
             }
             let walked = walk_records(&records, count, |_| ControlFlow::Continue(()));

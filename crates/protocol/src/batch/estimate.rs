@@ -12,11 +12,13 @@ pub const ESTIMATE_OVERHEAD_BYTES: u64 = BATCH_HEADER_BYTES as u64 + 21;
 pub const ESTIMATE_SURPLUS_BYTES: u64 = ESTIMATE_OVERHEAD_BYTES - 4;
 
 /// Returns the estimate for a record whose key, value and headers take `fields_bytes`, including their lengths.
+#[inline]
 pub const fn estimate(fields_bytes: u64) -> u64 {
     ESTIMATE_OVERHEAD_BYTES.saturating_add(fields_bytes)
 }
 
 /// Returns the estimated size of a nullable field of this length, including its length prefix.
+#[inline]
 pub(super) const fn nullable_bytes(length: i32) -> u64 {
     if length < 0 {
         return 1;

@@ -112,16 +112,19 @@ impl BatchHeader {
     }
 
     /// Returns the codec, or `None` if its id is unknown.
+    #[inline]
     pub const fn codec(&self) -> Option<Codec> {
         Codec::from_attributes(self.attributes)
     }
 
     /// Returns whether the batch is part of a transaction.
+    #[inline]
     pub const fn is_transactional(&self) -> bool {
         self.attributes & 0x10 != 0
     }
 
     /// Returns whether this is a control batch: a transaction marker whose records the broker wrote.
+    #[inline]
     pub const fn is_control(&self) -> bool {
         self.attributes & 0x20 != 0
     }
@@ -129,9 +132,9 @@ impl BatchHeader {
 
 /// Writes `field` to the start of `rest` and advances `rest` past it.
 fn put<const N: usize>(rest: &mut &mut [u8], field: [u8; N]) {
-    if let Some((front, behind)) = std::mem::take(rest).split_first_chunk_mut() {
+    if let Some((front, after)) = std::mem::take(rest).split_first_chunk_mut() {
         *front = field;
-        *rest = behind;
+        *rest = after;
     }
 }
 

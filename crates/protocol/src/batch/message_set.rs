@@ -15,7 +15,7 @@ use crate::wire::{Malformed, Reader, Reason};
 /// The position of the CRC: after the offset and size fields, which the size does not include.
 const CRC_AT: usize = LOG_OVERHEAD_BYTES;
 /// The position of the first byte that the CRC covers.
-const CRC_FROM: usize = MAGIC_AT;
+const CRC_START: usize = MAGIC_AT;
 /// The size of the fields up to and including the key length, by magic. Magic 1 adds a timestamp.
 const HEAD_BYTES: [usize; 2] = [22, 30];
 
@@ -40,7 +40,7 @@ impl<'a> Message<'a> {
 
     /// Returns the bytes that the checksum covers.
     pub fn checked(&self) -> &'a [u8] {
-        self.bytes.get(CRC_FROM..).unwrap_or_default()
+        self.bytes.get(CRC_START..).unwrap_or_default()
     }
 
     /// Returns the sizes of the message itself, without decompressing it, or `None` if its key extends past its end.
@@ -83,10 +83,10 @@ fn next_message<'a>(rest: &mut &'a [u8]) -> Result<Option<Message<'a>>, Malforme
         Prefix::Broken(malformed) => return Err(malformed),
         Prefix::Whole { magic, bytes } => (magic, bytes),
     };
-    let Some((bytes, behind)) = rest.split_at_checked(length) else {
+    let Some((bytes, after)) = rest.split_at_checked(length) else {
         return Ok(None);
     };
-    *rest = behind;
+    *rest = after;
     let r = &mut Reader::new(bytes.get(CRC_AT..).unwrap_or_default());
     let crc = r.uint32("crc")?;
     r.int8("magic")?;
@@ -142,25 +142,25 @@ pub fn as_one_batch(set: &[u8]) -> Option<Rewritten> {
 
 /// The parsed fields at the start of a message.
 #[derive(Clone, Copy)]
-struct Head {
+struct MessageHead {
     head_bytes: u64,
     key_bytes: u64,
     /// The timestamp; −1 for magic 0, which has none.
     timestamp_ms: i64,
 }
 
-impl Head {
+impl MessageHead {
     /// Returns the sizes of the first `bytes` bytes of the message. For these formats, the Java producer's estimate is
     /// the message's own size.
     fn at(self, bytes: u64) -> RecordSizes {
-        let behind_head = bytes.saturating_sub(self.head_bytes);
-        let key_bytes = self.key_bytes.min(behind_head);
+        let body_bytes = bytes.saturating_sub(self.head_bytes);
+        let key_bytes = self.key_bytes.min(body_bytes);
         RecordSizes {
             record_bytes: bytes,
             estimate_bytes: bytes,
             key_bytes,
             // The whole remainder counts, even if the value declares a shorter length.
-            value_bytes: behind_head.saturating_sub(key_bytes).saturating_sub(4),
+            value_bytes: body_bytes.saturating_sub(key_bytes).saturating_sub(4),
             headers_bytes: 0,
             timestamp_delta: self.timestamp_ms,
         }
@@ -168,9 +168,9 @@ impl Head {
 }
 
 /// Parses the first [`HEAD_BYTES`] of a message of `length` bytes. Returns `None` if its key extends past its end.
-fn sizes(front: &[u8], length: u64) -> Option<Head> {
+fn sizes(front: &[u8], length: u64) -> Option<MessageHead> {
     let r = &mut Reader::new(front);
-    r.take(CRC_FROM, "front").ok()?;
+    r.take(CRC_START, "front").ok()?;
     let magic = r.int8("magic").ok()?;
     r.int8("attributes").ok()?;
     let timestamp_ms = match magic {
@@ -180,7 +180,7 @@ fn sizes(front: &[u8], length: u64) -> Option<Head> {
     let key_bytes = u64::from(r.int32("key_length").ok()?.max(0).unsigned_abs());
     let head_bytes = r.position() as u64;
     let is_within = head_bytes.saturating_add(key_bytes).saturating_add(4) <= length;
-    is_within.then_some(Head {
+    is_within.then_some(MessageHead {
         head_bytes,
         key_bytes,
         timestamp_ms,
@@ -197,7 +197,7 @@ pub struct MessageStream {
     magic: i8,
     front: [u8; HEAD_BYTES[1]],
     /// The number of bytes received of the current message.
-    came: u64,
+    received_bytes: u64,
     /// The length of the current message, once it is known.
     length: u64,
     head: Option<RecordSizes>,
@@ -210,7 +210,7 @@ impl MessageStream {
         Self {
             magic,
             front: [0; HEAD_BYTES[1]],
-            came: 0,
+            received_bytes: 0,
             length: 0,
             head: None,
             messages: 0,
@@ -228,30 +228,31 @@ impl MessageStream {
     ) -> Result<ControlFlow<()>, RecordError> {
         while !bytes.is_empty() {
             let wanted = match self.head {
-                None => (self.head_bytes() as u64).saturating_sub(self.came),
-                Some(_) => self.length.saturating_sub(self.came),
+                None => (self.head_bytes() as u64).saturating_sub(self.received_bytes),
+                Some(_) => self.length.saturating_sub(self.received_bytes),
             };
-            let here = usize::try_from(wanted)
+            let chunk_bytes = usize::try_from(wanted)
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
-            let (taken, rest) = bytes.split_at_checked(here).unwrap_or((bytes, &[]));
+            let (taken, rest) = bytes.split_at_checked(chunk_bytes).unwrap_or((bytes, &[]));
             if self.head.is_none() {
-                let from = usize::try_from(self.came).unwrap_or(usize::MAX);
-                let room = self.front.get_mut(from..).unwrap_or_default();
-                room.iter_mut()
+                let from = usize::try_from(self.received_bytes).unwrap_or(usize::MAX);
+                let target = self.front.get_mut(from..).unwrap_or_default();
+                target
+                    .iter_mut()
                     .zip(taken)
                     .for_each(|(to, byte)| *to = *byte);
             }
-            self.came = self.came.saturating_add(here as u64);
+            self.received_bytes = self.received_bytes.saturating_add(chunk_bytes as u64);
             bytes = rest;
-            if self.head.is_none() && self.came >= self.head_bytes() as u64 {
+            if self.head.is_none() && self.received_bytes >= self.head_bytes() as u64 {
                 self.read_head()?;
             }
             if let Some(sizes) = self.head
-                && self.came >= self.length
+                && self.received_bytes >= self.length
             {
                 self.messages = self.messages.saturating_add(1);
-                (self.came, self.head) = (0, None);
+                (self.received_bytes, self.head) = (0, None);
                 if each(&sizes).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -263,9 +264,9 @@ impl MessageStream {
     /// Returns the sizes of the part of the current message that has been received.
     pub fn partial(&self) -> RecordSizes {
         match sizes(&self.front, self.length) {
-            Some(head) if self.head.is_some() => head.at(self.came),
+            Some(head) if self.head.is_some() => head.at(self.received_bytes),
             _ => RecordSizes {
-                record_bytes: self.came,
+                record_bytes: self.received_bytes,
                 ..RecordSizes::default()
             },
         }
@@ -301,9 +302,9 @@ impl MessageStream {
         let (size, magic, attributes) = read().map_err(|_| RecordError::Truncated)?;
         let size = u32::try_from(size).map_err(|_| RecordError::NegativeLength)?;
         self.length = u64::from(size).saturating_add(LOG_OVERHEAD_BYTES as u64);
-        let is_sound =
+        let is_valid =
             size >= LEAST_LENGTH.unsigned_abs() && magic == self.magic && attributes & 7 == 0;
-        let head = sizes(&self.front, self.length).filter(|_| is_sound);
+        let head = sizes(&self.front, self.length).filter(|_| is_valid);
         self.head = Some(head.ok_or(RecordError::LengthMismatch)?.at(self.length));
         Ok(())
     }

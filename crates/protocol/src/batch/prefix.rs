@@ -22,6 +22,7 @@ pub enum Prefix {
 }
 
 /// Looks for a batch at the start of `bytes`.
+#[inline]
 pub fn prefix(bytes: &[u8]) -> Prefix {
     let Some(length) = bytes.get(BATCH_LENGTH_AT..).and_then(<[u8]>::first_chunk) else {
         return Prefix::Cut;

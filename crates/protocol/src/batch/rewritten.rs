@@ -34,11 +34,11 @@ impl Rewritten {
 
     /// Adds a legacy message, top-level or wrapped, and returns its size as a record.
     pub fn message(&mut self, sizes: &RecordSizes) -> u64 {
-        let of = |bytes: u64| {
+        let with_length = |bytes: u64| {
             varint_bytes(u32::try_from(bytes).unwrap_or(u32::MAX)).saturating_add(bytes)
         };
-        let fields_bytes = of(sizes.key_bytes)
-            .saturating_add(of(sizes.value_bytes))
+        let fields_bytes = with_length(sizes.key_bytes)
+            .saturating_add(with_length(sizes.value_bytes))
             .saturating_add(1);
         self.add(fields_bytes, sizes.timestamp_delta)
     }

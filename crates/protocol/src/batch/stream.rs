@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use super::estimate::{ESTIMATE_OVERHEAD_BYTES, nullable_bytes};
 use super::record::{RecordError, RecordSizes};
-use super::varint::{signed, signed_long, varint_bytes};
+use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
 use super::walk::read_fields;
 
 /// The next field of the current record.
@@ -58,7 +58,7 @@ impl RecordStream {
             varint_bytes: 0,
             to_skip: 0,
             headers_left: 0,
-            current: FRESH,
+            current: EMPTY_RECORD,
         }
     }
 
@@ -113,7 +113,7 @@ impl RecordStream {
                 continue;
             }
             self.complete = self.complete.saturating_add(1);
-            let sizes = std::mem::replace(&mut self.current, FRESH);
+            let sizes = std::mem::replace(&mut self.current, EMPTY_RECORD);
             if visit(&sizes).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
@@ -188,10 +188,10 @@ impl RecordStream {
     }
 
     fn skip(&mut self, piece: &mut &[u8]) {
-        let here = piece.len().min(self.to_skip as usize);
-        *piece = piece.get(here..).unwrap_or_default();
-        self.to_skip = self.to_skip.saturating_sub(here as u32);
-        self.current.record_bytes = self.current.record_bytes.saturating_add(here as u64);
+        let skipped = piece.len().min(self.to_skip as usize);
+        *piece = piece.get(skipped..).unwrap_or_default();
+        self.to_skip = self.to_skip.saturating_sub(skipped as u32);
+        self.current.record_bytes = self.current.record_bytes.saturating_add(skipped as u64);
     }
 
     /// Consumes one byte of a field that is parsed rather than skipped. Breaks at the end of a record.
@@ -203,7 +203,7 @@ impl RecordStream {
                     u64::from(byte & 0x7f).wrapping_shl(self.varint_bytes.saturating_mul(7));
                 self.varint_bytes = self.varint_bytes.saturating_add(1);
                 if byte < 0x80 {
-                    self.current.timestamp_delta = signed_long(self.varlong);
+                    self.current.timestamp_delta = zig_zag_decode_long(self.varlong);
                     self.varlong = 0;
                     self.varint_bytes = 0;
                     self.field = RecordField::OffsetDelta;
@@ -216,7 +216,7 @@ impl RecordStream {
                     u32::from(byte & 0x7f).wrapping_shl(self.varint_bytes.saturating_mul(7));
                 self.varint_bytes = self.varint_bytes.saturating_add(1);
                 if byte < 0x80 {
-                    let value = signed(self.varint);
+                    let value = zig_zag_decode(self.varint);
                     self.varint = 0;
                     self.varint_bytes = 0;
                     return self.take_varint(value);
@@ -323,7 +323,7 @@ impl RecordStream {
 }
 
 /// The sizes of a record of which nothing has been read.
-const FRESH: RecordSizes = RecordSizes {
+const EMPTY_RECORD: RecordSizes = RecordSizes {
     record_bytes: 0,
     estimate_bytes: ESTIMATE_OVERHEAD_BYTES,
     key_bytes: 0,

@@ -1,6 +1,7 @@
 //! Zig-zag varints: encoding, decoding and encoded sizes (`ByteUtils`).
 
 /// Returns the size of the VARINT that encodes a length of `n` (`ByteUtils.sizeOfVarint`).
+#[inline]
 pub const fn varint_bytes(n: u32) -> u64 {
     let zig_zag_bits = 33u32.saturating_sub((n | 1).leading_zeros());
     // Each byte holds seven bits: ceil(bits / 7) for 2..=33 bits.
@@ -25,12 +26,14 @@ pub(super) const fn varlong_bytes(n: i64) -> u64 {
 }
 
 /// Decodes a 64-bit zig-zag value.
-pub(super) const fn signed_long(raw: u64) -> i64 {
+#[inline]
+pub(super) const fn zig_zag_decode_long(raw: u64) -> i64 {
     (raw.wrapping_shr(1) as i64) ^ (raw & 1).wrapping_neg() as i64
 }
 
 /// Decodes a 32-bit zig-zag value.
-pub(super) const fn signed(raw: u32) -> i32 {
+#[inline]
+pub(super) const fn zig_zag_decode(raw: u32) -> i32 {
     (raw.wrapping_shr(1) as i32) ^ (raw & 1).wrapping_neg() as i32
 }
 

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use super::estimate::{estimate, nullable_bytes};
 use super::record::{RecordError, RecordSizes};
-use super::varint::{signed, signed_long, varint_bytes};
+use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
 
 /// Parses `count` records and passes the sizes of each to `visit`, in order, until `visit` breaks.
 ///
@@ -21,12 +21,12 @@ pub fn walk_records(
     let mut rest = records;
     for _ in 0..count {
         let before = rest.len();
-        let length = signed(varint(&mut rest)?);
+        let length = zig_zag_decode(varint(&mut rest)?);
         let length = usize::try_from(length).map_err(|_| RecordError::NegativeLength)?;
-        let (mut body, behind) = rest
+        let (mut body, after) = rest
             .split_at_checked(length)
             .ok_or(RecordError::Truncated)?;
-        rest = behind;
+        rest = after;
         let (mut sizes, _) = read_fields(&mut body)?;
         if !body.is_empty() {
             return Err(RecordError::LengthMismatch);
@@ -45,7 +45,7 @@ pub fn walk_records(
 
 /// The positions of a record's fields, each as the number of input bytes remaining at the start of the field.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Places {
+pub(super) struct FieldPositions {
     pub(super) key_length: usize,
     pub(super) key: usize,
     pub(super) is_key_null: bool,
@@ -62,32 +62,32 @@ pub(super) struct Places {
 /// Fields that extend past `bytes` cause [`RecordError::Truncated`]. The positions are a by-product and cost nothing
 /// for callers that need only the sizes.
 #[inline(always)]
-pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, Places), RecordError> {
+pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, FieldPositions), RecordError> {
     skip(bytes, 1)?;
     let timestamp_delta = varlong(bytes)?;
     varint(bytes)?;
     let estimated = *bytes;
-    let mut is_plain = true;
+    let mut is_canonical = true;
     let key_length_at = bytes.len();
-    let key = length(bytes, &mut is_plain)?;
+    let key = length(bytes, &mut is_canonical)?;
     let key_at = bytes.len();
     let key_bytes = skip_nullable(bytes, key)?;
     let value_length_at = bytes.len();
-    let value = length(bytes, &mut is_plain)?;
+    let value = length(bytes, &mut is_canonical)?;
     let value_at = bytes.len();
     let value_bytes = skip_nullable(bytes, value)?;
     let headers_count_at = bytes.len();
-    let headers = length(bytes, &mut is_plain)?;
+    let headers = length(bytes, &mut is_canonical)?;
     let headers_at = bytes.len();
     let headers_bytes = match headers {
         0 => 0,
-        _ => read_headers(bytes, headers, &mut is_plain)?,
+        _ => read_headers(bytes, headers, &mut is_canonical)?,
     };
     // If every length has its shortest encoding, the estimate counts exactly the bytes that were read.
-    let fields_bytes = if is_plain {
+    let fields_bytes = if is_canonical {
         estimated.len().saturating_sub(bytes.len()) as u64
     } else {
-        fewest_bytes(estimated)?
+        canonical_bytes(estimated)?
     };
     let sizes = RecordSizes {
         record_bytes: 0,
@@ -97,7 +97,7 @@ pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, Places), Re
         headers_bytes,
         timestamp_delta,
     };
-    let places = Places {
+    let positions = FieldPositions {
         key_length: key_length_at,
         key: key_at,
         is_key_null: key < 0,
@@ -108,20 +108,24 @@ pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, Places), Re
         headers: headers_at,
         headers_declared: headers.max(0).unsigned_abs(),
     };
-    Ok((sizes, places))
+    Ok((sizes, positions))
 }
 
 /// Skips `count` headers and returns the total size of their names and values.
-fn read_headers(bytes: &mut &[u8], count: i32, is_plain: &mut bool) -> Result<u64, RecordError> {
+fn read_headers(
+    bytes: &mut &[u8],
+    count: i32,
+    is_canonical: &mut bool,
+) -> Result<u64, RecordError> {
     let count = u32::try_from(count).map_err(|_| RecordError::NegativeLength)?;
     let mut total = 0u64;
     for _ in 0..count {
-        let name = length(bytes, is_plain)?;
+        let name = length(bytes, is_canonical)?;
         if name < 0 {
             return Err(RecordError::NegativeLength);
         }
         let name_bytes = skip_nullable(bytes, name)?;
-        let value = length(bytes, is_plain)?;
+        let value = length(bytes, is_canonical)?;
         let value_bytes = skip_nullable(bytes, value)?;
         total = total.saturating_add(name_bytes).saturating_add(value_bytes);
     }
@@ -131,15 +135,15 @@ fn read_headers(bytes: &mut &[u8], count: i32, is_plain: &mut bool) -> Result<u6
 /// Returns the size of the key, value and headers with every length in its shortest encoding, as Java counts them.
 /// `fields` has already been parsed once.
 #[cold]
-fn fewest_bytes(mut fields: &[u8]) -> Result<u64, RecordError> {
+fn canonical_bytes(mut fields: &[u8]) -> Result<u64, RecordError> {
     let bytes = &mut fields;
     let nullable = |bytes: &mut &[u8]| {
-        let length = signed(varint(bytes)?);
+        let length = zig_zag_decode(varint(bytes)?);
         skip_nullable(bytes, length)?;
         Ok(nullable_bytes(length))
     };
     let mut total = nullable(bytes)?.saturating_add(nullable(bytes)?);
-    let headers = signed(varint(bytes)?).max(0).unsigned_abs();
+    let headers = zig_zag_decode(varint(bytes)?).max(0).unsigned_abs();
     total = total.saturating_add(varint_bytes(headers));
     for _ in 0..headers {
         total = total
@@ -166,26 +170,26 @@ pub(super) fn skip_nullable(bytes: &mut &[u8], length: i32) -> Result<u64, Recor
     Ok(u64::from(n))
 }
 
-/// Reads a length or count. Clears `is_plain` if the varint is longer than two bytes, is longer than necessary, or
+/// Reads a length or count. Clears `is_canonical` if the varint is longer than two bytes, is longer than necessary, or
 /// encodes a negative number other than −1.
 #[inline(always)]
-fn length(bytes: &mut &[u8], is_plain: &mut bool) -> Result<i32, RecordError> {
+fn length(bytes: &mut &[u8], is_canonical: &mut bool) -> Result<i32, RecordError> {
     match *bytes {
         [low @ 0..0x80, rest @ ..] => {
             *bytes = rest;
-            let length = signed(u32::from(*low));
-            *is_plain &= length >= -1;
+            let length = zig_zag_decode(u32::from(*low));
+            *is_canonical &= length >= -1;
             Ok(length)
         }
         [low, high @ 1..0x80, rest @ ..] => {
             *bytes = rest;
-            let length = signed(u32::from(low & 0x7f) | u32::from(*high).wrapping_shl(7));
-            *is_plain &= length >= 0;
+            let length = zig_zag_decode(u32::from(low & 0x7f) | u32::from(*high).wrapping_shl(7));
+            *is_canonical &= length >= 0;
             Ok(length)
         }
         _ => {
-            *is_plain = false;
-            long_varint(bytes).map(signed)
+            *is_canonical = false;
+            long_varint(bytes).map(zig_zag_decode)
         }
     }
 }
@@ -211,8 +215,8 @@ fn long_varint(bytes: &mut &[u8]) -> Result<u32, RecordError> {
     let mut value = 0u32;
     let mut rest = *bytes;
     for shift in [0u32, 7, 14, 21, 28] {
-        let (&byte, behind) = rest.split_first().ok_or(RecordError::Truncated)?;
-        rest = behind;
+        let (&byte, after) = rest.split_first().ok_or(RecordError::Truncated)?;
+        rest = after;
         value |= u32::from(byte & 0x7f).wrapping_shl(shift);
         if byte < 0x80 {
             *bytes = rest;
@@ -228,7 +232,7 @@ fn varlong(bytes: &mut &[u8]) -> Result<i64, RecordError> {
     match bytes.split_first() {
         Some((&byte, rest)) if byte < 0x80 => {
             *bytes = rest;
-            Ok(signed_long(u64::from(byte)))
+            Ok(zig_zag_decode_long(u64::from(byte)))
         }
         _ => long_varlong(bytes),
     }
@@ -237,13 +241,13 @@ fn varlong(bytes: &mut &[u8]) -> Result<i64, RecordError> {
 fn long_varlong(bytes: &mut &[u8]) -> Result<i64, RecordError> {
     let mut value = 0u64;
     let mut rest = *bytes;
-    for place in 0..10u32 {
-        let (&byte, behind) = rest.split_first().ok_or(RecordError::Truncated)?;
-        rest = behind;
-        value |= u64::from(byte & 0x7f).wrapping_shl(place.saturating_mul(7));
+    for index in 0..10u32 {
+        let (&byte, after) = rest.split_first().ok_or(RecordError::Truncated)?;
+        rest = after;
+        value |= u64::from(byte & 0x7f).wrapping_shl(index.saturating_mul(7));
         if byte < 0x80 {
             *bytes = rest;
-            return Ok(signed_long(value));
+            return Ok(zig_zag_decode_long(value));
         }
     }
     Err(RecordError::OverlongVarint)

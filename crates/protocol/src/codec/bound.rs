@@ -32,14 +32,14 @@ pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
             is_exact: true,
         }),
         Codec::Gzip => Some(UpperBound {
-            at_most: (payload.len() as u64).saturating_mul(deflate::MOST_PER_BYTE),
+            at_most: (payload.len() as u64).saturating_mul(deflate::MAX_RATIO),
             is_exact: false,
         }),
         Codec::Snappy => snappy::declared(payload).ok(),
-        Codec::Lz4 => lz4_bound(payload, |block, most| {
+        Codec::Lz4 => lz4_bound(payload, |block, max_bytes| {
             Ok((block.len() as u64)
-                .saturating_mul(lz4::MOST_PER_BYTE)
-                .min(most))
+                .saturating_mul(lz4::MAX_RATIO)
+                .min(max_bytes))
         }),
         Codec::Zstd => zstd_bound(payload).ok(),
     }
@@ -69,8 +69,8 @@ pub const fn scan_cost_bytes(codec: Codec, payload: &[u8]) -> u64 {
 
 fn scanned_lz4_bound(payload: &[u8], ceiling: u64) -> Option<UpperBound> {
     let mut left = ceiling;
-    let bound = lz4_bound(payload, |block, most| {
-        let bytes = lz4::scan_block(block, left)?.min(most);
+    let bound = lz4_bound(payload, |block, max_bytes| {
+        let bytes = lz4::scan_block(block, left)?.min(max_bytes);
         left = left.saturating_sub(bytes);
         Ok(bytes)
     })?;
@@ -91,13 +91,13 @@ fn lz4_bound(
         is_exact: true,
     };
     while let Some(block) = frame.next_block(input).ok()? {
-        let most = if block.is_stored {
+        let max_bytes = if block.is_stored {
             block.bytes.len() as u64
         } else {
             bound.is_exact = false;
             compressed(block.bytes, frame.max_block_bytes as u64).ok()?
         };
-        bound.at_most = bound.at_most.saturating_add(most);
+        bound.at_most = bound.at_most.saturating_add(max_bytes);
     }
     Some(bound)
 }

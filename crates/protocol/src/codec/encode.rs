@@ -189,8 +189,8 @@ impl Snappy {
             return Ok(());
         }
         while !piece.is_empty() {
-            let room = XERIAL_BLOCK_BYTES.saturating_sub(self.pending.len());
-            let (now, later) = piece.split_at_checked(room).unwrap_or((piece, &[]));
+            let space = XERIAL_BLOCK_BYTES.saturating_sub(self.pending.len());
+            let (now, later) = piece.split_at_checked(space).unwrap_or((piece, &[]));
             self.pending.extend_from_slice(now);
             piece = later;
             if self.pending.len() == XERIAL_BLOCK_BYTES {

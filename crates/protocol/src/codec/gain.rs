@@ -14,7 +14,7 @@ const SAMPLE_BYTES: usize = 32 * 1024;
 
 /// The number of slices that are sampled from an uncompressed payload. The start alone could be a text header before an
 /// image.
-const PLACES: usize = 4;
+const SLICES: usize = 4;
 
 /// Returns the percentage that the codec `with` saves on a sample of `payload`, or 0 if it saves nothing. Returns
 /// `None` if the payload cannot be decoded or `with` is [`Codec::None`].
@@ -25,7 +25,7 @@ pub fn gain_percent(
     decoders: &mut Decoders,
 ) -> Option<u64> {
     let sample = if codec == Codec::None {
-        Sample(pieces_of(payload))
+        Sample(sample_slices(payload))
     } else {
         let mut sample = Sample(Vec::with_capacity(SAMPLE_BYTES));
         let front = decoders
@@ -40,13 +40,13 @@ pub fn gain_percent(
 }
 
 /// Concatenates equal slices from across the payload.
-fn pieces_of(payload: &[u8]) -> Vec<u8> {
+fn sample_slices(payload: &[u8]) -> Vec<u8> {
     if payload.len() <= SAMPLE_BYTES {
         return payload.to_vec();
     }
-    let piece = SAMPLE_BYTES / PLACES;
-    let step = payload.len() / PLACES;
-    let pieces = payload.chunks(step.max(1)).take(PLACES);
+    let piece = SAMPLE_BYTES / SLICES;
+    let step = payload.len() / SLICES;
+    let pieces = payload.chunks(step.max(1)).take(SLICES);
     pieces
         .flat_map(|part| part.get(..piece).unwrap_or(part))
         .copied()
@@ -74,8 +74,8 @@ struct Sample(Vec<u8>);
 
 impl Output for Sample {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
-        let room = SAMPLE_BYTES.saturating_sub(self.0.len());
-        let taken = bytes.get(..room).unwrap_or(bytes);
+        let space = SAMPLE_BYTES.saturating_sub(self.0.len());
+        let taken = bytes.get(..space).unwrap_or(bytes);
         self.0.extend_from_slice(taken);
         if self.0.len() < SAMPLE_BYTES {
             ControlFlow::Continue(())
@@ -136,7 +136,7 @@ mod tests {
             encoder.write_all(plain).expect("memory");
             encoder.finish().expect("memory")
         };
-        for (plain, least, most) in [(vec![7; 400_000], 90, 100), (noise(400_000), 0, 0)] {
+        for (plain, min, max) in [(vec![7; 400_000], 90, 100), (noise(400_000), 0, 0)] {
             let gain = gain_percent(
                 &packed(&plain),
                 Codec::Gzip,
@@ -144,7 +144,7 @@ mod tests {
                 &mut Decoders::default(),
             );
             let gain = gain.expect("readable");
-            assert!((least..=most).contains(&gain), "{gain}");
+            assert!((min..=max).contains(&gain), "{gain}");
         }
         let broken = gain_percent(
             &[1, 2, 3],

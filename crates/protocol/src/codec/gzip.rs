@@ -3,8 +3,8 @@
 
 use flate2::{Crc, Decompress, FlushDecompress, Status};
 
-use super::deflate::{self, Scanned};
-use super::{DecodeError, Halt, Input, Output, Tap, UpperBound};
+use super::deflate::{self, ScanResult};
+use super::{DecodeError, Input, Interrupt, LimitedOutput, Output, UpperBound};
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 const DEFLATE: u8 = 8;
@@ -27,15 +27,15 @@ impl Inflater {
         &mut self,
         payload: &[u8],
         buffer: &mut [u8],
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         let input = &mut Input::new(payload);
         read_header(input)?;
         loop {
-            self.read_member(input, buffer, tap)?;
+            self.read_member(input, buffer, sink)?;
             // Whether Kafka continues with the next member depends on its JVM and on where this member ends in an 8 KiB
             // buffer. The sink stops if it has all its records, and otherwise needs the next member.
-            tap.seam()?;
+            sink.seam()?;
             if read_header(input).is_err() {
                 return Ok(());
             }
@@ -46,8 +46,8 @@ impl Inflater {
         &mut self,
         input: &mut Input<'_>,
         buffer: &mut [u8],
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         self.0.reset(false);
         let mut crc = Crc::new();
         let mut produced_bytes = 0u64;
@@ -63,7 +63,7 @@ impl Inflater {
             let piece = buffer.get(..produced as usize).unwrap_or_default();
             crc.update(piece);
             produced_bytes = produced_bytes.saturating_add(produced);
-            tap.piece(piece)?;
+            sink.piece(piece)?;
             match status {
                 Status::StreamEnd => break,
                 _ if consumed == 0 && produced == 0 => return Err(DecodeError::Truncated.into()),
@@ -98,18 +98,21 @@ pub(super) fn scan(payload: &[u8], ceiling: u64) -> Result<Option<UpperBound>, D
     loop {
         let left = ceiling.saturating_sub(bound.at_most);
         match deflate::scan(input.rest, left)? {
-            Scanned::Over => return Ok(None),
-            Scanned::Enough { at_most } => {
+            ScanResult::OverCeiling => return Ok(None),
+            ScanResult::Bounded { at_most } => {
                 return Ok(Some(UpperBound {
                     at_most: bound.at_most.saturating_add(at_most),
                     is_exact: false,
                 }));
             }
-            Scanned::Whole { holds, takes } => {
-                bound.at_most = bound.at_most.saturating_add(holds);
-                input.take(takes)?;
+            ScanResult::Complete {
+                decoded_bytes,
+                input_bytes,
+            } => {
+                bound.at_most = bound.at_most.saturating_add(decoded_bytes);
+                input.take(input_bytes)?;
                 input.u32_le()?;
-                if input.u32_le()? != holds as u32 {
+                if input.u32_le()? != decoded_bytes as u32 {
                     return Err(DecodeError::ChecksumMismatch);
                 }
             }

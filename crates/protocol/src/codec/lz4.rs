@@ -5,14 +5,14 @@
 
 use std::hash::Hasher;
 
-use super::{DecodeError, Halt, Input, Output, Tap};
+use super::{DecodeError, Input, Interrupt, LimitedOutput, Output};
 
 const MAGIC: u32 = 0x184d_2204;
 const VERSION: u8 = 1;
 const STORED: u32 = 0x8000_0000;
 /// The maximum compression ratio. The shortest sequence is a token and an offset, and each further input byte adds at
 /// most 255 output bytes.
-pub(super) const MOST_PER_BYTE: u64 = 255;
+pub(super) const MAX_RATIO: u64 = 255;
 
 /// The frame descriptor.
 pub(super) struct FrameHeader {
@@ -23,7 +23,7 @@ pub(super) struct FrameHeader {
 
 impl FrameHeader {
     /// Parses the descriptor, and verifies its checksum if `verify_checksum` is set.
-    pub(super) fn read(input: &mut Input<'_>, is_sound: bool) -> Result<Self, DecodeError> {
+    pub(super) fn read(input: &mut Input<'_>, verify_checksum: bool) -> Result<Self, DecodeError> {
         if input.u32_le()? != MAGIC {
             return Err(DecodeError::Corrupt);
         }
@@ -47,7 +47,7 @@ impl FrameHeader {
         }
         let descriptor_bytes = descriptor.len().saturating_sub(input.rest.len());
         let hash = xxh32(descriptor.get(..descriptor_bytes).unwrap_or_default());
-        if input.byte()? != (hash >> 8) as u8 && is_sound {
+        if input.byte()? != (hash >> 8) as u8 && verify_checksum {
             return Err(DecodeError::ChecksumMismatch);
         }
         Ok(Self {
@@ -102,11 +102,11 @@ impl BlockBuffer {
     pub(super) fn decode<O: Output>(
         &mut self,
         payload: &[u8],
-        has_sound_header: bool,
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        verify_header: bool,
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         let input = &mut Input::new(payload);
-        let frame = FrameHeader::read(input, has_sound_header)?;
+        let frame = FrameHeader::read(input, verify_header)?;
         if self.0.len() < frame.max_block_bytes {
             self.0.resize(frame.max_block_bytes, 0);
         }
@@ -118,16 +118,16 @@ impl BlockBuffer {
                 return Err(DecodeError::ChecksumMismatch.into());
             }
             if block.is_stored {
-                tap.piece(block.bytes)?;
+                sink.piece(block.bytes)?;
                 continue;
             }
-            let room = self.0.get_mut(..frame.max_block_bytes).unwrap_or_default();
-            let produced = lz4_flex::block::decompress_into(block.bytes, room)
+            let space = self.0.get_mut(..frame.max_block_bytes).unwrap_or_default();
+            let produced = lz4_flex::block::decompress_into(block.bytes, space)
                 .map_err(|_| DecodeError::Corrupt)?;
             if produced == 0 {
-                tap.false_end()?;
+                sink.false_end()?;
             }
-            tap.piece(room.get(..produced).unwrap_or_default())?;
+            sink.piece(space.get(..produced).unwrap_or_default())?;
         }
         Ok(())
     }

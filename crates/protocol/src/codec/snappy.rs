@@ -5,7 +5,7 @@
 //! refer back to the first byte of its block. In practice, encoders refer back between 64 KiB (Google's) and 4 MiB
 //! (klauspost/s2, used by franz-go and sarama).
 
-use super::{DecodeError, Halt, Input, Output, Tap, UpperBound};
+use super::{DecodeError, Input, Interrupt, LimitedOutput, Output, UpperBound};
 
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The size of Kafka's reads from the stream (`SnappyCompression.decompressionOutputSize`).
@@ -17,13 +17,13 @@ const MAX_CHUNK_BYTES: u32 = 512 * 1024 * 1024;
 
 /// The largest block that the `snap` crate decodes in one piece. Larger blocks use the sliding window, which emits
 /// chunks of about this size.
-const PIECE_BYTES: usize = 1024 * 1024;
+const CHUNK_BYTES: usize = 1024 * 1024;
 /// The maximum back-reference distance, equal to the maximum zstd window.
-const REACH_BYTES_MAX: usize = 128 * 1024 * 1024;
+const MAX_OFFSET_BYTES: usize = 128 * 1024 * 1024;
 /// The maximum buffer size that is retained between batches.
-const KEPT_BYTES: usize = 2 * PIECE_BYTES;
+const MAX_RETAINED_BYTES: usize = 2 * CHUNK_BYTES;
 /// The maximum length of a copy.
-const COPY_BYTES_MAX: usize = 64;
+const MAX_COPY_BYTES: usize = 64;
 
 /// Returns whether the payload has the xerial framing of snappy-java and the Java client.
 pub(super) fn is_xerial(payload: &[u8]) -> bool {
@@ -175,8 +175,8 @@ fn read_long_literal<'a>(input: &mut Input<'a>, upper: usize) -> Result<&'a [u8]
 
 /// Returns the largest copy offset in a block, reading only the tags. Fails if the block would not decode to its
 /// declared size.
-fn furthest_reach(mut input: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
-    let (mut produced, mut reach) = (0usize, 0usize);
+fn max_copy_offset(mut input: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
+    let (mut produced, mut max_offset) = (0usize, 0usize);
     while !input.rest.is_empty() {
         let tag = input.byte()?;
         let length = match read_element(&mut input, tag)? {
@@ -185,7 +185,7 @@ fn furthest_reach(mut input: Input<'_>, declared: usize) -> Result<usize, Decode
                 if offset == 0 || offset > produced {
                     return Err(DecodeError::Corrupt);
                 }
-                reach = reach.max(offset);
+                max_offset = max_offset.max(offset);
                 length
             }
         };
@@ -195,7 +195,7 @@ fn furthest_reach(mut input: Input<'_>, declared: usize) -> Result<usize, Decode
         }
     }
     if produced == declared {
-        Ok(reach)
+        Ok(max_offset)
     } else {
         Err(DecodeError::Corrupt)
     }
@@ -208,29 +208,29 @@ pub(super) struct Window {
     /// The end of the decoded bytes in `buffer`.
     filled: usize,
     /// The end of the bytes that have been passed to the sink.
-    handed: usize,
+    flushed: usize,
 }
 
 impl Window {
     pub(super) fn decode<O: Output>(
         &mut self,
         payload: &[u8],
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         let mut blocks = Blocks::new(payload)?;
         // The output since Kafka last started to fill an empty buffer.
-        let mut in_fills = 0usize;
+        let mut fill_bytes = 0usize;
         loop {
             match blocks.next_part()? {
                 Part::Block(block) => {
-                    let produced = self.decode_block(block, tap)?;
-                    in_fills = in_fills.wrapping_add(produced);
+                    let produced = self.decode_block(block, sink)?;
+                    fill_bytes = fill_bytes.wrapping_add(produced);
                 }
                 Part::BrokenHeader => {
-                    if in_fills.is_multiple_of(FILL_BYTES) {
-                        tap.false_end()?;
+                    if fill_bytes.is_multiple_of(FILL_BYTES) {
+                        sink.false_end()?;
                     }
-                    in_fills = 0;
+                    fill_bytes = 0;
                 }
                 Part::End => return Ok(()),
             }
@@ -240,16 +240,16 @@ impl Window {
     fn decode_block<O: Output>(
         &mut self,
         block: &[u8],
-        tap: &mut Tap<'_, O>,
-    ) -> Result<usize, Halt> {
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<usize, Interrupt> {
         let mut input = Input::new(block);
         let declared = read_preamble(&mut input)? as usize;
-        if declared <= PIECE_BYTES {
-            self.decode_whole(block, declared, tap)?;
+        if declared <= CHUNK_BYTES {
+            self.decode_whole(block, declared, sink)?;
         } else {
-            let kept_behind = self.make_room(input, declared)?;
-            let done = self.decode_elements(&mut input, declared, kept_behind, tap);
-            if self.buffer.len() > KEPT_BYTES {
+            let window_bytes = self.reserve(input, declared)?;
+            let done = self.decode_elements(&mut input, declared, window_bytes, sink);
+            if self.buffer.len() > MAX_RETAINED_BYTES {
                 self.buffer = Vec::new();
             }
             done?;
@@ -262,56 +262,56 @@ impl Window {
         &mut self,
         block: &[u8],
         declared: usize,
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         if self.buffer.len() < declared {
             self.buffer.resize(declared, 0);
         }
-        let room = self.buffer.get_mut(..declared).unwrap_or_default();
-        let decoded = snap::raw::Decoder::new().decompress(block, room);
+        let space = self.buffer.get_mut(..declared).unwrap_or_default();
+        let decoded = snap::raw::Decoder::new().decompress(block, space);
         if decoded.map_err(|_| DecodeError::Corrupt)? != declared {
             return Err(DecodeError::Corrupt.into());
         }
-        tap.piece(room)
+        sink.piece(space)
     }
 
     /// Grows the buffer for a block and returns how many bytes must be kept when the window slides.
-    fn make_room(&mut self, elements: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
-        (self.filled, self.handed) = (0, 0);
+    fn reserve(&mut self, elements: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
+        (self.filled, self.flushed) = (0, 0);
         // The buffer size depends on the actual copies, not on the declared size.
-        let reach = furthest_reach(elements, declared)?;
-        if reach > REACH_BYTES_MAX {
+        let max_offset = max_copy_offset(elements, declared)?;
+        if max_offset > MAX_OFFSET_BYTES {
             return Err(DecodeError::WindowTooLarge);
         }
         // A copy of any length may write up to the maximum length.
-        let room = reach
-            .saturating_add(PIECE_BYTES)
-            .saturating_add(COPY_BYTES_MAX);
-        if self.buffer.len() < room {
-            self.buffer.resize(room, 0);
+        let space = max_offset
+            .saturating_add(CHUNK_BYTES)
+            .saturating_add(MAX_COPY_BYTES);
+        if self.buffer.len() < space {
+            self.buffer.resize(space, 0);
         }
-        Ok(reach)
+        Ok(max_offset)
     }
 
     fn decode_elements<O: Output>(
         &mut self,
         input: &mut Input<'_>,
         declared: usize,
-        kept_behind: usize,
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        window_bytes: usize,
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         let mut left = declared;
         while let Some((&tag, rest)) = input.rest.split_first() {
             input.rest = rest;
             match read_element(input, tag)? {
                 Element::Literal(bytes) => {
                     left = left.checked_sub(bytes.len()).ok_or(DecodeError::Corrupt)?;
-                    self.literal(bytes, kept_behind, tap)?;
+                    self.literal(bytes, window_bytes, sink)?;
                 }
                 Element::Copy { offset, length } => {
                     left = left.checked_sub(length).ok_or(DecodeError::Corrupt)?;
-                    if self.buffer.len().saturating_sub(self.filled) < COPY_BYTES_MAX {
-                        self.slide(kept_behind, tap)?;
+                    if self.buffer.len().saturating_sub(self.filled) < MAX_COPY_BYTES {
+                        self.slide(window_bytes, sink)?;
                     }
                     self.copy(offset, length)?;
                 }
@@ -320,27 +320,27 @@ impl Window {
         if left > 0 {
             return Err(DecodeError::Corrupt.into());
         }
-        self.hand_on(tap)
+        self.flush(sink)
     }
 
     #[inline(always)]
     fn literal<O: Output>(
         &mut self,
         mut bytes: &[u8],
-        kept_behind: usize,
-        tap: &mut Tap<'_, O>,
-    ) -> Result<(), Halt> {
+        window_bytes: usize,
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
         loop {
-            let room = self.buffer.get_mut(self.filled..).unwrap_or_default();
-            let n = room.len().min(bytes.len());
+            let space = self.buffer.get_mut(self.filled..).unwrap_or_default();
+            let n = space.len().min(bytes.len());
             let (now, later) = bytes.split_at_checked(n).unwrap_or_default();
-            room.get_mut(..n).unwrap_or_default().copy_from_slice(now);
+            space.get_mut(..n).unwrap_or_default().copy_from_slice(now);
             self.filled = self.filled.saturating_add(n);
             if later.is_empty() {
                 return Ok(());
             }
             bytes = later;
-            self.slide(kept_behind, tap)?;
+            self.slide(window_bytes, sink)?;
         }
     }
 
@@ -384,22 +384,26 @@ impl Window {
 
     /// Flushes new output and moves the last `window_bytes` bytes to the start of the buffer.
     #[cold]
-    fn slide<O: Output>(&mut self, kept_behind: usize, tap: &mut Tap<'_, O>) -> Result<(), Halt> {
-        self.hand_on(tap)?;
-        let kept = kept_behind.min(self.filled);
+    fn slide<O: Output>(
+        &mut self,
+        window_bytes: usize,
+        sink: &mut LimitedOutput<'_, O>,
+    ) -> Result<(), Interrupt> {
+        self.flush(sink)?;
+        let kept = window_bytes.min(self.filled);
         self.buffer
             .copy_within(self.filled.saturating_sub(kept)..self.filled, 0);
         self.filled = kept;
-        self.handed = kept;
+        self.flushed = kept;
         Ok(())
     }
 
-    fn hand_on<O: Output>(&mut self, tap: &mut Tap<'_, O>) -> Result<(), Halt> {
+    fn flush<O: Output>(&mut self, sink: &mut LimitedOutput<'_, O>) -> Result<(), Interrupt> {
         let new = self
             .buffer
-            .get(self.handed..self.filled)
+            .get(self.flushed..self.filled)
             .unwrap_or_default();
-        self.handed = self.filled;
-        tap.piece(new)
+        self.flushed = self.filled;
+        sink.piece(new)
     }
 }

@@ -1,22 +1,22 @@
 //! A zstd decoder that behaves like zstd-jni's `ZstdInputStreamNoFinalizer`. It reads consecutive frames, including
 //! skippable ones. Any other bytes after a frame are an error. So is a truncated frame, except as in
-//! [`ends_for_kafka`].
+//! [`kafka_accepts_truncation`].
 
 use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{DecodeError, Halt, Input, Output, Tap};
+use super::{DecodeError, Input, Interrupt, LimitedOutput, Output};
 
 /// The base 2 logarithm of the maximum window. This is the library's default (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`), which
 /// Kafka keeps, so a lower limit would reject batches that brokers accept. The library touches window memory only as
 /// output fills it, so even a declared window of 128 MiB costs no more than the decode's output limit.
-const WINDOW_LOG_MAX: u32 = 27;
+const MAX_WINDOW_LOG: u32 = 27;
 
 /// The largest context that is kept for reuse. Real clients use windows of at most 8 MiB (kafka-go, levels up to 19).
-const KEPT_BYTES: usize = 9 * 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 9 * 1024 * 1024;
 
 const MAGIC: u32 = 0xfd2f_b528;
 const SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
-const BLOCK_BYTES_MAX: u64 = 128 * 1024;
+const MAX_BLOCK_BYTES: u64 = 128 * 1024;
 /// The size of zstd-jni's reads (`ZSTD_DStreamInSize`).
 const READ_BYTES: usize = 128 * 1024 + 3;
 
@@ -24,15 +24,15 @@ const READ_BYTES: usize = 128 * 1024 + 3;
 pub(super) type Context = DCtx<'static>;
 
 pub(super) fn decode<O: Output>(
-    kept: &mut Option<Context>,
+    cached: &mut Option<Context>,
     payload: &[u8],
     buffer: &mut [u8],
-    tap: &mut Tap<'_, O>,
-) -> Result<(), Halt> {
-    let context = kept.get_or_insert_with(DCtx::create);
-    let done = decode_frames(context, payload, buffer, tap);
-    if context.sizeof() > KEPT_BYTES {
-        *kept = None;
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<(), Interrupt> {
+    let context = cached.get_or_insert_with(DCtx::create);
+    let done = decode_frames(context, payload, buffer, sink);
+    if context.sizeof() > MAX_RETAINED_BYTES {
+        *cached = None;
     }
     done
 }
@@ -41,13 +41,13 @@ fn decode_frames<O: Output>(
     context: &mut Context,
     payload: &[u8],
     buffer: &mut [u8],
-    tap: &mut Tap<'_, O>,
-) -> Result<(), Halt> {
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<(), Interrupt> {
     context
         .reset(ResetDirective::SessionAndParameters)
         .map_err(library_error)?;
     context
-        .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
+        .set_parameter(DParameter::WindowLogMax(MAX_WINDOW_LOG))
         .map_err(library_error)?;
     let mut input = InBuffer::around(payload);
     let mut is_frame_complete = true;
@@ -61,14 +61,14 @@ fn decode_frames<O: Output>(
             .decompress_stream(&mut output, &mut input)
             .map_err(library_error)?;
         let produced = output.pos();
-        tap.piece(buffer.get(..produced).unwrap_or_default())?;
+        sink.piece(buffer.get(..produced).unwrap_or_default())?;
         is_frame_complete = hint == 0;
         if is_frame_complete {
             last_frame_end = input.pos();
         }
         let is_drained = produced < buffer.len();
         if !is_frame_complete && is_drained && input.pos() >= payload.len() {
-            return if ends_for_kafka(payload.len(), last_frame_end) {
+            return if kafka_accepts_truncation(payload.len(), last_frame_end) {
                 Ok(())
             } else {
                 Err(DecodeError::Truncated.into())
@@ -79,7 +79,7 @@ fn decode_frames<O: Output>(
 
 /// Returns whether zstd-jni accepts the end of the input despite a truncated frame. It reads in chunks, and its "frame
 /// complete" flag stays set until the next read.
-const fn ends_for_kafka(payload_bytes: usize, last_frame_end: usize) -> bool {
+const fn kafka_accepts_truncation(payload_bytes: usize, last_frame_end: usize) -> bool {
     let last_byte = payload_bytes.saturating_sub(1);
     let last_read = last_byte.saturating_sub(last_byte % READ_BYTES);
     last_frame_end > last_read
@@ -145,7 +145,7 @@ pub(super) fn read_frame(input: &mut Input<'_>) -> Result<FrameBound, DecodeErro
         input.take(4)?;
     }
     Ok(FrameBound {
-        content_bytes: content_bytes.filter(|bytes| blocks.can_hold(*bytes)),
+        content_bytes: content_bytes.filter(|bytes| blocks.is_credible(*bytes)),
         blocks_at_most: blocks.at_most,
     })
 }
@@ -155,17 +155,17 @@ struct Blocks {
     /// The maximum that the blocks can hold.
     at_most: u64,
     /// Whether the last block is empty.
-    end_empty: bool,
+    ends_empty: bool,
 }
 
 impl Blocks {
     /// Returns whether the declared size can be trusted: it is exact if the frame decodes, and otherwise a broker finds
     /// the mismatch without decoding much more.
-    fn can_hold(&self, content_bytes: u64) -> bool {
+    fn is_credible(&self, content_bytes: u64) -> bool {
         let credible = content_bytes
             .saturating_mul(16)
-            .saturating_add(BLOCK_BYTES_MAX.saturating_mul(2));
-        !self.end_empty && self.at_most <= credible
+            .saturating_add(MAX_BLOCK_BYTES.saturating_mul(2));
+        !self.ends_empty && self.at_most <= credible
     }
 }
 
@@ -175,18 +175,18 @@ fn read_blocks(input: &mut Input<'_>) -> Result<Blocks, DecodeError> {
         let [a, b, c] = input.array()?;
         let header = u32::from_le_bytes([a, b, c, 0]);
         let size = header >> 3;
-        let (stored_bytes, most_bytes) = match (header >> 1) & 3 {
+        let (stored_bytes, max_bytes) = match (header >> 1) & 3 {
             0 => (size, u64::from(size)),
             1 => (1, u64::from(size)),
-            2 => (size, BLOCK_BYTES_MAX),
+            2 => (size, MAX_BLOCK_BYTES),
             _ => return Err(DecodeError::Corrupt),
         };
         input.take(stored_bytes as usize)?;
-        at_most = at_most.saturating_add(most_bytes);
+        at_most = at_most.saturating_add(max_bytes);
         if header & 1 != 0 {
             return Ok(Blocks {
                 at_most,
-                end_empty: size == 0,
+                ends_empty: size == 0,
             });
         }
     }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::effort::Effort;
-use super::limits::Ceilings;
+use super::limits::ResolvedLimits;
 use super::near::NearGates;
 use super::tally::{Tally, record_at};
 use super::{Inspection, Judgement, Proof, Scratch, Undecodable};
@@ -14,16 +14,16 @@ use crate::codec::{
 use crate::inspect::RecordAt;
 use crate::vocabulary::{Codec, Size};
 
-/// Inspects a compressed batch. This is the counterpart of [`super::look_at_plain`].
-pub(super) fn look(
+/// Inspects a compressed batch. This is the counterpart of [`super::inspect_uncompressed`].
+pub(super) fn inspect_compressed(
     codec: Codec,
     header: &BatchHeader,
     payload: &[u8],
-    ceilings: &Ceilings,
+    resolved: &ResolvedLimits,
     effort: Effort,
     scratch: &mut Scratch,
 ) -> Inspection {
-    let (proven, is_far, scanned_bytes) = within_by_bound(codec, payload, ceilings, effort);
+    let (proven, is_far, scanned_bytes) = within_by_bound(codec, payload, resolved, effort);
     if let (Some(within), false) = (proven, effort.measures())
         && is_far
     {
@@ -41,22 +41,22 @@ pub(super) fn look(
         sizes,
         overs,
     } = scratch;
-    let mut reading = RecordSink {
+    let mut sink = RecordSink {
         stream: Ok(RecordStream::new(count)),
-        needs_records: ceilings.limits_records,
+        needs_records: resolved.limits_records,
         decoded: 0,
-        tally: Tally::new(ceilings, None, effort.measures().then_some(sizes))
-            .of_all_gates(effort.is_of_all_gates().then_some(overs)),
+        tally: Tally::new(resolved, None, effort.measures().then_some(sizes))
+            .collect_violations(effort.checks_all_gates().then_some(overs)),
     };
-    let cap = ceilings
+    let cap = resolved
         .decode_at_most(effort)
         .saturating_sub(BATCH_HEADER_BYTES as u64)
         .min(effort.decode_at_most_bytes());
-    let end = decoders.decoder(codec, cap).decode(payload, &mut reading);
+    let end = decoders.decoder(codec, cap).decode(payload, &mut sink);
     let decoded = Inspection {
         scanned_bytes,
         is_cut: end == Ok(End::OverCap) && cap == effort.decode_at_most_bytes(),
-        ..reading.conclude(end, ceilings)
+        ..sink.conclude(end, resolved)
     };
     match proven {
         None => decoded,
@@ -79,29 +79,29 @@ pub(super) fn look(
 fn within_by_bound(
     codec: Codec,
     payload: &[u8],
-    ceilings: &Ceilings,
+    resolved: &ResolvedLimits,
     effort: Effort,
 ) -> (Option<Inspection>, bool, u64) {
-    let is_free = ceilings.hold(u64::MAX);
-    let holds = |bound: &UpperBound| ceilings.hold(uncompressed(bound.at_most));
-    let far = |bound: &UpperBound| ceilings.are_far(uncompressed(bound.at_most), bound.is_exact);
+    let is_unlimited = resolved.admits(u64::MAX);
+    let admits = |bound: &UpperBound| resolved.admits(uncompressed(bound.at_most));
+    let far = |bound: &UpperBound| resolved.are_far(uncompressed(bound.at_most), bound.is_exact);
     let mut scanned_bytes = 0;
-    let by_headers = upper_bound(codec, payload).filter(holds);
+    let by_headers = upper_bound(codec, payload).filter(admits);
     let bound = by_headers.filter(far).or_else(|| {
         let cost = scan_cost_bytes(codec, payload);
-        if is_free || cost == 0 || cost > effort.decode_at_most_bytes() {
+        if is_unlimited || cost == 0 || cost > effort.decode_at_most_bytes() {
             return by_headers;
         }
         scanned_bytes = cost;
-        scanned_bound(codec, payload, ceilings.held_records_bytes())
-            .filter(holds)
+        scanned_bound(codec, payload, resolved.max_safe_records_bytes())
+            .filter(admits)
             .or(by_headers)
     });
     let within = Inspection {
         scanned_bytes,
         ..Inspection::new(
             Judgement::Within,
-            if is_free {
+            if is_unlimited {
                 Proof::Header
             } else {
                 Proof::UpperBound
@@ -112,14 +112,14 @@ fn within_by_bound(
         Some(bound) if bound.is_exact => {
             let size = Size::Exact(uncompressed(bound.at_most));
             Some(Inspection {
-                near: ceilings.batch_near(size),
+                near: resolved.batch_near(size),
                 ..within.measured(size)
             })
         }
         Some(_) => Some(within),
-        None => is_free.then_some(within),
+        None => is_unlimited.then_some(within),
     };
-    let is_far = is_free || bound.as_ref().is_some_and(far);
+    let is_far = is_unlimited || bound.as_ref().is_some_and(far);
     (proven, is_far, scanned_bytes)
 }
 
@@ -144,7 +144,7 @@ impl Output for RecordSink<'_> {
         };
         let tally = &mut self.tally;
         match stream.feed(bytes, |sizes: &RecordSizes| tally.record(sizes)) {
-            Err(error) => self.lose_records(error),
+            Err(error) => self.on_parse_error(error),
             Ok(ControlFlow::Break(())) => ControlFlow::Break(()),
             Ok(ControlFlow::Continue(())) => {
                 tally.partial_record(&stream.partial(), bytes.len() as u64)
@@ -162,7 +162,7 @@ impl Output for RecordSink<'_> {
     fn false_end(&mut self) -> ControlFlow<()> {
         self.seam()?;
         match self.stream.as_mut().map(RecordStream::feed_false_end) {
-            Ok(Err(error)) => self.lose_records(error),
+            Ok(Err(error)) => self.on_parse_error(error),
             _ => ControlFlow::Continue(()),
         }
     }
@@ -170,7 +170,7 @@ impl Output for RecordSink<'_> {
 
 impl RecordSink<'_> {
     /// Handles a parse error. Decoding continues if the limits need only the total size.
-    fn lose_records(&mut self, error: RecordError) -> ControlFlow<()> {
+    fn on_parse_error(&mut self, error: RecordError) -> ControlFlow<()> {
         self.stream = Err(error);
         if self.needs_records {
             ControlFlow::Break(())
@@ -191,7 +191,7 @@ impl RecordSink<'_> {
         begun.filter(is_larger).or(largest)
     }
 
-    fn conclude(self, end: Result<End, DecodeError>, ceilings: &Ceilings) -> Inspection {
+    fn conclude(self, end: Result<End, DecodeError>, resolved: &ResolvedLimits) -> Inspection {
         let seen = self.seen();
         let records = self
             .stream
@@ -208,10 +208,13 @@ impl RecordSink<'_> {
         } else {
             Size::AtLeast(so_far)
         };
-        if let Some(overs) = self.tally.overs {
-            overs.extend(ceilings.batch_overs(size));
+        if let Some(overs) = self.tally.violations {
+            overs.extend(resolved.batch_violations(size));
         }
-        let over = self.tally.over.or_else(|| ceilings.batch_over(size));
+        let over = self
+            .tally
+            .first_violation
+            .or_else(|| resolved.batch_violation(size));
         let finding = match (over, end, records) {
             (Some(over), _, _) => Judgement::Over(over),
             (None, Err(error), _) => Judgement::Undecodable(Undecodable::Payload(error)),
@@ -223,7 +226,7 @@ impl RecordSink<'_> {
         };
         let are_measured = is_whole && records.is_ok();
         let near = if is_whole {
-            self.tally.near.and(ceilings.batch_near(size))
+            self.tally.near.and(resolved.batch_near(size))
         } else {
             NearGates::NONE
         };

@@ -30,6 +30,7 @@ impl Effort {
     ///
     /// If the budget does not suffice for a verdict, the result is [`Unfinished`](super::Judgement::Unfinished). If it
     /// does not suffice for the measurements, they are omitted.
+    #[inline]
     pub const fn decode_at_most(self, bytes: u64) -> Self {
         Self {
             decode_at_most_bytes: bytes,
@@ -39,6 +40,7 @@ impl Effort {
 
     /// Reports sizes above this fraction of their limit in [`Inspection::near`](super::Inspection::near). A proof that
     /// the batch is within its limits must then also show that it is far from them, or the next method is tried.
+    #[inline]
     pub const fn noticing_near(self, share: f64) -> Self {
         Self {
             near_share: Some(share),
@@ -48,6 +50,7 @@ impl Effort {
 
     /// Continues after the first violation, so that [`Scratch::overs`](super::Scratch::overs) has one per violated
     /// gate.
+    #[inline]
     pub const fn of_all_gates(self) -> Self {
         Self {
             all_gates: true,
@@ -55,11 +58,13 @@ impl Effort {
         }
     }
 
+    #[inline]
     pub(super) const fn near_share(self) -> Option<f64> {
         self.near_share
     }
 
-    pub(super) const fn is_of_all_gates(self) -> bool {
+    #[inline]
+    pub(super) const fn checks_all_gates(self) -> bool {
         self.all_gates
     }
 
@@ -67,10 +72,12 @@ impl Effort {
         self.decode_at_most(self.decode_at_most_bytes.saturating_sub(bytes))
     }
 
+    #[inline]
     pub(super) const fn measures(self) -> bool {
         self.measures
     }
 
+    #[inline]
     pub(super) const fn decode_at_most_bytes(self) -> u64 {
         self.decode_at_most_bytes
     }

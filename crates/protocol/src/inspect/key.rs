@@ -9,13 +9,13 @@ use crate::vocabulary::Codec;
 use crate::wire::Reader;
 
 /// The maximum size of a key that is extracted.
-const MOST_KEY_BYTES: usize = 64 * 1024;
+const MAX_KEY_BYTES: usize = 64 * 1024;
 
 /// The maximum size of the fields before the key: length, attributes, timestamp delta, offset delta and key length.
-const MOST_HEAD_BYTES: usize = 5 + 1 + 10 + 5 + 5;
+const MAX_HEAD_BYTES: usize = 5 + 1 + 10 + 5 + 5;
 
 /// The maximum that is decompressed in search of the record.
-const MOST_DECODED_BYTES: u64 = 64 << 20;
+const MAX_DECODED_BYTES: u64 = 64 << 20;
 
 /// Returns the key of the record at `index`, or `None` if it is null, malformed or too expensive to reach.
 pub fn key_of(
@@ -28,48 +28,48 @@ pub fn key_of(
     let count = u32::try_from(header.records_count)
         .ok()
         .filter(|count| index < *count)?;
-    let mut search = Search {
+    let mut sink = KeySink {
         stream: RecordStream::new(count),
         index,
         begins_at: 0,
-        passed: 0,
+        consumed_bytes: 0,
         head: Vec::new(),
     };
     match header.codec().filter(|_| header.magic == 2)? {
         Codec::None => {
-            let _ = search.piece(payload);
+            let _ = sink.piece(payload);
         }
         codec => {
-            let decoder = scratch.decoders.decoder(codec, MOST_DECODED_BYTES);
+            let decoder = scratch.decoders.decoder(codec, MAX_DECODED_BYTES);
             // A key that precedes a decoding error is still returned.
-            let _ = decoder.decode(payload, &mut search);
+            let _ = decoder.decode(payload, &mut sink);
         }
     }
-    search.key()
+    sink.key()
 }
 
 /// A decoder sink that skips to the wanted record and keeps its first bytes.
-struct Search {
+struct KeySink {
     stream: RecordStream,
     index: u32,
     /// The position of the record in the decoded output. It is final once all earlier records are complete.
     begins_at: u64,
     /// The total size of the previous chunks.
-    passed: u64,
+    consumed_bytes: u64,
     head: Vec<u8>,
 }
 
-impl Search {
-    const MOST: usize = MOST_HEAD_BYTES + MOST_KEY_BYTES;
+impl KeySink {
+    const MAX_KEPT_BYTES: usize = MAX_HEAD_BYTES + MAX_KEY_BYTES;
 
     /// Keeps the part of this chunk that starts at the record.
     fn keep(&mut self, piece: &[u8]) {
-        let skipped =
-            usize::try_from(self.begins_at.saturating_sub(self.passed)).unwrap_or(usize::MAX);
-        let room = Self::MOST.saturating_sub(self.head.len());
-        let here = piece.get(skipped..).unwrap_or_default();
+        let skipped = usize::try_from(self.begins_at.saturating_sub(self.consumed_bytes))
+            .unwrap_or(usize::MAX);
+        let space = Self::MAX_KEPT_BYTES.saturating_sub(self.head.len());
+        let tail = piece.get(skipped..).unwrap_or_default();
         self.head
-            .extend_from_slice(here.get(..room.min(here.len())).unwrap_or_default());
+            .extend_from_slice(tail.get(..space.min(tail.len())).unwrap_or_default());
     }
 
     fn key(&self) -> Option<Vec<u8>> {
@@ -81,11 +81,11 @@ impl Search {
         r.varint("offset_delta").ok()?;
         let length = usize::try_from(r.varint("key_length").ok()?).ok()?;
         let key = r.take(length, "key").ok()?;
-        (length <= MOST_KEY_BYTES).then(|| key.to_vec())
+        (length <= MAX_KEY_BYTES).then(|| key.to_vec())
     }
 }
 
-impl Output for Search {
+impl Output for KeySink {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         let (index, mut complete) = (self.index, self.stream.complete_records());
         let mut begins_at = self.begins_at;
@@ -104,9 +104,9 @@ impl Output for Search {
         if complete >= index {
             self.keep(bytes);
         }
-        self.passed = self.passed.saturating_add(bytes.len() as u64);
+        self.consumed_bytes = self.consumed_bytes.saturating_add(bytes.len() as u64);
         if complete > index
-            || self.head.len() >= Self::MOST
+            || self.head.len() >= Self::MAX_KEPT_BYTES
             || !matches!(fed, Ok(ControlFlow::Continue(())))
         {
             return ControlFlow::Break(());
@@ -206,9 +206,9 @@ mod tests {
         let long = vec![b'k'; 65_537];
         let (header, bytes) = batch(Codec::None, &[record(0, Some(&long), 5)]);
         assert!(key_of(&header, &bytes, 0, &mut scratch).is_none());
-        let most = &long[1..];
-        let (header, bytes) = batch(Codec::None, &[record(0, Some(most), 5)]);
-        assert!(key_of(&header, &bytes, 0, &mut scratch).unwrap() == most);
+        let longest = &long[1..];
+        let (header, bytes) = batch(Codec::None, &[record(0, Some(longest), 5)]);
+        assert!(key_of(&header, &bytes, 0, &mut scratch).unwrap() == longest);
         for cut in 0..bytes.len().min(200) {
             assert_eq!(key_of(&header, &bytes[..cut], 0, &mut scratch), None);
         }

@@ -10,7 +10,7 @@ pub const RATIO_FROM_BYTES: u64 = 1024 * 1024;
 
 /// The maximum that is decoded beyond a batch's size limit to find violations of the record gates. This bounds the cost
 /// of a decompression bomb.
-const BEHIND_LIMIT_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_OVERSHOOT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The limits of the gates that depend on a batch's content. A size equal to its limit passes.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -48,11 +48,13 @@ impl DeepLimits {
     };
 
     /// Returns whether no limit is set.
+    #[inline]
     pub const fn is_none(&self) -> bool {
         self.uncompressed_bytes.is_none() && self.ratio.is_none() && !self.limits_records()
     }
 
     /// Returns whether any per-record limit is set.
+    #[inline]
     pub const fn limits_records(&self) -> bool {
         self.record_bytes.is_some()
             || self.estimate_bytes.is_some()
@@ -64,32 +66,32 @@ impl DeepLimits {
 
 /// The limits in bytes for one batch of known wire size. `u64::MAX` means no limit.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ceilings {
+pub(super) struct ResolvedLimits {
     record: u64,
     estimate: u64,
     key: u64,
     value: u64,
     headers: u64,
     /// The largest record size that cannot exceed any per-record limit.
-    pub(super) harmless_record: u64,
+    pub(super) safe_record_bytes: u64,
     pub(super) limits_records: bool,
     /// The smaller of the `uncompressed` and `ratio` limits.
     pub(super) uncompressed: u64,
     uncompressed_gate: Gate,
     /// The `uncompressed` and `ratio` limits, in this order.
-    of_batch: [(Gate, u64); 2],
+    batch_limits: [(Gate, u64); 2],
     /// The fraction of a limit above which a size counts as near it.
     near_share: Option<f64>,
     /// The largest record size that cannot be near any per-record limit.
-    pub(super) far_record: u64,
+    pub(super) far_record_bytes: u64,
     /// The largest uncompressed size that is not near a batch limit.
-    far_uncompressed: u64,
+    far_uncompressed_bytes: u64,
     pub(super) is_rewritten: bool,
     /// The maximum growth from rewriting: of all records together, and of one record.
     growth: (u64, u64),
 }
 
-impl Ceilings {
+impl ResolvedLimits {
     pub(super) fn new(limits: &DeepLimits, wire_bytes: u64, near_share: Option<f64>) -> Self {
         let [record, estimate, key, value, headers, uncompressed] = [
             limits.record_bytes,
@@ -110,9 +112,9 @@ impl Ceilings {
             key,
             value,
             headers,
-            of_batch: [(Gate::Uncompressed, uncompressed), (Gate::Ratio, by_ratio)],
+            batch_limits: [(Gate::Uncompressed, uncompressed), (Gate::Ratio, by_ratio)],
             near_share,
-            far_record: far(record)
+            far_record_bytes: far(record)
                 .min(match far(estimate) {
                     u64::MAX => u64::MAX,
                     bytes => bytes.saturating_sub(ESTIMATE_SURPLUS_BYTES),
@@ -120,8 +122,8 @@ impl Ceilings {
                 .min(far(key))
                 .min(far(value))
                 .min(far(headers)),
-            far_uncompressed: far(uncompressed.min(by_ratio)),
-            harmless_record: record
+            far_uncompressed_bytes: far(uncompressed.min(by_ratio)),
+            safe_record_bytes: record
                 .min(limits.estimate_bytes.map_or(u64::MAX, |bytes| {
                     bytes.saturating_sub(ESTIMATE_SURPLUS_BYTES)
                 }))
@@ -141,61 +143,74 @@ impl Ceilings {
     }
 
     /// Adds an allowance for the growth of `records` records, if the broker rewrites them.
+    #[inline]
     pub(super) fn for_records(self, records: i32) -> Self {
         if !self.is_rewritten {
             return self;
         }
         let records = records.max(0).unsigned_abs();
-        let of_each = Rewritten::most_growth_bytes(records);
+        let record_growth = Rewritten::most_growth_bytes(records);
         Self {
-            growth: (u64::from(records).saturating_mul(of_each), of_each),
+            growth: (
+                u64::from(records).saturating_mul(record_growth),
+                record_growth,
+            ),
             ..self
         }
     }
 
     /// Returns whether every batch of up to `at_most` uncompressed bytes is within all limits.
-    pub(super) fn hold(&self, at_most: u64) -> bool {
+    #[inline]
+    pub(super) fn admits(&self, at_most: u64) -> bool {
         let records_bytes = at_most.saturating_sub(BATCH_HEADER_BYTES as u64);
-        let (of_all, of_each) = self.growth;
-        at_most.saturating_add(of_all) <= self.uncompressed
-            && records_bytes.saturating_add(of_each) <= self.harmless_record
+        let (total_growth, record_growth) = self.growth;
+        at_most.saturating_add(total_growth) <= self.uncompressed
+            && records_bytes.saturating_add(record_growth) <= self.safe_record_bytes
     }
 
     /// Returns whether no batch of up to `at_most` uncompressed bytes can be near a limit. If `is_exact` is set, the
     /// batch's own size is already known, so only the per-record limits are considered.
+    #[inline]
     pub(super) fn are_far(&self, at_most: u64, is_exact: bool) -> bool {
-        let (of_all, of_each) = self.growth;
+        let (total_growth, record_growth) = self.growth;
         let records_bytes = at_most.saturating_sub(BATCH_HEADER_BYTES as u64);
         ((is_exact && !self.is_rewritten)
-            || at_most.saturating_add(of_all) <= self.far_uncompressed)
-            && records_bytes.saturating_add(of_each) <= self.far_record
+            || at_most.saturating_add(total_growth) <= self.far_uncompressed_bytes)
+            && records_bytes.saturating_add(record_growth) <= self.far_record_bytes
     }
 
     /// Returns whether the size of an uncompressed batch is conclusive: the batch is within all limits, and no record
     /// can be near one.
-    pub(super) fn are_held_by_header(&self, uncompressed: u64) -> bool {
-        self.batch_over(Size::Exact(uncompressed)).is_none()
-            && self.hold(uncompressed)
+    #[inline]
+    pub(super) fn are_decided_by_header(&self, uncompressed: u64) -> bool {
+        self.batch_violation(Size::Exact(uncompressed)).is_none()
+            && self.admits(uncompressed)
             && self.are_far(uncompressed, true)
     }
 
     /// Like [`Self::are_far`], for a legacy message with `overhead_bytes` around `inner_bytes` of wrapped messages.
-    pub(super) fn are_far_from_message(&self, around: u64, wraps: u64, is_exact: bool) -> bool {
-        (is_exact || around.saturating_add(wraps) <= self.far_uncompressed)
-            && wraps <= self.far_record
+    pub(super) fn are_far_from_message(
+        &self,
+        overhead_bytes: u64,
+        inner_bytes: u64,
+        is_exact: bool,
+    ) -> bool {
+        (is_exact || overhead_bytes.saturating_add(inner_bytes) <= self.far_uncompressed_bytes)
+            && inner_bytes <= self.far_record_bytes
     }
 
     /// Returns the batch gates whose limits this uncompressed size is near.
+    #[inline]
     pub(super) fn batch_near(&self, uncompressed: Size) -> NearGates {
         let Size::Exact(bytes) = uncompressed else {
             return NearGates::NONE;
         };
-        self.near(self.of_batch.map(|(gate, limit)| (gate, bytes, limit)))
+        self.near(self.batch_limits.map(|(gate, limit)| (gate, bytes, limit)))
     }
 
     /// Returns the record gates whose limits these sizes are near.
     pub(super) fn record_near(&self, sizes: &RecordSizes) -> NearGates {
-        self.near(self.of_record(sizes))
+        self.near(self.record_checks(sizes))
     }
 
     fn near<const N: usize>(&self, sizes: [(Gate, u64, u64); N]) -> NearGates {
@@ -208,32 +223,33 @@ impl Ceilings {
             .fold(NearGates::NONE, |near, (gate, ..)| near.with(gate))
     }
 
-    /// Returns the largest size of the records for which [`Self::hold`] is true.
-    pub(super) fn held_records_bytes(&self) -> u64 {
-        let (of_all, of_each) = self.growth;
+    /// Returns the largest size of the records for which [`Self::admits`] is true.
+    pub(super) fn max_safe_records_bytes(&self) -> u64 {
+        let (total_growth, record_growth) = self.growth;
         self.uncompressed
-            .saturating_sub((BATCH_HEADER_BYTES as u64).saturating_add(of_all))
-            .min(self.harmless_record.saturating_sub(of_each))
+            .saturating_sub((BATCH_HEADER_BYTES as u64).saturating_add(total_growth))
+            .min(self.safe_record_bytes.saturating_sub(record_growth))
     }
 
     /// Returns whether a legacy message with `overhead_bytes` around at most `max_inner_bytes` of wrapped messages is
     /// within all limits.
-    pub(super) fn hold_message(&self, around: u64, wraps_at_most: u64) -> bool {
-        around.saturating_add(wraps_at_most) <= self.uncompressed
-            && wraps_at_most <= self.harmless_record
+    pub(super) fn admits_message(&self, overhead_bytes: u64, max_inner_bytes: u64) -> bool {
+        overhead_bytes.saturating_add(max_inner_bytes) <= self.uncompressed
+            && max_inner_bytes <= self.safe_record_bytes
     }
 
     /// Returns the largest uncompressed size worth decoding. Decoding stops at the limit unless all gates are checked.
     pub(super) fn decode_at_most(&self, effort: Effort) -> u64 {
-        if effort.is_of_all_gates() {
-            self.uncompressed.saturating_add(BEHIND_LIMIT_BYTES)
+        if effort.checks_all_gates() {
+            self.uncompressed.saturating_add(MAX_OVERSHOOT_BYTES)
         } else {
             self.uncompressed
         }
     }
 
     /// Returns the violation of the lower batch limit, if this uncompressed size exceeds it.
-    pub(super) fn batch_over(&self, uncompressed: Size) -> Option<Over> {
+    #[inline]
+    pub(super) fn batch_violation(&self, uncompressed: Size) -> Option<Over> {
         (uncompressed.bytes() > self.uncompressed).then_some(Over {
             gate: self.uncompressed_gate,
             size: uncompressed,
@@ -243,9 +259,9 @@ impl Ceilings {
     }
 
     /// Returns the violations of all batch gates.
-    pub(super) fn batch_overs(&self, uncompressed: Size) -> impl Iterator<Item = Over> {
+    pub(super) fn batch_violations(&self, uncompressed: Size) -> impl Iterator<Item = Over> {
         let is_over = move |(_, limit): &(Gate, u64)| uncompressed.bytes() > *limit;
-        let overs = self.of_batch.into_iter().filter(is_over);
+        let overs = self.batch_limits.into_iter().filter(is_over);
         overs.map(move |(gate, limit_bytes)| Over {
             gate,
             size: uncompressed,
@@ -255,27 +271,27 @@ impl Ceilings {
     }
 
     /// Returns all violations of one record, as (gate, size, limit).
-    pub(super) fn record_overs(
+    pub(super) fn record_violations(
         &self,
         sizes: &RecordSizes,
     ) -> impl Iterator<Item = (Gate, u64, u64)> {
-        let sizes = self.of_record(sizes).into_iter();
+        let sizes = self.record_checks(sizes).into_iter();
         sizes.filter(|(_, size, limit)| size > limit)
     }
 
     /// Returns the first violation of one record, as (gate, size, limit).
     #[inline]
-    pub(super) fn record_over(&self, sizes: &RecordSizes) -> Option<(Gate, u64, u64)> {
-        if sizes.record_bytes <= self.harmless_record {
+    pub(super) fn record_violation(&self, sizes: &RecordSizes) -> Option<(Gate, u64, u64)> {
+        if sizes.record_bytes <= self.safe_record_bytes {
             return None;
         }
-        self.of_record(sizes)
+        self.record_checks(sizes)
             .into_iter()
             .find(|(_, size, limit)| size > limit)
     }
 
     /// Returns the comparisons for one record, as (gate, size, limit).
-    const fn of_record(&self, sizes: &RecordSizes) -> [(Gate, u64, u64); 5] {
+    const fn record_checks(&self, sizes: &RecordSizes) -> [(Gate, u64, u64); 5] {
         [
             (Gate::Record, sizes.record_bytes, self.record),
             (Gate::Estimate, sizes.estimate_bytes, self.estimate),

@@ -4,7 +4,7 @@
 //! Invariant: this module only concludes that a batch is within its limits, and which of them it is near. For a batch
 //! that exceeds a limit, `inspect` determines the offending record and its size.
 
-use super::limits::Ceilings;
+use super::limits::ResolvedLimits;
 use super::{DeepLimits, Effort, Inspection, Judgement, Proof};
 use crate::batch::{BatchHeader, RecordSizes};
 use crate::vocabulary::Size;
@@ -39,14 +39,14 @@ impl Measures {
         effort: Effort,
     ) -> Option<Inspection> {
         let size = Size::Exact(self.uncompressed_bytes);
-        let ceilings = Ceilings::new(limits, header.wire_bytes(), effort.near_share());
+        let resolved = ResolvedLimits::new(limits, header.wire_bytes(), effort.near_share());
         let is_over = limits.is_rewritten
-            || ceilings.batch_over(size).is_some()
-            || ceilings.record_over(&self.largest).is_some();
+            || resolved.batch_violation(size).is_some()
+            || resolved.record_violation(&self.largest).is_some();
         (!is_over).then(|| Inspection {
-            near: ceilings
+            near: resolved
                 .batch_near(size)
-                .and(ceilings.record_near(&self.largest)),
+                .and(resolved.record_near(&self.largest)),
             ..Inspection::new(Judgement::Within, Proof::Decode).measured(size)
         })
     }

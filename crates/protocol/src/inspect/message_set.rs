@@ -9,11 +9,11 @@
 
 use std::ops::ControlFlow;
 
-use super::limits::Ceilings;
+use super::limits::ResolvedLimits;
 use super::tally::Tally;
 use super::{
     DeepLimits, Effort, Inspection, Judgement, NearGates, Over, Proof, Scratch, Undecodable,
-    inspect_more,
+    inspect_keeping_violations,
 };
 use crate::batch::{
     BATCH_HEADER_BYTES, BatchHeader, Message, MessageStream, RecordError, RecordSizes, Rewritten,
@@ -32,58 +32,58 @@ pub fn inspect_message_set(
 ) -> Inspection {
     scratch.sizes.clear();
     scratch.overs.clear();
-    let mut whole = Inspection::new(Judgement::Within, Proof::Header);
+    let mut combined = Inspection::new(Judgement::Within, Proof::Header);
     let mut index = 0u32;
     for message in messages(set) {
         // The broker rejects a malformed set itself.
         let Ok(message) = message else { break };
-        let left = effort.less(whole.spent_bytes());
+        let left = effort.less(combined.spent_bytes());
         let (one, count) = match (message.magic, BatchHeader::read(message.bytes)) {
             (2, Ok(header)) => {
-                let one = inspect_more(&header, message.bytes, limits, left, scratch);
+                let one = inspect_keeping_violations(&header, message.bytes, limits, left, scratch);
                 (one, u32::try_from(header.records_count).unwrap_or(0))
             }
             (2, Err(_)) => break,
             _ => inspect_message(&message, limits, left, scratch),
         };
-        whole.proof = whole.proof.max(one.proof);
-        whole.decoded_bytes = whole.decoded_bytes.saturating_add(one.decoded_bytes);
-        whole.scanned_bytes = whole.scanned_bytes.saturating_add(one.scanned_bytes);
-        whole.near = whole.near.and(one.near);
-        whole.is_cut |= one.is_cut;
-        whole.uncompressed = larger(whole.uncompressed, one.uncompressed);
-        if one.finding != Judgement::Within && whole.finding == Judgement::Within {
-            whole.finding = behind(one.finding, index);
-            if !effort.is_of_all_gates() {
+        combined.proof = combined.proof.max(one.proof);
+        combined.decoded_bytes = combined.decoded_bytes.saturating_add(one.decoded_bytes);
+        combined.scanned_bytes = combined.scanned_bytes.saturating_add(one.scanned_bytes);
+        combined.near = combined.near.and(one.near);
+        combined.is_cut |= one.is_cut;
+        combined.uncompressed = larger(combined.uncompressed, one.uncompressed);
+        if one.finding != Judgement::Within && combined.finding == Judgement::Within {
+            combined.finding = offset_record_index(one.finding, index);
+            if !effort.checks_all_gates() {
                 break;
             }
         }
         index = index.saturating_add(count);
     }
-    if (whole.finding == Judgement::Within || effort.is_of_all_gates())
+    if (combined.finding == Judgement::Within || effort.checks_all_gates())
         && let Some(batch) = as_one_batch(set)
     {
         let size = Size::Exact(batch.batch_bytes());
-        let ceilings = Ceilings::new(limits, set.len() as u64, effort.near_share());
-        whole.uncompressed = larger(whole.uncompressed, Some(size));
-        whole.near = whole.near.and(ceilings.batch_near(size));
-        if let Some(over) = ceilings.batch_over(size) {
-            let is_sound = messages(set)
+        let resolved = ResolvedLimits::new(limits, set.len() as u64, effort.near_share());
+        combined.uncompressed = larger(combined.uncompressed, Some(size));
+        combined.near = combined.near.and(resolved.batch_near(size));
+        if let Some(over) = resolved.batch_violation(size) {
+            let is_crc_valid = messages(set)
                 .flatten()
                 .all(|message| crc32(message.checked()) == message.crc);
-            if whole.finding == Judgement::Within {
-                whole.finding = if is_sound {
+            if combined.finding == Judgement::Within {
+                combined.finding = if is_crc_valid {
                     Judgement::Over(over)
                 } else {
                     Judgement::BadCrc
                 };
             }
-            if is_sound && effort.is_of_all_gates() {
-                scratch.overs.extend(ceilings.batch_overs(size));
+            if is_crc_valid && effort.checks_all_gates() {
+                scratch.overs.extend(resolved.batch_violations(size));
             }
         }
     }
-    whole
+    combined
 }
 
 fn larger(a: Option<Size>, b: Option<Size>) -> Option<Size> {
@@ -91,7 +91,7 @@ fn larger(a: Option<Size>, b: Option<Size>) -> Option<Size> {
 }
 
 /// Adds `index` to the offending record's index, so that it counts from the start of the set.
-fn behind(finding: Judgement, index: u32) -> Judgement {
+fn offset_record_index(finding: Judgement, index: u32) -> Judgement {
     match finding {
         Judgement::Over(mut over) => {
             if let Some(record) = &mut over.record {
@@ -110,8 +110,8 @@ fn inspect_message(
     effort: Effort,
     scratch: &mut Scratch,
 ) -> (Inspection, u32) {
-    let ceilings = Ceilings::new(limits, message.wire_bytes(), effort.near_share());
-    let (found, count) = look(message, &ceilings, effort, scratch);
+    let resolved = ResolvedLimits::new(limits, message.wire_bytes(), effort.near_share());
+    let (found, count) = measure_message(message, &resolved, effort, scratch);
     let is_refused = matches!(
         found.finding,
         Judgement::Over(_) | Judgement::Undecodable(_)
@@ -122,19 +122,19 @@ fn inspect_message(
     (found, count)
 }
 
-fn look(
+fn measure_message(
     message: &Message<'_>,
-    ceilings: &Ceilings,
+    resolved: &ResolvedLimits,
     effort: Effort,
     scratch: &mut Scratch,
 ) -> (Inspection, u32) {
     let Scratch {
         decoders, overs, ..
     } = scratch;
-    let overs = effort.is_of_all_gates().then_some(overs);
-    let unreadable = |why| {
+    let overs = effort.checks_all_gates().then_some(overs);
+    let unreadable = |reason| {
         (
-            Inspection::new(Judgement::Undecodable(why), Proof::Header),
+            Inspection::new(Judgement::Undecodable(reason), Proof::Header),
             1,
         )
     };
@@ -146,51 +146,54 @@ fn look(
     };
     if codec == Codec::None {
         let size = Size::Exact(message.wire_bytes());
-        let mut tally = Tally::new(ceilings, ceilings.batch_over(size), None).of_all_gates(overs);
+        let mut tally =
+            Tally::new(resolved, resolved.batch_violation(size), None).collect_violations(overs);
         // There is only one record, so a break makes no difference.
         let _ = tally.record(&sizes);
-        if let Some(overs) = tally.overs.take() {
-            overs.extend(ceilings.batch_overs(size));
+        if let Some(overs) = tally.violations.take() {
+            overs.extend(resolved.batch_violations(size));
         }
-        let finding = tally.over.map_or(Judgement::Within, Judgement::Over);
+        let finding = tally
+            .first_violation
+            .map_or(Judgement::Within, Judgement::Over);
         let inspection = Inspection {
-            near: tally.near.and(ceilings.batch_near(size)),
+            near: tally.near.and(resolved.batch_near(size)),
             ..Inspection::new(finding, Proof::Walk).measured(size)
         };
         return (inspection, 1);
     }
-    let around = message.wire_bytes().saturating_sub(value.len() as u64);
+    let overhead_bytes = message.wire_bytes().saturating_sub(value.len() as u64);
     // The converted batch has a header that is larger than the wrapper's overhead, but each inner message shrinks.
-    let around_batch = around.max(BATCH_HEADER_BYTES as u64);
+    let batch_overhead_bytes = overhead_bytes.max(BATCH_HEADER_BYTES as u64);
     let bound = upper_bound(codec, value)
-        .filter(|bound| ceilings.hold_message(around_batch, bound.at_most));
+        .filter(|bound| resolved.admits_message(batch_overhead_bytes, bound.at_most));
     if let Some(bound) = bound
-        && ceilings.are_far_from_message(around_batch, bound.at_most, bound.is_exact)
+        && resolved.are_far_from_message(batch_overhead_bytes, bound.at_most, bound.is_exact)
     {
         // The number of inner messages is unknown. This affects only the record indexes in error messages.
         let mut within = Inspection::new(Judgement::Within, Proof::UpperBound);
         if bound.is_exact {
-            let size = around.saturating_add(bound.at_most);
-            within.near = ceilings.batch_near(Size::Exact(size));
+            let size = overhead_bytes.saturating_add(bound.at_most);
+            within.near = resolved.batch_near(Size::Exact(size));
         }
         return (within, 1);
     }
-    let mut reading = MessageSink {
+    let mut sink = MessageSink {
         stream: Ok(MessageStream::new(message.magic)),
-        tally: Tally::new(ceilings, None, None).of_all_gates(overs),
+        tally: Tally::new(resolved, None, None).collect_violations(overs),
         as_batch: Rewritten::default(),
         decoded: 0,
     };
-    let cap = ceilings
+    let cap = resolved
         .decode_at_most(effort)
-        .saturating_sub(around)
+        .saturating_sub(overhead_bytes)
         .min(effort.decode_at_most_bytes());
     let decoder = match message.magic {
         0 => decoders.decoder(codec, cap).of_magic_0(),
         _ => decoders.decoder(codec, cap),
     };
-    let end = decoder.decode(value, &mut reading);
-    let (decoded, count) = reading.conclude(end, ceilings, around);
+    let end = decoder.decode(value, &mut sink);
+    let (decoded, count) = sink.conclude(end, resolved, overhead_bytes);
     let is_cut = end == Ok(End::OverCap) && cap == effort.decode_at_most_bytes();
     let mut found = Inspection { is_cut, ..decoded };
     if bound.is_some() {
@@ -242,10 +245,10 @@ impl MessageSink<'_> {
     fn conclude(
         self,
         end: Result<End, DecodeError>,
-        ceilings: &Ceilings,
-        around: u64,
+        resolved: &ResolvedLimits,
+        overhead_bytes: u64,
     ) -> (Inspection, u32) {
-        let so_far = around
+        let so_far = overhead_bytes
             .saturating_add(self.decoded)
             .max(self.as_batch.batch_bytes());
         let size = match end {
@@ -253,10 +256,13 @@ impl MessageSink<'_> {
             _ => Size::AtLeast(so_far),
         };
         let messages = self.stream.and_then(|stream| stream.finish());
-        if let Some(overs) = self.tally.overs {
-            overs.extend(ceilings.batch_overs(size));
+        if let Some(overs) = self.tally.violations {
+            overs.extend(resolved.batch_violations(size));
         }
-        let over: Option<Over> = self.tally.over.or_else(|| ceilings.batch_over(size));
+        let over: Option<Over> = self
+            .tally
+            .first_violation
+            .or_else(|| resolved.batch_violation(size));
         let finding = match (over, end, messages) {
             (Some(over), _, _) => Judgement::Over(over),
             (None, Err(error), _) => Judgement::Undecodable(Undecodable::Payload(error)),
@@ -267,7 +273,7 @@ impl MessageSink<'_> {
         let inspection = Inspection {
             decoded_bytes: self.decoded,
             near: match size {
-                Size::Exact(_) => self.tally.near.and(ceilings.batch_near(size)),
+                Size::Exact(_) => self.tally.near.and(resolved.batch_near(size)),
                 Size::AtLeast(_) => NearGates::NONE,
             },
             ..Inspection::new(finding, Proof::Decode).measured(size)

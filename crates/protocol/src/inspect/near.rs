@@ -13,20 +13,24 @@ impl NearGates {
     /// The empty set.
     pub const NONE: Self = Self(0);
 
+    #[inline]
     pub(super) const fn with(self, gate: Gate) -> Self {
         Self(self.0 | 1 << gate as u16)
     }
 
+    #[inline]
     pub(super) const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
     /// Returns whether a size was near this gate's limit.
+    #[inline]
     pub const fn has(self, gate: Gate) -> bool {
         self.0 & (1 << gate as u16) != 0
     }
 
     /// Iterates over the gates in declaration order.
+    #[inline]
     pub fn gates(self) -> impl Iterator<Item = Gate> {
         // The set is almost always empty.
         let all = if self == Self::NONE { &[] } else { Gate::ALL };
@@ -35,6 +39,7 @@ impl NearGates {
 }
 
 /// Returns whether `size` is within `limit` but above the fraction `share` of it.
+#[inline]
 pub fn is_near(size: u64, limit: u64, share: f64) -> bool {
     size <= limit && size as f64 > limit as f64 * share
 }

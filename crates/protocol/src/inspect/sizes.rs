@@ -49,7 +49,7 @@ impl Sizes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SizesTally {
     /// The count per bucket. The last bucket holds sizes above all bounds.
-    under: [u32; BOUNDS + 1],
+    counts: [u32; BOUNDS + 1],
     count: u32,
     sum: u64,
     last: u64,
@@ -58,28 +58,33 @@ pub struct SizesTally {
 
 impl SizesTally {
     /// Returns the number of sizes.
+    #[inline]
     pub const fn count(&self) -> u32 {
         self.count
     }
 
     /// Returns the sum of the sizes.
+    #[inline]
     pub const fn sum_bytes(&self) -> u64 {
         self.sum
     }
 
     /// Returns the most recent size, or 0 if there is none.
+    #[inline]
     pub const fn last_bytes(&self) -> u64 {
         self.last
     }
 
     /// Returns the largest size, or 0 if there is none.
+    #[inline]
     pub const fn largest_bytes(&self) -> u64 {
         self.largest
     }
 
     /// Returns the count per bucket, up to the bucket of the largest size.
+    #[inline]
     pub fn by_bucket(&self) -> &[u32] {
-        self.under
+        self.counts
             .get(..=size_bucket(self.largest))
             .unwrap_or_default()
     }
@@ -93,8 +98,8 @@ impl SizesTally {
     /// Adds a size with a weight of `times`.
     #[inline]
     pub fn add_times(&mut self, bytes: u64, times: u32) {
-        if let Some(under) = self.under.get_mut(size_bucket(bytes)) {
-            *under = under.saturating_add(times);
+        if let Some(count) = self.counts.get_mut(size_bucket(bytes)) {
+            *count = count.saturating_add(times);
         }
         self.count = self.count.saturating_add(times);
         self.sum = self.sum.saturating_add(bytes.saturating_mul(times.into()));
@@ -128,8 +133,8 @@ mod tests {
         ] {
             let mut tally = SizesTally::default();
             tally.add(bytes);
-            let under: Vec<_> = by_bound(&tally).filter(|(_, count)| *count > 0).collect();
-            assert_eq!(under, [(bound, 1)], "{bytes}");
+            let counts: Vec<_> = by_bound(&tally).filter(|(_, count)| *count > 0).collect();
+            assert_eq!(counts, [(bound, 1)], "{bytes}");
         }
     }
 

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::Over;
-use super::limits::Ceilings;
+use super::limits::ResolvedLimits;
 use super::near::NearGates;
 use super::sizes::Sizes;
 use crate::batch::{RecordSizes, Rewritten};
@@ -16,17 +16,17 @@ pub(super) const GRACE_BYTES: u64 = 1024 * 1024;
 
 /// An accumulator that counts records and keeps the first violation.
 pub(super) struct Tally<'a> {
-    ceilings: &'a Ceilings,
+    resolved: &'a ResolvedLimits,
     sizes: Option<&'a mut Sizes>,
     /// The first violation of each gate, if requested.
-    pub(super) overs: Option<&'a mut Vec<Over>>,
+    pub(super) violations: Option<&'a mut Vec<Over>>,
     index: u32,
     grace_left: u64,
     /// Records up to this size affect nothing except the index.
-    unremarkable: u64,
+    skip_up_to_bytes: u64,
     /// The rewritten batch, if the broker rewrites it.
     rewritten: Option<Rewritten>,
-    pub(super) over: Option<Over>,
+    pub(super) first_violation: Option<Over>,
     pub(super) largest: Option<RecordAt>,
     /// The record gates whose limits some record was near.
     pub(super) near: NearGates,
@@ -34,27 +34,27 @@ pub(super) struct Tally<'a> {
 
 impl<'a> Tally<'a> {
     pub(super) fn new(
-        ceilings: &'a Ceilings,
-        over: Option<Over>,
+        resolved: &'a ResolvedLimits,
+        first_violation: Option<Over>,
         sizes: Option<&'a mut Sizes>,
     ) -> Self {
         Self {
-            ceilings,
+            resolved,
             sizes,
-            overs: None,
+            violations: None,
             index: 0,
             grace_left: GRACE_BYTES,
-            unremarkable: 0,
-            rewritten: ceilings.is_rewritten.then(Rewritten::default),
-            over,
+            skip_up_to_bytes: 0,
+            rewritten: resolved.is_rewritten.then(Rewritten::default),
+            first_violation,
             largest: None,
             near: NearGates::NONE,
         }
     }
 
     /// Collects the first violation of each gate in `violations`, instead of stopping after the first overall.
-    pub(super) fn of_all_gates(mut self, overs: Option<&'a mut Vec<Over>>) -> Self {
-        self.overs = overs;
+    pub(super) fn collect_violations(mut self, violations: Option<&'a mut Vec<Over>>) -> Self {
+        self.violations = violations;
         self
     }
 
@@ -81,15 +81,15 @@ impl<'a> Tally<'a> {
     fn next(&mut self, sizes: &RecordSizes) -> ControlFlow<()> {
         let index = self.index;
         self.index = index.saturating_add(1);
-        if sizes.record_bytes <= self.unremarkable {
+        if sizes.record_bytes <= self.skip_up_to_bytes {
             return ControlFlow::Continue(());
         }
-        self.remark(index, sizes)
+        self.examine(index, sizes)
     }
 
-    fn remark(&mut self, index: u32, sizes: &RecordSizes) -> ControlFlow<()> {
-        if let Some(gathered) = &mut self.sizes {
-            gathered.record(sizes);
+    fn examine(&mut self, index: u32, sizes: &RecordSizes) -> ControlFlow<()> {
+        if let Some(histograms) = &mut self.sizes {
+            histograms.record(sizes);
         }
         if self
             .largest
@@ -97,34 +97,39 @@ impl<'a> Tally<'a> {
         {
             self.largest = Some(record_at(index, sizes));
         }
-        if sizes.record_bytes > self.ceilings.far_record {
-            self.near = self.near.and(self.ceilings.record_near(sizes));
+        if sizes.record_bytes > self.resolved.far_record_bytes {
+            self.near = self.near.and(self.resolved.record_near(sizes));
         }
-        self.note_overs(index, sizes, Size::Exact);
-        let flow = self.judge(index, sizes);
-        if let (None, None, None, Some(largest)) =
-            (&self.sizes, &self.overs, &self.over, &self.largest)
-        {
-            let harmless = self.ceilings.harmless_record;
-            self.unremarkable = largest
+        self.note_violations(index, sizes, Size::Exact);
+        let flow = self.check(index, sizes);
+        if let (None, None, None, Some(largest)) = (
+            &self.sizes,
+            &self.violations,
+            &self.first_violation,
+            &self.largest,
+        ) {
+            let safe_bytes = self.resolved.safe_record_bytes;
+            self.skip_up_to_bytes = largest
                 .record_bytes
-                .min(harmless)
-                .min(self.ceilings.far_record);
+                .min(safe_bytes)
+                .min(self.resolved.far_record_bytes);
         } else {
-            self.unremarkable = 0;
+            self.skip_up_to_bytes = 0;
         }
         flow
     }
 
-    fn judge(&mut self, index: u32, sizes: &RecordSizes) -> ControlFlow<()> {
-        match self.over {
+    fn check(&mut self, index: u32, sizes: &RecordSizes) -> ControlFlow<()> {
+        match self.first_violation {
             None => {
-                self.over = self.violation(index, sizes, Size::Exact);
+                self.first_violation = self.violation(index, sizes, Size::Exact);
                 ControlFlow::Continue(())
             }
-            Some(over) if over.is_partial(index) => {
+            Some(violation) if violation.is_partial(index) => {
                 // The violation was found while the record was incomplete. Replace it with the exact size.
-                self.over = self.violation(index, sizes, Size::Exact).or(self.over);
+                self.first_violation = self
+                    .violation(index, sizes, Size::Exact)
+                    .or(self.first_violation);
                 ControlFlow::Continue(())
             }
             Some(_) => self.spend(sizes.record_bytes),
@@ -138,19 +143,19 @@ impl<'a> Tally<'a> {
         sizes: &RecordSizes,
         new_bytes: u64,
     ) -> ControlFlow<()> {
-        self.note_overs(self.index, sizes, Size::AtLeast);
-        match self.over {
+        self.note_violations(self.index, sizes, Size::AtLeast);
+        match self.first_violation {
             None => {
-                self.over = self.violation(self.index, sizes, Size::AtLeast);
-                if self.over.is_some() {
-                    self.unremarkable = 0;
+                self.first_violation = self.violation(self.index, sizes, Size::AtLeast);
+                if self.first_violation.is_some() {
+                    self.skip_up_to_bytes = 0;
                 }
                 ControlFlow::Continue(())
             }
-            Some(over) if over.is_partial(self.index) => {
-                self.over = self
+            Some(violation) if violation.is_partial(self.index) => {
+                self.first_violation = self
                     .violation(self.index, sizes, Size::AtLeast)
-                    .or(self.over);
+                    .or(self.first_violation);
                 self.spend(new_bytes)
             }
             Some(_) => ControlFlow::Continue(()),
@@ -158,19 +163,21 @@ impl<'a> Tally<'a> {
     }
 
     /// Records the first violation of each gate.
-    fn note_overs(&mut self, index: u32, sizes: &RecordSizes, size: impl Fn(u64) -> Size) {
-        let Some(overs) = &mut self.overs else { return };
-        for (gate, bytes, limit_bytes) in self.ceilings.record_overs(sizes) {
-            let over = Over {
+    fn note_violations(&mut self, index: u32, sizes: &RecordSizes, size: impl Fn(u64) -> Size) {
+        let Some(violations) = &mut self.violations else {
+            return;
+        };
+        for (gate, bytes, limit_bytes) in self.resolved.record_violations(sizes) {
+            let violation = Over {
                 gate,
                 size: size(bytes),
                 limit_bytes,
                 record: Some(record_at(index, sizes)),
             };
-            match overs.iter_mut().find(|noted| noted.gate == gate) {
-                Some(noted) if noted.is_partial(index) => *noted = over,
+            match violations.iter_mut().find(|noted| noted.gate == gate) {
+                Some(noted) if noted.is_partial(index) => *noted = violation,
                 Some(_) => {}
-                None => overs.push(over),
+                None => violations.push(violation),
             }
         }
     }
@@ -181,7 +188,7 @@ impl<'a> Tally<'a> {
         sizes: &RecordSizes,
         size: impl Fn(u64) -> Size,
     ) -> Option<Over> {
-        let (gate, bytes, limit_bytes) = self.ceilings.record_over(sizes)?;
+        let (gate, bytes, limit_bytes) = self.resolved.record_violation(sizes)?;
         Some(Over {
             gate,
             size: size(bytes),
@@ -197,7 +204,7 @@ impl<'a> Tally<'a> {
                 ControlFlow::Continue(())
             }
             // Measurements and per-gate violations need all records.
-            None if self.sizes.is_some() || self.overs.is_some() => ControlFlow::Continue(()),
+            None if self.sizes.is_some() || self.violations.is_some() => ControlFlow::Continue(()),
             None => ControlFlow::Break(()),
         }
     }

@@ -1,19 +1,19 @@
 //! Sanitizes strings from a peer for logs and web pages.
 
 /// The maximum number of characters that are kept.
-const MOST: usize = 256;
+const MAX_CHARS: usize = 256;
 
 /// Decodes `bytes` as lossy UTF-8 and keeps at most 256 characters. Control characters, zero-width characters and
 /// bidirectional overrides such as U+202E are replaced with U+FFFD.
 pub fn printable(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes)
         .chars()
-        .take(MOST)
-        .map(|c| if is_unseen(c) { '\u{fffd}' } else { c })
+        .take(MAX_CHARS)
+        .map(|c| if is_invisible(c) { '\u{fffd}' } else { c })
         .collect()
 }
 
-fn is_unseen(c: char) -> bool {
+fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(
             c,

@@ -18,6 +18,7 @@ labelled! {
 
 impl Codec {
     /// Returns the codec in the attributes of a batch or legacy message, or `None` for the unassigned ids 5–7.
+    #[inline]
     pub const fn from_attributes(attributes: i16) -> Option<Self> {
         match attributes & 0x07 {
             0 => Some(Self::None),
@@ -30,6 +31,7 @@ impl Codec {
     }
 
     /// Returns this codec's element of `values`, which is in the order of [`Codec::ALL`].
+    #[inline]
     pub const fn of_each<T>(self, values: &[T; Self::ALL.len()]) -> &T {
         let [none, gzip, snappy, lz4, zstd] = values;
         match self {

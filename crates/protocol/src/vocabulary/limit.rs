@@ -15,6 +15,7 @@ pub enum Size {
 
 impl Size {
     /// Returns the size or its lower bound.
+    #[inline]
     pub const fn bytes(self) -> u64 {
         match self {
             Self::Exact(bytes) | Self::AtLeast(bytes) => bytes,

@@ -35,12 +35,12 @@ pub fn rewrite(
     let mut w = Writer::frame(frame.len());
     r.int32("response_length")?;
     w.copy(r, |r| r.int32("correlation_id"))?;
-    let mut copy = Copier {
+    let mut copy = FieldCopier {
         r,
         w: &mut w,
         flexible: is_flexible(api_key, version),
         map,
-        learns: false,
+        records_addresses: false,
     };
     copy.tags("response_header_tags")?;
     match api_key {
@@ -56,6 +56,7 @@ pub fn rewrite(
 }
 
 /// Returns whether this API's responses contain addresses and are small enough to be buffered and rewritten whole.
+#[inline]
 pub const fn is_rewritten_whole(api_key: i16) -> bool {
     matches!(
         api_key,
@@ -116,12 +117,12 @@ fn metadata_brokers(
     map: &dyn AddressMap,
 ) -> Result<(), Malformed> {
     w.copy(r, |r| r.int32("correlation_id"))?;
-    let mut copy = Copier {
+    let mut copy = FieldCopier {
         r,
         w,
         flexible: version >= 9,
         map,
-        learns: true,
+        records_addresses: true,
     };
     copy.tags("response_header_tags")?;
     if version >= 3 {
@@ -146,7 +147,7 @@ fn metadata_brokers(
     Ok(())
 }
 
-fn find_coordinator(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malformed> {
+fn find_coordinator(copy: &mut FieldCopier<'_, '_>, version: i16) -> Result<(), Malformed> {
     if version >= 1 {
         copy.int32("throttle_time_ms")?;
     }
@@ -167,7 +168,7 @@ fn find_coordinator(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malfo
     Ok(())
 }
 
-fn describe_cluster(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malformed> {
+fn describe_cluster(copy: &mut FieldCopier<'_, '_>, version: i16) -> Result<(), Malformed> {
     copy.int32("throttle_time_ms")?;
     copy.int16("error_code")?;
     copy.string("error_message")?;
@@ -187,7 +188,7 @@ fn describe_cluster(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malfo
     Ok(())
 }
 
-fn describe_quorum(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malformed> {
+fn describe_quorum(copy: &mut FieldCopier<'_, '_>, version: i16) -> Result<(), Malformed> {
     if version < 2 {
         return Ok(());
     }
@@ -225,7 +226,7 @@ fn describe_quorum(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malfor
     Ok(())
 }
 
-fn share_acknowledge(copy: &mut Copier<'_, '_>, version: i16) -> Result<(), Malformed> {
+fn share_acknowledge(copy: &mut FieldCopier<'_, '_>, version: i16) -> Result<(), Malformed> {
     copy.int32("throttle_time_ms")?;
     copy.int16("error_code")?;
     copy.string("error_message")?;
@@ -263,12 +264,12 @@ pub fn rewrite_endpoint_tags(tags: &[u8], map: &dyn AddressMap) -> Result<Vec<u8
         if tag == NODE_ENDPOINTS_TAG {
             let mut inner = Writer::part();
             let inner_r = &mut Reader::new(content);
-            endpoints(&mut Copier {
+            endpoints(&mut FieldCopier {
                 r: inner_r,
                 w: &mut inner,
                 flexible: true,
                 map,
-                learns: false,
+                records_addresses: false,
             })?;
             inner.raw(inner_r.rest());
             let inner = inner.into_part();
@@ -283,7 +284,7 @@ pub fn rewrite_endpoint_tags(tags: &[u8], map: &dyn AddressMap) -> Result<Vec<u8
     Ok(w.into_part())
 }
 
-fn endpoints(copy: &mut Copier<'_, '_>) -> Result<(), Malformed> {
+fn endpoints(copy: &mut FieldCopier<'_, '_>) -> Result<(), Malformed> {
     for _ in 0..copy.count("node_endpoints")? {
         copy.node("node_id")?;
         copy.string("rack")?;
@@ -293,17 +294,17 @@ fn endpoints(copy: &mut Copier<'_, '_>) -> Result<(), Malformed> {
 }
 
 /// A helper that copies a response field by field and replaces its addresses.
-struct Copier<'c, 'a> {
+struct FieldCopier<'c, 'a> {
     r: &'c mut Reader<'a>,
     w: &'c mut Writer,
     flexible: bool,
     map: &'c dyn AddressMap,
     /// Whether to record the real addresses. Only Metadata is certain to return those of the listener that it came
     /// from.
-    learns: bool,
+    records_addresses: bool,
 }
 
-impl Copier<'_, '_> {
+impl FieldCopier<'_, '_> {
     fn take(&mut self, n: usize, field: &'static str) -> Result<(), Malformed> {
         self.w.copy(self.r, |r| r.take(n, field)).map(|_| ())
     }
@@ -352,7 +353,7 @@ impl Copier<'_, '_> {
             self.w.int32(port);
             return Ok(());
         }
-        if self.learns {
+        if self.records_addresses {
             self.map.learn(node_id, host, port);
         }
         let (host, port) = self.map.address(node_id);

@@ -50,7 +50,7 @@ pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 /// proxy. All other APIs are forwarded in any version.
 ///
 /// Source: the message definitions of Apache Kafka 4.4.0.
-const HIGHEST_READ: [(i16, i16); 13] = [
+const MAX_VERSIONS: [(i16, i16); 13] = [
     (PRODUCE, 13),
     (FETCH, 18),
     (METADATA, 13),
@@ -67,8 +67,9 @@ const HIGHEST_READ: [(i16, i16); 13] = [
 ];
 
 /// Returns the maximum supported version of `api_key`, or `None` if every version is forwarded.
+#[inline]
 pub fn highest_version(api_key: i16) -> Option<i16> {
-    HIGHEST_READ
+    MAX_VERSIONS
         .iter()
         .find(|(key, _)| *key == api_key)
         .map(|(_, version)| *version)
@@ -98,6 +99,7 @@ pub struct FrameHead {
 
 impl FrameHead {
     /// Parses the first [`HEAD_BYTES`] of a request frame.
+    #[inline]
     pub fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         let r = &mut Reader::new(bytes);
         Ok(Self {
@@ -109,6 +111,7 @@ impl FrameHead {
     }
 
     /// Returns the size of the whole frame, including its length prefix.
+    #[inline]
     pub const fn frame_bytes(&self) -> usize {
         (self.request_bytes as usize).saturating_add(PREFIX_BYTES)
     }
@@ -116,16 +119,18 @@ impl FrameHead {
 
 /// Returns the response frame at the start of `input`, including its length prefix, if it is complete and has this
 /// correlation id.
-pub fn whole_response(here: &[u8], correlation_id: i32) -> Option<&[u8]> {
-    let r = &mut Reader::new(here);
+#[inline]
+pub fn whole_response(input: &[u8], correlation_id: i32) -> Option<&[u8]> {
+    let r = &mut Reader::new(input);
     let response = r.bytes(false, "response").ok()??;
     let is_expected = response.starts_with(&correlation_id.to_be_bytes());
-    here.get(..r.position()).filter(|_| is_expected)
+    input.get(..r.position()).filter(|_| is_expected)
 }
 
 /// Returns whether `input` starts like the response to the request with this correlation id.
-pub fn begins_response(here: &[u8], correlation_id: i32) -> bool {
-    let r = &mut Reader::new(here);
+#[inline]
+pub fn begins_response(input: &[u8], correlation_id: i32) -> bool {
+    let r = &mut Reader::new(input);
     let has_length = r.int32("response_length").is_ok_and(|length| length >= 4);
     has_length && r.int32("correlation_id") == Ok(correlation_id)
 }
@@ -134,6 +139,7 @@ pub fn begins_response(here: &[u8], correlation_id: i32) -> bool {
 pub const PROXY_PROTOCOL: &str = "proxy_protocol";
 
 /// Validates a request's declared length. Kafka closes the connection if it is too short for a header.
+#[inline]
 pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     match u32::try_from(declared) {
         Err(_) => Err(Malformed::new("request_length", Reason::NegativeLength)),
@@ -160,6 +166,7 @@ pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
 }
 
 /// Reads a request's client id, which has an INT16 length in every header version. Null and invalid UTF-8 are legal.
+#[inline]
 pub fn client_id<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
     r.string(false, "client_id")
 }

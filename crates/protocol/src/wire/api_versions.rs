@@ -21,7 +21,7 @@ pub struct ClientSoftware {
 }
 
 /// The length at which names and versions are truncated, because they become metric labels and log fields.
-const LONGEST_NAME: usize = 64;
+const MAX_NAME_CHARS: usize = 64;
 
 /// Reads the client's software from a whole request frame. Returns `None` before version 3.
 pub fn client_software(frame: &[u8], version: i16) -> Result<Option<ClientSoftware>, Malformed> {
@@ -37,14 +37,14 @@ pub fn client_software(frame: &[u8], version: i16) -> Result<Option<ClientSoftwa
         .string(true, "client_software_version")?
         .unwrap_or_default();
     Ok(Some(ClientSoftware {
-        name: word(name),
-        version: word(version),
+        name: sanitize(name),
+        version: sanitize(version),
     }))
 }
 
 /// Sanitizes and truncates a name or version.
-fn word(bytes: &[u8]) -> String {
-    first_chars(&printable(bytes), LONGEST_NAME).to_owned()
+fn sanitize(bytes: &[u8]) -> String {
+    first_chars(&printable(bytes), MAX_NAME_CHARS).to_owned()
 }
 
 /// Returns the request to send to the broker.
@@ -64,7 +64,7 @@ pub fn forwarded(frame: Bytes, version: i16) -> Bytes {
 
 /// Lowers `max_version` of the APIs that sizegate parses. `frame` is a whole response frame and is changed in place.
 pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
-    let mut sites = Vec::new();
+    let mut patches = Vec::new();
     let r = &mut Reader::new(frame);
     r.take(8, "response_header")?;
     let error_code = r.int16("error_code")?;
@@ -77,13 +77,13 @@ pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
         if let Some(highest) =
             api::highest_version(api_key).filter(|highest| *highest < max_version)
         {
-            sites.push((at, highest));
+            patches.push((at, highest));
         }
         if flexible {
             r.skip_tags("api_key_tags")?;
         }
     }
-    for (at, highest) in sites {
+    for (at, highest) in patches {
         frame
             .get_mut(at..)
             .and_then(|bytes| bytes.first_chunk_mut())
@@ -123,13 +123,13 @@ mod tests {
 
     #[test]
     fn of_a_newer_broker_no_version_is_offered_that_could_not_be_judged() {
-        for (asked, answered, code) in
+        for (request_version, response_version, code) in
             [(0, 0, 0), (2, 2, 0), (3, 3, 0), (4, 0, UNSUPPORTED_VERSION)]
         {
             for (brokers, offered) in [(12, 12), (13, 13), (14, 13), (300, 13)] {
-                let mut frame = response(answered, code, brokers);
-                clamp(&mut frame, asked).unwrap();
-                assert_eq!(frame, response(answered, code, offered));
+                let mut frame = response(response_version, code, brokers);
+                clamp(&mut frame, request_version).unwrap();
+                assert_eq!(frame, response(response_version, code, offered));
             }
         }
     }

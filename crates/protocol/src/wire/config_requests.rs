@@ -195,7 +195,7 @@ impl Layout {
             .ok_or(Malformed::new("name", Reason::NegativeLength))?;
         let name = r.position().saturating_sub(name.len())..r.position();
         if self.kind == ConfigApi::Create {
-            pass_assignments(r, flexible)?;
+            skip_assignments(r, flexible)?;
         }
         let first = self.configs.len();
         for _ in 0..count(r, flexible, "configs")? {
@@ -243,7 +243,7 @@ fn count(r: &mut Reader<'_>, flexible: bool, field: &'static str) -> Result<usiz
 }
 
 /// Skips the partition count, the replication factor and the replica assignments.
-fn pass_assignments(r: &mut Reader<'_>, flexible: bool) -> Result<(), Malformed> {
+fn skip_assignments(r: &mut Reader<'_>, flexible: bool) -> Result<(), Malformed> {
     r.int32("num_partitions")?;
     r.int16("replication_factor")?;
     for _ in 0..count(r, flexible, "assignments")? {

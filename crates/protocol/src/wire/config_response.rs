@@ -66,8 +66,8 @@ pub fn merge(
         }
         Ok(())
     })?;
-    let theirs = r.count(flexible, "responses")?.unwrap_or(0);
-    w.count(flexible, theirs.saturating_add(refused.len()));
+    let broker_count = r.count(flexible, "responses")?.unwrap_or(0);
+    w.count(flexible, broker_count.saturating_add(refused.len()));
     for resource in refused {
         write(&mut w, kind, version, resource);
     }

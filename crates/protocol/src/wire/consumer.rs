@@ -57,14 +57,14 @@ impl ConsumerRequest {
     ///
     /// # Errors
     /// Fails if the request is malformed. The broker reports that to the client.
-    pub fn read(&mut self, chunk: &[u8], told: &mut dyn Positioned) -> Result<(), Malformed> {
+    pub fn read(&mut self, chunk: &[u8], observer: &mut dyn Positioned) -> Result<(), Malformed> {
         let skipped = self.head_left.min(chunk.len());
         self.head_left = self.head_left.saturating_sub(skipped);
         let body = chunk.get(skipped..).unwrap_or_default();
         let mut fields = Fields {
             name: &mut self.name,
             partition: &mut self.partition,
-            told,
+            observer,
         };
         self.walker.advance(body, &mut fields).map(|_| ())
     }
@@ -83,7 +83,7 @@ fn message(api_key: i16) -> Option<(&'static Schema, RangeInclusive<i16>)> {
 struct Fields<'a> {
     name: &'a mut Vec<u8>,
     partition: &'a mut i32,
-    told: &'a mut dyn Positioned,
+    observer: &'a mut dyn Positioned,
 }
 
 impl Visitor for Fields<'_> {
@@ -95,12 +95,12 @@ impl Visitor for Fields<'_> {
             "timestamp" => {
                 let timestamp = bytes.first_chunk().map_or(0, |b| i64::from_be_bytes(*b));
                 if timestamp != LATEST {
-                    self.told.resets(self.name, *self.partition);
+                    self.observer.resets(self.name, *self.partition);
                 }
             }
             "member_epoch" => {
                 let epoch = bytes.first_chunk().map_or(0, |b| i32::from_be_bytes(*b));
-                self.told.is_in(self.name, epoch);
+                self.observer.is_in(self.name, epoch);
             }
             _ => {}
         }
@@ -109,9 +109,9 @@ impl Visitor for Fields<'_> {
     fn text(&mut self, field: &'static str, bytes: Option<&[u8]>) {
         let text = bytes.unwrap_or_default();
         match field {
-            "client_id" => self.told.client_id(bytes),
-            "group_id" => self.told.group(text),
-            "member_id" => self.told.joins(!text.is_empty()),
+            "client_id" => self.observer.client_id(bytes),
+            "group_id" => self.observer.group(text),
+            "member_id" => self.observer.joins(!text.is_empty()),
             "topic" | "member" => {
                 self.name.clear();
                 self.name.extend_from_slice(text);

@@ -24,8 +24,11 @@ const NOT_REPORTED: i32 = i32::MIN;
 /// The broker's answer about the client's permission to write to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteAccess {
+    /// The client may write to the topic.
     Allowed,
+    /// The client may not write to the topic.
     Denied,
+    /// The broker did not report the permission.
     Unknown,
 }
 

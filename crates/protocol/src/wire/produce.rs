@@ -6,14 +6,14 @@
 //! A request can be parsed in three ways: [`Layout::read`] for a complete frame, [`Layout::read_ahead`] for an
 //! incomplete one, and [`Layout::read_same_shape`] for one that repeats the previous request's header.
 
-mod ahead;
+mod partial;
 mod shape;
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-pub use self::ahead::Ahead;
+pub use self::partial::Ahead;
 pub use self::shape::SameShape;
 use super::splice::{Piece, Pieces, chain_bytes};
 use super::{Malformed, Reader, Reason, api};
@@ -31,7 +31,7 @@ pub const MOST_ENTRIES: usize = 128 * 1024;
 const INDEX_BYTES: usize = 4;
 
 /// The maximum number of tagged fields that Kafka 4.4 accepts in one section.
-const MOST_TAGS: u32 = 10_000;
+const MAX_TAGS: u32 = 10_000;
 
 /// The identifier of a topic, borrowed from a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,7 +126,7 @@ impl Layout {
         }
         let tags_at = r.position();
         if flexible {
-            self.pass_tags(r, "produce_tags")?;
+            self.skip_tags(r, "produce_tags")?;
         }
         self.tags = tags_at..r.position();
         Ok(())
@@ -141,9 +141,9 @@ impl Layout {
         self.has_many_tags = false;
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         r.take(api::HEAD_BYTES, "request_header")?;
-        self.client_id = api::client_id(r)?.map(|id| before(r, id.len()));
+        self.client_id = api::client_id(r)?.map(|id| last_read(r, id.len()));
         if flexible {
-            self.pass_tags(r, "request_header_tags")?;
+            self.skip_tags(r, "request_header_tags")?;
         }
         self.is_transactional = version >= 3 && r.string(flexible, "transactional_id")?.is_some();
         self.acks = r.int16("acks")?;
@@ -152,8 +152,8 @@ impl Layout {
         Ok(())
     }
 
-    fn pass_tags(&mut self, r: &mut Reader<'_>, field: &'static str) -> Result<(), Malformed> {
-        self.has_many_tags |= r.skip_tags(field)? > MOST_TAGS;
+    fn skip_tags(&mut self, r: &mut Reader<'_>, field: &'static str) -> Result<(), Malformed> {
+        self.has_many_tags |= r.skip_tags(field)? > MAX_TAGS;
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl Layout {
             let index = r.int32("index")?;
             let records = r
                 .bytes(flexible, "records")?
-                .map(|records| before(r, records.len()));
+                .map(|records| last_read(r, records.len()));
             self.end_partition(r, flexible, (index, entry_at, records))?;
         }
         self.end_topic(r, flexible, (key, first))
@@ -199,7 +199,7 @@ impl Layout {
         (index, entry_at, records): (i32, usize, Option<Range<usize>>),
     ) -> Result<(), Malformed> {
         if flexible {
-            self.pass_tags(r, "partition_tags")?;
+            self.skip_tags(r, "partition_tags")?;
         }
         self.partitions.push(PartitionEntry {
             index,
@@ -218,7 +218,7 @@ impl Layout {
     ) -> Result<(), Malformed> {
         let tags_at = r.position();
         if flexible {
-            self.pass_tags(r, "topic_tags")?;
+            self.skip_tags(r, "topic_tags")?;
         }
         self.topics.push(TopicEntry {
             key,
@@ -229,6 +229,7 @@ impl Layout {
     }
 
     /// Returns the name or id of `topic`.
+    #[inline]
     pub fn topic_key<'a>(
         &self,
         frame: &'a [u8],
@@ -284,15 +285,18 @@ impl Layout {
 }
 
 /// Returns the range of the last `n` bytes that `r` has read.
-fn before(r: &Reader<'_>, n: usize) -> Range<usize> {
+#[inline]
+fn last_read(r: &Reader<'_>, n: usize) -> Range<usize> {
     r.position().saturating_sub(n)..r.position()
 }
 
 /// Decodes a topic name or id from a request or response of this version.
+#[inline]
 pub fn encoded_key(encoded: &[u8], version: i16) -> Result<TopicKey<'_>, Malformed> {
     read_key(&mut Reader::new(encoded), version)
 }
 
+#[inline]
 fn read_key<'a>(r: &mut Reader<'a>, version: i16) -> Result<TopicKey<'a>, Malformed> {
     if version >= FIRST_TOPIC_ID_VERSION {
         return r.array("topic_id").map(TopicKey::Id);

@@ -95,7 +95,7 @@ pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malf
         r.skip_tags("response_header_tags")?;
     }
     for _ in 0..r.count(flexible, "responses")?.unwrap_or(0) {
-        pass_key(r, version)?;
+        skip_key(r, version)?;
         for _ in 0..r.count(flexible, "partition_responses")?.unwrap_or(0) {
             r.int32("index")?;
             if r.int16("error_code")? != 0 {
@@ -146,7 +146,7 @@ impl ProduceResponse {
         }
         let mut topics = Vec::new();
         for _ in 0..r.count(flexible, "responses")?.unwrap_or(0) {
-            let key = passed(r, |r| pass_key(r, version))?;
+            let key = copy_read(r, |r| skip_key(r, version))?;
             let mut partitions = Vec::new();
             for _ in 0..r.count(flexible, "partition_responses")?.unwrap_or(0) {
                 partitions.push(read_partition(r, version, flexible)?);
@@ -233,7 +233,7 @@ const fn offsets_bytes(version: i16) -> usize {
     }
 }
 
-fn pass_key(r: &mut Reader<'_>, version: i16) -> Result<(), Malformed> {
+fn skip_key(r: &mut Reader<'_>, version: i16) -> Result<(), Malformed> {
     if version >= FIRST_TOPIC_ID_VERSION {
         r.take(16, "topic_id").map(|_| ())
     } else {
@@ -242,18 +242,18 @@ fn pass_key(r: &mut Reader<'_>, version: i16) -> Result<(), Malformed> {
     }
 }
 
-fn passed<'a>(
+fn copy_read<'a>(
     r: &mut Reader<'a>,
-    pass: impl FnOnce(&mut Reader<'a>) -> Result<(), Malformed>,
+    read: impl FnOnce(&mut Reader<'a>) -> Result<(), Malformed>,
 ) -> Result<Vec<u8>, Malformed> {
     let mut w = Writer::part();
-    w.copy(r, pass)?;
+    w.copy(r, read)?;
     Ok(w.into_part())
 }
 
 fn read_tags(r: &mut Reader<'_>, flexible: bool) -> Result<Vec<u8>, Malformed> {
     if flexible {
-        passed(r, |r| r.skip_tags("tags").map(|_| ()))
+        copy_read(r, |r| r.skip_tags("tags").map(|_| ()))
     } else {
         Ok(Vec::new())
     }

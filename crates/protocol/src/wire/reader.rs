@@ -195,6 +195,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a zig-zag VARINT of at most five bytes.
+    #[inline]
     pub fn varint(&mut self, field: &'static str) -> Result<i32> {
         let raw = self.unsigned_varint(field)?;
         Ok((raw.wrapping_shr(1) as i32) ^ (raw & 1).wrapping_neg() as i32)

@@ -21,7 +21,7 @@ pub enum Mechanism {
 pub const HIGHEST_AUTHENTICATE: i16 = 2;
 
 /// The maximum length of a name. Longer names are ignored, because names are logged and matched against rules.
-const LONGEST_NAME: usize = 256;
+const MAX_NAME_BYTES: usize = 256;
 
 /// Returns the mechanism that a whole SaslHandshake frame requests. Versions 0 and 1 have the same format.
 pub fn mechanism(frame: &[u8]) -> Result<Mechanism, Malformed> {
@@ -55,10 +55,10 @@ pub fn claimed_name(
         Mechanism::Scram => scram_name(message),
         Mechanism::Other => None,
     };
-    let shown = |name: &String| {
-        !name.is_empty() && name.len() <= LONGEST_NAME && !name.chars().any(char::is_control)
+    let is_printable = |name: &String| {
+        !name.is_empty() && name.len() <= MAX_NAME_BYTES && !name.chars().any(char::is_control)
     };
-    Ok(name.filter(shown))
+    Ok(name.filter(is_printable))
 }
 
 /// Returns whether a whole SaslAuthenticate response confirms the client's identity. SCRAM takes two rounds, and only

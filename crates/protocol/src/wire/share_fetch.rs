@@ -259,7 +259,7 @@ mod tests {
             let codes: Vec<(i32, i16)> = topic
                 .partitions
                 .iter()
-                .map(|of| (of.partition_index, of.error_code))
+                .map(|entry| (entry.partition_index, entry.error_code))
                 .collect();
             assert_eq!(codes, [(0, 29), (2, 29)]);
         }

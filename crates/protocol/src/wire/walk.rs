@@ -89,7 +89,7 @@ pub trait Visitor {
 }
 
 /// The maximum string length that Kafka accepts.
-const LONGEST_TEXT: usize = i16::MAX as usize;
+const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
 /// The progress within one struct.
 #[derive(Debug, Clone, Copy)]
@@ -97,7 +97,7 @@ struct Level {
     fields: &'static [MessageField],
     next: usize,
     /// The number of structs that follow this one in its array.
-    more: u64,
+    remaining: u64,
 }
 
 /// The parser's state: the item that it expects next.
@@ -143,7 +143,7 @@ impl Walker {
             levels: vec![Level {
                 fields: message.fields,
                 next: 0,
-                more: 0,
+                remaining: 0,
             }],
             expect: Expect::Field,
             name: "",
@@ -153,11 +153,13 @@ impl Walker {
     }
 
     /// Returns whether the parser has reached the tail, which it does not parse.
+    #[inline]
     pub const fn is_at_tail(&self) -> bool {
         matches!(self.expect, Expect::Tail)
     }
 
     /// Returns the remaining length of the current bytes field, or 0 outside such a field.
+    #[inline]
     pub const fn bytes_left(&self) -> u64 {
         match self.expect {
             Expect::Bytes(n) => n,
@@ -171,7 +173,7 @@ impl Walker {
             .bytes_left()
             .checked_sub(bytes)
             .ok_or(Malformed::new(self.name, Reason::Truncated))?;
-        self.spend(bytes)?;
+        self.consume(bytes)?;
         visitor.passed(self.name, bytes);
         self.expect = match left {
             0 => Expect::Field,
@@ -230,7 +232,7 @@ impl Walker {
                 self.levels.push(Level {
                     fields,
                     next: 0,
-                    more: 0,
+                    remaining: 0,
                 });
                 Expect::Field
             }
@@ -241,8 +243,8 @@ impl Walker {
 
     fn leave_struct(&mut self) {
         if let Some(level) = self.levels.last_mut() {
-            if level.more > 0 {
-                level.more = level.more.saturating_sub(1);
+            if level.remaining > 0 {
+                level.remaining = level.remaining.saturating_sub(1);
                 level.next = 0;
             } else {
                 self.levels.pop();
@@ -255,7 +257,7 @@ impl Walker {
         match self.expect {
             Expect::Field | Expect::Tail => {}
             Expect::Fixed(n) => {
-                if self.gather(rest, n)? {
+                if self.fill_partial(rest, n)? {
                     visitor.fixed(self.name, &self.partial);
                     self.expect_next(Expect::Field);
                 }
@@ -271,7 +273,7 @@ impl Walker {
                             visitor.text(self.name, Some(&[]));
                             self.expect_next(Expect::Field);
                         }
-                        Some(n) if n > LONGEST_TEXT => {
+                        Some(n) if n > MAX_STRING_BYTES => {
                             return Err(Malformed::new(self.name, Reason::TooLong));
                         }
                         Some(n) => self.expect_next(Expect::Text(n)),
@@ -279,7 +281,7 @@ impl Walker {
                 }
             }
             Expect::Text(n) => {
-                if self.gather(rest, n)? {
+                if self.fill_partial(rest, n)? {
                     visitor.text(self.name, Some(&self.partial));
                     self.expect_next(Expect::Field);
                 }
@@ -319,7 +321,7 @@ impl Walker {
                         Some(n) => self.levels.push(Level {
                             fields,
                             next: 0,
-                            more: n.saturating_sub(1),
+                            remaining: n.saturating_sub(1),
                         }),
                     }
                 }
@@ -357,14 +359,14 @@ impl Walker {
     }
 
     /// Moves input to `partial` until it holds `n` bytes. Returns whether it does.
-    fn gather(&mut self, rest: &mut &[u8], n: usize) -> Result<bool, Malformed> {
+    fn fill_partial(&mut self, rest: &mut &[u8], n: usize) -> Result<bool, Malformed> {
         let wanted = n.saturating_sub(self.partial.len()).min(rest.len());
         let (taken, after) = rest
             .split_at_checked(wanted)
             .ok_or(Malformed::new(self.name, Reason::Truncated))?;
         self.partial.extend_from_slice(taken);
         *rest = after;
-        self.spend(wanted as u64)?;
+        self.consume(wanted as u64)?;
         Ok(self.partial.len() >= n)
     }
 
@@ -377,13 +379,13 @@ impl Walker {
     ) -> Result<(), Malformed> {
         let wanted = usize::try_from(n).unwrap_or(usize::MAX).min(rest.len());
         *rest = rest.get(wanted..).unwrap_or_default();
-        self.spend(wanted as u64)?;
+        self.consume(wanted as u64)?;
         let n = n.saturating_sub(wanted as u64);
         self.expect = if n == 0 { then } else { again(n) };
         Ok(())
     }
 
-    fn spend(&mut self, bytes: u64) -> Result<(), Malformed> {
+    fn consume(&mut self, bytes: u64) -> Result<(), Malformed> {
         self.left = self
             .left
             .checked_sub(bytes)
@@ -398,7 +400,7 @@ impl Walker {
             if so_far >= 5 {
                 return Err(Malformed::new(self.name, Reason::OverlongVarint));
             }
-            self.gather(rest, so_far.saturating_add(1))?;
+            self.fill_partial(rest, so_far.saturating_add(1))?;
             if self.partial.last().is_some_and(|byte| byte & 0x80 == 0) {
                 return super::Reader::new(&self.partial)
                     .unsigned_varint(self.name)
@@ -414,7 +416,7 @@ impl Walker {
         if self.flexible {
             return Ok(self.varint(rest)?.map(|n| u64::from(n).checked_sub(1)));
         }
-        if !self.gather(rest, 4)? {
+        if !self.fill_partial(rest, 4)? {
             return Ok(None);
         }
         let length = super::Reader::new(&self.partial).int32(self.name)?;
@@ -426,7 +428,7 @@ impl Walker {
         if self.text_is_compact() {
             return Ok(self.varint(rest)?.map(|n| (n as usize).checked_sub(1)));
         }
-        if !self.gather(rest, 2)? {
+        if !self.fill_partial(rest, 2)? {
             return Ok(None);
         }
         let length = super::Reader::new(&self.partial).int16(self.name)?;

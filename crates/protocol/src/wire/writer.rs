@@ -105,12 +105,12 @@ impl Writer {
     pub fn copy<'a, T>(
         &mut self,
         r: &mut Reader<'a>,
-        pass: impl FnOnce(&mut Reader<'a>) -> Result<T, Malformed>,
+        read: impl FnOnce(&mut Reader<'a>) -> Result<T, Malformed>,
     ) -> Result<T, Malformed> {
         let before = r.rest();
-        let value = pass(r)?;
-        let passed = before.len().saturating_sub(r.remaining());
-        self.raw(before.get(..passed).unwrap_or(before));
+        let value = read(r)?;
+        let read_bytes = before.len().saturating_sub(r.remaining());
+        self.raw(before.get(..read_bytes).unwrap_or(before));
         Ok(value)
     }
 }

@@ -5,7 +5,7 @@
 //! client requests metadata, as clients did before KIP-951. A response that arrives in one piece is rewritten without
 //! these adjustments.
 
-use super::{AddressMap, Copier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
+use super::{AddressMap, FieldCopier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
 use crate::wire::{Malformed, Reader, Reason, Writer};
 
 /// The format of a response's tail.
@@ -18,6 +18,7 @@ pub enum TailKind {
 }
 
 /// Returns whether the tail may contain a broker's address.
+#[inline]
 pub fn has_addresses(tail: &[u8], kind: TailKind) -> Result<bool, Malformed> {
     let r = &mut Reader::new(tail);
     match kind {
@@ -37,12 +38,12 @@ pub fn rewrite_tail(
     }
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
-    endpoints(&mut Copier {
+    endpoints(&mut FieldCopier {
         r,
         w: &mut w,
         flexible: true,
         map,
-        learns: false,
+        records_addresses: false,
     })?;
     w.raw(r.rest());
     Ok(w.into_part())
@@ -72,7 +73,7 @@ fn without_endpoints(tail: &[u8], kind: TailKind) -> Result<Vec<u8>, Malformed> 
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
     if kind == TailKind::ShareFetch {
-        pass_endpoints(r)?;
+        skip_endpoints(r)?;
         w.count(true, 0);
         w.raw(r.rest());
         return Ok(w.into_part());
@@ -97,20 +98,20 @@ fn without_endpoints(tail: &[u8], kind: TailKind) -> Result<Vec<u8>, Malformed> 
 }
 
 /// Skips the `NodeEndpoints` array.
-fn pass_endpoints(r: &mut Reader<'_>) -> Result<(), Malformed> {
-    endpoints(&mut Copier {
+fn skip_endpoints(r: &mut Reader<'_>) -> Result<(), Malformed> {
+    endpoints(&mut FieldCopier {
         r,
         w: &mut Writer::part(),
         flexible: true,
-        map: &Nobody,
-        learns: false,
+        map: &NullAddressMap,
+        records_addresses: false,
     })
 }
 
 /// An address map for output that is discarded.
-struct Nobody;
+struct NullAddressMap;
 
-impl AddressMap for Nobody {
+impl AddressMap for NullAddressMap {
     fn address(&self, _: i32) -> (Vec<u8>, i32) {
         (Vec::new(), 0)
     }
@@ -119,36 +120,38 @@ impl AddressMap for Nobody {
 }
 
 /// The tag of the padding field: the highest one-byte tag, far above those that KIPs have assigned.
-const FILLING_TAG: u32 = 127;
+const PADDING_TAG: u32 = 127;
 
 /// Pads the tagged fields at the end of a tail by `missing` bytes.
 fn pad_tags(tail: &[u8], kind: TailKind, missing: usize) -> Result<Vec<u8>, Malformed> {
     let r = &mut Reader::new(tail);
     let mut w = Writer::part();
     if kind == TailKind::ShareFetch {
-        pass_endpoints(r)?;
+        skip_endpoints(r)?;
         w.raw(tail.get(..r.position()).unwrap_or_default());
     }
     let tags_at = r.rest();
     let count = r.unsigned_varint("tags")?;
     let fields = r.rest();
     let count_bytes = tags_at.len().saturating_sub(fields.len());
-    let more = count.saturating_add(1);
+    let new_count = count.saturating_add(1);
     // An additional field may lengthen the count itself.
-    let growth = varint_bytes(more).saturating_sub(count_bytes);
+    let growth = varint_bytes(new_count).saturating_sub(count_bytes);
     match missing.saturating_sub(growth) {
         _ if missing == 0 => w.raw(tags_at),
         // There is no room for a field, so use a longer encoding of the count.
         ..=1 => {
-            varint_of_bytes(&mut w, count, count_bytes.saturating_add(missing))?;
+            write_padded_varint(&mut w, count, count_bytes.saturating_add(missing))?;
             w.raw(fields);
         }
-        filled => {
-            varint_of_bytes(&mut w, more, count_bytes.saturating_add(growth))?;
-            let end = fields.len().saturating_sub(behind_tags(fields, count)?);
+        padding_bytes => {
+            write_padded_varint(&mut w, new_count, count_bytes.saturating_add(growth))?;
+            let end = fields
+                .len()
+                .saturating_sub(bytes_after_tags(fields, count)?);
             w.raw(fields.get(..end).unwrap_or_default());
-            w.unsigned_varint(FILLING_TAG);
-            filling(&mut w, filled.saturating_sub(1));
+            w.unsigned_varint(PADDING_TAG);
+            write_padding(&mut w, padding_bytes.saturating_sub(1));
             w.raw(fields.get(end..).unwrap_or_default());
         }
     }
@@ -156,28 +159,28 @@ fn pad_tags(tail: &[u8], kind: TailKind, missing: usize) -> Result<Vec<u8>, Malf
 }
 
 /// Returns the size of the shortest UNSIGNED_VARINT that encodes `n`.
-pub const fn varint_bytes(n: u32) -> usize {
+const fn varint_bytes(n: u32) -> usize {
     let bits = 32u32.saturating_sub((n | 1).leading_zeros());
     bits.div_ceil(7) as usize
 }
 
 /// Writes `n` as a varint of exactly `bytes` bytes, at most five.
-fn varint_of_bytes(w: &mut Writer, n: u32, bytes: usize) -> Result<(), Malformed> {
+fn write_padded_varint(w: &mut Writer, n: u32, bytes: usize) -> Result<(), Malformed> {
     if bytes > 5 {
         return Err(Malformed::new("tags", Reason::InvalidValue));
     }
     let last = bytes.saturating_sub(1);
     let mut rest = n;
     for at in 0..bytes {
-        let goes_on = if at < last { 0x80 } else { 0 };
-        w.raw(&[(rest & 0x7f) as u8 | goes_on]);
+        let continuation = if at < last { 0x80 } else { 0 };
+        w.raw(&[(rest & 0x7f) as u8 | continuation]);
         rest = rest.wrapping_shr(7);
     }
     Ok(())
 }
 
 /// Returns the number of bytes after `count` tagged fields.
-fn behind_tags(fields: &[u8], count: u32) -> Result<usize, Malformed> {
+fn bytes_after_tags(fields: &[u8], count: u32) -> Result<usize, Malformed> {
     let r = &mut Reader::new(fields);
     for _ in 0..count {
         r.unsigned_varint("tag")?;
@@ -188,7 +191,7 @@ fn behind_tags(fields: &[u8], count: u32) -> Result<usize, Malformed> {
 }
 
 /// Writes a field size and that many zeros, `bytes` bytes in total.
-fn filling(w: &mut Writer, bytes: usize) {
+fn write_padding(w: &mut Writer, bytes: usize) {
     // The size is a five-byte varint if there is room, and a one-byte varint otherwise.
     if bytes < 5 {
         w.unsigned_varint(u32::try_from(bytes.saturating_sub(1)).unwrap_or(0));
@@ -248,10 +251,10 @@ mod tests {
         for others in [0, 1, 125, 126, 127, 128, 129, 300] {
             for host_bytes in 0..40 {
                 let tail = tail(others);
-                let made = rewrite_tail_in_place(&tail, TailKind::Fetch, &Fixed(host_bytes));
-                let made = made.unwrap();
-                assert_eq!(made.len(), tail.len(), "{others} and {host_bytes}");
-                let r = &mut Reader::new(&made);
+                let rewritten = rewrite_tail_in_place(&tail, TailKind::Fetch, &Fixed(host_bytes));
+                let rewritten = rewritten.unwrap();
+                assert_eq!(rewritten.len(), tail.len(), "{others} and {host_bytes}");
+                let r = &mut Reader::new(&rewritten);
                 r.skip_tags("tags").unwrap();
                 assert_eq!(r.remaining(), 0, "{others} and {host_bytes}");
             }
@@ -260,9 +263,9 @@ mod tests {
 
     #[test]
     fn an_address_that_does_not_fit_is_left_out_and_the_other_fields_stay() {
-        let made = rewrite_tail_in_place(&tail(2), TailKind::Fetch, &Fixed(40)).unwrap();
+        let rewritten = rewrite_tail_in_place(&tail(2), TailKind::Fetch, &Fixed(40)).unwrap();
         // Three fields: the two empty ones, then the padding.
-        assert_eq!(made[..6], [3, 1, 0, 2, 0, 127]);
+        assert_eq!(rewritten[..6], [3, 1, 0, 2, 0, 127]);
     }
 
     #[test]

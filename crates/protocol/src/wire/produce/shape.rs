@@ -6,14 +6,14 @@
 //!
 //! Invariant: [`Layout::read`] would give the same result. Every byte that it depends on is compared or read here.
 
-use super::ahead::empty_tags;
+use super::partial::empty_tags;
 use super::{FIRST_FLEXIBLE_VERSION, Layout};
 use crate::wire::Reader;
 use crate::wire::api::{self, FrameHead};
 
 /// The maximum size of a cached shape. A topic name has at most 249 bytes, and client and transactional ids are usually
 /// shorter.
-const LONGEST_SHAPE: usize = 512;
+const MAX_SHAPE_BYTES: usize = 512;
 
 /// A request that differs from the cached one only in its correlation id, partition and records.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,26 +29,27 @@ pub struct SameShape<'a> {
 impl Layout {
     /// Caches the shape of `frame`, which was parsed last, if it has a single partition. The next parse clears the
     /// cache.
+    #[inline]
     pub fn keep_shape(&mut self, frame: &[u8]) {
         self.shape.clear();
         if let ([_], [partition]) = (self.topics.as_slice(), self.partitions.as_slice())
-            && let Some(heads) = frame.get(api::HEAD_BYTES..partition.entry.start)
-            && heads.len() <= LONGEST_SHAPE
+            && let Some(shape) = frame.get(api::HEAD_BYTES..partition.entry.start)
+            && shape.len() <= MAX_SHAPE_BYTES
         {
-            self.shape.extend_from_slice(heads);
+            self.shape.extend_from_slice(shape);
         }
     }
 
     /// Parses the frame at the start of `input` if it is complete and has the cached shape. This layout's client id,
     /// acks and topic then apply to it too.
     #[inline]
-    pub fn read_same_shape<'a>(&self, here: &'a [u8]) -> Option<SameShape<'a>> {
-        let head = FrameHead::read(here).ok()?;
+    pub fn read_same_shape<'a>(&self, input: &'a [u8]) -> Option<SameShape<'a>> {
+        let head = FrameHead::read(input).ok()?;
         if self.shape.is_empty() || (head.api_key, head.api_version) != (api::PRODUCE, self.version)
         {
             return None;
         }
-        let request = here.get(api::HEAD_BYTES..head.frame_bytes())?;
+        let request = input.get(api::HEAD_BYTES..head.frame_bytes())?;
         let r = &mut Reader::new(request.strip_prefix(self.shape.as_slice())?);
         let partition = r.int32("index").ok()?;
         let records = r

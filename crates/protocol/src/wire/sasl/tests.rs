@@ -60,9 +60,12 @@ fn the_mechanism_is_read_from_the_handshake() {
         ("plain", Mechanism::Other),
     ] {
         for version in [0, 1] {
-            let asked = SaslHandshakeRequest::default()
+            let handshake = SaslHandshakeRequest::default()
                 .with_mechanism(StrBytes::from_string(name.to_owned()));
-            assert_eq!(super::mechanism(&request(&asked, version)), Ok(mechanism));
+            assert_eq!(
+                super::mechanism(&request(&handshake, version)),
+                Ok(mechanism)
+            );
         }
     }
 }

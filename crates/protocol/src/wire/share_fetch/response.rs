@@ -74,13 +74,17 @@ impl ShareResponse {
         frame: &[u8],
         refused: &[(ShareTopic, ShareRefusal<'_>)],
     ) -> Vec<u8> {
-        let ids: std::collections::BTreeSet<_> = refused.iter().map(|(of, _)| of.id).collect();
-        let kept = self.topics.iter().filter(|of| !ids.contains(&of.topic.id));
+        let ids: std::collections::BTreeSet<_> =
+            refused.iter().map(|(entry, _)| entry.id).collect();
+        let kept = self
+            .topics
+            .iter()
+            .filter(|entry| !ids.contains(&entry.topic.id));
         let part = |range: Range<usize>| frame.get(range).unwrap_or_default();
         let mut w = Writer::frame(frame.len());
         w.raw(part(api::PREFIX_BYTES..self.array.start));
         w.count(true, kept.clone().count().saturating_add(refused.len()));
-        kept.for_each(|of| w.raw(part(of.entry.clone())));
+        kept.for_each(|entry| w.raw(part(entry.entry.clone())));
         for (topic, refusal) in refused {
             write_refusal(&mut w, topic, *refusal);
         }

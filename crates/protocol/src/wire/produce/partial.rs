@@ -12,6 +12,7 @@ use crate::wire::record_batch::BATCH_HEADER_BYTES;
 use crate::wire::{Malformed, Reader, Reason};
 
 /// Returns the empty tagged-field sections of the last partition, its topic and the request, which take one byte each.
+#[inline]
 pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
     if version >= FIRST_FLEXIBLE_VERSION {
         &[0; 3]
@@ -22,7 +23,7 @@ pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
 
 /// The maximum number of partitions in a request that is parsed early. A larger request is buffered instead, because
 /// its layout would cost as much as its records, and it would be parsed again after every read.
-const MOST_PARTITIONS: usize = 1_000;
+const MAX_PARTITIONS: usize = 1_000;
 
 /// The result of parsing an incomplete request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,32 +38,32 @@ pub enum Ahead {
 
 impl Layout {
     /// Parses `input`, the start of a frame of `frame_bytes`, into this layout.
-    pub fn read_ahead(&mut self, here: &[u8], frame_bytes: usize, version: i16) -> Ahead {
-        match self.look_ahead(here, frame_bytes, version) {
+    pub fn read_ahead(&mut self, input: &[u8], frame_bytes: usize, version: i16) -> Ahead {
+        match self.parse_partial(input, frame_bytes, version) {
             Ok(ahead) => ahead,
             Err(malformed) if malformed.reason == Reason::Truncated => {
-                Ahead::Later(here.len().saturating_add(1))
+                Ahead::Later(input.len().saturating_add(1))
             }
             Err(_) => Ahead::Never,
         }
     }
 
-    fn look_ahead(
+    fn parse_partial(
         &mut self,
-        here: &[u8],
+        input: &[u8],
         frame_bytes: usize,
         version: i16,
     ) -> Result<Ahead, Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
-        let r = &mut Reader::new(here);
+        let r = &mut Reader::new(input);
         self.read_start(r, version)?;
-        let topics = self.count_ahead(r, frame_bytes, "topic_data")?;
+        let topics = self.partial_count(r, frame_bytes, "topic_data")?;
         for topic in 1..=topics {
             let key_at = r.position();
             read_key(r, version)?;
             let key = key_at..r.position();
             let first = self.partitions.len();
-            let partitions = self.count_ahead(r, frame_bytes, "partition_data")?;
+            let partitions = self.partial_count(r, frame_bytes, "partition_data")?;
             for partition in 1..=partitions {
                 let entry_at = r.position();
                 let index = r.int32("index")?;
@@ -82,9 +83,9 @@ impl Layout {
                         partitions: first..self.partitions.len(),
                         tags: records.end..records.end,
                     });
-                    return Ok(self.is_known(&records, here.len(), frame_bytes));
+                    return Ok(self.check_last_records(&records, input.len(), frame_bytes));
                 }
-                if records.end > here.len() {
+                if records.end > input.len() {
                     // At least the next batch's header is needed too.
                     return Ok(Ahead::Later(records.end.saturating_add(BATCH_HEADER_BYTES)));
                 }
@@ -97,7 +98,12 @@ impl Layout {
     }
 
     /// Checks that the frame ends with the last partition's records, and that their batch header has arrived.
-    fn is_known(&self, last: &Range<usize>, here: usize, frame_bytes: usize) -> Ahead {
+    fn check_last_records(
+        &self,
+        last: &Range<usize>,
+        input_bytes: usize,
+        frame_bytes: usize,
+    ) -> Ahead {
         let tags_bytes = empty_tags(self.version).len();
         let head_end = last.start.saturating_add(BATCH_HEADER_BYTES);
         if last.end.saturating_add(tags_bytes) != frame_bytes
@@ -105,7 +111,7 @@ impl Layout {
             || self.has_many_tags
         {
             Ahead::Never
-        } else if head_end > here {
+        } else if head_end > input_bytes {
             Ahead::Later(head_end)
         } else {
             Ahead::Known
@@ -113,7 +119,7 @@ impl Layout {
     }
 
     /// Reads an entry count. Most entries have not arrived yet, so the count is checked against the frame's length.
-    fn count_ahead(
+    fn partial_count(
         &self,
         r: &mut Reader<'_>,
         frame_bytes: usize,
@@ -126,7 +132,7 @@ impl Layout {
         if count > frame_bytes.saturating_sub(r.position()) {
             return Err(Malformed::new(field, Reason::ImpossibleCount));
         }
-        if self.partitions.len().saturating_add(count) > MOST_PARTITIONS {
+        if self.partitions.len().saturating_add(count) > MAX_PARTITIONS {
             return Err(Malformed::new(field, Reason::TooLong));
         }
         Ok(count)
@@ -180,35 +186,41 @@ mod tests {
                 let (mut whole, mut ahead) = (Layout::default(), Layout::default());
                 whole.read(&frame, version).unwrap();
                 let last = whole.partitions.last().unwrap().records.clone().unwrap();
-                for here in 0..frame.len() {
-                    match ahead.read_ahead(&frame[..here], frame.len(), version) {
+                for received in 0..frame.len() {
+                    match ahead.read_ahead(&frame[..received], frame.len(), version) {
                         Ahead::Known => {
-                            assert!(here >= last.start + BATCH_HEADER_BYTES, "{version} {here}");
+                            assert!(
+                                received >= last.start + BATCH_HEADER_BYTES,
+                                "{version} {received}"
+                            );
                             let key =
                                 |topic: &TopicEntry| (topic.key.clone(), topic.partitions.clone());
                             let keys = |layout: &Layout| -> Vec<_> {
                                 layout.topics.iter().map(key).collect()
                             };
                             assert_eq!(keys(&ahead), keys(&whole));
-                            let place =
+                            let position =
                                 |entry: &PartitionEntry| (entry.index, entry.records.clone());
-                            let places = |layout: &Layout| -> Vec<_> {
-                                layout.partitions.iter().map(place).collect()
+                            let positions = |layout: &Layout| -> Vec<_> {
+                                layout.partitions.iter().map(position).collect()
                             };
-                            assert_eq!(places(&ahead), places(&whole));
+                            assert_eq!(positions(&ahead), positions(&whole));
                             assert_eq!(
                                 (ahead.acks, &ahead.client_id),
                                 (whole.acks, &whole.client_id)
                             );
                         }
                         Ahead::Later(bytes) => {
-                            assert!(here < last.start + BATCH_HEADER_BYTES, "{version} {here}");
                             assert!(
-                                bytes > here && bytes <= frame.len(),
-                                "{version} {here} {bytes}"
+                                received < last.start + BATCH_HEADER_BYTES,
+                                "{version} {received}"
+                            );
+                            assert!(
+                                bytes > received && bytes <= frame.len(),
+                                "{version} {received} {bytes}"
                             );
                         }
-                        Ahead::Never => panic!("{version}: {here} bytes"),
+                        Ahead::Never => panic!("{version}: {received} bytes"),
                     }
                 }
             }
@@ -218,20 +230,20 @@ mod tests {
     #[test]
     fn a_request_that_ends_in_another_way_is_never_known_ahead() {
         for version in [8, 13] {
-            let sound = frame(version, [&[100], &[200]]);
+            let valid = frame(version, [&[100], &[200]]);
             let mut layout = Layout::default();
             let mut ahead = |frame: &[u8], bytes| layout.read_ahead(&frame[..250], bytes, version);
-            assert_eq!(ahead(&sound, sound.len()), Ahead::Known);
-            for bytes in [sound.len() - 1, sound.len() + 1, sound.len() + 100] {
-                assert_eq!(ahead(&sound, bytes), Ahead::Never, "{version} {bytes}");
+            assert_eq!(ahead(&valid, valid.len()), Ahead::Known);
+            for bytes in [valid.len() - 1, valid.len() + 1, valid.len() + 100] {
+                assert_eq!(ahead(&valid, bytes), Ahead::Never, "{version} {bytes}");
             }
             let short = frame(version, [&[200], &[60]]);
             let mut layout = Layout::default();
-            for here in 0..=short.len() {
-                let ahead = layout.read_ahead(&short[..here], short.len(), version);
+            for received in 0..=short.len() {
+                let ahead = layout.read_ahead(&short[..received], short.len(), version);
                 assert!(
                     matches!(ahead, Ahead::Later(_) | Ahead::Never),
-                    "{version} {here}"
+                    "{version} {received}"
                 );
             }
         }
@@ -239,10 +251,10 @@ mod tests {
 
     #[test]
     fn no_other_bytes_than_empty_tags_fit_behind_the_last_records() {
-        let sound = frame(13, [&[100], &[200]]);
-        for at in sound.len() - 3..sound.len() {
+        let valid = frame(13, [&[100], &[200]]);
+        for at in valid.len() - 3..valid.len() {
             for byte in 1..=u8::MAX {
-                let mut frame = sound.clone();
+                let mut frame = valid.clone();
                 frame[at] = byte;
                 assert!(Layout::default().read(&frame, 13).is_err(), "{at} {byte}");
             }
