@@ -1,7 +1,7 @@
 # Everything a person or CI does with this repository. The work is in scripts/; each says what it needs.
 # Downloads and what is made of them are in .cache/, fetched once.
 
-.PHONY: help demo up ladder down test update-surface stress soak compatibility lint lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-fast update-surface stress soak compatibility lint lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
@@ -21,14 +21,18 @@ down: ## ends what `make up` left running
 test: ## all set-up and all tests, against real brokers with real clients
 	@scripts/test.sh
 
+test-fast: ## every test that needs only Rust: no JVM, browser or other toolchain
+	@scripts/test-fast.sh
+
 update-surface: ## records new flags, keys, fields and metrics in tests/data/surface; fails on a removal
 	@SIZEGATE_UPDATE_SURFACE=1 scripts/test.sh --test it surface::
 
 stress: ## long randomised runs: rules hold while the cluster changes, and the claim check loses nothing
 	@scripts/setup-tests.sh
-	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --test it -- --nocapture rules_hold::stress::
+	cargo test --locked --workspace --no-run
+	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture rules_hold::stress::
 	SIZEGATE_MODEL_SEED=$${SIZEGATE_MODEL_SEED:-$$(date +%s)} SIZEGATE_MODEL_ROUNDS=$${SIZEGATE_MODEL_ROUNDS:-12} \
-	  cargo test --locked --test it -- --nocapture claim_safety::lifecycle::
+	  cargo test --locked --workspace --test e2e -- --nocapture claim_safety::lifecycle::
 
 soak: ## an hour of clients, while brokers and proxies are killed and stopped, limits change, topics come and go
 	@scripts/soak.sh
@@ -38,7 +42,7 @@ compatibility: ## real clients of many versions through sizegate; writes the tab
 
 lint: ## formatting and clippy
 	cargo fmt --all --check
-	cargo clippy --locked --all-targets -- -D warnings
+	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 lint-shell: ## ShellCheck on the scripts
 	@scripts/lint-shell.sh

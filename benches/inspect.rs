@@ -19,18 +19,15 @@
 #![allow(missing_docs)] // criterion_group! makes a public function
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
-#[path = "../tests/it/inspect/make.rs"]
-#[allow(dead_code)]
-mod make;
-
 use std::hint::black_box;
 use std::io::Read;
 use std::ops::ControlFlow;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use sizegate::batch::{BATCH_HEADER_BYTES, BatchHeader, walk_records};
-use sizegate::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
-use sizegate::vocabulary::Codec;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, walk_records};
+use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::inspect::make;
 
 fn json_batch(codec: Codec, bytes: usize) -> Vec<u8> {
     let content: Vec<_> = (0..bytes / 1024)

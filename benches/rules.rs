@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use sizegate::config::{self, Config, Overrides};
-use sizegate::policy::{BatchFacts, Learned, Policy, Size};
-use sizegate::vocabulary::{Codec, Source};
+use sizegate_config::{Config, Overrides};
+use sizegate_policy::{BatchFacts, Learned, Policy};
+use sizegate_protocol::vocabulary::{Codec, Size, Source};
 
 const RULES: usize = 10_000;
 const TOPICS: usize = 100_000;
@@ -48,8 +48,13 @@ fn text(rules: usize, record_bytes: usize) -> String {
 }
 
 fn load(file: &Path) -> Config {
-    config::load(Some(file), &Overrides::default(), &config::process_env())
-        .unwrap_or_else(|mistakes| panic!("{mistakes}"))
+    sizegate_config::load(
+        Some(file),
+        &Overrides::default(),
+        &sizegate_config::process_env(),
+        sizegate_store::has_option,
+    )
+    .unwrap_or_else(|mistakes| panic!("{mistakes}"))
 }
 
 fn facts() -> BatchFacts {
@@ -95,7 +100,7 @@ fn rules(c: &mut Criterion) {
         let begun = Instant::now();
         let new = load(&file);
         let loaded = begun.elapsed();
-        let reload = config::reload(&before, &new);
+        let reload = sizegate_config::reload(&before, &new);
         let compared = begun.elapsed();
         let policy = Policy::compile(&reload.config).unwrap();
         let compiled = begun.elapsed();

@@ -18,16 +18,16 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use prometheus::{Histogram, HistogramOpts};
-use sizegate::policy::Limit;
-use sizegate::telemetry::{
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, Source};
+use sizegate_telemetry::{
     LiveState, Metrics, RefusalRecord, Refusals, SizeHistogram, TopicMetrics,
 };
-use sizegate::vocabulary::{Codec, Gate, Source};
 
 /// The same number of buckets as ours, so that only the kind differs.
 fn float_histogram() -> Histogram {
@@ -118,7 +118,7 @@ impl LiveState for Limits {
         }]
     }
 
-    fn families(&self, _: usize) -> Vec<sizegate::telemetry::FamilyFit> {
+    fn families(&self, _: usize) -> Vec<sizegate_telemetry::FamilyFit> {
         Vec::new()
     }
 
@@ -182,7 +182,7 @@ fn refusals(c: &mut Criterion) {
         source: Source::Broker,
         rule: None,
         member: None,
-        action: sizegate::vocabulary::Action::Reject,
+        action: sizegate_protocol::vocabulary::Action::Reject,
         error_code: 10,
         is_loop: false,
         client_id: "checkout".into(),

@@ -30,7 +30,7 @@ esac
 case ${BENCH_PROFILE:=release} in
     release) built=target/release && build=(build --release --bin sizegate) ;;
     # The tests' dependencies add features: without them half of everything would be built a second time.
-    dev) built=target/debug && build=(test --no-run) ;;
+    dev) built=target/debug && build=(test --workspace --no-run) ;;
     *) echo "BENCH_PROFILE: $BENCH_PROFILE is not release or dev" >&2 && exit 2 ;;
 esac
 if [[ -z ${SIZEGATE_BIN:-} ]]; then

@@ -1,10 +1,16 @@
 #!/usr/bin/env bash
-# test.sh [CARGO TEST ARGUMENTS]   all set-up and all tests. Downloads and the build run side by side.
+# test.sh [CARGO TEST ARGUMENTS]   fetches what the tests need, builds sizegate and runs the tests of the whole workspace.
 #
-#   scripts/test.sh --test it families     the tests of one module
+#   scripts/test.sh                         all tests
+#   scripts/test.sh families::              one module, in whichever packages it has tests
+#   scripts/test.sh --test e2e families::   one module of the end-to-end tests
+#   scripts/test.sh -p sizegate-policy      one crate
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib.sh
 . scripts/lib.sh
+# shellcheck source=scripts/test-lib.sh
+. scripts/test-lib.sh
 need_rust
 
 if [ -e .cache/node ] && [ -e target/debug/sizegate ]; then
@@ -17,10 +23,35 @@ fi
 scripts/setup-tests.sh &
 setup=$!
 trap 'kill $setup 2>/dev/null || true' EXIT
-cargo test --locked --no-run </dev/null
+binaries=$(build_tests)
 wait $setup
 trap - EXIT
 
-# Tests wait for brokers and clients more than they compute: four for a core fill the waits.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) * 4))}
-exec cargo test --locked --no-fail-fast "$@" </dev/null
+# Tests wait for brokers and clients more than they compute, so about four threads per core keep the machine busy.
+if [ $# -gt 0 ]; then
+  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 4))}
+  case " $* " in
+    *" -p"* | *" --package"* | *" --workspace "*) ;;
+    *) set -- --workspace "$@" ;;
+  esac
+  exec cargo test --locked --no-fail-fast "$@" </dev/null
+fi
+
+# The end-to-end tests take longest. All other test binaries run beside them, one after another.
+e2e=$(grep -F "/tests/e2e"$'\t' <<<"$binaries")
+(
+  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 2))}
+  status=0
+  while IFS=$'\t' read -r package binary; do
+    run_tests "$package" "$binary" || status=1
+  done < <(grep -vxF "$e2e" <<<"$binaries")
+  reported "doc tests" cargo test --locked --workspace --no-fail-fast --doc || status=1
+  exit $status
+) &
+others=$!
+
+status=0
+(cd tests/e2e && RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 7 / 2))} "${e2e#*$'\t'}" </dev/null) || status=1
+wait $others || status=1
+if [ $status -eq 0 ]; then echo "All tests passed."; else echo "Some tests failed; search the output for FAILED." >&2; fi
+exit $status

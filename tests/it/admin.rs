@@ -6,16 +6,17 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::{Value, json};
+use sizegate::admin;
 use sizegate::admin::{
-    self, AdminState, ControlPlaneView, FamilyView, FixView, GapView, LimitView, MemberView,
-    Readiness, ReloadView, Replicas, StatusView, TopicView,
+    AdminState, ControlPlaneView, FamilyView, FixView, GapView, LimitView, MemberView, Readiness,
+    ReloadView, Replicas, StatusView, TopicView,
 };
-use sizegate::config::HostPort;
-use sizegate::explain::BadQuestion;
-use sizegate::families::{Alignment, MemberKind, Membership};
-use sizegate::policy::families::Holder;
-use sizegate::telemetry::{LastSizes, Metrics, RefusalRecord, Refusals};
-use sizegate::vocabulary::{Action, Codec, Gate, Histograms, Source};
+use sizegate_config::HostPort;
+use sizegate_config::families::{Alignment, MemberKind, Membership};
+use sizegate_policy::explain::BadQuestion;
+use sizegate_policy::families::Holder;
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, Histograms, Source};
+use sizegate_telemetry::{LastSizes, Metrics, RefusalRecord, Refusals};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
@@ -952,7 +953,7 @@ async fn shutdown_answers_what_is_in_flight_and_takes_nothing_new() {
         .expect("it ends")
         .unwrap();
     // A process that another test is starting holds a copy of every socket until it runs its program.
-    let error = crate::support::eventually(PATIENCE, "nobody listens", || {
+    let error = sizegate_test_support::eventually(PATIENCE, "nobody listens", || {
         std::net::TcpStream::connect(address).err()
     });
     assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
@@ -1040,47 +1041,4 @@ async fn what_is_not_there_is_answered_as_json_to_programs_and_as_text_to_people
         "{}",
         response.body
     );
-}
-
-/// A web page whose name was made to point at this machine (DNS rebinding) is not answered.
-#[test]
-fn on_loopback_only_this_machines_names_are_answered_to() {
-    use std::io::{Read, Write};
-    let kafka = crate::support::Kafka::shared("4.4.0");
-    let sizegate = crate::support::Sizegate::start(kafka, "");
-    let ask = |path: &str, host: Option<&str>| {
-        let mut stream = std::net::TcpStream::connect(sizegate.admin()).unwrap();
-        let host = host
-            .map(|host| format!("Host: {host}\r\n"))
-            .unwrap_or_default();
-        let version = if host.is_empty() { "1.0" } else { "1.1" };
-        write!(stream, "GET {path} HTTP/{version}\r\n{host}\r\n").unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        response.split(' ').nth(1).unwrap().parse::<u16>().unwrap()
-    };
-    for host in [
-        "localhost",
-        "LOCALHOST:9644",
-        "sizegate.localhost",
-        "127.0.0.1:9644",
-        "[::1]:9644",
-        "192.168.1.7",
-    ] {
-        assert_eq!(ask("/api/v1/status", Some(host)), 200, "{host}");
-    }
-    assert_eq!(ask("/api/v1/status", None), 200);
-    for host in [
-        "evil.example",
-        "evil.example:9644",
-        "localhost.evil.example",
-        "127.0.0.1.evil.example",
-        "",
-    ] {
-        for path in ["/", "/metrics", "/api/v1/refusals", "/page/main.js"] {
-            assert_eq!(ask(path, Some(host)), 421, "{host} {path}");
-        }
-        assert_eq!(ask("/livez", Some(host)), 200);
-        assert_eq!(ask("/readyz", Some(host)), 200);
-    }
 }

@@ -1,22 +1,15 @@
 //! What README and `docs/` show works as it is written there.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use sizegate::cli::Cli;
-
-use crate::support::process::{Supervised, new_dir};
-use crate::support::{KAFKA_VERSIONS, Kafka, eventually, http, ports, programs};
-
-const PATIENCE: Duration = Duration::from_secs(120);
-/// What the quick start names, by the programs that stand in for it.
-const KAFKA: &str = "localhost:9092";
-const SIZEGATE: &str = "localhost:19092";
+use sizegate_test_support::programs;
+use sizegate_test_support::sizegate::program;
 
 /// A Markdown file.
-struct Document {
+pub struct Document {
     path: PathBuf,
     text: String,
 }
@@ -33,7 +26,7 @@ impl Document {
     }
 
     /// The fenced blocks of a language, without their fences.
-    fn blocks(&self, language: &str) -> Vec<String> {
+    pub fn blocks(&self, language: &str) -> Vec<String> {
         let mut blocks = Vec::new();
         let mut lines = self.text.lines();
         while let Some(line) = lines.next() {
@@ -91,7 +84,7 @@ impl Document {
     }
 }
 
-fn readme() -> Document {
+pub fn readme() -> Document {
     Document::read(programs::repo().join("README.md"))
 }
 
@@ -138,7 +131,7 @@ fn every_configuration_they_show_is_accepted() {
             let config = config.replace("/run/secrets/claim-k1", &key.display().to_string());
             let file = folder.path().join("sizegate.yaml");
             std::fs::write(&file, config).unwrap();
-            let output = Command::new(env!("CARGO_BIN_EXE_sizegate"))
+            let output = Command::new(program())
                 .arg("check")
                 .arg("--config")
                 .arg(&file)
@@ -224,11 +217,11 @@ fn every_link_leads_to_a_file_and_a_heading_that_are_there() {
     assert!(count > 30, "{count}");
 }
 
-/// Files of the repository that a span names, such as `tests/it/tls.rs`.
+/// Files of the repository that a span names, such as `tests/e2e/src/external/tls.rs`.
 #[test]
 fn every_file_they_name_is_there() {
-    const FOLDERS: [&str; 7] = [
-        "tests/", "scripts/", "deploy/", "docs/", "config/", "src/", "benches/",
+    const FOLDERS: [&str; 8] = [
+        "crates/", "tests/", "scripts/", "deploy/", "docs/", "config/", "src/", "benches/",
     ];
     for document in documents() {
         for span in document.spans() {
@@ -241,101 +234,4 @@ fn every_file_they_name_is_there() {
             );
         }
     }
-}
-
-/// The block of the quick start that has this word.
-fn quick_start(word: &str) -> Vec<String> {
-    let blocks = readme().blocks("sh");
-    let block = blocks.iter().find(|block| block.contains(word));
-    let block = block.unwrap_or_else(|| panic!("README shows no {word}"));
-    block.lines().map(str::to_owned).collect()
-}
-
-/// sizegate as the quick start starts it, but for its ports; and its admin server.
-fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::SocketAddr) {
-    let lines = quick_start("target/release/sizegate run --bootstrap-servers");
-    let line = lines.last().unwrap();
-    let line = line
-        .replace("target/release/sizegate", env!("CARGO_BIN_EXE_sizegate"))
-        .replace(KAFKA, &kafka.bootstrap());
-    let admin = format!("127.0.0.1:{}", first_port + 11);
-    let mut command = Command::new("bash");
-    command.args(["-c", &format!("exec env {line}")]).envs([
-        (
-            "SIZEGATE__LISTENER__BIND",
-            format!("127.0.0.1:{first_port}"),
-        ),
-        ("SIZEGATE__ADMIN__BIND", admin.clone()),
-    ]);
-    let admin = admin.parse().unwrap();
-    let sizegate = Supervised::spawn(&command, &new_dir("quick-start"));
-    eventually(PATIENCE, "the quick start's sizegate is ready", || {
-        assert!(sizegate.is_running(), "{}", sizegate.last_words());
-        matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
-    });
-    (sizegate, admin)
-}
-
-/// What a line of the quick start prints to both streams, with Kafka's own tool and the clients of the tests.
-fn what_it_prints(line: &str) -> String {
-    let python = programs::script("python-env.sh", &[]);
-    let kcat = programs::script("kcat.sh", &[]);
-    let folders = [python, kcat].map(|program| folder_of(&program));
-    // The console producer sends again what is not answered within 1.5 s, and would be refused twice.
-    let script = format!(
-        "kafka() {{ {} \"org.apache.kafka.tools.$@\"; }}\n\
-         kafka-topics.sh() {{ kafka TopicCommand \"$@\"; }}\n\
-         kafka-console-producer.sh() {{ kafka ConsoleProducer --request-timeout-ms 30000 \"$@\"; }}\n\
-         export PATH='{}':$PATH\n{line}\n",
-        programs::java_line("4.4.0", "tools"),
-        folders.join(":"),
-    );
-    let output = Command::new("bash").args(["-c", &script]).output().unwrap();
-    let both = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&both).into_owned()
-}
-
-fn folder_of(program: &Path) -> String {
-    program.parent().unwrap().display().to_string()
-}
-
-#[test]
-fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
-    let first_port = ports::free_ports(12);
-    let (sizegate, admin) = started_as_shown(kafka, first_port);
-    let log = sizegate.stdout() + &sizegate.stderr();
-    let said = log.lines().find(|line| line.contains("is listening"));
-    for words in [
-        "mode=enforce".to_owned(),
-        format!("brokers={}", kafka.bootstrap()),
-        "rules=0".to_owned(),
-        format!("page=http://{admin}/"),
-    ] {
-        assert!(said.unwrap_or_default().contains(&words), "{words}: {log}");
-    }
-
-    let lines = quick_start("kafka-console-producer.sh");
-    assert_eq!(lines.len(), 4, "{lines:?}");
-    for (refused, line) in lines.iter().enumerate() {
-        assert!(line.contains(SIZEGATE), "{line}");
-        let printed = what_it_prints(&line.replace(SIZEGATE, &format!("localhost:{first_port}")));
-        let shown = match line {
-            line if line.contains("--create") => "Created topic quickstart.",
-            line if line.contains("kcat") => "Broker: Message size too large",
-            _ => "sizegate refused quickstart-0: ",
-        };
-        assert!(printed.contains(shown), "{line}\n{printed}");
-        let (_, refusals) = http::get(admin, "/api/v1/refusals?topic=quickstart").unwrap();
-        let refusals: serde_json::Value = serde_json::from_str(&refusals).unwrap();
-        let refusals = refusals["refusals"]
-            .as_array()
-            .unwrap_or_else(|| panic!("{refusals}"));
-        assert_eq!(refusals.len(), refused, "{line}: {refusals:?}");
-        assert!(
-            refusals.iter().all(|one| one["refused_by"] == "sizegate"),
-            "{refusals:?}"
-        );
-    }
-    assert_eq!(kafka.latest_offset("quickstart", 0), 0, "nothing is stored");
 }

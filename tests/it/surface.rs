@@ -4,5 +4,4 @@
 
 mod declared;
 mod logs;
-mod observed;
-mod snapshot;
+pub mod snapshot;

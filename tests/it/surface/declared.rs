@@ -5,9 +5,10 @@ use std::fs;
 use regex::Regex;
 use serde_json::Value;
 use sizegate::cli::Cli;
+use sizegate_test_support::programs::repo;
 
-use super::snapshot::{self, Entries};
-use crate::support::programs::repo;
+use super::snapshot;
+use super::snapshot::Entries;
 
 /// Lists a command under each of its names, with its flags, their values, and the exit codes in its help.
 fn list_command(command: &clap::Command, parent: &str, entries: &mut Entries) {
@@ -76,18 +77,18 @@ fn commands_flags_and_exit_codes() {
 fn config_keys() {
     snapshot::check(
         "config",
-        &sizegate::config::known_keys().into_iter().collect(),
+        &sizegate_config::known_keys().into_iter().collect(),
     );
 }
 
 #[test]
 fn metric_names_types_and_labels() {
-    let (metrics, _cluster) = crate::admin_metrics::everything();
+    let (metrics, _cluster) = sizegate_test_support::fixtures::metrics::everything();
     let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
     let mut entries = Entries::new();
     // Checked for the default too: a metric that only `histograms: all` has is lost to most users.
     let text = metrics
-        .render_with(sizegate::config::Histograms::Few)
+        .render_with(sizegate_config::Histograms::Few)
         .unwrap();
     for line in text.lines().filter(|line| !line.starts_with("# HELP ")) {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {

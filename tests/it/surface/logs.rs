@@ -8,9 +8,10 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use sizegate_test_support::programs::repo;
 
-use super::snapshot::{self, Entries};
-use crate::support::programs::repo;
+use super::snapshot;
+use super::snapshot::Entries;
 
 /// Comments, string and character literals, words, and single symbols.
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
@@ -98,6 +99,9 @@ fn has_all_fields(call: &str, of: &str) -> bool {
 fn log_fields() {
     let mut calls = Entries::new();
     list_directory(&repo().join("src"), &mut calls);
+    for package in fs::read_dir(repo().join("crates")).unwrap() {
+        list_directory(&package.unwrap().path().join("src"), &mut calls);
+    }
     let is_covered = |call: &String| {
         calls
             .iter()

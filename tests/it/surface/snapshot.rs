@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::support::programs::repo;
+use sizegate_test_support::programs::repo;
 
 /// One line for each public name, in sorted order.
 pub type Entries = BTreeSet<String>;
 
 /// Tells whether a current entry (the first argument) still provides everything that a recorded one promised.
-type Covers = fn(&str, &str) -> bool;
+pub type Covers = fn(&str, &str) -> bool;
 
 const HEADER: &str = "# The public surface. Add entries with `make update-surface`. Never remove one: users depend on them.";
 

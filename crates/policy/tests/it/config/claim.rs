@@ -1,0 +1,33 @@
+//! The section `claim_check` and a rule's `offload`.
+
+use sizegate_policy::Policy;
+
+use super::with;
+
+const SECRET: &str = "a secret of thirty-two bytes, yes";
+
+/// The least that offloading needs.
+fn claim_check(more: &str) -> String {
+    format!(
+        "claim_check:\n  store: file:///var/lib/sizegate/claims\n  keys: [{{id: k1, secret: '{SECRET}'}}]\n{more}\n"
+    )
+}
+
+const RULE: &str =
+    "rules: [{name: loans, topics: [loans], action: offload, offload: {redeem: false}}]\n";
+
+#[test]
+fn a_rule_for_all_topics_leaves_kafkas_own_and_the_fallback_topics_alone_and_no_other() {
+    for (fallback, left, offloaded) in [
+        ("{topic}.lost", "loans.lost", "loans.lost.v2"),
+        ("lost.{topic}", "lost.loans", "old.lost.loans"),
+        ("lost", "lost", "lost-luggage"),
+    ] {
+        let section = claim_check(&format!("  fallback: {{topic: '{fallback}'}}"));
+        let rule = RULE.replace("[loans]", "['*']");
+        let policy = Policy::compile(&with(&format!("{section}{rule}"))).unwrap();
+        let are_offloaded = ["loans", offloaded, left, "__consumer_offsets"]
+            .map(|topic| policy.may_offload(topic).is_some());
+        assert_eq!(are_offloaded, [true, true, false, false], "{fallback}");
+    }
+}

@@ -1,0 +1,46 @@
+//! What limits come to once they are compiled into a policy.
+
+use std::sync::Arc;
+
+use sizegate_policy::{Learned, Policy};
+use sizegate_protocol::vocabulary::Source;
+
+use super::with;
+
+/// In a cluster with the topics `a` and `dlt`.
+fn policy(text: &str) -> Policy {
+    let policy = Policy::compile(&with(text)).unwrap();
+    policy.among(&["a", "dlt"].map(Arc::from)).unwrap_or(policy)
+}
+
+#[test]
+fn the_smaller_of_a_configured_and_a_learned_limit_counts_and_none_leaves_both_out() {
+    let learned = Some(Learned::own((1_000, Source::Topic)));
+    for (batch_bytes, expected) in [
+        ("999", Some((999, Source::Rule))),
+        ("1000", Some((1_000, Source::Rule))),
+        ("1001", Some((1_000, Source::Topic))),
+        ("none", None),
+    ] {
+        let policy = policy(&format!("limits: {{batch_bytes: {batch_bytes}}}"));
+        let found = policy.for_topic("a").batch_limit(learned);
+        assert_eq!(found.map(|limit| (limit.value, limit.source)), expected);
+    }
+}
+
+#[test]
+fn a_topic_that_nobody_can_name_is_governed_by_any_limit_beyond_its_own() {
+    for (text, is_governed) in [
+        ("", false),
+        ("limits: {batch_bytes: inherit}", false),
+        ("limits: {batch_bytes: 1MiB}", true),
+        ("limits: {key_bytes: 100}", true),
+        (
+            "rules: [{name: a, topics: [a], limits: {key_bytes: 100}}]",
+            true,
+        ),
+        ("families: {members: [{main: a, dead_letter: [dlt]}]}", true),
+    ] {
+        assert_eq!(policy(text).is_governed(), is_governed, "{text}");
+    }
+}

@@ -1,0 +1,191 @@
+//! What the text of a refusal says on each side of the byte at which it must say something else.
+
+use sizegate_policy::{BatchFacts, Enforcement, Refusal, TopicPartition, Violation};
+use sizegate_protocol::inspect::RecordAt;
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, MemberLimit, Size, Source};
+
+/// 1,000 bytes, set by the rule `orders`.
+fn limit(gate: Gate) -> Limit {
+    Limit {
+        gate,
+        value: 1_000,
+        source: Source::Rule,
+        name: Some("orders".into()),
+        headroom_bytes: 0,
+        member_limit: None,
+    }
+}
+
+fn over(limit: Limit, bytes: u64) -> Violation {
+    Violation {
+        limit,
+        size: Size::Exact(bytes),
+        record: None,
+        unreadable: None,
+    }
+}
+
+/// Of 1,010 bytes on the wire; nothing in it was measured.
+const fn batch(codec: Codec, records: i32) -> BatchFacts {
+    BatchFacts {
+        wire_bytes: 1_010,
+        uncompressed: None,
+        codec: Some(codec),
+        records,
+        largest: None,
+        seen: None,
+    }
+}
+
+const fn record(record_bytes: u64, headers_bytes: u64) -> RecordAt {
+    RecordAt {
+        index: 0,
+        record_bytes,
+        key_bytes: 0,
+        headers_bytes,
+    }
+}
+
+fn text(violation: Violation, facts: BatchFacts, remedy: Option<&str>) -> String {
+    let place = TopicPartition {
+        topic: "orders".into(),
+        partition: 0,
+    };
+    let (id, refused) = ("1".to_owned(), Enforcement::Refused);
+    Refusal::new(
+        id,
+        refused,
+        place,
+        violation,
+        Some(facts),
+        remedy,
+        (None, None),
+    )
+    .text
+}
+
+/// Of that batch at the batch gate.
+fn on_the_wire(facts: BatchFacts) -> String {
+    text(over(limit(Gate::Batch), 1_010), facts, None)
+}
+
+#[track_caller]
+fn assert_says(text: &str, words: &str, is_said: bool) {
+    assert_eq!(text.contains(words), is_said, "{words:?} in {text:?}");
+}
+
+#[test]
+fn a_record_is_blamed_where_a_batch_of_it_alone_is_too_large() {
+    for (record_bytes, is_blamed) in [(1_000 - 61, false), (1_000 - 60, true)] {
+        let text = on_the_wire(BatchFacts {
+            largest: Some(record(record_bytes, 0)),
+            ..batch(Codec::None, 2)
+        });
+        assert_says(&text, "Its largest record is number 1 of 2", is_blamed);
+        assert_says(&text, "Send less in one record, compress it", is_blamed);
+        assert_says(&text, "No single record is too large", !is_blamed);
+        assert_says(&text, "Lower the producer's batch.size", !is_blamed);
+    }
+}
+
+#[test]
+fn fewer_records_are_advised_of_an_unmeasured_batch_only_where_it_has_several() {
+    for records in [0, 1, 2] {
+        let text = on_the_wire(batch(Codec::Gzip, records));
+        assert_says(&text, "Not all of its records were measured", records == 2);
+        assert_says(&text, "batch.size", records == 2);
+        assert_says(&text, "the batch is 1,010 bytes", records == 0);
+        assert_says(&text, "compressed, it is still above.", true);
+    }
+}
+
+#[test]
+fn no_compression_is_advised_only_where_the_batch_is_known_to_fit_without() {
+    for (uncompressed, fits) in [
+        (Size::Exact(1_000), true),
+        (Size::Exact(1_001), false),
+        (Size::AtLeast(1_000), false),
+    ] {
+        let text = on_the_wire(BatchFacts {
+            uncompressed: Some(uncompressed),
+            ..batch(Codec::Lz4, 1)
+        });
+        assert_says(&text, "lz4 made it larger", fits);
+        assert_says(&text, "Leave compression out", fits);
+        assert_says(&text, "compressed, it is still above", !fits);
+    }
+}
+
+#[test]
+fn at_the_uncompressed_gate_nothing_is_said_of_compression() {
+    for uncompressed in [None, Some(Size::Exact(5_000))] {
+        let facts = BatchFacts {
+            uncompressed,
+            ..batch(Codec::Lz4, 1)
+        };
+        let text = text(over(limit(Gate::Uncompressed), 5_000), facts, None);
+        assert_says(&text, "still above", false);
+        assert_says(
+            &text,
+            "Send less in one record, or ask for a larger uncompressed_bytes.",
+            true,
+        );
+    }
+}
+
+#[test]
+fn headers_are_named_above_a_fiftieth_and_blamed_where_the_record_fits_without() {
+    for (gate, bytes, headers_bytes, is_named, is_blamed) in [
+        (Gate::Record, 1_010, 9, false, false),
+        (Gate::Record, 1_010, 10, true, true),
+        (Gate::Record, 5_000, 100, false, false),
+        (Gate::Record, 5_000, 101, true, false),
+        (Gate::Key, 5_000, 101, false, false),
+    ] {
+        let violation = Violation {
+            record: Some(record(bytes, headers_bytes)),
+            ..over(limit(gate), bytes)
+        };
+        let text = text(violation, batch(Codec::Gzip, 1), None);
+        assert_says(&text, "Its headers are", is_named);
+        assert_says(&text, "Send fewer or shorter headers", is_blamed);
+    }
+}
+
+#[test]
+fn headers_are_no_part_of_a_value_and_are_not_blamed_for_it() {
+    let violation = Violation {
+        record: Some(record(1_120, 100)),
+        ..over(limit(Gate::Value), 1_010)
+    };
+    let text = text(violation, batch(Codec::Gzip, 1), None);
+    assert_says(&text, "headers", false);
+}
+
+#[test]
+fn a_members_limit_that_needs_no_headroom_is_told_without_it() {
+    let kept = Limit {
+        source: Source::Family,
+        name: Some("orders-dlt".into()),
+        member_limit: Some(MemberLimit::Rule("limits".into())),
+        ..limit(Gate::Key)
+    };
+    let text = text(over(kept, 1_010), batch(Codec::None, 1), None);
+    let whose = "kept for the family member \"orders-dlt\" (the configuration's limits) (by 10)";
+    assert_says(&text, whose, true);
+}
+
+#[test]
+fn a_text_is_cut_above_1024_bytes_and_keeps_its_tail() {
+    let with_remedy = |bytes: usize| {
+        let violation = over(limit(Gate::Batch), 1_010);
+        text(violation, batch(Codec::None, 1), Some(&"r".repeat(bytes)))
+    };
+    let room = 1_024 - with_remedy(0).len();
+    for (bytes, is_cut) in [(room, false), (room + 1, true), (room + 500, true)] {
+        let text = with_remedy(bytes);
+        assert_eq!(text.len(), 1_024);
+        assert_says(&text, "r… [gate=batch", is_cut);
+        assert!(text.ends_with(" id=1]"), "{text}");
+    }
+}

@@ -1,0 +1,94 @@
+//! Several gates and several records at once: which is named where more than one is over.
+
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Over, Scratch, inspect};
+use sizegate_protocol::vocabulary::{Codec, Gate, Size};
+use sizegate_test_support::inspect::make::{
+    COMPRESSED, Record, batch, judge, look, records, text, value,
+};
+
+use super::boundaries::limit;
+
+fn keyed(key_bytes: usize, value_bytes: usize) -> Record {
+    Record {
+        key: Some(text(1, key_bytes)),
+        ..value(text(2, value_bytes))
+    }
+}
+
+/// Gate, size and the record's index.
+pub fn told(over: &Over) -> (Gate, Size, Option<u32>) {
+    (over.gate, over.size, over.record.map(|record| record.index))
+}
+
+#[test]
+fn of_each_gate_the_first_record_that_is_over_is_noted_with_its_whole_size() {
+    // The large values leave a decoder in many pieces. Sizes at their limits are not over.
+    let content = [
+        keyed(10, 1_000),
+        keyed(10, 700_000),
+        keyed(11, 800_000),
+        keyed(12, 10),
+    ];
+    let uncompressed = 61 + records(&content).len() as u64;
+    for &codec in Codec::ALL {
+        let batch = batch(codec, &content);
+        let header = BatchHeader::read(&batch).unwrap();
+        let overs = |uncompressed_bytes, effort| {
+            let limits = DeepLimits {
+                key_bytes: Some(10),
+                value_bytes: Some(1_000),
+                uncompressed_bytes: Some(uncompressed_bytes),
+                ..DeepLimits::NONE
+            };
+            let mut scratch = Scratch::new();
+            inspect(&header, &batch, &limits, effort, &mut scratch);
+            scratch.overs().iter().map(told).collect::<Vec<_>>()
+        };
+        let all = [
+            (Gate::Value, Size::Exact(700_000), Some(1)),
+            (Gate::Key, Size::Exact(11), Some(2)),
+            (Gate::Uncompressed, Size::Exact(uncompressed), None),
+        ];
+        let effort = Effort::VERDICT.of_all_gates();
+        assert_eq!(overs(uncompressed - 1, effort), all, "{codec}");
+        assert_eq!(overs(uncompressed, effort), all[..2], "{codec}");
+        assert_eq!(overs(uncompressed, Effort::VERDICT), [], "nobody asked");
+    }
+}
+
+#[test]
+fn a_verdict_names_the_first_record_that_is_over_and_not_a_larger_one_behind_it() {
+    let content = [keyed(0, 10), keyed(0, 1_001), keyed(0, 700_000)];
+    for &codec in Codec::ALL {
+        let found = judge(&batch(codec, &content), &limit(Gate::Value, 1_000));
+        let Judgement::Over(over) = found.finding else {
+            panic!("{codec}: {found:?}")
+        };
+        assert_eq!(told(&over), (Gate::Value, Size::Exact(1_001), Some(1)));
+    }
+}
+
+#[test]
+fn of_a_batch_that_is_not_read_to_its_end_the_largest_record_that_began_is_seen() {
+    for (first_bytes, second_bytes, index) in [(100, 900_000, 1), (250_000, 240_000, 0)] {
+        let content = [keyed(0, first_bytes), keyed(0, second_bytes)];
+        let found = judge(
+            &batch(Codec::Gzip, &content),
+            &limit(Gate::Uncompressed, 300_000),
+        );
+        let seen = found.seen.map(|record| record.index);
+        assert_eq!((found.largest, seen), (None, Some(index)));
+        assert!(!found.is_cut, "a limit ended it, not the effort");
+    }
+}
+
+#[test]
+fn two_records_near_one_gate_are_near_it() {
+    let content = [keyed(0, 900), keyed(0, 950)];
+    for codec in COMPRESSED {
+        let effort = Effort::VERDICT.noticing_near(0.5);
+        let found = look(&batch(codec, &content), &limit(Gate::Value, 1_000), effort);
+        assert_eq!(found.near.gates().collect::<Vec<_>>(), [Gate::Value]);
+    }
+}

@@ -1,0 +1,358 @@
+//! What `wire` reads at its bounds and in pieces, where no broker leads it on demand. Frames are kafka-protocol's.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages as m;
+use kafka_protocol::messages::{
+    BrokerId, FetchRequest, FetchResponse, MetadataResponse, ProduceRequest, ResponseHeader,
+    ShareFetchRequest,
+};
+use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
+use sizegate_protocol::wire::config_requests::ConfigApi;
+use sizegate_protocol::wire::produce::Ahead;
+use sizegate_protocol::wire::walk::{PRODUCE_REQUEST, Visitor};
+use sizegate_protocol::wire::{
+    AddressMap, Malformed, Reason, Walker, addresses, api, config_requests, fetch_request,
+    fetch_response, produce, produce_response, share_fetch,
+};
+use sizegate_test_support::client;
+use sizegate_test_support::client::text;
+
+fn framed(body: &[u8]) -> Vec<u8> {
+    [&(body.len() as u32).to_be_bytes(), body].concat()
+}
+
+fn request<R: Request>(request: &R, version: i16) -> Vec<u8> {
+    client::frame(request, version, 7, None)
+}
+
+fn response<R: Encodable + HeaderVersion>(response: &R, version: i16) -> Vec<u8> {
+    let mut body = BytesMut::new();
+    ResponseHeader::default()
+        .encode(&mut body, R::header_version(version))
+        .unwrap();
+    response.encode(&mut body, version).unwrap();
+    framed(&body)
+}
+
+/// One topic; each partition has 100 bytes of records.
+fn produce_request(partitions: usize) -> ProduceRequest {
+    let partition = m::produce_request::PartitionProduceData::default()
+        .with_records(Some(Bytes::from_static(&[0; 100])));
+    let topic = m::produce_request::TopicProduceData::default()
+        .with_partition_data(vec![partition; partitions]);
+    ProduceRequest::default().with_topic_data(vec![topic])
+}
+
+/// So many entries are read; one more, and many more, are too long.
+#[track_caller]
+fn assert_most<T>(most: usize, read: impl Fn(usize) -> Result<T, Malformed>) {
+    let reasons = [most, most + 1, most + 100].map(|n| read(n).err().map(|error| error.reason));
+    assert_eq!(
+        reasons,
+        [None, Some(Reason::TooLong), Some(Reason::TooLong)]
+    );
+}
+
+#[test]
+fn no_more_partitions_of_one_message_are_remembered_than_128_ki() {
+    const MOST: usize = 128 * 1024;
+    assert_most(MOST, |n| {
+        produce::Layout::default().read(&request(&produce_request(n), 9), 9)
+    });
+    assert_most(MOST, |n| {
+        let topic =
+            m::fetch_request::FetchTopic::default().with_partitions(vec![Default::default(); n]);
+        let fetch = FetchRequest::default().with_topics(vec![topic]);
+        fetch_request::Layout::read(&request(&fetch, 4), 4)
+    });
+    assert_most(MOST, |n| {
+        let topic = m::fetch_response::FetchableTopicResponse::default()
+            .with_partitions(vec![Default::default(); n]);
+        let fetched = FetchResponse::default().with_responses(vec![topic]);
+        fetch_response::Layout::read(&response(&fetched, 4), 4)
+    });
+    // Here the topic counts at once.
+    assert_most(MOST - 1, |n| {
+        let topic = m::share_fetch_request::FetchTopic::default()
+            .with_partitions(vec![Default::default(); n]);
+        let fetch = ShareFetchRequest::default().with_topics(vec![topic]);
+        share_fetch::topics(&request(&fetch, 1), 1)
+    });
+}
+
+#[test]
+fn no_more_resources_of_one_change_are_remembered_than_32_ki() {
+    assert_most(32 * 1024, |n| {
+        let change = m::AlterConfigsRequest::default().with_resources(vec![Default::default(); n]);
+        config_requests::Layout::read(&request(&change, 2), ConfigApi::Replace, 2)
+    });
+}
+
+#[test]
+fn a_request_for_more_than_a_thousand_partitions_is_not_laid_out_ahead() {
+    for (partitions, expected) in [
+        (1_000, Ahead::Known),
+        (1_001, Ahead::Never),
+        (1_100, Ahead::Never),
+    ] {
+        let frame = request(&produce_request(partitions), 9);
+        let front = &frame[..frame.len() - 10];
+        let ahead = produce::Layout::default().read_ahead(front, frame.len(), 9);
+        assert_eq!(ahead, expected, "{partitions}");
+    }
+}
+
+#[test]
+fn nobody_waits_for_more_topics_than_the_frame_has_bytes() {
+    let frame = request(&produce_request(1), 3);
+    // Head, null client id, null transactional id, acks, timeout.
+    let count_at = 12 + 2 + 2 + 2 + 4;
+    let room = frame.len() - count_at - 4;
+    for (topics, expected) in [(room, Ahead::Later(count_at + 5)), (room + 1, Ahead::Never)] {
+        let front = [&frame[..count_at], &(topics as i32).to_be_bytes()].concat();
+        let ahead = produce::Layout::default().read_ahead(&front, frame.len(), 3);
+        assert_eq!(ahead, expected, "{topics}");
+    }
+}
+
+#[test]
+fn more_than_ten_thousand_tagged_fields_are_noted_in_one_section_or_in_two() {
+    let tags = |n: i32| -> BTreeMap<_, _> { (0..n).map(|tag| (tag, Bytes::new())).collect() };
+    for (of_topic, of_request, is_noted) in [
+        (10_000, 10_000, false),
+        (10_001, 0, true),
+        (0, 10_001, true),
+        (10_100, 10_100, true),
+    ] {
+        let mut written = produce_request(1).with_unknown_tagged_fields(tags(of_request));
+        written.topic_data[0].unknown_tagged_fields = tags(of_topic);
+        let mut layout = produce::Layout::default();
+        layout.read(&request(&written, 9), 9).unwrap();
+        assert_eq!(layout.has_many_tags, is_noted, "{of_topic} {of_request}");
+    }
+}
+
+#[test]
+fn no_other_tagged_field_than_its_own_makes_a_fetch_a_followers() {
+    let seven = Bytes::from_static(&[0, 0, 0, 7]);
+    let fetch = FetchRequest::default().with_unknown_tagged_field(9, seven);
+    for version in [12, 15, 18] {
+        let layout = fetch_request::Layout::read(&request(&fetch, version), version).unwrap();
+        assert_eq!(layout.replica_id, -1, "{version}");
+    }
+}
+
+struct Nobody;
+
+impl Visitor for Nobody {
+    fn fixed(&mut self, _: &'static str, _: &[u8]) {}
+    fn text(&mut self, _: &'static str, _: Option<&[u8]>) {}
+}
+
+/// Walks the front of a Produce request that has so many bytes behind its correlation id.
+fn walk(front: &[u8], version: i16, message_bytes: usize) -> Result<usize, Malformed> {
+    Walker::new(&PRODUCE_REQUEST, version, message_bytes as u64).advance(front, &mut Nobody)
+}
+
+#[test]
+fn a_walk_holds_no_longer_text_than_kafka_reads() {
+    assert_most(32_767, |n| {
+        let mut written = produce_request(1);
+        written.topic_data[0].name = m::TopicName(text(&"t".repeat(n)));
+        let frame = request(&written, 9);
+        walk(&frame[12..], 9, frame.len() - 12)
+    });
+}
+
+#[test]
+fn a_walk_ends_at_a_count_or_a_field_that_its_message_cannot_hold() {
+    // Null client id, null transactional id, acks, timeout, 50 topics.
+    let front = [255, 255, 255, 255, 0, 1, 0, 0, 0, 0, 0, 0, 0, 50];
+    let reason = |bytes| walk(&front, 3, bytes).err().map(|error| error.reason);
+    assert_eq!(reason(front.len() + 50), None);
+    assert_eq!(reason(front.len() + 49), Some(Reason::ImpossibleCount));
+    assert_eq!(reason(front.len() - 1), Some(Reason::Truncated));
+}
+
+struct Proxy;
+
+impl AddressMap for Proxy {
+    fn address(&self, node_id: i32) -> (Vec<u8>, i32) {
+        (b"proxy.example".to_vec(), 9_000 + node_id)
+    }
+
+    fn learn(&self, _: i32, _: &[u8], _: i32) {}
+}
+
+/// Brokers by id, host and port.
+fn metadata(brokers: [(i32, &str, i32); 3], version: i16) -> Vec<u8> {
+    let brokers = brokers.map(|(id, host, port)| {
+        m::metadata_response::MetadataResponseBroker::default()
+            .with_node_id(BrokerId(id))
+            .with_host(text(host))
+            .with_port(port)
+    });
+    let written = MetadataResponse::default().with_brokers(brokers.to_vec());
+    response(&written, version)
+}
+
+#[test]
+fn brokers_that_come_in_pieces_are_waited_for_and_none_keeps_its_address() {
+    for version in 0..=13 {
+        // Neither id 0, nor an empty host, nor an id that is none lets an address pass.
+        let frame = metadata([(0, "", 1), (1, "b1", 2), (-1, "b2", 3)], version);
+        let proxied = [0, 1, -1].map(|id| (id, "proxy.example", 9_000 + id));
+        let rewrite = |here| addresses::rewrite_metadata_head(&frame[..here], version, &Proxy);
+        let (head, replaced) = rewrite(frame.len()).unwrap().unwrap();
+        let rewritten = [&head, &frame[replaced..]].concat();
+        assert_eq!(rewritten, metadata(proxied, version), "{version}");
+        for here in 4..frame.len() {
+            let expected = (here >= replaced).then(|| (head.clone(), replaced));
+            assert_eq!(rewrite(here), Ok(expected), "{version} {here}");
+        }
+    }
+}
+
+#[test]
+fn brokers_that_a_whole_frame_does_not_hold_are_not_waited_for() {
+    for (brokers, expected) in [(8, Reason::Truncated), (9, Reason::ImpossibleCount)] {
+        let frame = framed(&[0, 0, 0, 7, 0, 0, 0, brokers]);
+        let rewritten = addresses::rewrite_metadata_head(&frame, 0, &Proxy);
+        assert_eq!(rewritten.unwrap_err().reason, expected);
+    }
+}
+
+/// A response with the broker's address becomes the same with the proxy's; `written` takes node 3's host and port.
+#[track_caller]
+fn assert_rewritten<R: Encodable + HeaderVersion>(
+    (api_key, version): (i16, i16),
+    written: impl Fn(StrBytes, i32) -> R,
+) {
+    assert!(addresses::is_rewritten_whole(api_key));
+    let frame = response(&written(text("b3"), 1), version);
+    let expected = response(&written(text("proxy.example"), 9_003), version);
+    let rewritten = addresses::rewrite(&frame, api_key, version, &Proxy);
+    assert_eq!(rewritten, Ok(expected), "{api_key} {version}");
+}
+
+#[test]
+fn a_coordinator_gets_the_proxys_address_in_every_version() {
+    for version in 0..=6 {
+        assert_rewritten((api::FIND_COORDINATOR, version), |host, port| {
+            let found = m::FindCoordinatorResponse::default();
+            if version < 4 {
+                return found
+                    .with_node_id(BrokerId(3))
+                    .with_host(host)
+                    .with_port(port);
+            }
+            let coordinator = m::find_coordinator_response::Coordinator::default()
+                .with_node_id(BrokerId(3))
+                .with_host(host)
+                .with_port(port);
+            found.with_coordinators(vec![coordinator; 2])
+        });
+    }
+}
+
+#[test]
+fn the_nodes_of_a_quorum_get_the_proxys_address_behind_its_replicas() {
+    use m::describe_quorum_response::{Listener, Node, PartitionData, TopicData};
+    assert_rewritten((api::DESCRIBE_QUORUM, 2), |host, port| {
+        let partition = PartitionData::default()
+            .with_current_voters(vec![Default::default(); 3])
+            .with_observers(vec![Default::default()]);
+        let listener = Listener::default().with_host(host).with_port(port as u16);
+        let node = Node::default()
+            .with_node_id(BrokerId(3))
+            .with_listeners(vec![listener; 2]);
+        m::DescribeQuorumResponse::default()
+            .with_topics(vec![
+                TopicData::default().with_partitions(vec![partition; 2]),
+            ])
+            .with_nodes(vec![node])
+    });
+}
+
+#[test]
+fn a_share_consumers_new_leader_gets_the_proxys_address() {
+    use m::share_acknowledge_response::{NodeEndpoint, ShareAcknowledgeTopicResponse};
+    assert_rewritten((api::SHARE_ACKNOWLEDGE, 1), |host, port| {
+        let topic =
+            ShareAcknowledgeTopicResponse::default().with_partitions(vec![Default::default(); 2]);
+        let leader = NodeEndpoint::default()
+            .with_node_id(BrokerId(3))
+            .with_host(host)
+            .with_port(port);
+        m::ShareAcknowledgeResponse::default()
+            .with_responses(vec![topic])
+            .with_node_endpoints(vec![leader])
+    });
+}
+
+#[test]
+fn a_refusal_joins_a_produce_response_without_offsets_and_its_new_leader_is_the_proxy() {
+    use m::produce_response::{NodeEndpoint, PartitionProduceResponse, TopicProduceResponse};
+    let written = |partitions, host, port| {
+        let topic = TopicProduceResponse::default().with_partition_responses(partitions);
+        let leader = NodeEndpoint::default()
+            .with_node_id(BrokerId(3))
+            .with_host(text(host))
+            .with_port(port);
+        let written = m::ProduceResponse::default()
+            .with_responses(vec![topic])
+            .with_throttle_time_ms(250)
+            .with_node_endpoints(vec![leader]);
+        response(&written, 12)
+    };
+    let frame = written(vec![], "b3", 1);
+    let mut read = produce_response::ProduceResponse::read(&frame, 12).unwrap();
+    let refusal = produce_response::PartitionResult::refused(1, 10, "no".to_owned(), vec![]);
+    read.topics[0].partitions.push(refusal);
+    read.rewrite_addresses(&Proxy).unwrap();
+    let refused = PartitionProduceResponse::default()
+        .with_index(1)
+        .with_error_code(10)
+        .with_base_offset(-1)
+        .with_log_append_time_ms(-1)
+        .with_log_start_offset(-1)
+        .with_error_message(Some(text("no")));
+    assert_eq!(
+        read.encode(12),
+        written(vec![refused], "proxy.example", 9_003)
+    );
+}
+
+#[test]
+fn a_produce_response_is_plain_without_errors_and_tags_and_tells_its_throttle() {
+    use m::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+    for version in 3..=13 {
+        let throttle = |second: PartitionProduceResponse, tags| {
+            let topic = TopicProduceResponse::default()
+                .with_partition_responses(vec![PartitionProduceResponse::default(), second]);
+            let written = m::ProduceResponse::default()
+                .with_responses(vec![topic])
+                .with_throttle_time_ms(250)
+                .with_unknown_tagged_fields(tags);
+            produce_response::plain_throttle_ms(&response(&written, version), version).unwrap()
+        };
+        let fine = PartitionProduceResponse::default;
+        assert_eq!(throttle(fine(), [].into()), Some(250), "{version}");
+        assert_eq!(throttle(fine().with_error_code(10), [].into()), None);
+        if version >= 9 {
+            let blamed = fine().with_record_errors(vec![Default::default()]);
+            assert_eq!(throttle(blamed, [].into()), None);
+            assert_eq!(throttle(fine(), [(9, Bytes::new())].into()), None);
+        }
+    }
+}
+
+#[test]
+fn a_request_has_at_least_key_version_and_correlation_id() {
+    let bytes = |declared| api::request_bytes(declared).map_err(|error| error.reason);
+    assert_eq!(bytes(-1), Err(Reason::NegativeLength));
+    assert_eq!(bytes(7), Err(Reason::Truncated));
+    assert_eq!(bytes(8), Ok(8));
+}

@@ -1,0 +1,3 @@
+//! sizegate keeps serving under faults, and `/readyz` reports whether it can.
+
+mod brokers;

@@ -1,0 +1,100 @@
+//! Tickets and Fetch responses that lie: nothing panics, nothing grows beyond the budget, and what is not sound is never
+//! taken for an original. And originals that are many times the memory there is.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_response::FetchResponse;
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::fixtures::batches::batches;
+use sizegate_test_support::fixtures::tickets::{
+    Issued, PATIENCE, TOPIC, VERSION, broker, fetch, request, response, values,
+};
+use sizegate_test_support::{Record, batch, eventually};
+
+use crate::claim_elsewhere::redeems;
+use crate::inside::Inside;
+
+#[test]
+fn what_bears_no_ticket_goes_out_as_it_came_between_what_does() {
+    let issued = Issued::new();
+    let answer = Arc::new(Mutex::new(Vec::new()));
+    let broker = broker(&answer);
+    let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
+    let ticket = || issued.record(&issued.ticket());
+    let plain = || Record::value("small");
+    // What compaction leaves of a producer's last batch: its offsets, and no record.
+    let empty = batch((0..5).map(|_| plain())).payload([]).count(0);
+    let commit = batch([Record::value([0; 6]).key([0, 0, 0, 1])])
+        .producer(7, 0, -1)
+        .transactional()
+        .attributes(1 << 5);
+    let others = [
+        empty.base_offset(1).build(),
+        commit.base_offset(6).build(),
+        batch([ticket()]).magic(1).base_offset(7).build(),
+        batch([ticket()]).crc_wrong().base_offset(8).build(),
+        batch([plain()]).codec(Codec::Zstd).base_offset(9).build(),
+    ];
+    // Bit 6: the base timestamp is when its tombstones go.
+    let deletes = batch([plain(), ticket()]).attributes(1 << 6);
+    let bearing = [
+        batch([ticket()]).build(),
+        deletes.base_offset(10).build(),
+        batch([ticket(), plain()]).base_offset(12).build(),
+    ];
+    let sent: Vec<Bytes> = [&bearing[..1], &others, &bearing[1..]].concat();
+    *answer.lock().unwrap() = response(sent.concat().into());
+    let fetched = eventually(PATIENCE, "all of it", || {
+        // On a busy machine a response may leave with its first original alone.
+        let fetched = batches(&fetch(&proxy.address().to_string()).expect("a response"));
+        (fetched.len() >= sent.len()).then_some(fetched)
+    });
+    assert_eq!(fetched.len(), sent.len());
+    for (fetched, sent) in fetched.iter().zip(&sent) {
+        if others.contains(sent) {
+            assert_eq!(fetched, sent);
+            continue;
+        }
+        let (own, stored) = (
+            BatchHeader::read(fetched).unwrap(),
+            BatchHeader::read(sent).unwrap(),
+        );
+        assert_eq!(own.base_offset, stored.base_offset);
+        assert_eq!(own.last_offset_delta, stored.last_offset_delta);
+        assert_eq!(own.attributes, stored.attributes);
+        assert_eq!(own.records_count, stored.records_count);
+        assert!(values(fetched).contains(&issued.value.clone().into()));
+    }
+}
+
+#[test]
+fn a_response_is_no_larger_than_most_clients_take_whatever_they_say() {
+    const MOST: usize = 48 << 20;
+    let issued = Issued::new();
+    let answer = Arc::new(Mutex::new(Vec::new()));
+    let broker = broker(&answer);
+    let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
+    let ticket = issued.record(&issued.ticket());
+    let records = batch((0..400).map(|_| ticket.clone())).build();
+    *answer.lock().unwrap() = response(records);
+    let mut asked = request(TOPIC, 0);
+    asked.max_bytes = i32::MAX;
+    asked.topics[0].partitions[0].partition_max_bytes = i32::MAX;
+    let mut connection = proxy.connect();
+    let fetched = eventually(PATIENCE, "all there is room for", || {
+        // On a busy machine a response may leave before its original has come.
+        let response: FetchResponse = connection.ask(&asked, VERSION);
+        let records = response.responses[0].partitions[0].records.clone()?;
+        assert!(records.len() <= MOST, "{}", records.len());
+        (records.len() > MOST - 2 * issued.value.len()).then_some(records)
+    });
+    assert!(
+        values(&fetched)
+            .iter()
+            .all(|value| value[..] == issued.value[..])
+    );
+}

@@ -1,0 +1,212 @@
+//! The proxy inside the test's own process: its metrics, budget and log can be asked directly.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Once, mpsc};
+use std::time::Duration;
+
+use sizegate_config::Config;
+use sizegate_policy::Policy;
+use sizegate_proxy::{RunningServer, Server, Shared, StartOptions};
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::scripted::Broker;
+use sizegate_test_support::sizegate::Metrics;
+use sizegate_test_support::{Connection, eventually, lock, ports};
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing_subscriber::fmt::MakeWriter;
+
+/// A guard against hanging.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A proxy in front of a scripted broker, on threads of its own; ends when dropped.
+pub struct Inside {
+    /// What its sessions share.
+    pub shared: Arc<Shared>,
+    server: RunningServer,
+    /// Its configuration but for what a test adds.
+    addresses: String,
+    address: SocketAddr,
+    /// Those before are of other proxies, whose clients may have had the same ports.
+    first_log_line: usize,
+    /// Stops the runtime that accepts clients.
+    _stop: DropGuard,
+}
+
+impl Inside {
+    /// Starts it with `yaml` below the addresses; `listener` are further lines of that section. It knows the
+    /// broker's topics and their limits when this returns.
+    pub fn start(broker: &Broker, listener: &[&str], yaml: &str) -> Self {
+        Self::start_with(
+            &format!("\"{}\"", broker.bootstrap()),
+            broker,
+            listener,
+            yaml,
+        )
+    }
+
+    /// As [`Inside::start`], with these `bootstrap_servers`.
+    pub fn start_with(bootstrap: &str, broker: &Broker, listener: &[&str], yaml: &str) -> Self {
+        capture_log();
+        let first_port = ports::free_ports(3);
+        let listener: String = listener.iter().map(|line| format!("  {line}\n")).collect();
+        let addresses = format!(
+            "cluster:\n  bootstrap_servers: [{}]\nlistener:\n  bind: 127.0.0.1:{first_port}\n  advertised_host: \
+             127.0.0.1\n  node_ports: {{first: {}, node_ids: 1-2}}\n{listener}",
+            bootstrap,
+            first_port + 1,
+        );
+        let config = config(&addresses, yaml);
+        let stop = CancellationToken::new();
+        let server = serve(config, stop.clone());
+        let inside = Self {
+            shared: Arc::clone(server.shared()),
+            server,
+            addresses,
+            address: SocketAddr::from(([127, 0, 0, 1], first_port)),
+            first_log_line: lock(&LOG).len(),
+            _stop: stop.drop_guard(),
+        };
+        for topic in &broker.cluster.topics {
+            eventually(PATIENCE, "topics and limits known", || {
+                inside
+                    .shared
+                    .cluster
+                    .topic(&topic.topic.name)?
+                    .batch_limit()
+            });
+        }
+        inside
+    }
+
+    /// The clients' bootstrap address.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns the runtimes on which its sessions run.
+    pub fn workers(&self) -> &[Handle] {
+        self.server.workers()
+    }
+
+    /// A connection to it.
+    pub fn connect(&self) -> Connection {
+        Connection::open(self.address)
+    }
+
+    /// What SIGTERM does: nobody is accepted any more, and sessions end once what is in flight is answered.
+    pub fn drain(&self) {
+        self.server.drain();
+    }
+
+    /// Puts `yaml` in force in place of what it was started with.
+    pub fn reload(&self, yaml: &str) {
+        let policy = Policy::compile(&config(&self.addresses, yaml)).unwrap();
+        self.shared.policy.store(Arc::new(policy));
+    }
+
+    /// All metrics now.
+    pub fn metrics(&self) -> Metrics {
+        Metrics::parse(&self.shared.metrics.render().unwrap())
+    }
+
+    /// The sum of all samples with these labels.
+    pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
+        self.metrics().sum(name, labels)
+    }
+
+    /// Waits until a metric has this value.
+    pub fn wait_for_metric(&self, name: &str, labels: &[(&str, &str)], value: f64) {
+        eventually(PATIENCE, &format!("{name} {labels:?} = {value}"), || {
+            (self.metric(name, labels) == value).then_some(())
+        });
+    }
+
+    /// Waits until no byte is held.
+    pub fn wait_until_nothing_is_held(&self) {
+        eventually(PATIENCE, "no byte held", || {
+            (self.shared.budget.held_bytes() == 0).then_some(())
+        });
+    }
+
+    /// The first log line about the client of `connection` that holds all of `words`, once there is one.
+    pub fn log_line(&self, connection: &Connection, words: &[&str]) -> String {
+        let client = format!("client={}", connection.stream().local_addr().unwrap());
+        eventually(PATIENCE, &format!("a log line with {words:?}"), || {
+            lock(&LOG)[self.first_log_line..]
+                .iter()
+                .find(|line| line.contains(&client) && words.iter().all(|word| line.contains(word)))
+                .cloned()
+        })
+    }
+}
+
+fn config(addresses: &str, yaml: &str) -> Config {
+    let dir = new_dir("inside");
+    let file = dir.join("sizegate.yaml");
+    std::fs::write(&file, format!("{addresses}{yaml}\n")).unwrap();
+    let config = sizegate_config::load(
+        Some(&file),
+        &Default::default(),
+        &Default::default(),
+        sizegate_store::has_option,
+    )
+    .unwrap_or_else(|errors| panic!("{errors}"));
+    std::fs::remove_dir_all(&dir).unwrap();
+    config
+}
+
+/// Starts a server with two workers on a runtime of its own, which runs until `stop` is cancelled.
+fn serve(config: Config, stop: CancellationToken) -> RunningServer {
+    let (sender, started) = mpsc::channel();
+    std::thread::spawn(move || {
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            // The monitors open broker connections, which would disturb tests that script every connection.
+            let options = StartOptions {
+                monitors: false,
+                ..StartOptions::new(&config)
+            };
+            let server = Server::bind(&config, Some(2)).await.unwrap();
+            sender.send(server.start(options).unwrap()).unwrap();
+            stop.cancelled().await;
+        });
+    });
+    started.recv().unwrap()
+}
+
+/// The lines that this process logged so far; tests find their own by their client's address.
+static LOG: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+fn capture_log() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        tracing_subscriber::fmt()
+            .with_ansi(false)
+            .with_max_level(tracing::Level::DEBUG)
+            .with_writer(ToLog)
+            .init();
+    });
+}
+
+struct ToLog;
+
+impl<'a> MakeWriter<'a> for ToLog {
+    type Writer = ToLog;
+
+    fn make_writer(&'a self) -> ToLog {
+        ToLog
+    }
+}
+
+impl io::Write for ToLog {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(bytes);
+        lock(&LOG).extend(text.lines().map(str::to_owned));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

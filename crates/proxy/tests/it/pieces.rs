@@ -1,0 +1,130 @@
+//! Responses that come in pieces: whatever happens between two of them, the client gets every byte.
+
+use std::time::Duration;
+
+use sizegate_test_support::fixtures::pieces::{
+    A_WHILE, InPieces, Waiting, assert_all_get_everything, request,
+};
+
+use crate::inside::Inside;
+
+/// What each test waits for longer than.
+const IDLE: Duration = Duration::from_secs(2);
+
+/// Kinds of requests, as the way their responses take through the proxy: passed, watched, rewritten in the tail, held and
+/// merged, held and explained, held up to the broker list, held and rewritten.
+const KINDS: [&str; 8] = [
+    "plain",
+    "fetch-4",
+    "fetch-17",
+    "merged",
+    "explained",
+    "metadata",
+    "api-versions",
+    "coordinator",
+];
+
+/// Where a response of so many bytes is cut: inside its length, behind it, inside its header, behind it, in its body,
+/// before its last byte.
+fn cuts(bytes: usize) -> Vec<usize> {
+    let mut cuts = vec![1, 3, 4, 6, 8, 9, 40.min(bytes / 2), bytes / 2, bytes - 1];
+    cuts.dedup();
+    cuts
+}
+
+/// One client for each kind and cut. Every other one has further requests in flight behind the one that is cut.
+fn clients(in_pieces: &InPieces, proxy: &Inside) -> Vec<Waiting> {
+    let mut clients = Vec::new();
+    for kind in KINDS {
+        let broker = &in_pieces.broker;
+        // What the responses are where they come whole.
+        let mut whole = proxy.connect();
+        let mut expected = |correlation| {
+            whole.send_bytes(&request(kind, broker, correlation, "whole"));
+            whole.read_frame().unwrap()
+        };
+        let (first, second, third) = (expected(1), expected(2), expected(3));
+        for (nth, at) in cuts(first.len()).into_iter().enumerate() {
+            let mut requests = request(kind, broker, 1, &format!("cut-{at}"));
+            let mut expected = vec![first.clone()];
+            if nth % 2 == 1 {
+                requests.extend(request(kind, broker, 2, "whole"));
+                requests.extend(request(kind, broker, 3, "whole"));
+                expected.extend([second.clone(), third.clone()]);
+            }
+            // In one piece: when the broker has the first, the proxy has read them all.
+            let mut connection = proxy.connect();
+            connection.send_bytes(&requests);
+            clients.push(Waiting {
+                name: format!("{kind} cut at {at}"),
+                connection,
+                expected,
+            });
+        }
+    }
+    clients
+}
+
+#[test]
+fn a_client_that_half_closes_right_after_its_request_gets_every_byte() {
+    let in_pieces = InPieces::start();
+    let proxy = Inside::start(&in_pieces.broker, &[], "");
+    let mut clients = clients(&in_pieces, &proxy);
+    clients.iter_mut().for_each(Waiting::half_close);
+    in_pieces.wait_for_first_pieces(clients.len());
+    in_pieces.go_on.cancel();
+    assert_all_get_everything(clients, true);
+    proxy.wait_until_nothing_is_held();
+}
+
+#[test]
+fn a_client_that_half_closes_between_two_pieces_gets_every_byte() {
+    let in_pieces = InPieces::start();
+    let proxy = Inside::start(&in_pieces.broker, &[], "");
+    let mut clients = clients(&in_pieces, &proxy);
+    in_pieces.wait_for_first_pieces(clients.len());
+    clients.iter_mut().for_each(Waiting::half_close);
+    std::thread::sleep(A_WHILE);
+    in_pieces.go_on.cancel();
+    assert_all_get_everything(clients, true);
+    proxy.wait_until_nothing_is_held();
+}
+
+#[test]
+fn a_drain_between_two_pieces_waits_for_every_byte() {
+    let in_pieces = InPieces::start();
+    let proxy = Inside::start(&in_pieces.broker, &[], "");
+    let clients = clients(&in_pieces, &proxy);
+    in_pieces.wait_for_first_pieces(clients.len());
+    proxy.drain();
+    std::thread::sleep(A_WHILE);
+    in_pieces.go_on.cancel();
+    assert_all_get_everything(clients, true);
+    proxy.wait_until_nothing_is_held();
+}
+
+#[test]
+fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
+    let in_pieces = InPieces::start();
+    let idle = format!("idle_timeout: {}s", IDLE.as_secs());
+    let proxy = Inside::start(&in_pieces.broker, &[&idle], "");
+    let clients = clients(&in_pieces, &proxy);
+    in_pieces.wait_for_first_pieces(clients.len());
+    std::thread::scope(|scope| {
+        // They read from now on: one that is slow to begin when the rest comes would be idle itself.
+        scope.spawn(|| assert_all_get_everything(clients, false));
+        std::thread::sleep(IDLE * 2);
+        in_pieces.go_on.cancel();
+    });
+}
+
+#[test]
+fn a_reload_between_two_pieces_changes_nothing_of_them() {
+    let in_pieces = InPieces::start();
+    let proxy = Inside::start(&in_pieces.broker, &[], "");
+    let clients = clients(&in_pieces, &proxy);
+    in_pieces.wait_for_first_pieces(clients.len());
+    proxy.reload("mode: observe\nrules: [{name: r, topics: ['*'], limits: {batch_bytes: 100}}]");
+    in_pieces.go_on.cancel();
+    assert_all_get_everything(clients, false);
+}

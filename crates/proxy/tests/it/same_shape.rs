@@ -1,0 +1,164 @@
+//! Small requests that follow each other with the same heads are judged and answered together. Each is judged by its own
+//! size and by the rules of the moment, counted once, and answered in its turn.
+
+use kafka_protocol::messages::ApiKey;
+use sizegate_test_support::client::{frame, produce_request};
+use sizegate_test_support::scripted::{Broker, Step};
+use sizegate_test_support::{Connection, Part, batch_of_bytes, scripted};
+
+use crate::inside::Inside;
+
+const TOPICS: [(&str, i32, u64); 2] = [("orders", 8, 5_000), ("others", 8, 5_000)];
+
+fn rule(limit: &str) -> String {
+    format!("rules: [{{name: r, topics: [orders], limits: {{{limit}}}}}]")
+}
+
+/// A client that writes many requests at once.
+struct Producer<'a> {
+    broker: &'a Broker,
+    connection: Connection,
+    version: i16,
+    acks: i16,
+    client_id: &'a str,
+    topic: &'a str,
+}
+
+impl<'a> Producer<'a> {
+    fn new(broker: &'a Broker, proxy: &Inside, version: i16) -> Self {
+        Self {
+            broker,
+            connection: proxy.connect(),
+            version,
+            acks: -1,
+            client_id: "one",
+            topic: "orders",
+        }
+    }
+
+    /// A request for each size of a batch, to partitions in turn.
+    fn frames(&self, sizes: &[usize]) -> Vec<Vec<u8>> {
+        let topic = self.broker.topic(self.topic);
+        let one = |(nth, bytes): (i32, &usize)| {
+            let part = Part::at(&topic, nth % 8, batch_of_bytes(*bytes).build());
+            let request = produce_request(None, self.acks, &[part]);
+            frame(&request, self.version, nth, Some(self.client_id))
+        };
+        (0..).zip(sizes).map(one).collect()
+    }
+
+    fn send(&mut self, sizes: &[usize]) {
+        self.connection.send_bytes(&self.frames(sizes).concat());
+    }
+
+    /// The error code of each.
+    fn codes(&mut self, sizes: &[usize]) -> Vec<i16> {
+        self.send(sizes);
+        let code = |nth: i32| {
+            let (correlation, responses) = self.connection.receive_produce(self.version).unwrap();
+            assert_eq!((correlation, responses[0].partition), (nth, nth % 8));
+            responses[0].code
+        };
+        (0..sizes.len() as i32).map(code).collect()
+    }
+}
+
+#[test]
+fn one_byte_over_among_them_is_refused_in_its_turn_and_the_rest_arrives_and_is_counted() {
+    for (version, gate, yaml, limit) in [
+        (3, "batch", rule("batch_bytes: 1000"), 1_000),
+        (9, "uncompressed", rule("uncompressed_bytes: 1000"), 1_000),
+        (13, "batch", String::new(), 5_000),
+    ] {
+        let broker = Broker::sound(&TOPICS);
+        let proxy = Inside::start(&broker, &[], &yaml);
+        let mut producer = Producer::new(&broker, &proxy, version);
+        let sizes = [100, 300, limit - 1, limit, limit + 1, 100, limit, 300];
+        assert_eq!(producer.codes(&sizes), [0, 0, 0, 0, 10, 0, 0, 0]);
+        let mut forwarded = producer.frames(&sizes);
+        forwarded.remove(4);
+        let received = broker.received_of(ApiKey::Produce);
+        let received = received.iter().map(|request| &request.body[..]);
+        assert!(received.eq(forwarded.iter().map(|frame| &frame[4..])));
+        for (name, labels, value) in [
+            ("produce_batches_total", &[("verdict", "forwarded")][..], 7),
+            ("batch_wire_bytes_count", &[], 7),
+            ("batch_wire_bytes_sum", &[], 799 + 3 * limit),
+            ("records_total", &[("codec", "none")], 7),
+            ("near_limit_total", &[("gate", gate)], 3),
+            ("request_seconds_count", &[], 8),
+            ("proxy_seconds_count", &[], 8),
+        ] {
+            proxy.wait_for_metric(name, labels, value as f64);
+        }
+    }
+}
+
+#[test]
+fn a_reload_another_topic_and_another_client_id_count_from_the_next_request_on() {
+    let broker = Broker::sound(&TOPICS);
+    let proxy = Inside::start(&broker, &[], "");
+    let mut producer = Producer::new(&broker, &proxy, 9);
+    assert_eq!(producer.codes(&[900, 900]), [0, 0]);
+    proxy.reload(&rule("batch_bytes: 899"));
+    assert_eq!(producer.codes(&[900, 899]), [10, 0]);
+
+    producer.topic = "others";
+    assert_eq!(producer.codes(&[900, 900]), [0, 0]);
+    producer.topic = "orders";
+    assert_eq!(producer.codes(&[901]), [10]);
+
+    proxy.reload("rules: [{name: r, topics: [orders], clients: {client_ids: [two]}, limits: {batch_bytes: 899}}]");
+    assert_eq!(producer.codes(&[900, 900]), [0, 0]);
+    producer.client_id = "two";
+    assert_eq!(producer.codes(&[902, 899]), [10, 0]);
+    // Under another client id.
+    producer.connection.api_versions("some", "1.0");
+    assert_eq!(producer.codes(&[903]), [10]);
+}
+
+#[test]
+fn the_frame_gate_holds_for_each_of_them() {
+    const LIMIT: usize = 2_048;
+    let broker = Broker::sound(&TOPICS);
+    let proxy = Inside::start(&broker, &[&format!("frame_bytes: {LIMIT}")], "");
+    let mut producer = Producer::new(&broker, &proxy, 9);
+    let fits = LIMIT - (producer.frames(&[LIMIT])[0].len() - 4 - LIMIT);
+    assert_eq!(producer.codes(&[100, fits, fits + 1, 100]), [0, 0, 10, 0]);
+}
+
+#[test]
+fn those_without_acks_are_counted_and_no_response_is_waited_for() {
+    let broker = Broker::sound(&TOPICS);
+    let proxy = Inside::start(&broker, &[], "");
+    let mut producer = Producer::new(&broker, &proxy, 9);
+    producer.acks = 0;
+    producer.send(&[100, 300, 500]);
+    producer.acks = 1;
+    assert_eq!(producer.codes(&[100, 100]), [0, 0]);
+    proxy.wait_for_metric("batch_wire_bytes_sum", &[], 1_100.0);
+}
+
+#[test]
+fn of_responses_that_come_at_once_the_brokers_refusal_is_noticed_and_its_batch_not_counted() {
+    let due = std::sync::Mutex::new(Vec::new());
+    let broker = Broker::start(&TOPICS, move |request, _| {
+        (request.api_key == ApiKey::Produce as i16).then(|| {
+            let mut response = scripted::produced(&request.decode(), request.version);
+            if request.nth == 2 {
+                response.responses[0].partition_responses[0].error_code = 10;
+            }
+            let mut due = due.lock().unwrap();
+            due.extend(request.response(&response));
+            Vec::from_iter((request.nth == 4).then(|| Step::Send(due.clone())))
+        })
+    });
+    let proxy = Inside::start(&broker, &[], "");
+    let mut producer = Producer::new(&broker, &proxy, 9);
+    assert_eq!(
+        producer.codes(&[100, 300, 4_000, 500, 700]),
+        [0, 0, 10, 0, 0]
+    );
+    proxy.wait_for_metric("broker_refusals_total", &[], 1.0);
+    proxy.wait_for_metric("batch_wire_bytes_sum", &[], 1_600.0);
+}

@@ -1,0 +1,478 @@
+//! The object store as the claim check uses it: a folder, and an S3 that answers what a test scripts.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use sizegate_store::{Patience, Put, Service, Store, Upload};
+use sizegate_telemetry::ClaimMetrics;
+use sizegate_test_support::scripted_s3::{Fault, S3};
+use sizegate_test_support::stores::files_below;
+use sizegate_ticket::{
+    Class, ContentType, Digest, Issuer, Keys, Layout, Namespace, ObjectForm, ObjectKey, SigningKey,
+    Ticket,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+}
+
+fn store_on(s3: &S3, patience: Patience) -> Store {
+    let option = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+    let options = [
+        option("endpoint", &format!("http://127.0.0.1:{}", s3.port)),
+        option("region", "eu-west-1"),
+        option("allow_http", "true"),
+        option("access_key_id", "k"),
+        option("secret_access_key", "s"),
+    ];
+    Store::open(&"s3://bucket/claims".parse().unwrap(), &options)
+        .unwrap()
+        .with_patience(patience)
+}
+
+/// Pauses that cost a test nothing; an attempt may take as long as a slow machine needs.
+fn quick() -> Patience {
+    Patience {
+        attempts: 4,
+        first_pause: Duration::from_millis(1),
+        longest_pause: Duration::from_millis(2),
+        attempt: Duration::from_secs(30),
+        ..Patience::default()
+    }
+}
+
+fn namespace(base: &str) -> Namespace {
+    Namespace::new(base, "cluster-1")
+}
+
+fn place(topic: &str, value: &[u8]) -> ObjectKey {
+    namespace("x://y").place(
+        topic,
+        Layout::Content,
+        ObjectForm::Plain,
+        &Digest::of(value),
+        SystemTime::now(),
+    )
+}
+
+// ---- a folder ----
+
+fn folder_store(folder: &Path) -> Store {
+    let uri = format!("file://{}", folder.display());
+    Store::open(&uri.parse().unwrap(), &[])
+        .unwrap()
+        .with_patience(quick())
+}
+
+#[test]
+fn a_folder_keeps_what_was_put_and_gives_it_back() {
+    let outside = tempfile::tempdir().unwrap();
+    let folder = outside.path().join("claims");
+    let store = folder_store(&folder);
+    let value = Bytes::from(vec![b'v'; 300_000]);
+    let at = place("orders", &value);
+    runtime().block_on(async {
+        assert_eq!(store.head(&at).await, Ok(None));
+        let missing = store.get(&at, 300_000).await.unwrap_err();
+        assert_eq!(
+            (missing.class, missing.code.as_str()),
+            (Class::Missing, "NotFound")
+        );
+        assert_eq!(store.put(&at, &value, DAY).await, Ok(Put::Created));
+        assert_eq!(store.put(&at, &value, DAY).await, Ok(Put::There));
+        // As if every object were too old.
+        std::thread::sleep(Duration::from_millis(5));
+        assert_eq!(
+            store.put(&at, &value, Duration::ZERO).await,
+            Ok(Put::Renewed)
+        );
+        assert_eq!(store.get(&at, 300_000).await, Ok(value.clone()));
+        let there = store.head(&at).await.unwrap().unwrap();
+        assert_eq!((there.key.as_str(), there.bytes), (at.key(), 300_000));
+        let other = store.get(&at, 299_999).await.unwrap_err();
+        assert_eq!(
+            (other.class, other.code.as_str()),
+            (Class::Corrupt, "SizeMismatch")
+        );
+        let mut listed = Vec::new();
+        store
+            .list(&namespace("").prefix("orders"), |object| {
+                listed.push(object.key)
+            })
+            .await
+            .unwrap();
+        assert_eq!(listed, [at.key()]);
+        assert_eq!(files_below(&folder), [at.key()]);
+        assert_eq!(store.delete(&at).await, Ok(()));
+        assert_eq!(store.delete(&at).await, Ok(()));
+        assert_eq!(files_below(&folder), Vec::<String>::new());
+    });
+}
+
+#[test]
+fn nothing_leaves_the_folder_whatever_a_topic_is_called() {
+    let outside = tempfile::tempdir().unwrap();
+    let folder = outside.path().join("claims");
+    let store = folder_store(&folder);
+    let topics = [
+        "..",
+        ".",
+        "../../x",
+        "/etc",
+        "a/../../b",
+        "",
+        "\0",
+        "a#1",
+        "~",
+        "%2e%2e",
+        "ä",
+    ];
+    let value = Bytes::from_static(b"value");
+    runtime().block_on(async {
+        for topic in topics {
+            let at = place(topic, &value);
+            assert_eq!(
+                store.put(&at, &value, DAY).await,
+                Ok(Put::Created),
+                "{topic:?}"
+            );
+            assert_eq!(store.get(&at, 5).await, Ok(value.clone()), "{topic:?}");
+            assert_eq!(store.head(&at).await.unwrap().unwrap().key, at.key());
+        }
+    });
+    assert_eq!(files_below(&folder).len(), topics.len());
+    assert_eq!(files_below(outside.path()).len(), topics.len());
+}
+
+#[test]
+fn a_folder_that_cannot_be_written_is_a_matter_of_configuration() {
+    let outside = tempfile::tempdir().unwrap();
+    let folder = outside.path().join("claims");
+    let store = folder_store(&folder);
+    // A file where the topic's folder would be: nobody can make it, not even root.
+    fs::write(folder.join("cluster-1"), "in the way").unwrap();
+    let value = Bytes::from_static(b"value");
+    let at = place("orders", &value);
+    let failure = runtime().block_on(store.put(&at, &value, DAY)).unwrap_err();
+    assert_eq!(failure.class, Class::Config, "{failure}");
+    let beneath = format!("file://{}/cluster-1/x", folder.display());
+    assert!(Store::open(&beneath.parse().unwrap(), &[]).is_err());
+}
+
+const VALUE: &[u8] = &[b'v'; 100_000];
+
+#[test]
+fn what_passes_is_tried_again_and_the_object_is_there() {
+    for fault in [
+        Fault::Error(500, "InternalError"),
+        Fault::Error(503, "SlowDown"),
+        Fault::Error(429, "TooManyRequests"),
+        Fault::Error(408, "RequestTimeout"),
+        Fault::Error(409, "ConditionalRequestConflict"),
+        Fault::Error(400, "ExpiredToken"),
+        Fault::Error(403, "RequestExpired"),
+        Fault::Error(502, ""),
+        Fault::Reset,
+    ] {
+        let s3 = S3::start();
+        let at = place("orders", VALUE);
+        let value = Bytes::from_static(VALUE);
+        s3.script("PUT", [fault.clone(), fault.clone()]);
+        let put = runtime().block_on(store_on(&s3, quick()).put(&at, &value, DAY));
+        assert_eq!(put, Ok(Put::Created), "{fault:?}");
+        assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
+        assert_eq!(s3.seen("PUT"), 3, "{fault:?}");
+        // After a lost connection the object may exist, so each retry looks for it first.
+        let looks = if matches!(fault, Fault::Reset) { 2 } else { 0 };
+        assert_eq!(s3.seen("HEAD"), looks, "{fault:?}");
+
+        s3.script("GET", [fault.clone(), fault.clone()]);
+        let got = runtime().block_on(store_on(&s3, quick()).get(&at, VALUE.len() as u64));
+        assert_eq!(got, Ok(value), "{fault:?}");
+        assert_eq!(s3.seen("GET"), 3, "{fault:?}");
+    }
+}
+
+#[test]
+fn attempts_are_bounded() {
+    let s3 = S3::start();
+    let at = place("orders", VALUE);
+    s3.script("PUT", vec![Fault::Error(503, "SlowDown"); 9]);
+    let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
+    let failure = put.unwrap_err();
+    assert_eq!(
+        (failure.class, failure.code.as_str()),
+        (Class::Transient, "SlowDown")
+    );
+    assert_eq!(s3.seen("PUT"), 4);
+}
+
+#[test]
+fn what_somebody_must_mend_is_tried_once() {
+    for (status, code) in [
+        (403, "AccessDenied"),
+        (403, "InvalidAccessKeyId"),
+        (403, "SignatureDoesNotMatch"),
+        (403, "RequestTimeTooSkewed"),
+        (403, "InvalidObjectState"),
+        (404, "NoSuchBucket"),
+        (400, "KMS.DisabledException"),
+        (400, "InvalidArgument"),
+    ] {
+        let s3 = S3::start();
+        let at = place("orders", VALUE);
+        s3.put(&at, VALUE, SystemTime::now());
+        let store = store_on(&s3, quick());
+        s3.script("PUT", [Fault::Error(status, code)]);
+        let put = runtime().block_on(store.put(&at, &Bytes::from_static(VALUE), DAY));
+        s3.script("GET", [Fault::Error(status, code)]);
+        let got = runtime().block_on(store.get(&at, VALUE.len() as u64));
+        for failure in [put.unwrap_err(), got.unwrap_err()] {
+            assert_eq!(
+                (failure.class, failure.code.as_str()),
+                (Class::Config, code)
+            );
+        }
+        assert_eq!((s3.seen("PUT"), s3.seen("GET")), (1, 1), "{code}");
+    }
+}
+
+#[test]
+fn a_missing_object_is_told_from_a_missing_bucket() {
+    let s3 = S3::start();
+    let got = runtime().block_on(store_on(&s3, quick()).get(&place("orders", VALUE), 5));
+    let failure = got.unwrap_err();
+    assert_eq!(
+        (failure.class, failure.code.as_str()),
+        (Class::Missing, "NoSuchKey")
+    );
+}
+
+#[test]
+fn a_put_that_was_done_and_not_answered_is_found_to_be_there() {
+    let s3 = S3::start();
+    let at = place("orders", VALUE);
+    s3.script("PUT", [Fault::DoneAndReset]);
+    let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
+    assert_eq!(put, Ok(Put::There));
+    assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (1, 1));
+}
+
+#[test]
+fn what_is_there_is_looked_at_before_it_counts() {
+    let old = SystemTime::now() - 3 * DAY;
+    for (object, written, expected) in [
+        (VALUE, SystemTime::now(), Put::There),
+        (VALUE, old, Put::Renewed),
+        (&VALUE[1..], SystemTime::now(), Put::Renewed),
+    ] {
+        let s3 = S3::start();
+        let at = place("orders", VALUE);
+        s3.put(&at, object, written);
+        let put =
+            runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
+        assert_eq!(put, Ok(expected));
+        assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
+        assert_eq!(s3.seen("HEAD"), 1);
+    }
+    // The object is deleted between the two requests, so it is written again.
+    let s3 = S3::start();
+    let at = place("orders", VALUE);
+    s3.script("PUT", [Fault::Error(412, "PreconditionFailed")]);
+    let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
+    assert_eq!(put, Ok(Put::Created));
+    assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (2, 1));
+}
+
+#[test]
+fn silence_ends_and_is_tried_again() {
+    let s3 = S3::start();
+    let at = place("orders", VALUE);
+    let patience = Patience {
+        attempt: Duration::from_secs(2),
+        ..quick()
+    };
+    s3.script("PUT", [Fault::Silence]);
+    let put = runtime().block_on(store_on(&s3, patience).put(&at, &Bytes::from_static(VALUE), DAY));
+    assert_eq!(put, Ok(Put::Created));
+    s3.script("GET", vec![Fault::Silence; 4]);
+    let got = runtime().block_on(store_on(&s3, patience).get(&at, VALUE.len() as u64));
+    let failure = got.unwrap_err();
+    assert_eq!(
+        (failure.class, failure.code.as_str()),
+        (Class::Transient, "Timeout")
+    );
+    assert_eq!(s3.seen("GET"), 4);
+}
+
+#[test]
+fn a_body_cut_short_is_read_again_and_another_size_is_not() {
+    let s3 = S3::start();
+    let at = place("orders", VALUE);
+    s3.put(&at, VALUE, SystemTime::now());
+    let store = store_on(&s3, quick());
+    s3.script("GET", [Fault::Cut, Fault::Cut]);
+    let got = runtime().block_on(store.get(&at, VALUE.len() as u64));
+    assert_eq!(got.as_deref(), Ok(VALUE));
+    assert_eq!(s3.seen("GET"), 3);
+    let got = runtime().block_on(store.get(&at, VALUE.len() as u64 + 1));
+    assert_eq!(got.unwrap_err().class, Class::Corrupt);
+    assert_eq!(s3.seen("GET"), 4);
+}
+
+/// The ticket and the object of a value.
+fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
+    let issuer = issuer("s3://bucket/claims");
+    let digest = Digest::of(value);
+    let now = SystemTime::now();
+    let place = issuer.place(&digest, form, now);
+    let object = match form {
+        ObjectForm::Plain => value.to_vec(),
+        ObjectForm::Zstd => sizegate_test_support::batch::compress(
+            sizegate_protocol::vocabulary::Codec::Zstd,
+            value,
+        ),
+    };
+    let form = (form, object.len() as u64);
+    let kind = ContentType::default();
+    let ticket = issuer.ticket(&place, digest, value.len() as u64, &kind, form, now);
+    (ticket, place, object)
+}
+
+#[test]
+fn a_value_comes_back_right_or_not_at_all() {
+    for form in ObjectForm::ALL {
+        let s3 = S3::start();
+        let store = store_on(&s3, quick());
+        let (ticket, place, object) = offloaded(VALUE, form);
+        let value = |ticket: &Ticket| runtime().block_on(store.value(ticket, &place));
+        s3.put(&place, &object, SystemTime::now());
+        assert_eq!(value(&ticket).as_deref(), Ok(VALUE), "{form:?}");
+        let corrupt = |ticket: &Ticket, why: &str| {
+            let before = s3.seen("GET");
+            let failure = value(ticket).unwrap_err();
+            assert_eq!(failure.class, Class::Corrupt, "{form:?} {why}: {failure}");
+            assert!(s3.seen("GET") <= before + 1, "{form:?} {why}");
+        };
+        s3.script("GET", [Fault::Tampered]);
+        corrupt(&ticket, "a byte changed");
+        // What the signature does not cover is no way around it.
+        for size in [0, 1, VALUE.len() as u64 - 1, VALUE.len() as u64 + 1] {
+            let mut other = ticket.clone();
+            other.size = size;
+            corrupt(&other, "another size");
+        }
+        let mut other = ticket.clone();
+        other.object_bytes = Some(VALUE.len() as u64 + 1);
+        corrupt(&other, "an object larger than its value");
+        s3.put(&place, &vec![b'x'; object.len()], SystemTime::now());
+        corrupt(&ticket, "replaced");
+    }
+}
+
+// ---- the service ----
+
+fn issuer(base: &str) -> Arc<Issuer> {
+    Arc::new(Issuer {
+        topic: "orders".into(),
+        namespace: Arc::new(namespace(base)),
+        keys: Arc::new(Keys::new([SigningKey::new("k1", &[7; 32]).unwrap()]).unwrap()),
+        layout: Layout::Content,
+    })
+}
+
+fn upload(value: &Bytes, form: ObjectForm, lease: impl Send + 'static) -> Upload {
+    Upload {
+        issuer: issuer("s3://bucket/claims"),
+        value: value.clone(),
+        content_type: ContentType::default(),
+        form,
+        renew_after: DAY,
+        lease: Box::new(lease),
+    }
+}
+
+#[test]
+fn one_object_that_many_want_at_a_time_is_written_once() {
+    let s3 = S3::start();
+    // The first attempt hangs until all have asked.
+    s3.script("PUT", [Fault::Silence]);
+    let patience = Patience {
+        attempt: Duration::from_secs(2),
+        ..quick()
+    };
+    let metrics = Arc::new(ClaimMetrics::new(10));
+    let service = Service::start(store_on(&s3, patience), Arc::clone(&metrics), 1 << 20).unwrap();
+    let value = Bytes::from_static(VALUE);
+    let handle = service.handle();
+    let asked: Vec<_> = (0..20)
+        .map(|_| handle.upload(upload(&value, ObjectForm::Plain, ())))
+        .collect();
+    for response in asked {
+        let uploaded = response.blocking_recv().unwrap().unwrap();
+        assert_eq!(uploaded.put, Put::Created);
+        assert_eq!(uploaded.place, place("orders", VALUE));
+    }
+    assert_eq!(s3.seen("PUT"), 2);
+    let mut text = String::new();
+    metrics.write(&mut text);
+    let line = "sizegate_claim_store_requests_total{operation=\"put\",outcome=\"created\"} 1";
+    assert!(text.lines().any(|found| found == line), "{text}");
+    service.finish();
+}
+
+#[test]
+fn an_upload_outlives_who_asked_and_keeps_its_lease_until_it_is_over() {
+    let s3 = S3::start();
+    s3.script("PUT", [Fault::Error(503, "SlowDown"), Fault::Reset]);
+    let service = Service::start(
+        store_on(&s3, quick()),
+        Arc::new(ClaimMetrics::new(1)),
+        1 << 20,
+    )
+    .unwrap();
+    let lease = Arc::new(());
+    let value = Bytes::from_static(VALUE);
+    let held = Arc::clone(&lease);
+    drop(
+        service
+            .handle()
+            .upload(upload(&value, ObjectForm::Plain, held)),
+    );
+    service.finish();
+    assert_eq!(s3.object(&place("orders", VALUE)).as_deref(), Some(VALUE));
+    assert_eq!(Arc::strong_count(&lease), 1);
+}
+
+#[test]
+fn objects_of_compressed_batches_lie_compressed_if_that_makes_them_smaller() {
+    let s3 = S3::start();
+    let service = Service::start(
+        store_on(&s3, quick()),
+        Arc::new(ClaimMetrics::new(1)),
+        1 << 20,
+    )
+    .unwrap();
+    let noise = Bytes::from(sizegate_test_support::batch::random(50_000, 1));
+    let plain = Bytes::from_static(VALUE);
+    for (value, suffix) in [(&plain, ".zst"), (&noise, "")] {
+        let response = service.handle().upload(upload(value, ObjectForm::Zstd, ()));
+        let uploaded = response.blocking_recv().unwrap().unwrap();
+        let key = uploaded.place.key();
+        assert!(
+            key.ends_with(&format!("{}{suffix}", Digest::of(value))),
+            "{key}"
+        );
+        let object = s3.object(&uploaded.place).unwrap();
+        assert_eq!(object.len() < value.len(), !suffix.is_empty());
+    }
+    service.finish();
+}

@@ -1,0 +1,8 @@
+//! sizegate keeps serving under faults, and `/readyz` reports whether it can.
+
+pub mod brokers;
+mod connections;
+
+use std::time::Duration;
+
+pub const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,0 +1,31 @@
+//! `sizegate check --cluster` against real brokers: every rule finds its misfit, says why and what mends it, and the
+//! commands it gives mend it.
+
+use sizegate_test_support::command;
+
+pub const EXIT_FAILED: i32 = 2;
+const EXIT_USAGE: i32 = 64;
+
+#[test]
+fn what_cannot_be_done_is_said_and_exits_with_2_or_64() {
+    let nobody = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n";
+    let down = command::sizegate(&["check", "--cluster"], nobody);
+    assert_eq!((down.code, down.out.as_str()), (EXIT_FAILED, ""));
+    assert!(
+        down.err
+            .starts_with("sizegate: the cluster could not be read: connect 127.0.0.1:1"),
+        "{down:?}"
+    );
+    let json = command::sizegate(&["check", "--cluster", "--output", "json"], nobody);
+    assert_eq!(
+        (json.code, json.json()["ok"].clone()),
+        (EXIT_FAILED, false.into())
+    );
+    let mistake = command::sizegate(&["check", "--cluster"], "mode: on\n");
+    assert_eq!(mistake.code, EXIT_USAGE, "{mistake:?}");
+    let alone = command::sizegate(&["check", "--fail-on", "error"], nobody);
+    assert_eq!(
+        alone.code, EXIT_USAGE,
+        "--fail-on is for --cluster: {alone:?}"
+    );
+}

@@ -1,0 +1,117 @@
+//! `sizegate claim …` as a user types it, against a real broker and a real S3 server, looked at from the other side by
+//! another S3 client.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use sizegate_test_support::command::sizegate;
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::sizegate::program;
+
+pub const SECRET: &str = "a secret of thirty-two bytes, yes";
+
+/// An endpoint that is none panicked at the first request where it came from the environment.
+#[test]
+fn an_endpoint_of_the_environment_is_checked_like_one_of_the_configuration() {
+    let dir = new_dir("environment");
+    let file = dir.join("sizegate.yaml");
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: ['127.0.0.1:1']}}\nclaim_check:\n  store: s3://bucket/claims\n  \
+         keys: [{{id: k1, secret: '{SECRET}'}}]\n"
+    );
+    std::fs::write(&file, yaml).unwrap();
+    for key in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"] {
+        let output = std::process::Command::new(program())
+            .args(["claim", "verify", "any", "--config"])
+            .arg(&file)
+            .env(key, "127.0.0.1:9000")
+            .output()
+            .unwrap();
+        let err = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{err}");
+        assert!(err.contains(&format!("`{key}` is no endpoint")), "{err}");
+    }
+    let _ = std::fs::remove_dir_all(&dir);
+}
+
+#[test]
+fn capacity_gives_the_published_account_and_takes_every_price() {
+    let rates = [
+        "claim",
+        "capacity",
+        "--events-per-day",
+        "1000000",
+        "--value-bytes",
+        "307206",
+    ];
+    let run = |more: &[&str]| {
+        let output = std::process::Command::new(program())
+            .args(rates)
+            .args(more)
+            .output()
+            .unwrap();
+        let out = String::from_utf8(output.stdout).unwrap();
+        (output.status.code().unwrap(), out)
+    };
+    let (code, out) = run(&[]);
+    assert_eq!(code, 0, "{out}");
+    let docs = std::fs::read_to_string(
+        sizegate_test_support::programs::repo().join("docs/claim-check.md"),
+    );
+    assert!(
+        docs.unwrap().contains(out.trim_end()),
+        "docs/claim-check.md does not show:\n{out}"
+    );
+    for (what, size) in [
+        ("Kafka, values", "6.45 TB"),
+        ("Kafka, bare tickets", "4.89 GB"),
+        ("Kafka, tickets in batches of 10", "6.60 GB"),
+        ("Kafka, each ticket in a batch of its own", "7.75 GB"),
+        ("store, a day", "307 GB"),
+    ] {
+        let line = out.lines().find(|line| line.starts_with(what));
+        assert!(
+            line.is_some_and(|line| line.contains(size)),
+            "{what} {size}: {out}"
+        );
+    }
+    assert!(!out.contains("A MONTH"));
+    let (code, out) = run(&["--kafka-gb-month", "0.1", "--output", "json"]);
+    let account: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert_eq!(code, 0);
+    assert_eq!(account["account"]["costs"]["without"], 645.1326);
+    assert_eq!(run(&["--puts-1000", "-1"]).0, 64);
+    assert_eq!(run(&["--kafka-gb-month", "NaN"]).0, 64);
+}
+
+#[test]
+fn without_a_claim_check_or_a_cluster_it_says_so() {
+    let none = sizegate(
+        &["claim", "doctor"],
+        "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n",
+    );
+    assert_eq!(none.code, 64);
+    assert!(none.err.contains("has no claim_check"), "{none:?}");
+    let dir = new_dir("claims");
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: ['127.0.0.1:1']}}\nclaim_check:\n  store: file://{}\n  \
+         keys: [{{id: k1, secret: '{SECRET}'}}]\n",
+        dir.display()
+    );
+    for arguments in [
+        &["claim", "doctor"][..],
+        &["claim", "verify", "t"],
+        &["claim", "inspect", "t", "0", "0"],
+        &["claim", "redeem", "t", "0", "0"],
+        &["claim", "orphans"],
+        &["claim", "retention-check"],
+    ] {
+        let ran = sizegate(arguments, &yaml);
+        assert_eq!(
+            (ran.code, ran.out.as_str()),
+            (2, ""),
+            "{arguments:?}: {ran:?}"
+        );
+        assert!(ran.err.contains("127.0.0.1:1"), "{ran:?}");
+    }
+    let _ = std::fs::remove_dir_all(&dir);
+}

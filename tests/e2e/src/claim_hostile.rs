@@ -1,0 +1,196 @@
+//! Tickets and Fetch responses that lie: nothing panics, nothing grows beyond the budget, and what is not sound is never
+//! taken for an original. And originals that are many times the memory there is.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::fixtures::tickets::{
+    Issued, PATIENCE, SECRET, TOPIC, VERSION, broker, fetch, request, response, values,
+};
+use sizegate_test_support::{Connection, Record, Sizegate, batch, eventually, number_from};
+use sizegate_ticket::{Digest, ObjectForm, Ticket};
+
+/// Of the proxy's memory: 64 MiB, or what somebody wants to see who has the time.
+pub fn budget() -> u64 {
+    number_from("CLAIM_BUDGET_MIB", 64) << 20
+}
+
+fn yaml(folder: &std::path::Path) -> String {
+    let (store, budget) = (folder.display(), budget());
+    format!(
+        "memory: {{budget: {budget}}}\nclaim_check:\n  store: file://{store}\n  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 10ms\n\
+         rules:\n- name: large\n  topics: ['claims*']\n  limits: {{record_bytes: 64KiB, batch_bytes: 1MiB}}\n  action: offload\n"
+    )
+}
+
+pub fn sizegate(bootstrap: &str, folder: &std::path::Path) -> Sizegate {
+    Sizegate::before(bootstrap)
+        .listener("frame_bytes: 32MiB")
+        .yaml(&yaml(folder))
+        .start()
+}
+
+#[test]
+fn a_ticket_that_lies_is_never_taken_for_an_original_and_costs_no_memory() {
+    let issued = Issued::new();
+    let answer = Arc::new(Mutex::new(Vec::new()));
+    let broker = broker(&answer);
+    let mut sizegate = sizegate(&broker.bootstrap(), &issued.folder);
+    let bootstrap = sizegate.bootstrap();
+    let ask = |records: Bytes| {
+        *answer.lock().unwrap() = response(records);
+        fetch(&bootstrap).expect("a response")
+    };
+    let sound = issued.ticket();
+    let records = batch([issued.record(&sound)]).build();
+    assert!(values(&ask(records)) == [&issued.value[..]]);
+
+    // Unsigned tickets for another topic's object or for none are delivered with an error header.
+    let unsigned = |ticket: &Ticket, key_id: &str| {
+        let mut record = issued.record(ticket);
+        record.headers[0].1 = Some(format!("1;{key_id};AAAAAAAAAAAAAAAAAAAAAA").into());
+        record
+    };
+    let elsewhere = Ticket {
+        uri: sound.uri.replace(TOPIC, "another"),
+        ..sound.clone()
+    };
+    let sha256 = Digest::of(b"never stored");
+    let absent = Ticket {
+        uri: sound.uri.replace(&sound.sha256.hex(), &sha256.hex()),
+        sha256,
+        ..sound.clone()
+    };
+    for ticket in [&elsewhere, &absent] {
+        for key_id in ["k1", "k9"] {
+            let sent = batch([unsigned(ticket, key_id)]).build();
+            let passed = eventually(PATIENCE, "the ticket is passed", || {
+                Some(ask(sent.clone())).filter(|passed| !passed.is_empty())
+            });
+            assert_eq!(values(&passed), [ticket.to_json()]);
+            assert!(passed.ends_with(b"x-claim-error\x14unverified"));
+        }
+    }
+    // A record that is no ticket at all is delivered unchanged.
+    let sent = batch([Record::value("text").header("x-claim-check", "1")]).build();
+    assert_eq!(ask(sent.clone()), sent);
+
+    // Signed, and not what is there. The fallback topic does not exist: the partition waits, with nothing in it.
+    let huge = |size, object_bytes: Option<u64>| Ticket {
+        size,
+        object_bytes,
+        form: match object_bytes {
+            Some(_) => ObjectForm::Zstd,
+            None => ObjectForm::Plain,
+        },
+        ..sound.clone()
+    };
+    let mut lies: Vec<Record> = [
+        huge(1 << 40, None),
+        huge(u64::MAX, None),
+        huge(199_999, None),
+        huge(0, None),
+    ]
+    .iter()
+    .map(|ticket| issued.record(ticket))
+    .collect();
+    // An existing object with a missing key or a changed secret, and a signed place of another topic.
+    lies.extend([unsigned(&sound, "k9"), unsigned(&sound, "k1")]);
+    lies.push(issued.record(&elsewhere));
+    for (at, lie) in lies.into_iter().enumerate() {
+        let sent = batch([lie]).build();
+        assert_eq!(ask(sent), Bytes::new(), "{at}");
+    }
+
+    // What would be gigabytes holds nothing that was offloaded.
+    let bomb = batch([Record::of_a(200_000_000)])
+        .codec(Codec::Zstd)
+        .build();
+    assert_eq!(ask(bomb.clone()), bomb);
+    // Behind a record that may go out, what may not is cut off.
+    let both = batch([Record::value("small"), issued.record(&huge(1 << 40, None))]).build();
+    assert_eq!(values(&ask(both)), ["small"]);
+
+    // Still alive, and sound. At an offset of its own: what lied at the first waits for the fallback topic.
+    let later = batch([issued.record(&sound)]).base_offset(1).build();
+    assert!(values(&ask(later)) == [&issued.value[..]]);
+    assert_eq!(sizegate.log().matches("panicked").count(), 0);
+    let peak = sizegate.process().peak_rss_bytes();
+    assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
+}
+
+#[test]
+fn a_response_with_any_byte_changed_is_passed_closed_or_held() {
+    let issued = Issued::new();
+    let answer = Arc::new(Mutex::new(Vec::new()));
+    let broker = broker(&answer);
+    let mut sizegate = sizegate(&broker.bootstrap(), &issued.folder);
+    let sound = issued.ticket();
+    let plain = batch([Record::value("small"), issued.record(&sound)]).build();
+    let packed = batch([issued.record(&sound), Record::value("small")])
+        .codec(Codec::Lz4)
+        .base_offset(2)
+        .build();
+    let whole = response([plain, packed].concat().into());
+    let random = sizegate_test_support::batch::random(4 * 120, 7);
+    for chunk in random.chunks_exact(4) {
+        let mut changed = whole.clone();
+        let at = 8 + usize::from(u16::from_be_bytes([chunk[0], chunk[1]])) % (changed.len() - 8);
+        match chunk[2] % 4 {
+            0 => changed[at] ^= 1 << (chunk[3] % 8),
+            1 => changed[at] = chunk[3],
+            2 => changed[at..].fill(0xff),
+            // Its length is right, and what it says of itself is not.
+            _ => {
+                changed.truncate(at);
+                let length = (changed.len() - 4) as u32;
+                changed[..4].copy_from_slice(&length.to_be_bytes());
+            }
+        }
+        *answer.lock().unwrap() = changed;
+        let mut connection = Connection::open(sizegate.bootstrap());
+        connection.send(&request(TOPIC, 0), VERSION);
+        if let Ok(frame) = connection.read_frame() {
+            assert!(frame.len() < 1 << 20);
+        }
+    }
+    *answer.lock().unwrap() = whole;
+    let records = fetch(&sizegate.bootstrap()).expect("a response");
+    let expected: [&[u8]; 4] = [b"small", &issued.value, &issued.value, b"small"];
+    assert!(values(&records) == expected);
+    assert_eq!(sizegate.log().matches("panicked").count(), 0);
+    let peak = sizegate.process().peak_rss_bytes();
+    assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
+}
+
+/// Before a record falls the cluster is asked whether its topic is compacted, which may take longer than a response waits.
+#[test]
+fn a_lost_record_goes_on_to_the_fallback_topic_when_its_response_has_left() {
+    let issued = Issued::new();
+    let shorter = Ticket {
+        size: 1_000,
+        ..issued.ticket()
+    };
+    let batches = [
+        batch([Record::value("small")]).build(),
+        batch([issued.record(&shorter)]).base_offset(1).build(),
+    ];
+    let broker = broker(&Arc::new(Mutex::new(response(batches.concat().into()))));
+    let sizegate = sizegate(&broker.bootstrap(), &issued.folder);
+    let held = broker.hold_control_plane();
+    let counted = |name| (sizegate.metrics().sum(name, &[]) > 0.0).then_some(());
+    // The last of these responses has known that the value is corrupt.
+    eventually(PATIENCE, "it is found corrupt", || {
+        let was_found = counted("claim_redeem_failures_total");
+        assert_eq!(fetch(&sizegate.bootstrap()).unwrap(), batches[0]);
+        was_found
+    });
+    held.cancel();
+    // This broker has no fallback topic.
+    eventually(PATIENCE, "it is tried", || {
+        counted("claim_fallback_failures_total")
+    });
+}

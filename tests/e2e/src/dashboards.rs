@@ -1,0 +1,40 @@
+//! `deploy/prometheus` and `deploy/grafana` against a real Prometheus that scraped a real run: every alert fires
+//! when it should, every rule evaluates, and every query of every dashboard returns data. What is empty while all is
+//! well is asked while it is not.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+use sizegate_test_support::programs::repo;
+
+pub const DASHBOARDS: [&str; 4] = ["overview", "topic", "gate", "claims"];
+
+pub fn deploy(path: &str) -> PathBuf {
+    repo().join("deploy").join(path)
+}
+
+/// Two clusters, or two replicas, can be told apart in every panel.
+#[test]
+fn every_selector_of_every_dashboard_names_job_and_instance() {
+    for dashboard in DASHBOARDS {
+        let file = deploy("grafana").join(format!("{dashboard}.json"));
+        let text = std::fs::read_to_string(file).unwrap();
+        let board: Value = serde_json::from_str(&text).unwrap();
+        let panels = board["panels"].as_array().unwrap().iter();
+        let targets =
+            panels.flat_map(|panel| panel["targets"].as_array().cloned().unwrap_or_default());
+        let annotations = board["annotations"]["list"].as_array().unwrap().clone();
+        for expr in targets
+            .chain(annotations)
+            .map(|query| query["expr"].as_str().unwrap().to_owned())
+        {
+            for selector in expr.split("sizegate_").skip(1) {
+                let labels = selector.split('}').next().unwrap();
+                assert!(
+                    labels.contains("{job=~\"$job\", instance=~\"$instance\""),
+                    "{dashboard}: {expr}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The admin server over a real socket: what it answers, to whom it says no, and how long a peer can hold it.
+
+/// A web page whose name was made to point at this machine (DNS rebinding) is not answered.
+#[test]
+fn on_loopback_only_this_machines_names_are_answered_to() {
+    use std::io::{Read, Write};
+    let kafka = sizegate_test_support::Kafka::shared("4.4.0");
+    let sizegate = sizegate_test_support::Sizegate::start(kafka, "");
+    let ask = |path: &str, host: Option<&str>| {
+        let mut stream = std::net::TcpStream::connect(sizegate.admin()).unwrap();
+        let host = host
+            .map(|host| format!("Host: {host}\r\n"))
+            .unwrap_or_default();
+        let version = if host.is_empty() { "1.0" } else { "1.1" };
+        write!(stream, "GET {path} HTTP/{version}\r\n{host}\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response.split(' ').nth(1).unwrap().parse::<u16>().unwrap()
+    };
+    for host in [
+        "localhost",
+        "LOCALHOST:9644",
+        "sizegate.localhost",
+        "127.0.0.1:9644",
+        "[::1]:9644",
+        "192.168.1.7",
+    ] {
+        assert_eq!(ask("/api/v1/status", Some(host)), 200, "{host}");
+    }
+    assert_eq!(ask("/api/v1/status", None), 200);
+    for host in [
+        "evil.example",
+        "evil.example:9644",
+        "localhost.evil.example",
+        "127.0.0.1.evil.example",
+        "",
+    ] {
+        for path in ["/", "/metrics", "/api/v1/refusals", "/page/main.js"] {
+            assert_eq!(ask(path, Some(host)), 421, "{host} {path}");
+        }
+        assert_eq!(ask("/livez", Some(host)), 200);
+        assert_eq!(ask("/readyz", Some(host)), 200);
+    }
+}

@@ -1,0 +1,45 @@
+//! Clients that are many, idle, deaf, or behind a load balancer that speaks the PROXY protocol.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use sizegate_test_support::client::{frame, produce_request};
+use sizegate_test_support::{
+    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, at_last, batch, batch_of_bytes,
+};
+
+use crate::availability::PATIENCE;
+
+/// Sends an oversized record with acks=0, then small ones without ever reading, as kafka-go does. Returns how many of
+/// those were written without an error.
+fn written_after_refusal(address: &str, oversized: &Part) -> usize {
+    let mut connection = Connection::open(address);
+    connection.api_versions("raw", "1");
+    connection.send_produce(9, 0, std::slice::from_ref(oversized));
+    assert!(connection.is_closed_within(PATIENCE));
+    let small = Part::new(&oversized.topic, batch([Record::value("x")]).build());
+    let request = frame(&produce_request(None, 0, &[small]), 9, 9, None);
+    let written = (0..50).take_while(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        connection.stream().write_all(&request).is_ok()
+    });
+    written.count()
+}
+
+#[test]
+fn a_producer_without_acks_loses_no_more_records_than_with_the_broker_alone() {
+    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let topic = kafka.topic("unacked", 1, &[("max.message.bytes", "1000")]);
+    let oversized = Part::new(&topic, batch_of_bytes(2000).build());
+    let direct = written_after_refusal(&kafka.bootstrap(), &oversized);
+    // sizegate refuses the batch in one mode, and leaves that to the broker in the other.
+    for mode in ["enforce", "observe"] {
+        let sizegate = Sizegate::start(kafka, &format!("mode: {mode}"));
+        at_last(
+            || match written_after_refusal(&sizegate.node(1), &oversized) {
+                lost if lost <= direct => Ok(()),
+                lost => Err(format!("{mode}: {lost} lost, directly {direct}")),
+            },
+        );
+    }
+}

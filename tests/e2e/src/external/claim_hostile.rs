@@ -1,0 +1,174 @@
+//! Tickets and Fetch responses that lie: nothing panics, nothing grows beyond the budget, and what is not sound is never
+//! taken for an original. And originals that are many times the memory there is.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::fetch_response::FetchResponse;
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::codec::Decoders;
+use sizegate_test_support::admin::fetch_stored;
+use sizegate_test_support::fixtures::batches::batches;
+use sizegate_test_support::fixtures::tickets::{PATIENCE, VERSION, request};
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::{
+    Connection, Kafka, Part, Program, Record, batch, eventually, number_from,
+};
+use sizegate_ticket::{Digest, OpenBatch, offset_delta};
+
+use crate::claim_hostile::{budget, sizegate};
+
+/// Values of 5 MiB of the test below: 2,000 where somebody has the time (with `CLAIM_BUDGET_MIB=256`, and `SIZEGATE_BIN`
+/// a release build).
+fn many() -> u64 {
+    number_from("CLAIM_VALUES", 24)
+}
+
+#[test]
+fn three_groups_read_many_times_the_memory_there_is_and_nobody_asks_in_vain() {
+    const VALUE: usize = 5 << 20;
+    let kafka = Kafka::shared("4.4.0");
+    let folder = new_dir("claims");
+    let mut sizegate = sizegate(&kafka.bootstrap(), &folder);
+    let topic = kafka.topic("claims", 1, &[]);
+    let mut connection = Connection::open(sizegate.bootstrap());
+    let value = |n: u64| {
+        // Each another, and quickly made.
+        let mut value = vec![n as u8; VALUE];
+        value[..8].copy_from_slice(&n.to_be_bytes());
+        value
+    };
+    for n in 0..many() {
+        let sent = batch([Record::value(value(n))]).build();
+        eventually(PATIENCE, "it is stored", || {
+            let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
+            (response[0].code == 0).then_some(())
+        });
+    }
+    let bootstrap = sizegate.bootstrap();
+    let read = || {
+        let mut connection = Connection::open(bootstrap.as_str());
+        let mut seen: BTreeMap<i64, u64> = BTreeMap::new();
+        let mut next = 0;
+        while next < many() as i64 {
+            let asked = Instant::now();
+            let response = connection.ask(&request(&topic.name, next), VERSION);
+            let before = next;
+            next = take(&response, next, VALUE, &mut seen);
+            if next == before {
+                // It was kept waiting, so that it does not ask in a loop.
+                assert!(asked.elapsed() >= Duration::from_millis(900));
+            }
+        }
+        let expected: BTreeMap<i64, u64> = (0..many()).map(|n| (n as i64, n)).collect();
+        assert_eq!(seen, expected);
+    };
+    std::thread::scope(|scope| {
+        let groups: Vec<_> = (0..3).map(|_| scope.spawn(read)).collect();
+        groups.into_iter().for_each(|group| group.join().unwrap());
+    });
+    let peak = sizegate.process().peak_rss_bytes();
+    println!("{} values, {} MiB at the peak", many(), peak >> 20);
+    assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
+    let _ = fs::remove_dir_all(&folder);
+}
+
+fn take(
+    response: &FetchResponse,
+    mut next: i64,
+    value_bytes: usize,
+    seen: &mut BTreeMap<i64, u64>,
+) -> i64 {
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!(partition.error_code, 0);
+    let mut left = partition.records.clone().unwrap_or_default();
+    while !left.is_empty() {
+        let length = i32::from_be_bytes(left[8..12].try_into().unwrap());
+        let bytes = left.split_to(12 + length as usize);
+        let header = BatchHeader::read(&bytes).unwrap();
+        let batch = OpenBatch::open(&bytes, u64::MAX, &mut Decoders::new()).unwrap();
+        for (_, parts) in batch.parts() {
+            let delta = offset_delta(batch.records(), &parts).unwrap();
+            let value = &batch.records()[parts.value.unwrap()];
+            let n = u64::from_be_bytes(value[..8].try_into().unwrap());
+            assert!(value[8..] == vec![n as u8; value_bytes - 8]);
+            seen.insert(header.base_offset + i64::from(delta), n);
+        }
+        next = header.base_offset + i64::from(header.last_offset_delta) + 1;
+    }
+    next
+}
+
+#[test]
+fn of_an_aborted_transaction_nothing_is_asked_for_and_nothing_falls() {
+    const PAD: usize = 100_000;
+    let kafka = Kafka::shared("4.4.0");
+    let folder = new_dir("claims");
+    let sizegate = sizegate(&kafka.bootstrap(), &folder);
+    let topic = kafka.topic("claims", 1, &[]);
+    kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
+    Program::java("Transactions", "4.4.0")
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic.name)
+        .arg("large", 100)
+        .arg("pad", PAD)
+        .run();
+    // A commit is acknowledged before its marker is written.
+    eventually(PATIENCE, "the last marker", || {
+        let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
+        let last = BatchHeader::read(&batches(&stored).pop()?).unwrap();
+        last.is_control().then_some(())
+    });
+    let of = [("topic", topic.name.as_str())];
+    assert!(sizegate.metrics().sum("claim_offloaded_records_total", &of) >= 6.0);
+    // The object of what was aborted is gone.
+    let aborted = format!("aborted-1 {}", "x".repeat(PAD));
+    let aborted = Digest::of(aborted.as_bytes()).hex();
+    let object = eventually(PATIENCE, "its object", || find(&folder, &aborted));
+    fs::remove_file(object).unwrap();
+    let output = Program::java("ReadAll", "4.4.0")
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic.name)
+        .arg("p.isolation.level", "read_committed")
+        .run();
+    let read = output.lines[0]["values"].to_string();
+    for n in 1..=4 {
+        assert!(read.contains(&format!("committed-{n}")), "{read}");
+    }
+    assert!(!read.contains("aborted-1"), "{read}");
+    let metrics = sizegate.metrics();
+    assert_eq!(metrics.sum("claim_redeem_failures_total", &of), 0.0);
+    assert_eq!(
+        kafka.latest_offset(&format!("{}.claim.missing", topic.name), 0),
+        0
+    );
+    // Who reads what is not committed asks for it, and it falls.
+    let output = Program::java("ReadAll", "4.4.0")
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic.name)
+        .run();
+    assert!(!output.lines[0]["values"].to_string().contains("aborted-1"));
+    assert_eq!(
+        kafka.latest_offset(&format!("{}.claim.missing", topic.name), 0),
+        1
+    );
+}
+
+fn find(folder: &std::path::Path, name: &str) -> Option<PathBuf> {
+    let mut folders = vec![folder.to_path_buf()];
+    while let Some(next) = folders.pop() {
+        for entry in fs::read_dir(next).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.file_name().unwrap().to_string_lossy() == name {
+                return Some(path);
+            }
+        }
+    }
+    None
+}

@@ -1,0 +1,336 @@
+//! `gc` and `orphans` call an object unreferenced only after reading every place that could reference it.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use sizegate_test_support::admin::{TopicAcl, delete_records};
+use sizegate_test_support::command::Ran;
+use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::kafka::GRANTED_USER;
+use sizegate_test_support::stores::{Server, Store};
+use sizegate_test_support::{Record, Topic, eventually};
+
+use super::{Deployment, PATIENCE, Settings, WEEK, gateway, rule, send};
+
+/// `AclOperation.READ`, which implies DESCRIBE.
+const READ: i8 = 3;
+/// `AclOperation.DESCRIBE`
+const DESCRIBE: i8 = 8;
+
+#[track_caller]
+fn assert_stops(ran: &Ran, cause: &str) {
+    assert_eq!(ran.code, 2, "{ran:?}");
+    assert!(ran.err.contains(cause), "no `{cause}` in {ran:?}");
+}
+
+/// Leaves one old object whose only ticket is a copy in `holder`, in the form that `copy` gives it.
+fn move_ticket(deployment: &Deployment, holder: &Topic, copy: impl Fn(String) -> String) {
+    let offset = deployment.kafka.latest_offset(&deployment.topic.name, 0);
+    deployment.produce(offset as u64);
+    let broker = deployment.kafka.bootstrap();
+    send(
+        &broker,
+        holder,
+        Record::value(copy(deployment.ticket(offset))),
+    );
+    delete_records(&broker, &deployment.topic.name, offset + 1);
+    deployment.age();
+}
+
+#[test]
+fn tickets_protect_their_objects_when_the_store_has_another_address() {
+    let deployment = Deployment::start(Store::folder());
+    deployment.produce(1);
+    deployment.produce(2);
+    let elsewhere = tempfile::tempdir().unwrap();
+    let mount = elsewhere.path().join("claims");
+    std::os::unix::fs::symlink(deployment.folder(), &mount).unwrap();
+    let moved = deployment
+        .settings
+        .with_store(&format!("  store: file://{}\n", mount.display()));
+    let theirs = format!("name the store file://{}", deployment.folder().display());
+    for _ in 0..2 {
+        deployment.age();
+        assert_stops(&moved.claim(&["gc", "--apply"]), &theirs);
+        assert_eq!(deployment.objects(), 2);
+    }
+    assert_stops(&moved.claim(&["orphans"]), &theirs);
+
+    // Without the proxy's key the tickets cannot be verified, and they protect their objects anyway.
+    let keyless = moved.with_keys("[{id: other, secret: 'another secret of thirty-two bytes'}]");
+    let ran = keyless.claim(&["gc", "--apply", "--output", "json"]);
+    assert_eq!(ran.json()["topics"][0]["with_ticket"], 2, "{ran:?}");
+    assert_eq!(deployment.objects(), 2);
+}
+
+#[test]
+fn a_forged_ticket_with_another_address_does_not_stop_gc() {
+    let deployment = Deployment::start(Store::folder());
+    deployment.produce(1);
+    let forged = deployment.ticket(0).replace("file://", "s3://other");
+    let forged = Record::value(forged).header("x-claim-check", "1;k1;AAAAAAAAAAAAAAAAAAAAAA");
+    send(&deployment.kafka.bootstrap(), &deployment.topic, forged);
+    let ran = deployment.settings.claim(&["gc", "--apply"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+}
+
+#[test]
+fn a_misspelt_topic_stops_gc_and_orphans() {
+    let deployment = Deployment::start(Store::folder());
+    let (settings, copy) = (&deployment.settings, deployment.sibling("-copy"));
+    move_ticket(&deployment, &copy, |ticket| ticket);
+    let typo = format!("{}y", copy.name);
+    let cause = format!("there is no topic {typo}");
+    for command in [
+        &["gc", "--apply"][..],
+        &["gc", "--apply", "--gone-topics"],
+        &["orphans"],
+    ] {
+        assert_stops(
+            &settings.claim(&[command, &["--also", &typo]].concat()),
+            &cause,
+        );
+        assert_stops(&settings.claim(&[command, &[&typo]].concat()), &cause);
+    }
+    let ran = settings.claim(&["gc", "--apply", "--also", &copy.name, "--output", "json"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(
+        ran.json()["tickets_read_from"],
+        serde_json::json!([deployment.topic.name, copy.name])
+    );
+    assert_eq!(deployment.objects(), 1);
+    assert_eq!(settings.claim(&["gc", "--apply"]).code, 0);
+    assert_eq!(deployment.objects(), 0);
+}
+
+#[test]
+fn a_ticket_protects_its_object_in_any_form() {
+    let deployment = Deployment::start(Store::folder());
+    let dead_letters = deployment.sibling("-dlt");
+    move_ticket(&deployment, &dead_letters, |ticket| {
+        ticket.replace("\"v\":1", "\"v\":2")
+    });
+    move_ticket(&deployment, &dead_letters, |ticket| {
+        ticket.replace('/', "\\/")
+    });
+    move_ticket(&deployment, &dead_letters, |ticket| {
+        serde_json::json!({"error": "failed", "payload": ticket}).to_string()
+    });
+    assert_eq!(deployment.settings.claim(&["gc", "--apply"]).code, 0);
+    assert_eq!(deployment.objects(), 3);
+}
+
+#[test]
+fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
+    let deployment = Deployment::start(Store::folder());
+    let name = deployment.topic.name.as_str();
+    for suffix in [".claim.missing", "-retry-0", "-dlt"] {
+        move_ticket(&deployment, &deployment.sibling(suffix), |ticket| ticket);
+    }
+    // One object that nothing references, to show that each run does collect.
+    let add_garbage = || {
+        let key = deployment
+            .store
+            .keys()
+            .into_iter()
+            .find(|key| key.contains("/dt=") && !key.contains("/trash/"));
+        let key = key.unwrap();
+        deployment.store.put(
+            &format!("{}{}", &key[..key.len() - 64], "0".repeat(64)),
+            "garbage",
+        );
+        deployment.age();
+    };
+    let collects = |settings: &Settings, words: &[&str]| {
+        add_garbage();
+        let orphans = settings.claim(&["orphans", "--output", "json"]).json();
+        assert_eq!(orphans["topics"][0]["with_ticket"], 3, "{orphans:#}");
+        let ran = settings.claim(&[&["gc", "--apply"], words].concat());
+        assert_eq!((ran.code, deployment.objects()), (0, 3), "{ran:?}");
+    };
+    let without_rule = deployment.settings.with_rules("");
+    collects(&without_rule, &[name]);
+    collects(
+        &deployment
+            .settings
+            .with_rules(&rule(name, "action: redeem")),
+        &[],
+    );
+    let renamed = without_rule.with_rules("  fallback: {topic: lost-claims}");
+    collects(&renamed, &[name]);
+    deployment.kafka.delete_topic(name);
+    eventually(PATIENCE, "the topic is gone", || {
+        let ran = without_rule.claim(&["gc", name]);
+        ran.err.contains("add --gone-topics").then_some(())
+    });
+    collects(&without_rule, &["--gone-topics"]);
+}
+
+#[test]
+fn a_hidden_topic_is_not_a_deleted_one() {
+    let kafka = guarded();
+    let deployment = Deployment::on(kafka, Store::folder(), 1, &WEEK);
+    let (name, dead_letters) = (&deployment.topic.name, deployment.sibling("-dlt"));
+    deployment.produce(100);
+    move_ticket(&deployment, &dead_letters, |ticket| ticket);
+    let other = kafka.topic("tools-other", 1, &WEEK);
+    let (user, password) = GRANTED_USER;
+    let principal = format!("User:{user}");
+    let acl = |topic: &str, operation: i8, allows: bool| {
+        TopicAcl {
+            principal: &principal,
+            topic,
+            operation,
+            allows,
+        }
+        .create(&kafka.bootstrap());
+    };
+    let restricted = Settings {
+        cluster: format!(
+            "{{bootstrap_servers: ['{}'], admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {user}, password: {password}}}}}}}",
+            kafka.sasl_bootstrap()
+        ),
+        ..deployment
+            .settings
+            .with_rules(&rule(&other.name, "action: offload"))
+    };
+    acl(&other.name, READ, true);
+    acl(&format!("{}.claim.missing", other.name), DESCRIBE, true);
+    // The ACLs take effect a moment later.
+    let stops_for = |settings: &Settings, hidden: &str| {
+        let cause = format!("sizegate: topic {hidden} may hold tickets");
+        let ran = eventually(PATIENCE, "gc names the hidden topic", || {
+            let ran = settings.claim(&["gc", "--gone-topics", "--apply"]);
+            assert_eq!(deployment.objects(), 2, "{ran:?}");
+            ran.err.starts_with(&cause).then_some(ran)
+        });
+        assert_stops(&ran, "kafka-acls.sh");
+        assert_stops(
+            &settings.claim(&["orphans"]),
+            &format!("topic {hidden} may hold"),
+        );
+    };
+    stops_for(&restricted, name);
+
+    // Consumers get tickets and copy them to a dead-letter topic, which is hidden.
+    acl(name, READ, true);
+    acl(&format!("{name}.claim.missing"), DESCRIBE, true);
+    let copies = restricted.with_rules(&rule(name, "action: offload, offload: {redeem: false}"));
+    eventually(PATIENCE, "the topic is visible", || {
+        (copies.claim(&["verify", name]).code == 0).then_some(())
+    });
+    let declared = format!(
+        "{}\nfamilies: {{detect: false, members: [{{main: {name}, dead_letter: ['{{main}}-dl?']}}]}}",
+        copies.rules
+    );
+    for settings in [&copies, &copies.with_rules(&declared)] {
+        let ran = settings.claim(&["gc", "--apply"]);
+        assert_stops(&ran, "retry and dead-letter topics may hold tickets");
+        assert_eq!(deployment.objects(), 2);
+    }
+    let exact = copies.with_rules(&declared.replace("dl?", "dlt"));
+    stops_for(&exact, &dead_letters.name);
+
+    acl(&dead_letters.name, READ, true);
+    let ran = eventually(PATIENCE, "everything can be read", || {
+        Some(exact.claim(&["gc", "--apply", "--output", "json"])).filter(|ran| ran.code == 0)
+    });
+    // The first object's ticket has expired.
+    assert_eq!(deployment.objects(), 1, "{ran:?}");
+}
+
+#[test]
+fn an_empty_store_is_reported_instead_of_passing_for_clean() {
+    let deployment = Deployment::start(Store::folder());
+    deployment.produce(1);
+    let unmounted = Store::folder();
+    let settings = deployment.settings.with_store(&unmounted.yaml());
+    for command in [
+        &["gc", "--apply"][..],
+        &["gc", "--restore"],
+        &["gc", &deployment.topic.name],
+        &["orphans"],
+    ] {
+        assert_stops(&settings.claim(command), "is empty");
+    }
+}
+
+#[test]
+fn reading_through_a_proxy_that_redeems_deletes_nothing() {
+    let deployment = Deployment::start(Store::folder());
+    deployment.produce(1);
+    deployment.age();
+    let through = Settings {
+        cluster: format!(
+            "{{bootstrap_servers: ['{}']}}",
+            deployment.proxy.bootstrap()
+        ),
+        ..deployment.settings.clone()
+    };
+    let ran = through.claim(&["gc", "--apply"]);
+    assert_eq!((ran.code, deployment.objects()), (0, 1), "{ran:?}");
+    let ran = through.claim(&["verify", &deployment.topic.name, "--output", "json"]);
+    assert_eq!(ran.json()["counts"]["tickets"], 1, "{ran:?}");
+}
+
+/// A proxy of commit 615bc8d redeems for `claim gc` too, and the topic then looks like this one.
+#[test]
+fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
+    let deployment = Deployment::start(Store::folder());
+    deployment.produce(1);
+    let broker = deployment.kafka.bootstrap();
+    send(&broker, &deployment.topic, Record::of_random(200_000, 1));
+    delete_records(&broker, &deployment.topic.name, 1);
+    deployment.age();
+    let ran = deployment.settings.claim(&["gc", "--apply"]);
+    assert_stops(&ran, "name the brokers instead");
+    assert_eq!(deployment.objects(), 1);
+}
+
+#[test]
+fn a_listing_resumes_after_a_failed_page_and_markers_are_not_objects() {
+    let deployment = Deployment::start(Store::bucket(Server::Moto));
+    (0..5).for_each(|seed| deployment.produce(seed));
+    let pages = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&pages);
+    let flaky = gateway::before(&deployment.store.yaml(), move |head| {
+        let is_later_page = head.contains("continuation-token=") && !head.contains("delimiter=");
+        (is_later_page && counted.fetch_add(1, Relaxed) == 0).then_some((503, "SlowDown"))
+    });
+    for command in ["gc", "orphans"] {
+        pages.store(0, Relaxed);
+        let ran = deployment
+            .settings
+            .with_store(&flaky)
+            .claim(&[command, "--output", "json"]);
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(pages.load(Relaxed) > 0);
+        let found = ran.json();
+        assert_eq!(found["topics"].as_array().unwrap().len(), 1, "{found:#}");
+        let of = &found["topics"][0];
+        assert_eq!(
+            (&of["objects"], &of["with_ticket"]),
+            (&5.into(), &5.into()),
+            "{found:#}"
+        );
+        assert_eq!(found["foreign_objects"].as_u64().unwrap_or(0), 0);
+    }
+}
+
+#[test]
+fn an_unrecognised_response_to_a_listing_stops_gc() {
+    let deployment = Deployment::start(Store::bucket(Server::Moto));
+    deployment.produce(1);
+    for status in [200, 404] {
+        let broken = gateway::before(&deployment.store.yaml(), move |_| {
+            Some((status, "page not found"))
+        });
+        for command in [&["gc", "--apply"][..], &["orphans"]] {
+            assert_stops(
+                &deployment.settings.with_store(&broken).claim(command),
+                "the store",
+            );
+        }
+    }
+}

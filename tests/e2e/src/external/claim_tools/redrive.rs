@@ -1,0 +1,55 @@
+//! `claim redrive` returns a record to the partition that it came from.
+
+use sizegate_test_support::admin::fetch_stored;
+use sizegate_test_support::stores::Store;
+use sizegate_test_support::{Kafka, Program, admin, eventually};
+
+use super::{Deployment, PATIENCE, WEEK};
+
+const PARTITIONS: i32 = 4;
+
+#[test]
+fn records_that_librdkafka_partitioned_return_to_their_partitions() {
+    let deployment = Deployment::on(Kafka::shared("4.4.0"), Store::folder(), PARTITIONS, &WEEK);
+    let (kafka, name) = (deployment.kafka, deployment.topic.name.as_str());
+    let fallback = deployment.sibling(".claim.missing");
+    // Partition -1 leaves the choice to librdkafka, which hashes keys differently from Java.
+    let sent = Program::python("produce.py")
+        .arg("client", "confluent")
+        .arg("bootstrap", deployment.proxy.bootstrap())
+        .arg("topic", name)
+        .arg("partition", -1)
+        .arg("keyed", true)
+        .arg("values", ["100000"; 6].join(","))
+        .run();
+    assert_eq!(sent.where_is("ok", true).len(), 6);
+    let ends = || {
+        (0..PARTITIONS)
+            .map(|partition| kafka.latest_offset(name, partition))
+            .collect::<Vec<_>>()
+    };
+    let before = ends();
+
+    let keys: Vec<String> = deployment
+        .store
+        .keys()
+        .into_iter()
+        .filter(|key| key.contains("/dt="))
+        .collect();
+    keys.iter()
+        .for_each(|key| deployment.store.rename(key, &format!("{key}.lost")));
+    eventually(PATIENCE, "all six are in the fallback topic", || {
+        for partition in (0..PARTITIONS).filter(|partition| before[*partition as usize] > 0) {
+            fetch_stored(&deployment.proxy.bootstrap(), name, partition, 1 << 20);
+        }
+        (kafka.latest_offset(&fallback.name, 0) == 6).then_some(())
+    });
+    keys.iter()
+        .for_each(|key| deployment.store.rename(&format!("{key}.lost"), key));
+
+    // More partitions change where a key would go.
+    admin::create_partitions(&kafka.bootstrap(), name, PARTITIONS + 3);
+    let ran = deployment.settings.claim(&["redrive", name, "--apply"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(ends(), before.iter().map(|end| 2 * end).collect::<Vec<_>>());
+}

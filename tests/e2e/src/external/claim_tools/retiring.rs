@@ -1,0 +1,86 @@
+//! The advice for a topic that must not be offloaded is `action: redeem`, and it strands no ticket.
+
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use sizegate_test_support::admin::fetch_stored;
+use sizegate_test_support::batch::random;
+use sizegate_test_support::client::text;
+use sizegate_test_support::stores::Store;
+use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
+
+use super::{Deployment, PATIENCE, assert_says, claim_findings, rule};
+
+/// `ConfigResource.Type.TOPIC`
+const TOPIC: i8 = 2;
+
+#[test]
+fn following_the_advice_ends_the_findings_and_keeps_old_values_readable() {
+    for (config, count) in [
+        (("cleanup.policy", "compact"), 2),
+        (("retention.ms", "-1"), 1),
+    ] {
+        let deployment = Deployment::on(Kafka::shared("4.4.0"), Store::folder(), 1, &[config]);
+        let topic = &deployment.topic;
+        deployment.sibling(".claim.missing");
+        let produce = |proxy: &Sizegate| {
+            let sent = batch([Record::value(random(100_000, 1)).key("k")]).build();
+            Connection::open(proxy.bootstrap()).produce(9, -1, &[Part::new(topic, sent)])[0].code
+        };
+        assert_eq!(produce(&deployment.proxy), 0);
+        let found = claim_findings(&deployment.settings.yaml(), topic);
+        assert_eq!(found.len(), count, "{found:#?}");
+        found
+            .iter()
+            .for_each(|finding| assert_says(&finding["fix"], "`action: redeem`"));
+
+        let advised = deployment
+            .settings
+            .with_rules(&rule(&topic.name, "action: redeem"));
+        assert_eq!(claim_findings(&advised.yaml(), topic).len(), 0);
+        let proxy = Sizegate::start(deployment.kafka, &advised.claims());
+        let read = fetch_stored(&proxy.bootstrap(), &topic.name, 0, 1 << 20);
+        assert!(memchr::memmem::find(&read, &random(100_000, 1)).is_some());
+        // MESSAGE_TOO_LARGE: the rule's limit applies, and nothing more is offloaded.
+        assert_eq!(produce(&proxy), 10);
+    }
+}
+
+#[test]
+fn a_refused_change_of_retention_is_allowed_after_following_its_advice() {
+    let deployment = Deployment::start(Store::folder());
+    let name = &deployment.topic.name;
+    let keep_forever = |proxy: &Sizegate, is_dry_run: bool| {
+        let config = AlterableConfig::default()
+            .with_name(text("retention.ms"))
+            .with_value(Some(text("-1")));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(text(name))
+            .with_configs(vec![config]);
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![resource])
+            .with_validate_only(is_dry_run);
+        Connection::open(proxy.bootstrap())
+            .ask(&request, 1)
+            .responses
+            .remove(0)
+    };
+    let refusal = eventually(PATIENCE, "the change is refused", || {
+        Some(keep_forever(&deployment.proxy, true)).filter(|response| response.error_code != 0)
+    });
+    assert!(
+        refusal
+            .error_message
+            .as_deref()
+            .unwrap()
+            .contains("action: redeem"),
+        "{refusal:?}"
+    );
+    let advised = deployment
+        .settings
+        .with_rules(&rule(name, "action: redeem"));
+    let proxy = Sizegate::start(deployment.kafka, &advised.claims());
+    assert_eq!(keep_forever(&proxy, false).error_code, 0);
+}

@@ -1,0 +1,88 @@
+//! The control plane against a real Kafka that guards itself: SASL, TLS, rights.
+
+use sizegate_test_support::fixtures::secured::{DESCRIBE, DESCRIBE_CONFIGS, WRITE, allow, guarded};
+use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
+use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
+
+use crate::external::control_plane::PATIENCE;
+
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+
+/// README and the operations guide say where it shows; `carol` is whom the proxy asks as.
+#[test]
+fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may() {
+    let kafka = guarded();
+    let topic = kafka.topic("denied", 1, &[("max.message.bytes", "5000")]);
+    let (user, password) = SCRAM_512_USER;
+    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+        .cluster(&format!(
+            "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}, refresh_interval: 300ms}}"
+        ))
+        .yaml("rules: [{name: small, topics: ['denied-*'], limits: {value_bytes: 2000}}]")
+        .start();
+    let up = |wanted: f64| {
+        eventually(PATIENCE, &format!("control_plane_up {wanted}"), || {
+            (sizegate.metrics().sum("control_plane_up", &[]) == wanted).then_some(())
+        });
+    };
+    up(1.0);
+    allow(kafka, "User:carol", &topic.name, DESCRIBE);
+    up(0.0);
+    let acl = "--allow-principal 'User:carol' --operation DescribeConfigs --topic '*'";
+    let (status, body) = sizegate.get("/readyz");
+    assert_eq!(status, 200, "clients are served: {body}");
+    let said =
+        "the limits of 1 of 1 topics cannot be read; rules still hold. Grant: kafka-acls.sh ";
+    for words in ["ready\n", said, acl] {
+        assert!(body.contains(words), "{words}: {body}");
+    }
+    sizegate.log_line(&[said, acl]);
+    let told = sizegate.json("/api/v1/status")["control_plane"]["missing_rights"].clone();
+    assert!(
+        told.as_str().is_some_and(|told| told.contains(acl)),
+        "{told}"
+    );
+
+    // The rule's own limit holds, and the topic's is the broker's to judge, with our words.
+    allow(kafka, "User:alice", &topic.name, WRITE);
+    let send = |values: &[usize]| {
+        let records = batch(values.iter().map(|bytes| Record::of_a(*bytes))).build();
+        // Right after CreateAcls the broker may not know of it.
+        eventually(PATIENCE, "alice may write", || {
+            // A connection for each: the broker ends one that is older than a session.
+            let mut connection = Connection::open(sizegate.bootstrap());
+            connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
+            let sent = [Part::new(&topic, records.clone())];
+            let response = connection.produce(9, -1, &sent).remove(0);
+            (response.code != TOPIC_AUTHORIZATION_FAILED).then_some(response)
+        })
+    };
+    assert_eq!(send(&[1_500]).code, 0);
+    let refused = send(&[1_500, 2_001]);
+    let text = refused.text.unwrap_or_default();
+    assert!(
+        refused.code == 10
+            && text.contains("[gate=value size_bytes=2001 limit_bytes=2000 source=rule"),
+        "{text}"
+    );
+    let refused = send(&[1_900; 3]);
+    let text = refused.text.unwrap_or_default();
+    assert!(
+        refused.code == 10
+            && text.starts_with("sizegate let ")
+            && text.contains("refused_by=broker"),
+        "{text}"
+    );
+
+    allow(kafka, "User:carol", &topic.name, DESCRIBE_CONFIGS);
+    up(1.0);
+    assert_eq!(sizegate.get("/readyz"), (200, "ready\n".to_owned()));
+    sizegate.log_line(&["the limits of all topics can be read now"]);
+    assert_eq!(sizegate.log().matches(said).count(), 1, "it is said once");
+    // A limit that is not confirmed within 5 s is left to the broker.
+    let text = eventually(PATIENCE, "the limit is confirmed", || {
+        let text = send(&[1_900; 3]).text.unwrap_or_default();
+        (!text.starts_with("sizegate let ")).then_some(text)
+    });
+    assert!(text.contains("limit_bytes=5000 source=topic"), "{text}");
+}

@@ -1,0 +1,193 @@
+//! Running it: health checks, replicas behind a load balancer, upgrades that nobody notices, and the files in
+//! `deploy/`. What needs Helm and container tools is in `scripts/check-deploy.sh`.
+
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, io};
+
+use sizegate_test_support::process::{Supervised, new_dir};
+use sizegate_test_support::sizegate::program;
+use sizegate_test_support::{KAFKA_VERSIONS, Kafka, Program, eventually, http, ports, unique};
+
+use crate::deploy::{PATIENCE, check};
+
+/// One of several with the same configuration, each at an address of its own.
+struct Replica {
+    process: Supervised,
+    admin: SocketAddr,
+    ip: &'static str,
+}
+
+/// The same for all replicas: what clients are told is the load balancer's.
+#[derive(Clone, Copy)]
+struct Fleet<'a> {
+    kafka: &'a Kafka,
+    first_port: u16,
+}
+
+impl Fleet<'_> {
+    fn env(self, ip: &str) -> Vec<(&'static str, String)> {
+        let port = |n: u16| self.first_port + n;
+        vec![
+            (
+                "SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS",
+                self.kafka.bootstrap(),
+            ),
+            ("SIZEGATE__LISTENER__BIND", format!("{ip}:{}", port(0))),
+            ("SIZEGATE__LISTENER__ADVERTISED_HOST", "127.0.0.1".into()),
+            ("SIZEGATE__LISTENER__NODE_PORTS__FIRST", port(1).to_string()),
+            ("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "1".into()),
+            ("SIZEGATE__ADMIN__BIND", format!("{ip}:{}", port(2))),
+        ]
+    }
+
+    fn start(self, ip: &'static str) -> Replica {
+        let dir = new_dir("replica");
+        let mut command = Command::new(program());
+        command.arg("run").envs(self.env(ip));
+        let replica = Replica {
+            process: Supervised::spawn(&command, &dir),
+            admin: format!("{ip}:{}", self.first_port + 2).parse().unwrap(),
+            ip,
+        };
+        eventually(PATIENCE, "the replica is ready", || {
+            matches!(http::get(replica.admin, "/readyz"), Ok((200, _))).then_some(())
+        });
+        replica
+    }
+
+    /// As a rolling update does it: SIGTERM, wait for its end, start the next version at the same place.
+    fn replace(self, replica: &mut Replica) {
+        replica.process.signal("TERM");
+        let code = replica.process.wait(PATIENCE);
+        assert_eq!(code, Some(0), "{}", replica.process.last_words());
+        *replica = self.start(replica.ip);
+    }
+}
+
+/// A load balancer for TCP: each new connection to the next replica that accepts it, as HAProxy's `redispatch` does.
+fn balance(port: u16, to: &'static [&'static str]) {
+    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let turn = Arc::new(AtomicUsize::new(0));
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let first = turn.fetch_add(1, Ordering::Relaxed);
+            let upstream = (0..to.len())
+                .find_map(|n| TcpStream::connect((to[(first + n) % to.len()], port)).ok());
+            let Some(upstream) = upstream else { continue };
+            let (from, back) = (client.try_clone().unwrap(), upstream.try_clone().unwrap());
+            std::thread::spawn(move || carry(from, upstream));
+            std::thread::spawn(move || carry(back, client));
+        }
+    });
+}
+
+fn carry(mut from: TcpStream, mut to: TcpStream) {
+    let _ = io::copy(&mut from, &mut to);
+    let _ = to.shutdown(Shutdown::Write);
+}
+
+const RECORDS: u64 = 12_000;
+const REPLICAS: &[&str] = &["127.0.0.2", "127.0.0.3"];
+
+#[test]
+fn replicas_are_replaced_one_by_one_and_neither_producer_nor_group_notices() {
+    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let topic = kafka.topic("rolling", 3, &[]);
+    let fleet = Fleet {
+        kafka,
+        first_port: ports::free_ports(3),
+    };
+    let mut replicas = [fleet.start(REPLICAS[0]), fleet.start(REPLICAS[1])];
+    balance(fleet.first_port, REPLICAS);
+    balance(fleet.first_port + 1, REPLICAS);
+    let bootstrap = format!("127.0.0.1:{}", fleet.first_port);
+
+    let group = Program::java("GroupRead", "4.3.0")
+        .arg("bootstrap", &bootstrap)
+        .arg("topic", &topic.name)
+        .arg("group", unique("rolling"))
+        .arg("records", RECORDS)
+        .spawn();
+    group.line("both members read", |line| line["reading"] == true);
+    let producer = Program::java("IdempotentLoad", "4.3.0")
+        .arg("bootstrap", &bootstrap)
+        .arg("topic", &topic.name)
+        .arg("partitions", 3)
+        .arg("records", RECORDS)
+        .arg("per_second", 1500);
+    // The load is not over before both replicas are replaced, and some comes after.
+    let go_on = producer.dir().join("go-on");
+    let producer = producer
+        .arg("hold_at", 10_000)
+        .arg("hold", go_on.display())
+        .spawn();
+    for (replica, at) in replicas.iter_mut().zip([2_000, 5_000]) {
+        producer.line("so much", |line| line["progress"].as_u64() >= Some(at));
+        fleet.replace(replica);
+    }
+    fs::write(go_on, "").unwrap();
+
+    let produced = producer.finish();
+    let end = produced.lines.last().unwrap();
+    assert_eq!(end["failed"].as_array().unwrap().len(), 0, "{end}");
+    assert_eq!(end["acked"].as_array().unwrap().len() as u64, RECORDS);
+    let stored: i64 = (0..3).map(|n| kafka.latest_offset(&topic.name, n)).sum();
+    assert_eq!(stored as u64, RECORDS, "stored once each");
+    let read = group.finish();
+    let end = read.lines.last().unwrap();
+    assert_eq!(end["read"], RECORDS, "{end}");
+    assert_eq!(end["repeated"], 0, "{end}");
+    assert_eq!(end["errors"].as_array().unwrap().len(), 0, "{end}");
+}
+
+#[test]
+fn a_health_check_asks_the_running_proxy_and_says_why_it_is_not_ready() {
+    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let fleet = Fleet {
+        kafka,
+        first_port: ports::free_ports(3),
+    };
+    let env = fleet.env("127.0.0.1");
+    let nobody = check(&["--ready"], &env);
+    assert_eq!(nobody.status.code(), Some(2));
+    let said = String::from_utf8_lossy(&nobody.stderr).into_owned();
+    assert!(
+        said.contains("no response from 127.0.0.1:") && said.contains("admin.bind"),
+        "{said}"
+    );
+
+    let replica = fleet.start("127.0.0.1");
+    // It gives a response two seconds, which a busy machine may take.
+    let is_ready = |env: &[(&str, String)]| {
+        eventually(PATIENCE, "ready", || {
+            let ready = check(&["--ready"], env);
+            (ready.status.code() == Some(0)).then_some(ready.stdout)
+        })
+    };
+    assert_eq!(String::from_utf8_lossy(&is_ready(&env)), "ready\n");
+    // Brokers may be named on the command line of `run` alone.
+    is_ready(&env[1..]);
+    drop(replica);
+
+    let lonely = Fleet {
+        kafka,
+        first_port: ports::free_ports(3),
+    };
+    let mut env = lonely.env("127.0.0.1");
+    env[0].1 = format!("127.0.0.1:{}", ports::free_ports(1));
+    let mut command = Command::new(program());
+    command.arg("run").envs(env.clone());
+    let _process = Supervised::spawn(&command, &new_dir("lonely"));
+    let said = eventually(PATIENCE, "a proxy without its brokers", || {
+        let output = check(&["--ready"], &env);
+        (output.status.code() == Some(1))
+            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    });
+    assert!(
+        said.starts_with("not ready: no broker is reached"),
+        "{said}"
+    );
+}

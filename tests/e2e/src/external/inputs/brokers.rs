@@ -1,0 +1,315 @@
+//! Certificates against a real broker: whose certificate is presented to it, and which of its own are accepted.
+
+use std::net::TcpListener;
+use std::sync::OnceLock;
+
+use serde_json::Value;
+use sizegate_test_support::command::Ran;
+use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::kafka::PLAIN_USER;
+use sizegate_test_support::{
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, eventually,
+    ports,
+};
+
+use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
+use crate::inputs::{Folder, PATIENCE, advised_commands, assert_has};
+
+/// A broker whose TLS listener requires client certificates and whose SASL sessions last two seconds. One test replaces
+/// the certificate of its listener with both SASL and TLS.
+pub fn broker() -> &'static Kafka {
+    static BROKER: OnceLock<Kafka> = OnceLock::new();
+    BROKER.get_or_init(|| {
+        let options = KafkaOptions {
+            sasl: true,
+            tls: true,
+            ..KafkaOptions::default()
+        }
+        .property("listener.name.tls.ssl.client.auth", "required")
+        .property(
+            "listener.name.sasl.scram-sha-256.connections.max.reauth.ms",
+            "2000",
+        )
+        .property("ssl.allow.dn.changes", "true")
+        .property("ssl.allow.san.changes", "true");
+        Kafka::start(KAFKA_VERSIONS[1], options)
+    })
+}
+
+fn ca(kafka: &Kafka) -> String {
+    format!("ca_file: {}", kafka.certs().ca().display())
+}
+
+fn identity(kafka: &Kafka, leaf: &str) -> String {
+    let (cert, key) = (kafka.certs().cert(leaf), kafka.certs().key(leaf));
+    format!("cert_file: {}, key_file: {}", cert.display(), key.display())
+}
+
+fn login() -> String {
+    format!(
+        "admin: {{sasl: {{mechanism: PLAIN, username: {}, password: {}}}}}",
+        PLAIN_USER.0, PLAIN_USER.1
+    )
+}
+
+/// Runs `check --cluster`, again if a busy broker did not answer in time.
+fn check_cluster(folder: &Folder, yaml: &str) -> Ran {
+    eventually(PATIENCE, "an answer from the broker", || {
+        let ran = folder.sizegate(&["check", "--cluster", "--output", "json"], yaml, &[]);
+        (!ran.out.contains("timed out") && !ran.out.contains("did not answer")).then_some(ran)
+    })
+}
+
+pub fn wait_for_control_plane(proxy: &Sizegate, is_up: bool) {
+    proxy.log_line(&["sizegate is listening"]);
+    eventually(PATIENCE, &format!("control plane up: {is_up}"), || {
+        (proxy.metrics().sum("control_plane_up", &[]) == f64::from(is_up)).then_some(())
+    });
+}
+
+#[test]
+fn the_control_planes_certificate_is_never_presented_for_clients() {
+    let kafka = broker();
+    let topic = kafka.topic("mtls", 1, &[]);
+    let produce = |proxy: &Sizegate| {
+        let mut client = Connection::open(proxy.bootstrap());
+        client.send_produce(8, -1, &[Part::new(&topic, batch_of_bytes(100).build())]);
+        client
+            .receive_produce(8)
+            .map(|(_, responses)| responses[0].code)
+    };
+    let (tls, own) = (
+        format!("tls: {{{}}}", ca(kafka)),
+        format!("admin: {{tls: {{{}}}}}", identity(kafka, "client")),
+    );
+    let proxy = Sizegate::before(&kafka.tls_bootstrap())
+        .cluster(&tls)
+        .cluster(&own)
+        .start_unready();
+    wait_for_control_plane(&proxy, true);
+    assert!(produce(&proxy).is_err());
+    assert_eq!(kafka.latest_offset(&topic.name, 0), 0);
+    let body = eventually(PATIENCE, "not ready", || {
+        let (status, body) = proxy.get("/readyz");
+        (status == 503 && body.contains("cluster.tls.cert_file")).then_some(body)
+    });
+    assert!(!body.contains("cluster.admin.tls"), "{body}");
+
+    let yaml = |rest: &str| {
+        format!(
+            "cluster: {{bootstrap_servers: ['{}'], {rest}}}",
+            kafka.tls_bootstrap()
+        )
+    };
+    let folder = Folder::new();
+    assert_eq!(
+        check_cluster(&folder, &yaml(&format!("{tls}, {own}"))).json()["cluster"]["brokers"][0],
+        1
+    );
+    assert_eq!(check_cluster(&folder, &yaml(&tls)).code, 2);
+
+    // The certificate in `cluster.tls` does admit an anonymous client.
+    let shared = format!("tls: {{{}, {}}}", ca(kafka), identity(kafka, "client"));
+    let proxy = Sizegate::before(&kafka.tls_bootstrap())
+        .cluster(&shared)
+        .start();
+    assert_eq!(produce(&proxy), Ok(0));
+}
+
+#[test]
+fn check_finds_that_only_the_control_plane_can_connect_and_its_fix_helps() {
+    let (kafka, folder) = (broker(), Folder::new());
+    let (ca, identity) = (ca(kafka), identity(kafka, "client"));
+    let finding = |tls: &str| {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}'], tls: {{{tls}}}, admin: {{tls: {{{identity}}}}}}}",
+            kafka.tls_bootstrap()
+        );
+        let found = check_cluster(&folder, &yaml).json();
+        let mut findings = found["findings"].as_array().unwrap().iter();
+        findings
+            .find(|finding| finding["rule"] == "clients_cannot_connect")
+            .cloned()
+    };
+    let found = finding(&ca).unwrap();
+    assert_eq!(found["severity"], "error");
+    assert_has(&found["fix"].to_string(), "Set cluster.tls.cert_file");
+    assert_eq!(finding(&format!("{ca}, {identity}")), None);
+}
+
+#[test]
+fn the_control_planes_certificate_is_reloaded() {
+    let (kafka, folder) = (broker(), Folder::new());
+    let install = |leaf: &str| {
+        std::fs::copy(kafka.certs().store(leaf), folder.0.join("own.pem")).unwrap();
+    };
+    install("expired");
+    let own = folder.path("own.pem");
+    let proxy = Sizegate::before(&kafka.tls_bootstrap())
+        // A valid certificate for clients, on which the control plane must not fall back.
+        .cluster(&format!(
+            "tls: {{{}, {}}}",
+            ca(kafka),
+            identity(kafka, "client")
+        ))
+        .cluster(&format!(
+            "admin: {{tls: {{cert_file: {own}, key_file: {own}}}}}"
+        ))
+        .start_unready();
+    let line = proxy.log_line(&["control plane is down", "cluster.admin.tls.cert_file"]);
+    assert!(!line.contains("cluster.tls.cert_file"), "{line}");
+    wait_for_control_plane(&proxy, false);
+
+    // Clients are served meanwhile, so the replica is ready.
+    proxy.wait_until_ready();
+    assert_has(&proxy.get("/readyz").1, "but limits are not learned now");
+    let part = Part::new(&kafka.topic("served", 1, &[]), batch_of_bytes(100).build());
+    assert_eq!(
+        Connection::open(proxy.bootstrap()).produce(8, -1, &[part])[0].code,
+        0
+    );
+
+    install("client");
+    wait_for_control_plane(&proxy, true);
+}
+
+#[test]
+fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding() {
+    const FINDING: &str = "client_certificate_shared";
+    let folder = Folder::new();
+    // With its ports taken, `run` ends after its warnings and never listens on a public address.
+    let port = ports::free_ports(2);
+    let node_port = port + 1;
+    // A child process that is being started can briefly hold the socket with which `free_ports` tested a port.
+    let _taken = [port, node_port].map(|port| {
+        sizegate_test_support::eventually(
+            std::time::Duration::from_secs(60),
+            "the port is free",
+            || TcpListener::bind(("127.0.0.1", port)).ok(),
+        )
+    });
+    let cluster = |kafka: &Kafka, address: String, more: &str| {
+        let (ca, identity) = (ca(kafka), identity(kafka, "client"));
+        format!(
+            "cluster: {{bootstrap_servers: ['{address}'], tls: {{{ca}, {identity}}}, {more}}}\n"
+        )
+    };
+    let listener = |ip: &str, more: &str| {
+        format!(
+            "listener: {{bind: '{ip}:{port}', advertised_host: proxy.test, node_ports: {{node_ids: 1}}, {more}}}\n"
+        )
+    };
+    let warns = |yaml: &str| {
+        let ran = folder.sizegate(&["run"], yaml, &[]);
+        assert_has(&ran.err, "in use");
+        ran.err
+            .lines()
+            .any(|line| line.contains("level=warn") && line.contains(FINDING))
+    };
+    let finding = |yaml: &str| -> Option<Value> {
+        let found = check_cluster(&folder, yaml).json();
+        let findings = found["findings"]
+            .as_array()
+            .unwrap_or_else(|| panic!("{found}"));
+        findings
+            .iter()
+            .find(|finding| finding["rule"] == FINDING)
+            .cloned()
+    };
+    let kafka = broker();
+    let mtls = cluster(kafka, kafka.tls_bootstrap(), "");
+    let open = listener("0.0.0.0", "");
+    let server = identity(kafka, "server");
+
+    for listener in [
+        open.clone(),
+        listener("0.0.0.0", &format!("tls: {{{server}}}")),
+    ] {
+        let yaml = mtls.clone() + &listener;
+        assert!(warns(&yaml), "{yaml}");
+        assert_eq!(finding(&yaml).unwrap()["severity"], "error");
+        assert_has(&folder.accepted(&yaml)["advice"].to_string(), FINDING);
+    }
+
+    let sasl = |more: &str| cluster(guarded(), guarded().sasl_tls_bootstrap(), more) + &open;
+    for yaml in [
+        mtls.clone() + &listener("127.0.0.1", ""),
+        mtls.clone()
+            + &listener(
+                "0.0.0.0",
+                &format!("tls: {{{server}, client_{}}}", ca(kafka)),
+            ),
+        format!(
+            "{mtls}{open}ignore: [{{finding: {FINDING}, reason: A network policy admits one pod.}}]"
+        ),
+        format!(
+            "cluster: {{bootstrap_servers: ['{}'], tls: {{{}}}, admin: {{tls: {{{}}}}}}}\n{open}",
+            kafka.tls_bootstrap(),
+            ca(kafka),
+            identity(kafka, "client")
+        ),
+        sasl(&login()),
+    ] {
+        assert!(!warns(&yaml), "{yaml}");
+        assert_eq!(finding(&yaml), None, "{yaml}");
+    }
+
+    // The broker decides, not the presence of credentials. A busy broker may miss the deadline of one attempt.
+    let needless_login = cluster(kafka, kafka.tls_bootstrap(), &login()) + &open;
+    eventually(PATIENCE, "a warning", || {
+        warns(&needless_login).then_some(())
+    });
+    eventually(PATIENCE, "no warning", || (!warns(&sasl(""))).then_some(()));
+}
+
+#[test]
+fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised() {
+    let (kafka, folder) = (broker(), Folder::new());
+    folder.shell(MAKE_CERTIFICATES);
+    let mut installed = 0;
+    let mut check = |ca_file: &str| {
+        installed += 1;
+        let keystore = folder.path(&format!("keystore-{installed}.pem"));
+        folder.shell(&format!("cat server.key server.pem > {keystore}"));
+        kafka.alter_broker_config(
+            "1",
+            &[(
+                "listener.name.sasltls.ssl.keystore.location",
+                Some(&keystore),
+            )],
+        );
+        format!(
+            "cluster: {{bootstrap_servers: ['{}'], tls: {{ca_file: {ca_file}, server_name: localhost}}, {}}}",
+            kafka.sasl_tls_bootstrap(),
+            login()
+        )
+    };
+    for (make, ca_file, cause) in [
+        (
+            "openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -days 30 -extfile <(echo basicConstraints=CA:FALSE) -out server.pem",
+            "ca.pem",
+            "has no subjectAltName",
+        ),
+        (MAKE_VERSION_1, "ca.pem", "is X.509 version 1"),
+        (
+            "openssl req -x509 -key server.key -subj /CN=localhost -days 30 -addext subjectAltName=DNS:localhost -out server.pem",
+            "server.pem",
+            "is marked as a CA",
+        ),
+    ] {
+        folder.shell(make);
+        let yaml = check(ca_file);
+        let error = eventually(PATIENCE, cause, || {
+            let error = check_cluster(&folder, &yaml).json()["error"]
+                .as_str()?
+                .to_owned();
+            error.contains(cause).then_some(error)
+        });
+        assert!(!error.contains("server_name"), "{error}");
+        folder.shell(&advised_commands(&error)[0].replace("HOST", "localhost"));
+        let yaml = check(ca_file);
+        eventually(PATIENCE, "the reissued certificate is accepted", || {
+            (check_cluster(&folder, &yaml).json()["cluster"]["brokers"][0] == 1).then_some(())
+        });
+    }
+}

@@ -1,0 +1,157 @@
+//! No key, password or token appears in any output.
+//!
+//! Set `SECRETS_SEED` to try other secrets and other damage.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::{Kafka, Sizegate, eventually};
+
+use crate::inputs::unused_address;
+use crate::secrets::{KEYS, Secrets};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Returns the whole response to a GET with a bearer token.
+fn get(address: SocketAddr, path: &str, token: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let request =
+        format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn logs_and_admin_responses_show_no_secret_after_any_reload() {
+    let mut secrets = Secrets::new();
+    let (password, key) = (secrets.password.clone(), secrets.key.clone());
+    let (passwords, keys) = (secrets.damaged(&password), secrets.damaged(&key));
+    let Secrets { folder, pieces, .. } = &secrets;
+    let (password_file, token_file) = (
+        folder.write("password", &password),
+        folder.write("token", &password),
+    );
+    let (cert_file, key_file) = (folder.path("server.crt"), folder.path("server.key"));
+    let endpoint = unused_address();
+    // The broker refuses this password, so the control plane keeps reporting errors about it.
+    let mut proxy = Sizegate::before(&guarded().sasl_bootstrap())
+        .cluster(&format!("admin: {{sasl: {{mechanism: PLAIN, username: nobody, password_file: {password_file}}}}}"))
+        .listener(&format!("tls: {{cert_file: {cert_file}, key_file: {key_file}}}"))
+        .yaml(&format!(
+            "claim_check:\n  store: s3://b\n  keys: [{{id: k1, secret_file: {password_file}}}]\n  store_options: {{endpoint: \
+             'http://{endpoint}', allow_http: true, access_key_id: id, secret_access_key_file: {password_file}}}"
+        ))
+        .env("SIZEGATE__ADMIN__TOKEN_FILE", &token_file)
+        .env("SIZEGATE_LOG", "trace")
+        .start_unready();
+    proxy.log_line(&["authentication failed"]);
+
+    let mut token = password.clone();
+    let files = [
+        ("server.key", &key, &keys),
+        ("password", &password, &passwords),
+        ("token", &password, &passwords),
+    ];
+    for (name, intact, all_damaged) in files {
+        for damaged in all_damaged {
+            let case = format!("{name}: {}", String::from_utf8_lossy(damaged));
+            let last_reload = |proxy: &Sizegate| {
+                let log = proxy.log();
+                log.matches("configuration reloaded").count()
+                    + log.matches("the last good one stays").count()
+            };
+            let before = last_reload(&proxy);
+            folder.write(name, damaged);
+            proxy.process().signal("HUP");
+            eventually(PATIENCE, "a reload", || {
+                (last_reload(&proxy) > before).then_some(())
+            });
+            // A damaged token that is still a valid one is in force now.
+            let written = std::fs::read(&token_file).unwrap();
+            let written = String::from_utf8_lossy(&written)
+                .trim_start_matches('\u{feff}')
+                .trim()
+                .to_owned();
+            let status = |token: &str| get(proxy.admin(), "/api/v1/status", token);
+            let is_accepted = |token: &&String| {
+                !token.contains(char::is_control) && status(token).contains(" 200 OK")
+            };
+            token = eventually(PATIENCE, "a token", || {
+                [&written, &token].into_iter().find(is_accepted).cloned()
+            });
+            for path in [
+                "/",
+                "/readyz",
+                "/metrics",
+                "/api/v1/status",
+                "/api/v1/config",
+                "/api/v1/claims",
+            ] {
+                pieces.assert_absent(&get(proxy.admin(), path, &token), &case);
+            }
+            pieces.assert_absent(&status(&password[1..]), &case);
+        }
+        folder.write(name, intact);
+    }
+    let log = proxy.log();
+    assert!(
+        log.contains("is on one line") && log.contains("is not UTF-8 text"),
+        "{log}"
+    );
+    pieces.assert_absent(&log, "the log");
+}
+
+/// Starts a store that refuses every request and quotes its head, as S3 quotes an expired token.
+fn echoing_store() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let token = head
+                .iter()
+                .find(|line| line.contains("token") || line.contains("sig="));
+            let body = format!(
+                "<Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message><Token-0>{}</Token-0></Error>",
+                token.map_or("", String::as_str)
+            );
+            let _ = write!(
+                stream,
+                "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            // Closing with an unread body would reset the connection.
+            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        }
+    });
+    address
+}
+
+#[test]
+fn a_store_that_quotes_a_token_does_not_get_it_printed() {
+    let secrets = Secrets::new();
+    let token = secrets.password.replace(['+', '/'], "");
+    let (kafka, address) = (Kafka::shared("4.3.0"), echoing_store());
+    for (store, options) in [
+        (
+            "s3://b",
+            format!("access_key_id: a, secret_access_key: s, token: '{token}'"),
+        ),
+        ("az://c", format!("account_name: a, sas_key: 'sig={token}'")),
+    ] {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}']}}\nclaim_check: {{store: '{store}', {KEYS}, store_options: {{endpoint: \
+             'http://{address}', allow_http: true, {options}}}}}",
+            kafka.bootstrap()
+        );
+        let ran = secrets.folder.sizegate(&["claim", "doctor"], &yaml, &[]);
+        assert!(ran.out.contains("ExpiredToken"), "{ran:?}");
+        secrets.pieces.assert_absent(&(ran.out + &ran.err), store);
+    }
+}

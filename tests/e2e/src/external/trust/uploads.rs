@@ -1,0 +1,94 @@
+//! A logged-in client cannot fill the object store with values for a topic that it may not write to.
+
+use sizegate_test_support::admin::TopicAcl;
+use sizegate_test_support::client::produce_request;
+use sizegate_test_support::stores::Store;
+use sizegate_test_support::{Part, Record, Sizegate, Topic, batch, eventually};
+
+use super::{PATIENCE, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
+use crate::trust::uploads::{orphans, produce_large};
+use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects, offloading};
+
+fn scene() -> (Topic, Store, Sizegate) {
+    let (topic, store) = (secured().topic("uploads", 1, &[]), Store::folder());
+    let sizegate = secured_proxy(&store, &format!("rules:\n{}", offloading(&topic)));
+    (topic, store, sizegate)
+}
+
+#[test]
+fn nothing_is_uploaded_for_a_user_without_write_permission() {
+    const DESCRIBE: i8 = 8;
+    let (topic, store, sizegate) = scene();
+    for may_describe in [false, true] {
+        let mut connection = logged_in(&sizegate.node(1), UNAUTHORIZED);
+        if may_describe {
+            let acl = TopicAcl {
+                principal: "User:guest",
+                topic: &topic.name,
+                operation: DESCRIBE,
+                allows: true,
+            };
+            acl.create(&secured().bootstrap());
+            eventually(PATIENCE, "the topic is visible", || {
+                let metadata =
+                    sizegate_test_support::admin::metadata(&mut connection, &[&topic.name]);
+                (metadata.topics[0].error_code == 0).then_some(())
+            });
+        }
+        for seed in 0..10 {
+            connection.send_produce(9, 1, &[large(&topic, seed)]);
+        }
+        for _ in 0..10 {
+            assert_eq!(
+                connection.receive_produce(9).unwrap().1[0].code,
+                TOPIC_AUTHORIZATION_FAILED
+            );
+        }
+        connection.send_produce(9, 0, &[large(&topic, 10)]);
+        assert!(connection.is_closed_within(PATIENCE));
+    }
+    assert_eq!(objects(&store, &topic), [""; 0]);
+}
+
+#[test]
+fn uploads_stop_when_the_permission_is_revoked_and_resume_when_it_is_granted_again() {
+    let (topic, store, sizegate) = scene();
+    set_write_access(&topic, true);
+    let [mut connection, mut without_acks] =
+        [(); 2].map(|()| logged_in(&sizegate.node(1), UNAUTHORIZED));
+    assert_eq!(produce_large(&mut connection, &topic, 0), 0);
+    without_acks.send_produce(9, 0, &[large(&topic, 1)]);
+    assert_eq!(produce_large(&mut without_acks, &topic, 1), 0);
+
+    set_write_access(&topic, false);
+    for seed in 2..6 {
+        assert_eq!(
+            produce_large(&mut connection, &topic, seed),
+            TOPIC_AUTHORIZATION_FAILED
+        );
+    }
+    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (3, 1));
+    without_acks.send_produce(9, 0, &[large(&topic, 6)]);
+    assert!(without_acks.is_closed_within(PATIENCE));
+    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (4, 2));
+
+    set_write_access(&topic, true);
+    assert_eq!(produce_large(&mut connection, &topic, 7), 0);
+    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (5, 2));
+}
+
+#[test]
+fn uploads_stop_after_a_transactional_id_is_denied() {
+    let (topic, store, sizegate) = scene();
+    set_write_access(&topic, true);
+    let mut connection = logged_in(&sizegate.node(1), UNAUTHORIZED);
+    for seed in 0..3 {
+        let records = batch([Record::of_random(100_000, seed)])
+            .producer(1, 0, 0)
+            .transactional();
+        let request = produce_request(Some("foreign"), -1, &[Part::new(&topic, records.build())]);
+        let response = connection.ask(&request, 9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 53);
+    }
+    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (1, 1));
+}

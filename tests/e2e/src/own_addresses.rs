@@ -1,0 +1,204 @@
+//! A proxy that is pointed at itself: by its configuration, by brokers that advertise its ports, through another proxy.
+//! And a broker for which it has no port.
+
+use std::collections::HashSet;
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use sizegate_test_support::scripted::Broker;
+use sizegate_test_support::sizegate::program;
+use sizegate_test_support::{Connection, Sizegate, at_last, eventually, ports};
+
+/// A guard against hanging.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+pub fn check(yaml: &str, arguments: &[&str]) -> (i32, String, String) {
+    let dir = tempfile::TempDir::new().unwrap();
+    let file = dir.path().join("sizegate.yaml");
+    std::fs::write(&file, yaml).unwrap();
+    let output = Command::new(program())
+        .args(["check", "--config"])
+        .arg(&file)
+        .args(arguments)
+        .output()
+        .unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    (
+        output.status.code().unwrap(),
+        text(&output.stdout),
+        text(&output.stderr),
+    )
+}
+
+/// `None` until the admin server listens.
+pub fn readiness(sizegate: &Sizegate) -> Option<(u16, String)> {
+    sizegate_test_support::http::get(sizegate.admin(), "/readyz").ok()
+}
+
+#[test]
+fn bootstrap_servers_that_are_its_own_are_a_mistake_with_file_line_and_key() {
+    let ports = "node_ports: {first: 19093, node_ids: 1-3}";
+    let sni = "sni: {bootstrap: kafka.example.com, node: \"b{node_id}.kafka.example.com\", advertised_port: 9092}\n  \
+               tls: {cert_file: /x, key_file: /y}";
+    for (server, bind, told, key) in [
+        ("127.0.0.1:19092", "127.0.0.1:19092", ports, "listener.bind"),
+        ("localhost:19092", "127.0.0.1:19092", ports, "listener.bind"),
+        ("localhost:19092", "0.0.0.0:19092", ports, "listener.bind"),
+        ("127.0.0.7:19092", "0.0.0.0:19092", ports, "listener.bind"),
+        ("[::1]:19092", "[::]:19092", ports, "listener.bind"),
+        ("127.0.0.1:19092", "[::]:19092", ports, "listener.bind"),
+        (
+            "127.0.0.1:19093",
+            "127.0.0.1:19092",
+            ports,
+            "listener.node_ports",
+        ),
+        (
+            "127.0.0.1:19095",
+            "0.0.0.0:19092",
+            ports,
+            "listener.node_ports",
+        ),
+        (
+            "Proxy.example.com:19094",
+            "0.0.0.0:19092",
+            "advertised_host: proxy.example.com\n  node_ports: {first: 19093, node_ids: 1-3}",
+            "listener.advertised_host",
+        ),
+        (
+            "kafka.example.com:9092",
+            "0.0.0.0:19092",
+            sni,
+            "listener.sni",
+        ),
+        (
+            "b17.kafka.example.com:9092",
+            "0.0.0.0:19092",
+            sni,
+            "listener.sni",
+        ),
+    ] {
+        let yaml = format!(
+            "cluster:\n  bootstrap_servers: ['kafka:9092', '{server}']\nlistener:\n  bind: '{bind}'\n  {told}\n"
+        );
+        let (code, _, said) = check(&yaml, &[]);
+        assert_eq!(code, 64, "{server}: {said}");
+        let line = said
+            .lines()
+            .find(|line| line.contains("cluster.bootstrap_servers"))
+            .unwrap_or_else(|| panic!("{server}: {said}"));
+        assert!(line.contains("sizegate.yaml:2: "), "{line}");
+        assert!(
+            line.contains(&format!("is sizegate's own address ({key})")),
+            "{line}"
+        );
+        assert!(line.contains("name Kafka's brokers here"), "{line}");
+    }
+    for (server, bind) in [
+        ("127.0.0.1:9092", "127.0.0.1:19092"),
+        ("127.0.0.2:19092", "127.0.0.1:19092"),
+        ("127.0.0.1:19096", "127.0.0.1:19092"),
+        ("192.0.2.7:19092", "0.0.0.0:19092"),
+        ("kafka.example.com:19092", "0.0.0.0:19092"),
+    ] {
+        let yaml = format!(
+            "cluster:\n  bootstrap_servers: ['{server}']\nlistener:\n  bind: '{bind}'\n  {ports}\n"
+        );
+        let (code, _, said) = check(&yaml, &[]);
+        assert_eq!(code, 0, "{server}: {said}");
+    }
+}
+
+/// What leads back through another proxy cannot be told by an address.
+#[test]
+fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
+    at_last(one_of_two_finds_the_loop);
+}
+
+/// `Err` if both find it in the same moment: then neither passes the other's connections on, and no more come back.
+fn one_of_two_finds_the_loop() -> Result<(), String> {
+    let first = ports::free_ports(2);
+    let (one, two) = (first, first + 1);
+    let start = |bind: u16, other: u16| {
+        Sizegate::before(&format!("127.0.0.1:{other}"))
+            .env("SIZEGATE__LISTENER__BIND", &format!("127.0.0.1:{bind}"))
+            .start_unready()
+    };
+    let proxies = [start(one, two), start(two, one)];
+    let looped = |sizegate: &Sizegate| {
+        readiness(sizegate).is_some_and(|(status, body)| {
+            status == 503 && body.contains("come back to this sizegate, through another proxy")
+        })
+    };
+    eventually(PATIENCE, "one of them finds the loop", || {
+        proxies.iter().any(looped).then_some(())
+    });
+    let closed = || -> f64 {
+        let closed = proxies.iter().map(|sizegate| {
+            let metrics = sizegate.metrics();
+            metrics.sum("connections_closed_total", &[("reason", "loop")])
+        });
+        closed.sum()
+    };
+    // Each has a client id of its own, and there is one line for them all.
+    eventually(PATIENCE, "several have come back", || {
+        if proxies.iter().all(looped) {
+            return Some(Err("both have found the loop"));
+        }
+        (closed() >= 5.0).then_some(Ok(()))
+    })?;
+    // A connection is counted, and then logged, when both of its sides have closed.
+    let lines = eventually(PATIENCE, "the connection that came back is logged", || {
+        let lines = proxies.iter().map(|sizegate| {
+            let log = sizegate.log();
+            log.matches("the client is this sizegate itself").count()
+        });
+        Some(lines.sum::<usize>()).filter(|lines| *lines > 0)
+    });
+    assert!((1..=2).contains(&lines), "{lines}");
+    // A client makes a few connections, and none is left.
+    for port in [one, two] {
+        let mut connection = Connection::open(format!("127.0.0.1:{port}"));
+        connection.send_bytes(&[0, 0, 0, 12, 0, 18, 0, 0, 0, 0, 0, 1, 0, 2, b'a', b'b']);
+        assert!(connection.is_closed_within(PATIENCE));
+    }
+    eventually(PATIENCE, "no connection is left", || {
+        let open = |sizegate: &Sizegate| sizegate.metrics().sum("connections", &[]);
+        (proxies.iter().map(open).sum::<f64>() <= 1.0).then_some(())
+    });
+    Ok(())
+}
+
+/// The operating system gives a port again where the connection's other end differs.
+#[test]
+fn a_client_on_a_port_from_which_we_are_connected_to_a_broker_is_no_loop() {
+    let broker = Broker::sound(&[("orders", 1, 1_000)]);
+    let bind = ports::free_ports(1);
+    let sizegate = Sizegate::before(&broker.bootstrap())
+        .env("SIZEGATE__LISTENER__BIND", &format!("0.0.0.0:{bind}"))
+        .start();
+    // Each of these has its connection to the broker while it is open.
+    let open = |address: &str| {
+        let mut connection = Connection::open(address);
+        connection.api_versions("raw", "1");
+        connection
+    };
+    let _held: Vec<_> = (0..200)
+        .map(|_| open(&format!("127.0.0.1:{bind}")))
+        .collect();
+    let upstreams: HashSet<u16> = broker.peers().iter().map(|peer| peer.port()).collect();
+    assert!(upstreams.len() > 200);
+    // Of every address that is connected to, ports begin elsewhere: one in a hundred hits.
+    let addresses = (0..64).flat_map(|a| (2..255).map(move |b| format!("127.0.{a}.{b}:{bind}")));
+    let is_hit = |client: &TcpStream| upstreams.contains(&client.local_addr().unwrap().port());
+    let stream = addresses
+        .map(|address| TcpStream::connect(address).unwrap())
+        .find(is_hit)
+        .expect("a client on a port of ours");
+    let mut client = Connection::over(stream);
+    client.api_versions("raw", "1");
+    let closed = [("reason", "loop")];
+    let metrics = sizegate.metrics();
+    assert_eq!(metrics.sum("connections_closed_total", &closed), 0.0);
+}

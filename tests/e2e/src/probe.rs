@@ -1,0 +1,50 @@
+//! `sizegate probe`: who refuses what, through the proxy and past it, as independent arithmetic says; with and without
+//! rights, and nothing left behind.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::{
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsResponse,
+};
+use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
+use sizegate_test_support::{command, lock, scripted};
+
+/// A cluster says yes to CreateTopics before its brokers have heard of the topic, and of its configs.
+#[test]
+fn a_topic_of_its_own_that_the_broker_hears_of_late_is_probed_at_its_limit() {
+    let (created, looks) = (Mutex::new(None), AtomicUsize::new(0));
+    let script = move |request: &Request, cluster: &Cluster| {
+        let mut cluster = cluster.clone();
+        let response = match ApiKey::try_from(request.api_key).ok()? {
+            ApiKey::CreateTopics => {
+                let name = request.decode::<CreateTopicsRequest>().topics[0]
+                    .name
+                    .to_string();
+                *lock(&created) = Some(name);
+                let done = vec![CreatableTopicResult::default()];
+                request.response(&CreateTopicsResponse::default().with_topics(done))
+            }
+            ApiKey::DeleteTopics => request.response(&DeleteTopicsResponse::default()),
+            ApiKey::Metadata | ApiKey::DescribeConfigs => {
+                let name = lock(&created).clone()?;
+                // Of the first three looks only the second finds it.
+                if ![0, 2].contains(&looks.fetch_add(1, Ordering::SeqCst)) {
+                    cluster.topics[0].topic.name = name;
+                }
+                scripted::sound(request, &cluster)?
+            }
+            _ => return None,
+        };
+        Some(vec![Step::Send(response)])
+    };
+    let broker = Broker::start_behind(&[("before", 1, 7_000)], |_, _| None, script);
+    let yaml = format!("cluster: {{bootstrap_servers: ['{}']}}", broker.bootstrap());
+    let arguments = ["probe", "--output=json", "--through", &broker.bootstrap()];
+    let ran = command::sizegate(&arguments, &yaml);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let rung = &ran.json()["rungs"][0];
+    assert_eq!(rung["gate"], "batch", "{ran:?}");
+    assert_eq!(rung["limit_bytes"], 7_000, "{ran:?}");
+}

@@ -1,0 +1,228 @@
+//! The control plane against a real Kafka that guards itself: SASL, TLS, rights.
+
+use std::time::{Duration, Instant};
+
+use sizegate_cluster::{LimitsUnread, Lookup, ReadError};
+use sizegate_protocol::vocabulary::Source;
+use sizegate_test_support::fixtures::secured::{
+    DESCRIBE, DESCRIBE_CONFIGS, SESSION, allow, guarded,
+};
+use sizegate_test_support::kafka::{GRANTED_USER, PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
+use sizegate_test_support::{Connection, Kafka, Part, Record, batch, eventually};
+
+use crate::external::control_plane::{PATIENCE, Running};
+
+const ATTEMPTS: usize = 8;
+
+pub fn sasl<'a>(
+    mechanism: &'a str,
+    (username, password): (&'a str, &'a str),
+) -> Vec<(&'a str, &'a str)> {
+    vec![
+        ("CLUSTER__ADMIN__SASL__MECHANISM", mechanism),
+        ("CLUSTER__ADMIN__SASL__USERNAME", username),
+        ("CLUSTER__ADMIN__SASL__PASSWORD", password),
+    ]
+}
+
+const MECHANISMS: [(&str, (&str, &str)); 3] = [
+    ("PLAIN", PLAIN_USER),
+    ("SCRAM-SHA-256", SCRAM_256_USER),
+    ("SCRAM-SHA-512", SCRAM_512_USER),
+];
+
+#[test]
+fn every_sasl_mechanism_authenticates_and_stays_so_beyond_its_session() {
+    let kafka = guarded();
+    let running = MECHANISMS.map(|(mechanism, user)| {
+        Running::start(&kafka.sasl_bootstrap(), &sasl(mechanism, user)).up()
+    });
+    // Whoever does not authenticate again is thrown out in every session; a machine that was too busy, in one.
+    let is_any = (0..ATTEMPTS).any(|_| stay_up(kafka, &running, SESSION + SESSION / 3));
+    assert!(is_any, "{:?}", running.map(|one| one.cluster.status()));
+}
+
+/// Whether all stay up for so long, and the broker ends no session.
+fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
+    let expired = || kafka.log(1).matches("expired").count();
+    // One that fell in the last attempt would else fail all the others at once.
+    let are_up = || running.iter().all(|one| one.cluster.status().is_up);
+    eventually(PATIENCE, "all are up", || are_up().then_some(()));
+    let (began, before) = (Instant::now(), expired());
+    while began.elapsed() < time {
+        if !are_up() {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    expired() == before
+}
+
+#[test]
+fn a_wrong_password_is_said_with_user_and_mechanism() {
+    for (mechanism, (username, _)) in MECHANISMS {
+        let credentials = sasl(mechanism, (username, "wrong"));
+        let running = Running::start(&guarded().sasl_bootstrap(), &credentials);
+        let error = running.error();
+        assert!(
+            error.contains(&format!("user \"{username}\" by {mechanism}")),
+            "{error}"
+        );
+        assert!(running.cluster.is_reached() && !running.cluster.status().is_up);
+        let orders = running.wait(running.cluster.find_topic("orders"));
+        assert!(matches!(orders, Lookup::Unreachable));
+    }
+}
+
+#[test]
+fn credentials_on_the_wrong_listener_are_said() {
+    let kafka = guarded();
+    let none = Running::start(&kafka.sasl_bootstrap(), &[]).error();
+    assert!(none.contains("is cluster.admin.sasl missing?"), "{none}");
+    let needless = Running::start(&kafka.bootstrap(), &sasl("PLAIN", PLAIN_USER)).error();
+    assert!(needless.contains("asks for no SASL"), "{needless}");
+    let plaintext = Running::start(&kafka.tls_bootstrap(), &[]).error();
+    assert!(plaintext.contains("is cluster.tls missing?"), "{plaintext}");
+}
+
+#[test]
+fn tls_is_verified() {
+    let kafka = guarded();
+    let ca = kafka.certs().ca().display().to_string();
+    let ca = ("CLUSTER__TLS__CA_FILE", ca.as_str());
+    Running::start(&kafka.tls_bootstrap(), &[ca]).up();
+    let named = [ca, ("CLUSTER__TLS__SERVER_NAME", "b1.kafka.test")];
+    Running::start(&kafka.tls_bootstrap(), &named).up();
+
+    let elsewhere = [ca, ("CLUSTER__TLS__SERVER_NAME", "elsewhere.test")];
+    let error = Running::start(&kafka.tls_bootstrap(), &elsewhere).error();
+    assert!(error.contains("elsewhere.test"), "{error}");
+    let error = Running::start(&kafka.bootstrap(), &[ca]).error();
+    assert!(error.starts_with("TLS 127.0.0.1"), "{error}");
+    let own = kafka.certs().cert("client").display().to_string();
+    let stranger = [("CLUSTER__TLS__CA_FILE", own.as_str())];
+    let error = Running::start(&kafka.tls_bootstrap(), &stranger).error();
+    assert!(error.contains("invalid peer certificate"), "{error}");
+}
+
+#[test]
+fn a_broker_that_asks_for_a_certificate_gets_ours() {
+    let kafka = guarded();
+    let path = |path: std::path::PathBuf| path.display().to_string();
+    let (ca, cert, key) = (
+        path(kafka.certs().ca()),
+        path(kafka.certs().cert("client")),
+        path(kafka.certs().key("client")),
+    );
+    let mut settings = sasl("SCRAM-SHA-512", SCRAM_512_USER);
+    settings.push(("CLUSTER__TLS__CA_FILE", &ca));
+    let error = Running::start(&kafka.sasl_tls_bootstrap(), &settings).error();
+    assert!(error.to_lowercase().contains("certificate"), "{error}");
+    settings.extend([
+        ("CLUSTER__TLS__CERT_FILE", cert.as_str()),
+        ("CLUSTER__TLS__KEY_FILE", key.as_str()),
+    ]);
+    Running::start(&kafka.sasl_tls_bootstrap(), &settings).up();
+}
+
+#[test]
+fn missing_rights_are_named_with_the_acl_to_grant_and_end_when_it_is_granted() {
+    let kafka = guarded();
+    let topic = kafka.topic("guarded", 1, &[]);
+    let running = Running::start(
+        &kafka.sasl_bootstrap(),
+        &sasl("SCRAM-SHA-256", SCRAM_256_USER),
+    )
+    .up();
+    assert!(matches!(running.look_up(&topic.name), Lookup::Hidden));
+    assert!(matches!(running.look_up_id(topic.id), Lookup::Hidden));
+
+    allow(kafka, "User:bob", &topic.name, DESCRIBE);
+    let found = eventually(PATIENCE, "the topic is seen", || {
+        running.cluster.topic(&topic.name)
+    });
+    assert_eq!(found.id, topic.id);
+    assert_eq!(running.read(&found, 1), Err(LimitsUnread::Forbidden));
+    let missing = eventually(PATIENCE, "the right is missed", || {
+        running
+            .cluster
+            .status()
+            .missing_rights
+            .filter(|text| text.contains("1 of 1 topics"))
+    });
+    assert!(
+        missing.contains("--allow-principal 'User:bob' --operation DescribeConfigs"),
+        "{missing}"
+    );
+    assert_eq!(found.batch_limit(), None);
+
+    allow(kafka, "User:bob", &topic.name, DESCRIBE_CONFIGS);
+    eventually(PATIENCE, "the right is there", || {
+        running
+            .cluster
+            .status()
+            .missing_rights
+            .is_none()
+            .then_some(())
+    });
+    assert_eq!(
+        running.read(&found, 1).unwrap().batch_limit(),
+        Some((1_048_588, Source::Broker))
+    );
+}
+
+/// AclOperation
+const READ: i8 = 3;
+
+#[test]
+fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
+    let kafka = guarded();
+    let topic = kafka.topic("stored", 1, &[]);
+    let sent = batch([Record::value("stored")]).build();
+    let response =
+        Connection::open(kafka.bootstrap()).produce(9, -1, &[Part::new(&topic, sent.clone())]);
+    assert_eq!(response[0].code, 0);
+    let path = |path: std::path::PathBuf| path.display().to_string();
+    let (ca, cert, key) = (
+        path(kafka.certs().ca()),
+        path(kafka.certs().cert("client")),
+        path(kafka.certs().key("client")),
+    );
+    let mut settings = sasl("SCRAM-SHA-256", GRANTED_USER);
+    settings.extend([
+        ("CLUSTER__TLS__CA_FILE", ca.as_str()),
+        ("CLUSTER__TLS__CERT_FILE", &cert),
+        ("CLUSTER__TLS__KEY_FILE", &key),
+    ]);
+    let running = Running::start(&kafka.sasl_tls_bootstrap(), &settings);
+    let runtime = crate::control_plane::runtime();
+    let read_once = || {
+        runtime.block_on(async {
+            let mut reader = running.cluster.reader(&topic.name).await?;
+            let mut batches = reader.batches(0, 0, 1);
+            Ok(batches.next().await?.map(|batch| batch.bytes.len()))
+        })
+    };
+    // A cold broker may take longer for a handshake than it is given.
+    let read = || {
+        eventually(PATIENCE, "a handshake in time", || match read_once() {
+            Err(ReadError::Call(error)) if error.to_string().ends_with("timed out") => None,
+            read => Some(read),
+        })
+    };
+    let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));
+    assert!(forbidden(&read()), "{:?}", read());
+    // Describe alone shows the topic; Read implies it. (Who sees a topic and may not read its limits is not up.)
+    allow(kafka, "User:dave", &topic.name, DESCRIBE_CONFIGS);
+    allow(kafka, "User:dave", &topic.name, DESCRIBE);
+    assert!(forbidden(&read()), "{:?}", read());
+    allow(kafka, "User:dave", &topic.name, READ);
+    let bytes = eventually(PATIENCE, "dave may read", || match read() {
+        Ok(bytes) => bytes,
+        error => {
+            assert!(forbidden(&error), "{error:?}");
+            None
+        }
+    });
+    assert_eq!(bytes, sent.len());
+}

@@ -1,0 +1,13 @@
+//! Fixtures that the tests of more than one package use.
+
+pub mod batches;
+pub mod bootstrap;
+pub mod cli;
+pub mod fetch;
+pub mod message_sets;
+#[cfg(feature = "metrics")]
+pub mod metrics;
+pub mod pieces;
+pub mod secured;
+#[cfg(feature = "tickets")]
+pub mod tickets;

@@ -1,0 +1,66 @@
+//! Runs nodes that no test kills in one JVM for each release (`tests/clients/java/host`): there a start takes a fifth of
+//! the CPU.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Mutex;
+
+use super::START_LIMIT;
+use crate::process::{Supervised, new_dir};
+use crate::programs::{repo, script};
+use crate::{eventually, lock};
+
+/// By release: its port and its process.
+static HOSTS: Mutex<BTreeMap<String, (u16, Supervised)>> = Mutex::new(BTreeMap::new());
+
+/// A node in such a JVM. When this is dropped it ends, and its folder is removed.
+pub(super) struct Guest {
+    version: String,
+    stream: TcpStream,
+}
+
+impl Guest {
+    /// Begins to start the node of a formatted folder.
+    pub(super) fn launch(version: &str, dir: &Path) -> Self {
+        let mut hosts = lock(&HOSTS);
+        let host = hosts.entry(version.to_owned());
+        let (port, _) = host.or_insert_with(|| start(version));
+        let mut stream = TcpStream::connect(("127.0.0.1", *port)).expect("the brokers' JVM lives");
+        writeln!(stream, "{}", dir.display()).unwrap();
+        Self {
+            version: version.to_owned(),
+            stream,
+        }
+    }
+
+    /// Waits until it serves.
+    pub(super) fn wait_until_up(&self) {
+        self.stream.set_read_timeout(Some(START_LIMIT)).unwrap();
+        if let Err(error) = (&self.stream).read_exact(&mut [0]) {
+            let said = lock(&HOSTS)[&self.version].1.last_words();
+            panic!("a node did not start: {error}\n{said}");
+        }
+    }
+}
+
+fn start(version: &str) -> (u16, Supervised) {
+    let dir = new_dir("brokers");
+    let mut command = Command::new(repo().join("scripts/kafka-java.sh"));
+    command.arg(version).arg(&dir).args([
+        "-Xmx3g",
+        "-Xmn64m",
+        "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+        "Host",
+    ]);
+    command.env("KAFKA_CLASSES", script("java-classes.sh", &["host"]));
+    let process = Supervised::spawn(&command, &dir);
+    let port = eventually(START_LIMIT, "the brokers' JVM listens", || {
+        assert!(process.is_running(), "{}", process.last_words());
+        let said = process.stdout();
+        said.strip_prefix("port=")?.split_once('\n')?.0.parse().ok()
+    });
+    (port, process)
+}

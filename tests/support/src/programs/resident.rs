@@ -1,0 +1,89 @@
+//! Runs Java clients in JVMs that stay for the next one (`tests/clients/java/Resident.java`), one at a time in each.
+
+use std::ffi::OsStr;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::process::Command;
+use std::sync::Mutex;
+
+use super::{Output, Program, Running};
+use crate::lock;
+use crate::process::Supervised;
+
+/// JVMs that wait for a program; the one that waited longest gives way.
+static IDLE: Mutex<Vec<Jvm>> = Mutex::new(Vec::new());
+const MOST_IDLE: usize = 10;
+
+struct Jvm {
+    class_path: String,
+    port: u16,
+    running: Running,
+}
+
+/// Runs `java OPTIONS -cp CLASS_PATH CLASS ARGUMENTS` to its end.
+pub(super) fn run(program: &Program) -> Output {
+    let words: Vec<&str> = program
+        .command
+        .get_args()
+        .filter_map(OsStr::to_str)
+        .collect();
+    let path_at = words.iter().position(|word| *word == "-cp").unwrap() + 1;
+    let (options, main) = words.split_at(path_at + 1);
+    let mut jvm = Jvm::idle(words[path_at]).unwrap_or_else(|| Jvm::start(program, options));
+    jvm.running.name.clone_from(&program.name);
+    jvm.running.limit = program.limit;
+    if !jvm.stays_after(main) {
+        return jvm.running.finish();
+    }
+    let output = jvm.running.output(0);
+    let mut idle = lock(&IDLE);
+    idle.insert(0, jvm);
+    idle.truncate(MOST_IDLE);
+    output
+}
+
+impl Jvm {
+    fn idle(class_path: &str) -> Option<Self> {
+        let mut idle = lock(&IDLE);
+        let at = idle.iter().position(|jvm| jvm.class_path == class_path)?;
+        Some(idle.remove(at))
+    }
+
+    /// In the folder of its first program. `options` end with the class path.
+    fn start(first: &Program, options: &[&str]) -> Self {
+        let mut command = Command::new("java");
+        command.args(options).arg("Resident");
+        let running = Running {
+            name: first.name.clone(),
+            process: Supervised::spawn(&command, &first.dir),
+            limit: first.limit,
+        };
+        let told = running.line("its port", |_| true);
+        Self {
+            class_path: options.last().unwrap().to_string(),
+            port: told["port"].as_u64().unwrap() as u16,
+            running,
+        }
+    }
+
+    /// Runs a class with its arguments; `false` if that ends the JVM.
+    fn stays_after(&self, main: &[&str]) -> bool {
+        let Running {
+            name,
+            process,
+            limit,
+        } = &self.running;
+        process.clear_output();
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
+        stream.set_read_timeout(Some(*limit)).unwrap();
+        stream.write_all(main.join("\0").as_bytes()).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        match stream.read_to_end(&mut Vec::new()) {
+            Ok(bytes) => bytes == 1,
+            Err(error) => panic!(
+                "{name} has not ended within {limit:?}: {error}\n{}",
+                process.last_words()
+            ),
+        }
+    }
+}

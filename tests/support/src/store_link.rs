@@ -1,0 +1,140 @@
+//! A TCP link between sizegate and a real object store, which can be cut, throttled or replaced by a web server.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::lock;
+
+/// The link's treatment of requests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// They reach the store.
+    #[default]
+    Up,
+    /// Connections are closed.
+    Down,
+    /// Connections stay open, and nothing is forwarded.
+    Stalled,
+    /// Another server answers with this status line and body.
+    Answers(&'static str, &'static str),
+    /// All connections share this many bytes per second.
+    Throttled(u64),
+}
+
+#[derive(Default)]
+struct State {
+    condition: Mutex<Condition>,
+    /// When the throttled link is free again.
+    free_at: Mutex<Option<Instant>>,
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
+    is_dropped: AtomicBool,
+}
+
+/// A running link.
+pub struct StoreLink {
+    pub port: u16,
+    state: Arc<State>,
+}
+
+impl StoreLink {
+    /// Starts a link to a port on the loopback interface.
+    pub fn to(store_port: u16) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let link = Self {
+            port: listener.local_addr().unwrap().port(),
+            state: Arc::default(),
+        };
+        let state = Arc::clone(&link.state);
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                if state.is_dropped.load(Relaxed) {
+                    return;
+                }
+                let _ = connect(&state, &client, store_port);
+            }
+        });
+        link
+    }
+
+    /// Changes the condition, for open connections too.
+    pub fn set(&self, condition: Condition) {
+        *lock(&self.state.condition) = condition;
+    }
+
+    /// Returns the bytes that have gone to the store and come from it.
+    pub fn traffic_bytes(&self) -> (u64, u64) {
+        let state = &self.state;
+        (
+            state.sent_bytes.load(Relaxed),
+            state.received_bytes.load(Relaxed),
+        )
+    }
+}
+
+impl Drop for StoreLink {
+    fn drop(&mut self) {
+        self.set(Condition::Down);
+        self.state.is_dropped.store(true, Relaxed);
+        let _ = TcpStream::connect(("127.0.0.1", self.port));
+    }
+}
+
+fn connect(state: &Arc<State>, client: &TcpStream, store_port: u16) -> io::Result<()> {
+    let store = TcpStream::connect(("127.0.0.1", store_port))?;
+    for (from, to, is_request) in [(client, &store, true), (&store, client, false)] {
+        to.set_nodelay(true)?;
+        let (mut from, mut to, state) = (from.try_clone()?, to.try_clone()?, Arc::clone(state));
+        std::thread::spawn(move || {
+            let _ = state.copy(&mut from, &mut to, is_request);
+            let _ = from.shutdown(Shutdown::Both);
+            let _ = to.shutdown(Shutdown::Both);
+        });
+    }
+    Ok(())
+}
+
+impl State {
+    fn copy(&self, from: &mut TcpStream, to: &mut TcpStream, is_request: bool) -> io::Result<()> {
+        let mut buffer = vec![0; 32 * 1024];
+        loop {
+            let bytes = from.read(&mut buffer)?;
+            while *lock(&self.condition) == Condition::Stalled {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            let condition = *lock(&self.condition);
+            match condition {
+                _ if bytes == 0 => return Ok(()),
+                Condition::Down => return Ok(()),
+                Condition::Answers(status, body) if is_request => {
+                    let length = body.len();
+                    let head = format!("content-length: {length}\r\nconnection: close");
+                    let response = format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n{body}");
+                    return from.write_all(response.as_bytes());
+                }
+                Condition::Throttled(rate) => self.wait_for_link(bytes, rate),
+                Condition::Up | Condition::Stalled | Condition::Answers(..) => {}
+            }
+            let counter = match is_request {
+                true => &self.sent_bytes,
+                false => &self.received_bytes,
+            };
+            counter.fetch_add(bytes as u64, Relaxed);
+            to.write_all(&buffer[..bytes])?;
+        }
+    }
+
+    fn wait_for_link(&self, bytes: usize, rate: u64) {
+        let now = Instant::now();
+        let until = {
+            let mut free_at = lock(&self.free_at);
+            let start = free_at.map_or(now, |at| at.max(now));
+            *free_at.insert(start + Duration::from_secs_f64(bytes as f64 / rate as f64))
+        };
+        std::thread::sleep(until - now);
+    }
+}

@@ -1,0 +1,417 @@
+//! Real object stores: two S3 servers, which differ, and a client for them that is not sizegate's.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::path::PathBuf;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::process::{Supervised, new_dir};
+use super::programs::{self, Program};
+use super::store_link::StoreLink;
+use super::{eventually, http, ports, unique};
+
+/// A guard against hanging: Python starts slowly on a machine that has much to do.
+const PATIENCE: Duration = Duration::from_secs(180);
+const KEY: &str = "access-key";
+pub const SECRET: &str = "secret-key-of-the-tests";
+
+/// Which S3 server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Server {
+    /// Keeps objects in memory; takes a wrong checksum.
+    Moto,
+    /// Keeps them in files; checks signatures and checksums.
+    S3sFs,
+}
+
+impl Server {
+    pub const ALL: [Self; 2] = [Self::Moto, Self::S3sFs];
+}
+
+/// A bucket of one's own on a server that tests share.
+pub struct Bucket {
+    port: u16,
+    /// Its name.
+    pub name: String,
+}
+
+/// Azurite's own account, which its documentation publishes.
+const AZURE_ACCOUNT: &str = "devstoreaccount1";
+const AZURE_KEY: &str =
+    "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
+
+/// A container on an Azurite of its own.
+pub struct Azurite {
+    port: u16,
+    _process: Supervised,
+}
+
+impl Azurite {
+    pub fn start() -> Self {
+        let modules = programs::script("object-stores.sh", &["azurite"]);
+        let (dir, port) = (new_dir("azurite"), ports::free_ports(1));
+        let mut command = Command::new("node");
+        command.arg(modules.join("azurite/dist/src/blob/main.js"));
+        command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string()]);
+        command
+            .args(["--skipApiVersionCheck", "--silent", "--location"])
+            .arg(&dir);
+        let process = Supervised::spawn(&command, &dir);
+        eventually(PATIENCE, "Azurite answers", || {
+            assert!(
+                process.is_running(),
+                "Azurite ended\n{}",
+                process.last_words()
+            );
+            http::get(([127, 0, 0, 1], port).into(), "/").ok()
+        });
+        let azurite = Self {
+            port,
+            _process: process,
+        };
+        azurite.ask("create");
+        azurite
+    }
+
+    fn endpoint(&self) -> String {
+        format!("http://127.0.0.1:{}/{AZURE_ACCOUNT}", self.port)
+    }
+
+    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    pub fn yaml(&self) -> String {
+        format!(
+            "  store: az://claims/all\n  store_options: {{endpoint: '{}', account_name: {AZURE_ACCOUNT}, \
+             account_key: '{AZURE_KEY}', allow_http: 'true'}}\n",
+            self.endpoint()
+        )
+    }
+
+    /// All objects, by key.
+    pub fn objects(&self) -> Vec<Object> {
+        Object::values(&self.ask("list"))
+    }
+
+    fn ask(&self, action: &str) -> Vec<Value> {
+        Program::stores("azure.py")
+            .arg("endpoint", self.endpoint())
+            .arg("account", AZURE_ACCOUNT)
+            .arg("key", AZURE_KEY)
+            .arg("container", "claims")
+            .arg("do", action)
+            .run()
+            .lines
+    }
+}
+
+/// An object as the other client sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Object {
+    pub key: String,
+    pub size: u64,
+    pub sha256: String,
+    /// As the store keeps it, in base64.
+    pub checksum: Option<String>,
+}
+
+impl Object {
+    /// Reads a listing, leaving out the markers.
+    fn values(lines: &[Value]) -> Vec<Self> {
+        let objects = lines.iter().map(Self::read);
+        objects.filter(|object| !is_marker(&object.key)).collect()
+    }
+
+    fn read(line: &Value) -> Self {
+        let text = |field: &str| line[field].as_str().map(str::to_owned);
+        Self {
+            key: text("key").unwrap(),
+            size: line["size"].as_u64().unwrap(),
+            sha256: text("sha256").unwrap(),
+            checksum: text("checksum"),
+        }
+    }
+}
+
+/// The servers that were started, each with its port.
+static SERVERS: Mutex<Vec<(Server, u16, Supervised)>> = Mutex::new(Vec::new());
+
+fn port_of(server: Server) -> u16 {
+    super::toolchain::require("an object store server");
+    let mut servers = super::lock(&SERVERS);
+    if let Some((_, port, _)) = servers.iter().find(|(kind, _, _)| *kind == server) {
+        return *port;
+    }
+    let port = ports::free_ports(1);
+    let dir = new_dir("store");
+    let port_text = port.to_string();
+    let mut command = match server {
+        Server::Moto => {
+            let python = programs::script("object-stores.sh", &["moto"]);
+            let mut command = Command::new(python.with_file_name("moto_server"));
+            command.args(["-H", "127.0.0.1", "-p", &port_text]);
+            command
+        }
+        Server::S3sFs => {
+            let mut command = Command::new(programs::script("object-stores.sh", &["s3s-fs"]));
+            let folder = dir.join("buckets");
+            std::fs::create_dir_all(&folder).unwrap();
+            command.args(["--host", "127.0.0.1", "--port", &port_text]);
+            command
+                .args(["--access-key", KEY, "--secret-key", SECRET])
+                .arg(folder);
+            command
+        }
+    };
+    command.env("RUST_LOG", "warn");
+    let process = Supervised::spawn(&command, &dir);
+    eventually(PATIENCE, &format!("{server:?} answers"), || {
+        assert!(
+            process.is_running(),
+            "{server:?} ended\n{}",
+            process.last_words()
+        );
+        http::get(([127, 0, 0, 1], port).into(), "/").ok()
+    });
+    servers.push((server, port, process));
+    port
+}
+
+impl Bucket {
+    /// An empty one.
+    pub fn new(server: Server) -> Self {
+        Self::named(server, &unique("claims"))
+    }
+
+    /// Creates an empty bucket with a name that no other test uses.
+    pub fn named(server: Server, name: &str) -> Self {
+        let bucket = Self {
+            port: port_of(server),
+            name: name.to_owned(),
+        };
+        bucket.ask("create", &[]);
+        bucket
+    }
+
+    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    pub fn yaml(&self) -> String {
+        self.yaml_as(KEY, SECRET)
+    }
+
+    /// With other credentials.
+    pub fn yaml_as(&self, key: &str, secret: &str) -> String {
+        format!(
+            "  store: s3://{}/all\n  store_options: {{endpoint: 'http://127.0.0.1:{}', region: us-east-1, \
+             allow_http: 'true', access_key_id: {key}, secret_access_key: {secret}}}\n",
+            self.name, self.port
+        )
+    }
+
+    /// Starts a link to the server, and returns it with the configuration that reaches the bucket through it.
+    pub fn behind_link(&self) -> (StoreLink, String) {
+        let link = StoreLink::to(self.port);
+        let address = |port: u16| format!("127.0.0.1:{port}");
+        let yaml = self
+            .yaml()
+            .replace(&address(self.port), &address(link.port));
+        (link, yaml)
+    }
+
+    /// All objects, by key.
+    pub fn objects(&self) -> Vec<Object> {
+        let mut objects: Vec<Object> = Object::values(&self.ask("list", &[]));
+        objects.sort_by(|a, b| a.key.cmp(&b.key));
+        objects
+    }
+
+    /// Makes the bucket keep every version of an object.
+    pub fn enable_versioning(&self) {
+        self.ask("versioning", &[]);
+    }
+
+    pub fn delete(&self, key: &str) {
+        self.ask("delete", &[("object", key)]);
+    }
+
+    pub fn put(&self, key: &str, text: &str) {
+        self.ask("put", &[("object", key), ("text", text)]);
+    }
+
+    /// Stores the content of a file.
+    pub fn upload(&self, key: &str, file: &std::path::Path) {
+        self.ask(
+            "upload",
+            &[("object", key), ("file", file.to_str().unwrap())],
+        );
+    }
+
+    fn ask(&self, action: &str, more: &[(&str, &str)]) -> Vec<Value> {
+        let endpoint = format!("http://127.0.0.1:{}", self.port);
+        let mut request = json!({
+            "endpoint": endpoint, "key": KEY, "secret": SECRET, "bucket": self.name, "do": action,
+        });
+        for (key, value) in more {
+            request[*key] = json!(value);
+        }
+        let mut client = super::lock(&CLIENT);
+        let lines = client.get_or_insert_with(S3Client::start).ask(&request);
+        lines.unwrap_or_else(|| {
+            let status = client.take().map(|mut client| client.process.wait());
+            panic!("tests/stores/s3.py did not {action}: {status:?}, see above")
+        })
+    }
+}
+
+/// The S3 client of all tests: one process, because loading boto3 takes longer than what is asked of it. It ends when its
+/// stdin does, which is when this process ends.
+static CLIENT: Mutex<Option<S3Client>> = Mutex::new(None);
+
+struct S3Client {
+    process: Child,
+    requests: ChildStdin,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl S3Client {
+    fn start() -> Self {
+        let mut process = Command::new(programs::script("object-stores.sh", &["moto"]))
+            .arg(programs::repo().join("tests/stores/s3.py"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("Python starts");
+        Self {
+            requests: process.stdin.take().unwrap(),
+            lines: BufReader::new(process.stdout.take().unwrap()).lines(),
+            process,
+        }
+    }
+
+    /// What it says it did; `None` when it could not, and ended.
+    fn ask(&mut self, request: &Value) -> Option<Vec<Value>> {
+        writeln!(self.requests, "{request}").ok()?;
+        let mut said = Vec::new();
+        loop {
+            match self.lines.next()?.ok()?.as_str() {
+                "" => return Some(said),
+                line => said.push(serde_json::from_str(line).unwrap()),
+            }
+        }
+    }
+}
+
+/// A store of one's own, of whatever kind, as it is seen without sizegate. Keys are those below the store's folder.
+pub enum Store {
+    Folder(PathBuf),
+    Bucket(Bucket),
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        if let Self::Folder(folder) = self {
+            let _ = fs::remove_dir_all(folder);
+        }
+    }
+}
+
+/// The folder in a bucket that [`Bucket::yaml`] names.
+const IN_BUCKET: &str = "all/";
+
+impl Store {
+    pub fn folder() -> Self {
+        Self::Folder(new_dir("claims"))
+    }
+
+    pub fn bucket(server: Server) -> Self {
+        Self::Bucket(Bucket::new(server))
+    }
+
+    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    pub fn yaml(&self) -> String {
+        match self {
+            Self::Folder(folder) => format!("  store: file://{}\n", folder.display()),
+            Self::Bucket(bucket) => bucket.yaml(),
+        }
+    }
+
+    /// The key of every object, ascending.
+    pub fn keys(&self) -> Vec<String> {
+        let mut keys = match self {
+            Self::Folder(folder) => files_below(folder),
+            Self::Bucket(bucket) => {
+                let objects = bucket.objects().into_iter();
+                objects
+                    .map(|object| object.key.trim_start_matches(IN_BUCKET).to_owned())
+                    .collect()
+            }
+        };
+        keys.sort();
+        keys
+    }
+
+    pub fn delete(&self, key: &str) {
+        match self {
+            Self::Folder(folder) => fs::remove_file(folder.join(key)).unwrap(),
+            Self::Bucket(bucket) => bucket.delete(&format!("{IN_BUCKET}{key}")),
+        }
+    }
+
+    pub fn put(&self, key: &str, text: &str) {
+        match self {
+            Self::Folder(folder) => {
+                let path = folder.join(key);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            }
+            Self::Bucket(bucket) => bucket.put(&format!("{IN_BUCKET}{key}"), text),
+        }
+    }
+
+    pub fn rename(&self, key: &str, to: &str) {
+        match self {
+            Self::Folder(folder) => {
+                let to = folder.join(to);
+                fs::create_dir_all(to.parent().unwrap()).unwrap();
+                fs::rename(folder.join(key), to).unwrap();
+            }
+            Self::Bucket(bucket) => {
+                let [key, to] = [key, to].map(|key| format!("{IN_BUCKET}{key}"));
+                bucket.ask("rename", &[("object", &key), ("to", &to)]);
+            }
+        }
+    }
+}
+
+/// Returns whether a key or path is that of a marker, which sizegate keeps in addition to the values' objects.
+pub fn is_marker(key: impl AsRef<std::path::Path>) -> bool {
+    let mut parts = key.as_ref().iter().filter_map(|part| part.to_str());
+    // A file that is being written has a suffix.
+    parts.any(|part| part.starts_with("=topic") || part == "=keys")
+}
+
+/// Returns the files below a folder except for markers, relative to it and in order.
+pub fn files_below(folder: &std::path::Path) -> Vec<String> {
+    let mut files = all_files_below(folder);
+    files.retain(|file| !is_marker(file));
+    files
+}
+
+/// Returns the files below a folder, relative to it and in order.
+pub fn all_files_below(folder: &std::path::Path) -> Vec<String> {
+    let mut files = Vec::new();
+    let mut folders = vec![folder.to_path_buf()];
+    while let Some(next) = folders.pop() {
+        for entry in fs::read_dir(next).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                folders.push(path);
+            } else {
+                files.push(path.strip_prefix(folder).unwrap().display().to_string());
+            }
+        }
+    }
+    files.sort();
+    files
+}
