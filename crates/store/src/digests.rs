@@ -13,7 +13,7 @@ use object_store::client::{
 };
 use object_store::{Error, Result};
 use sha2::{Digest as _, Sha256};
-use sizegate_ticket::ticket::Digest;
+use sizegate_ticket::Digest;
 
 /// Bytes whose digest is known.
 #[derive(Debug, Clone)]

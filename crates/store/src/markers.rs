@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sizegate_ticket::object_key::{Namespace, ObjectKey};
-use sizegate_ticket::{Class, UsedKey};
+use sizegate_ticket::{Class, Namespace, ObjectKey, UsedKey};
 
 use crate::failure::Failure;
 use crate::store::{Put, Store};

@@ -8,9 +8,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use sizegate_protocol::codec::{Decoders, End, Output};
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::ObjectKey;
-use sizegate_ticket::ticket::{Digest, ObjectForm, Ticket};
+use sizegate_ticket::{Class, Digest, ObjectForm, ObjectKey, Ticket};
 
 use crate::failure::Failure;
 use crate::store::Store;

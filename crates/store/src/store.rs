@@ -18,8 +18,7 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::ObjectKey;
+use sizegate_ticket::{Class, ObjectKey};
 
 use crate::failure::{ErrorDetails, Failure};
 use crate::retry::Patience;

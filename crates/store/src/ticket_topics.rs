@@ -15,9 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sizegate_ticket::Class;
-use sizegate_ticket::keys::SigningKey;
-use sizegate_ticket::object_key::{Namespace, ObjectKey, prefix_of};
+use sizegate_ticket::{Class, Namespace, ObjectKey, SigningKey, prefix_of};
 
 use crate::failure::Failure;
 use crate::markers::{KEY_RENEWAL, TOPIC_RENEWAL, TopicMarker};

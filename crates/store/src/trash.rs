@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::ObjectStoreExt as _;
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::ObjectKey;
+use sizegate_ticket::{Class, ObjectKey};
 
 use crate::failure::Failure;
 use crate::store::{Listed, Store};

@@ -1,8 +1,7 @@
 //! Queries object versions, so that `claim doctor` can tell whether a deleted object is really removed.
 
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _};
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::ObjectKey;
+use sizegate_ticket::{Class, ObjectKey};
 
 use crate::failure::Failure;
 use crate::store::Store;

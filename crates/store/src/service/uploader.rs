@@ -12,9 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use sizegate_protocol::codec::{Encoder, Encoding};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
-use sizegate_ticket::issue::{Issuer, SignedTicket};
-use sizegate_ticket::object_key::ObjectKey;
-use sizegate_ticket::ticket::{ContentType, Digest, ObjectForm};
+use sizegate_ticket::{ContentType, Digest, Issuer, ObjectForm, ObjectKey, SignedTicket};
 use tokio::sync::{Semaphore, oneshot};
 use uuid::Uuid;
 

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use object_store::path::Path;
 use object_store::{GetResult, GetResultPayload, ObjectStoreExt};
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::ObjectKey;
+use sizegate_ticket::{Class, ObjectKey};
 
 use super::{Store, unless_missing};
 use crate::failure::Failure;

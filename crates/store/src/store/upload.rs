@@ -7,8 +7,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::ObjectKey;
+use sizegate_ticket::{Class, ObjectKey};
 
 use super::{Put, Store};
 use crate::failure::{ErrorDetails, Failure};

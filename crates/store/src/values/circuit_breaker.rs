@@ -12,8 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sizegate_protocol::backoff::{Backoff, Jitter};
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::{ObjectKey, prefix_of};
+use sizegate_ticket::{Class, ObjectKey, prefix_of};
 use tokio::sync::Notify;
 
 use crate::code::StoreCode;
@@ -233,8 +232,7 @@ fn prefix(key: &ObjectKey) -> &str {
 mod tests {
     use std::time::SystemTime;
 
-    use sizegate_ticket::object_key::{Layout, Namespace};
-    use sizegate_ticket::ticket::{Digest, ObjectForm};
+    use sizegate_ticket::{Digest, Layout, Namespace, ObjectForm};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use sizegate_ticket::ticket::Ticket;
+use sizegate_ticket::Ticket;
 use tokio::sync::watch;
 
 use crate::failure::Failure;

@@ -6,10 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
-use sizegate_ticket::Class;
-use sizegate_ticket::keys::Refuted;
-use sizegate_ticket::object_key::ObjectKey;
-use sizegate_ticket::open::held;
+use sizegate_ticket::{Class, ObjectKey, Refuted, held};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::cache::{Cache, Pinned};

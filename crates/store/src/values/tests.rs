@@ -3,9 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sizegate_ticket::Class;
-use sizegate_ticket::object_key::{Layout, Namespace};
-use sizegate_ticket::ticket::{Digest, ObjectForm, Ticket};
+use sizegate_ticket::{Class, Digest, Layout, Namespace, ObjectForm, Ticket};
 
 use super::*;
 

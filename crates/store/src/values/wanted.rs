@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_telemetry::ClaimCounts;
-use sizegate_ticket::keys::Refuted;
-use sizegate_ticket::object_key::ObjectKey;
-use sizegate_ticket::ticket::{Digest, Ticket};
+use sizegate_ticket::{Digest, ObjectKey, Refuted, Ticket};
 
 /// A value that a consumer waits for.
 #[derive(Debug, Clone)]
