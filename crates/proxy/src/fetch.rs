@@ -1,9 +1,11 @@
-//! Handles Fetch and ShareFetch.
+//! Handles Fetch and ShareFetch: observes what consumers request and receive, and redeems claim-check tickets.
 
-pub(crate) mod claim_fetches;
-pub(crate) mod consumer;
-pub(crate) mod observe;
-pub(crate) mod redeem;
-pub(crate) mod request;
-pub(crate) mod response;
-pub(crate) mod share;
+mod claim_fetches;
+mod handler;
+mod observe;
+mod redeem;
+mod response;
+mod share;
+
+pub(crate) use self::handler::{FetchHandler, ForwardedFetch, Redeeming, Rewrite};
+pub(crate) use self::response::ResponseStream;

@@ -1,12 +1,18 @@
-//! Handles Produce.
+//! Handles Produce: evaluates each batch against its limits, and forwards, offloads or refuses it.
 
-pub(crate) mod dry_run;
-pub(crate) mod explain;
-pub(crate) mod lookups;
-pub(crate) mod offload;
-pub(crate) mod oversized;
-pub(crate) mod queue;
-pub(crate) mod request;
-pub(crate) mod response;
-pub(crate) mod streaming;
+mod dry_run;
+mod explain;
+mod forwarded;
+mod handler;
+mod lookups;
+mod offload;
+mod oversized;
+mod pending;
+mod queue;
 pub(crate) mod verdict;
+
+pub use self::dry_run::{Fate, SharedConfirmed, Trial, Tried};
+pub(crate) use self::forwarded::ForwardedProduce;
+pub(crate) use self::handler::{ProduceHandler, StreamedProduce};
+pub(crate) use self::oversized::OversizedFrame;
+pub(crate) use self::verdict::{Foresight, Stored};

@@ -4,21 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use sizegate_policy::{
-    BatchFacts, Client, ClientRules, Enforcement, Framework, Library, Policy, Refusal, Size,
-    Suspect, TopicPartition, Violation,
-};
+use sizegate_policy::{BatchFacts, Enforcement, Refusal, Size, Suspect, TopicPartition, Violation};
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::INVALID_RECORD;
-use sizegate_protocol::text::printable;
 use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
-use sizegate_protocol::wire::api_versions::ClientSoftware;
 use sizegate_protocol::wire::fetch::PartitionRequest;
-use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_telemetry::{
-    BrokerRefusal, FetchSetting, Lingering, OVERSIZED_NOTE, OversizedFetch, Peer, RefusalRecord,
-    Stuck, stuck_note,
+    BrokerRefusal, FetchSetting, Lingering, OVERSIZED_NOTE, OversizedFetch, RefusalRecord, Stuck,
+    stuck_note,
 };
 use sizegate_ticket::MARK_HEADER;
 
@@ -305,86 +298,5 @@ impl Shared {
             served,
             note: stuck_note(behind.is_some()),
         });
-    }
-}
-
-impl ClientInfo {
-    /// Its `client_id`; empty if it does not say.
-    pub(crate) fn client_id_text(&self) -> &str {
-        self.client_id.as_deref().unwrap_or_default()
-    }
-
-    /// Who it is, for what is kept of it.
-    pub(crate) fn peer(&self) -> Peer {
-        Peer::new(
-            self.client_id_text(),
-            &self.software_text(),
-            &self.address.to_string(),
-        )
-    }
-
-    /// The library that it is known to be.
-    pub(crate) fn library(&self) -> Option<Library> {
-        let software = self.software.as_ref();
-        let software = software.map(|software| (&*software.name, &*software.version));
-        Library::of(software, self.client_id.as_deref())
-    }
-
-    /// What configures its producer, where its client id tells.
-    pub(crate) fn framework(&self) -> Option<Framework> {
-        Framework::of(self.client_id_text())
-    }
-
-    /// A response as this client can bear it: to some a text does harm.
-    pub(crate) fn fit(&self, result: &mut PartitionResult) {
-        if !self.library().is_none_or(Library::bears_texts) {
-            result.error_message = None;
-        }
-    }
-
-    /// `name/version`; empty if it does not say.
-    fn software_text(&self) -> String {
-        let software = self.software.as_ref();
-        software
-            .map(|s| format!("{}/{}", s.name, s.version))
-            .unwrap_or_default()
-    }
-
-    /// The client id of the request in hand.
-    pub(crate) fn learn_client_id(&mut self, client_id: Option<&[u8]>) {
-        let known = self.client_id.as_deref().map(str::as_bytes);
-        if known != client_id {
-            let client_id = client_id.map(printable);
-            // What is not printable is not as it was sent, but that is no change.
-            if self.client_id != client_id {
-                self.client_id = client_id;
-                self.revision.increment();
-            }
-        }
-    }
-
-    /// The rules that are for this client, as far as their `clients` say.
-    pub(crate) fn rules(&self, policy: &Policy) -> ClientRules {
-        let software = self
-            .software
-            .as_ref()
-            .map(|software| format!("{}/{}", software.name, software.version));
-        policy.client_rules(Client {
-            client_id: self.client_id.as_deref(),
-            principal: self.principal.as_deref(),
-            software: software.as_deref(),
-        })
-    }
-
-    /// What the client says it is.
-    pub(crate) fn learn_software(&mut self, software: ClientSoftware) {
-        self.software = Some(software);
-        self.revision.increment();
-    }
-
-    /// The broker said that this is who the client is.
-    pub(crate) fn learn_principal(&mut self, principal: Arc<str>) {
-        self.principal = Some(principal);
-        self.revision.increment();
     }
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use sizegate_config::Decode;
 use sizegate_policy::{ClientRules, Learned, Policy, TopicPolicy};
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::vocabulary::{Codec, CompressionType};
@@ -278,14 +277,6 @@ impl TopicCache {
             }
             self.client = rules;
             self.client_revision = Some(client.revision);
-        }
-    }
-
-    /// When the policy that is followed has batches decoded.
-    pub(crate) fn decode(&self, shared: &Shared) -> Decode {
-        match &self.policy {
-            Some(policy) => policy.decode(),
-            None => shared.decode(),
         }
     }
 

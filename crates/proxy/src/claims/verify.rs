@@ -52,7 +52,8 @@ impl Claims {
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {
         let mut budget = *budget_bytes;
-        let searching = shared.off_turn(move || (marked_batches(&records, &mut budget), budget));
+        let searching =
+            shared.run_blocking(move || (marked_batches(&records, &mut budget), budget));
         let (marked_batches, budget) = searching.await.ok_or(VerifyError::Unavailable)?;
         *budget_bytes = budget;
         let mut verified = Verified::default();
@@ -65,7 +66,7 @@ impl Claims {
             let room = self.room(decoded_bytes, deadline).await;
             let room = room.ok_or(VerifyError::Unavailable)?;
             let (topic, keys) = (Arc::clone(topic), Arc::clone(keys));
-            let checking = shared.off_turn(move || {
+            let checking = shared.run_blocking(move || {
                 // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
                 if let Ok(batch) = OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()) {
                     for marked in tickets(&batch, &topic, &namespace, &keys) {

@@ -3,8 +3,6 @@
 //! Deciding only looks. Where it needs to know what the cluster has (a deleted override, what a new topic inherits, a
 //! family), [`gather`] reads it now and it is decided again; nothing is refused by what was read before another attempt.
 
-mod turns;
-
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -29,8 +27,7 @@ use sizegate_protocol::wire::config_requests::{
 };
 use sizegate_protocol::wire::config_response::RefusedResource;
 
-pub use self::turns::FamilyTurns;
-pub(crate) use self::turns::{ForwardedTurn, Turn};
+use crate::family_turns::Turn;
 use crate::{ClientInfo, Shared};
 
 /// POLICY_VIOLATION

@@ -1,183 +1,195 @@
-//! Requests that set configs of topics and brokers: held where something governs them, judged, and carried out.
+//! Takes a config request through its steps: parse, decide, look up missing facts, and forward or refuse.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{self, Poll, ready};
 
 use bytes::Bytes;
+use sizegate_protocol::count::total;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::config_requests::streams::heartbeat_refusal;
 use sizegate_protocol::wire::config_requests::{ConfigApi, Layout};
 use sizegate_protocol::wire::config_response::RefusedResource;
-use sizegate_protocol::wire::splice::Piece;
 use sizegate_protocol::wire::{Malformed, api, config_response};
 
-use crate::budget::Lease;
-use crate::configs::governed;
-use crate::configs::governed::{Deciding, Decision, ReadFacts, Turn};
-use crate::connection::Close;
-use crate::connection::buffers::BUFFER_BYTES;
-use crate::connection::in_flight::Response;
-use crate::connection::requests::{Session, Waiting};
+use super::governed::{self, Deciding, Decision, ReadFacts};
+use crate::family_turns::{ForwardedTurn, Turn};
+use crate::pipeline::{Close, Context, Flow, Outbox, READ_BUFFER_BYTES, Request};
 
-/// A request whose verdict waits for what the cluster says.
-pub(crate) struct PendingConfigs {
-    head: FrameHead,
-    frame: Bytes,
-    lease: Lease,
-    gathering: Pin<Box<dyn Future<Output = ReadFacts> + Send>>,
+/// Handles one connection's config requests, one at a time.
+#[derive(Default)]
+pub(crate) struct ConfigsHandler {
+    waiting: Option<Box<WaitingRequest>>,
 }
 
-impl PendingConfigs {
-    /// What was read, once it was.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ReadFacts> {
-        self.gathering.as_mut().poll(cx)
-    }
+/// A request whose decision needs facts from the cluster.
+struct WaitingRequest {
+    request: Request,
+    lookup: Pin<Box<dyn Future<Output = ReadFacts> + Send>>,
 }
 
-/// A broker's response with what was refused here.
-pub(crate) fn merged(
-    frame: Bytes,
-    api_key: i16,
-    version: i16,
-    refused: &[RefusedResource],
-) -> Result<Bytes, Malformed> {
-    match ConfigApi::of(api_key, version) {
-        Some(kind) if !refused.is_empty() => {
-            config_response::merge(&frame, kind, version, refused).map(Bytes::from)
-        }
-        Some(_) | None => Ok(frame),
-    }
+/// The state of a forwarded request until the broker responds.
+#[derive(Debug)]
+pub(crate) struct ForwardedConfigs {
+    /// The entries that were removed from the request.
+    refused: Vec<RefusedResource>,
+    /// Blocks other changes to families until the response arrives.
+    _turn: Option<ForwardedTurn>,
 }
 
-/// Describes the response to a request that goes to the broker without its `refused` entries.
-fn forwarded(refused: Vec<RefusedResource>, turn: Option<Turn>) -> Response {
-    if refused.is_empty() && turn.is_none() {
-        return Response::Forwarded;
-    }
-    Response::Configs {
-        refused,
-        _turn: turn.map(Turn::until_answered),
-    }
+/// Returns whether a config request must be checked. A request in a version that no broker supports is forwarded.
+pub(crate) fn is_governed(head: &FrameHead, ctx: &Context) -> bool {
+    let is_heartbeat = head.api_key == api::STREAMS_GROUP_HEARTBEAT && head.api_version >= 0;
+    (is_heartbeat || ConfigApi::of(head.api_key, head.api_version).is_some())
+        && ctx.shared.policy.load().governs_configs()
 }
 
-impl Session {
-    /// The request sets configs, and something governs them. One in a version that no broker has passes.
-    pub(crate) fn governs(&self, head: &FrameHead) -> bool {
-        let is_heartbeat = head.api_key == api::STREAMS_GROUP_HEARTBEAT && head.api_version >= 0;
-        (is_heartbeat || ConfigApi::of(head.api_key, head.api_version).is_some())
-            && self.shared.policy.load().governs_configs()
-    }
-
-    /// A whole frame; `facts`: what was read for it.
-    pub(crate) fn on_configs(
+impl ConfigsHandler {
+    /// Forwards or refuses a request, or returns [`Flow::Wait`] if the cluster must be read first.
+    pub(crate) fn on_request(
         &mut self,
-        head: FrameHead,
-        frame: Bytes,
-        mut lease: Lease,
+        request: Request,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedConfigs>,
+    ) -> Flow {
+        self.decide(request, None, ctx, out)
+    }
+
+    /// Resumes the waiting request once its lookup has finished.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut task::Context<'_>,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedConfigs>,
+    ) -> Poll<Flow> {
+        let Some(waiting) = &mut self.waiting else {
+            return Poll::Ready(Flow::Continue);
+        };
+        let facts = ready!(waiting.lookup.as_mut().poll(cx));
+        Poll::Ready(self.waiting.take().map_or(Flow::Continue, |waiting| {
+            self.decide(waiting.request, Some(&facts), ctx, out)
+        }))
+    }
+
+    fn decide(
+        &mut self,
+        mut request: Request,
         facts: Option<&ReadFacts>,
-    ) {
-        let read = match ConfigApi::of(head.api_key, head.api_version) {
-            Some(kind) => Layout::read(&frame, kind, head.api_version),
-            None => Layout::read_streams_heartbeat(&frame, head.api_version),
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedConfigs>,
+    ) -> Flow {
+        let (head, frame) = (&request.head, &request.frame);
+        let parsed = match ConfigApi::of(head.api_key, head.api_version) {
+            Some(kind) => Layout::read(frame, kind, head.api_version),
+            None => Layout::read_streams_heartbeat(frame, head.api_version),
         };
-        let layout = match read {
+        let layout = match parsed {
             Ok(layout) => layout,
-            Err(malformed) => return self.end(Close::MalformedRequest(malformed)),
+            Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
         };
-        self.who.learn_client_id(api::frame_client_id(&frame));
-        match governed::decide(&self.shared, &self.who, &layout, &frame, facts) {
+        ctx.client.learn_client_id(api::frame_client_id(frame));
+        match governed::decide(&ctx.shared, &ctx.client, &layout, frame, facts) {
             Deciding::ToRead(to_read) => {
-                // The frame keeps the worker's buffer meanwhile.
-                if lease.is_empty() {
-                    lease = self.shared.budget.charge(BUFFER_BYTES);
+                if request.lease.is_empty() {
+                    // The frame keeps the worker's read buffer alive while it waits.
+                    request.lease = ctx.shared.budget.charge(READ_BUFFER_BYTES);
                 }
-                let gathering = Box::pin(governed::gather(Arc::clone(&self.shared), to_read));
-                self.requests.waiting = Some(Waiting::Configs(PendingConfigs {
-                    head,
-                    frame,
-                    lease,
-                    gathering,
-                }));
+                let lookup = Box::pin(governed::gather(Arc::clone(&ctx.shared), to_read));
+                self.waiting = Some(Box::new(WaitingRequest { request, lookup }));
+                Flow::Wait
             }
             Deciding::Decided(decision) => {
                 let turn = facts.and_then(ReadFacts::turn);
                 if head.api_key == api::STREAMS_GROUP_HEARTBEAT {
-                    self.carry_out_heartbeat(head, frame, &decision, turn);
+                    apply_to_heartbeat(&request, &decision, turn, ctx, out);
                 } else {
-                    self.carry_out_configs(head, frame, &layout, decision, turn);
+                    apply(&request, &layout, decision, turn, ctx, out);
                 }
-                self.to_upstream.hold(lease);
+                out.hold(request.lease);
+                Flow::Continue
             }
         }
     }
+}
 
-    /// What was waited for is here.
-    pub(crate) fn on_configs_known(&mut self, pending: PendingConfigs, facts: ReadFacts) {
-        let PendingConfigs {
-            head, frame, lease, ..
-        } = pending;
-        self.on_configs(head, frame, lease, Some(&facts));
+/// Forwards a heartbeat, or refuses all of it if the broker would create a topic that is refused.
+fn apply_to_heartbeat(
+    Request { head, frame, .. }: &Request,
+    decision: &Decision,
+    turn: Option<Turn>,
+    ctx: &Context,
+    out: &mut impl Outbox<ForwardedConfigs>,
+) {
+    let mut refused = decision.refused.iter();
+    if let Some(topic) = refused.find(|topic| topic.error_code == governed::POLICY_VIOLATION) {
+        let response = heartbeat_refusal(
+            head.api_version,
+            head.correlation_id,
+            topic.error_code,
+            &topic.message,
+        );
+        out.reply(head, ctx.now, response.into());
+    } else {
+        out.expect(head, ctx.now, ForwardedConfigs::new(Vec::new(), turn));
+        out.send(frame.clone());
+    }
+}
+
+/// Forwards the accepted entries of a request, or responds directly if there are none.
+fn apply(
+    Request { head, frame, .. }: &Request,
+    layout: &Layout,
+    Decision { kept, refused }: Decision,
+    turn: Option<Turn>,
+    ctx: &Context,
+    out: &mut impl Outbox<ForwardedConfigs>,
+) {
+    if refused.is_empty() {
+        out.send(frame.clone());
+    } else if kept.is_empty() {
+        let response =
+            config_response::response(layout.kind, head.api_version, head.correlation_id, &refused);
+        return out.reply(head, ctx.now, response.into());
+    } else {
+        out.send_pieces(frame, layout.splice(&kept));
+    }
+    out.expect(head, ctx.now, ForwardedConfigs::new(refused, turn));
+}
+
+impl ForwardedConfigs {
+    /// Returns `None` if the response needs no processing.
+    fn new(refused: Vec<RefusedResource>, turn: Option<Turn>) -> Option<Self> {
+        (!refused.is_empty() || turn.is_some()).then(|| Self {
+            refused,
+            _turn: turn.map(Turn::until_answered),
+        })
     }
 
-    /// Forwards a heartbeat, or refuses all of it if the broker would create a topic that is refused.
-    fn carry_out_heartbeat(
-        &mut self,
-        head: FrameHead,
+    /// Adds the refused entries to the broker's response.
+    pub(crate) fn on_response(
+        self,
         frame: Bytes,
-        decision: &Decision,
-        turn: Option<Turn>,
-    ) {
-        let mut refused = decision.refused.iter();
-        match refused.find(|topic| topic.error_code == governed::POLICY_VIOLATION) {
-            Some(topic) => {
-                let response = heartbeat_refusal(
-                    head.api_version,
-                    head.correlation_id,
-                    topic.error_code,
-                    &topic.message,
-                );
-                self.expect(&head, Response::Made(response.into()));
+        api_key: i16,
+        version: i16,
+    ) -> Result<Bytes, Malformed> {
+        match ConfigApi::of(api_key, version) {
+            Some(kind) if !self.refused.is_empty() => {
+                config_response::merge(&frame, kind, version, &self.refused).map(Bytes::from)
             }
-            None => {
-                self.expect(&head, forwarded(Vec::new(), turn));
-                self.to_upstream.push(frame);
-            }
+            Some(_) | None => Ok(frame),
         }
     }
 
-    fn carry_out_configs(
-        &mut self,
-        head: FrameHead,
-        frame: Bytes,
-        layout: &Layout,
-        decision: Decision,
-        turn: Option<Turn>,
-    ) {
-        let Decision { kept, refused } = decision;
-        if refused.is_empty() {
-            self.expect(&head, forwarded(refused, turn));
-            self.to_upstream.push(frame);
-            return;
-        }
-        if kept.is_empty() {
-            let FrameHead {
-                api_version,
-                correlation_id,
-                ..
-            } = head;
-            let response =
-                config_response::response(layout.kind, api_version, correlation_id, &refused);
-            self.expect(&head, Response::Made(response.into()));
-            return;
-        }
-        for piece in layout.splice(&kept) {
-            self.to_upstream.push(match piece {
-                Piece::Original(range) => frame.slice(range),
-                Piece::Made(bytes) => bytes,
-            });
-        }
-        self.expect(&head, forwarded(refused, turn));
+    /// Estimates the memory that the refused entries use.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        let bytes = |resource: &RefusedResource| {
+            total([
+                size_of::<RefusedResource>(),
+                resource.name.len(),
+                resource.message.len(),
+            ])
+        };
+        self.refused.iter().map(bytes).sum()
     }
 }

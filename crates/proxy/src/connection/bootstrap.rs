@@ -14,15 +14,37 @@ use sizegate_protocol::wire::api;
 use sizegate_protocol::wire::api::FrameHead;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::upstream::Connected;
 use crate::Shared;
+use crate::pipeline::RESPONSE_HEAD_BYTES;
 
 /// Candidates that one connection tries. The health check tries all, and puts one that serves Metadata first.
 const MAX_CANDIDATES: usize = 6;
 /// Time for a broker to answer ApiVersions.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Why a candidate was abandoned.
+/// A new connection to a broker, and what was exchanged while choosing it.
+pub(super) struct Connected {
+    pub stream: Stream,
+    pub address: HostPort,
+    /// Bytes of the queued requests that are already sent.
+    pub sent_bytes: usize,
+    /// The first bytes of the response.
+    pub received: Bytes,
+}
+
+impl Connected {
+    /// Wraps a connection on which nothing was exchanged.
+    pub(super) const fn unused(stream: Stream, address: HostPort) -> Self {
+        Self {
+            stream,
+            address,
+            sent_bytes: 0,
+            received: Bytes::new(),
+        }
+    }
+}
+
+/// The reason for which a candidate was abandoned.
 enum Abandoned {
     NoConnection(io::Error),
     /// It closed the connection, sent something else, or stayed silent.
@@ -30,14 +52,14 @@ enum Abandoned {
 }
 
 /// Returns the ApiVersions request at the front of `queued`, if all of it is there.
-pub(crate) fn greeting(queued: &Bytes) -> Option<(FrameHead, Bytes)> {
+pub(super) fn greeting(queued: &Bytes) -> Option<(FrameHead, Bytes)> {
     let head = FrameHead::read(queued).ok()?;
     let is_whole = head.api_key == api::API_VERSIONS && queued.len() >= head.frame_bytes();
     is_whole.then(|| (head, queued.slice(..head.frame_bytes())))
 }
 
 /// Connects to the last good broker, or else to any other that is known.
-pub(crate) async fn connect(
+pub(super) async fn connect(
     shared: &Shared,
     greeting: Option<(FrameHead, Bytes)>,
 ) -> io::Result<Connected> {
@@ -112,6 +134,6 @@ async fn attempt(
 async fn exchange(stream: &mut Stream, frame: &[u8], received: &mut BytesMut) -> io::Result<()> {
     stream.write_all(frame).await?;
     stream.flush().await?;
-    while received.len() < super::responses::HEAD_BYTES && stream.read_buf(received).await? > 0 {}
+    while received.len() < RESPONSE_HEAD_BYTES && stream.read_buf(received).await? > 0 {}
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! The worker's read buffers.
+//! The read buffers of a worker thread.
 //!
-//! Each worker thread owns a few. A session borrows one to read into and splits off what it passes on; once all
-//! slices are gone, the same memory is read into again. A session returns its buffer as soon as nothing is left in
-//! it, so that an idle session holds none; whoever keeps one longer accounts for [`BUFFER_BYTES`].
+//! Each worker owns a few buffers. A session borrows one to read into, and splits off the bytes that it forwards. Once
+//! all slices are dropped, the memory is reused. A session returns its buffer as soon as it is empty, so an idle
+//! session holds none. A session that keeps one longer is charged [`READ_BUFFER_BYTES`].
 
 use std::cell::RefCell;
 use std::io;
@@ -14,90 +14,97 @@ use sizegate_net::Stream;
 use tokio::io::AsyncRead;
 use tokio_util::io::poll_read_buf;
 
-/// One buffer. Room for two reads, so that a frame which begins in one read and ends in the next stays in place.
-pub(crate) const BUFFER_BYTES: usize = 512 * 1024;
-/// One read. Larger reads save system calls: 256 KiB halves the CPU time of 8 KiB on loopback.
-pub(crate) const READ_BYTES: usize = 256 * 1024;
-/// One read when the budget is short: small enough that ten thousand sessions do not matter.
-const SHORT_READ_BYTES: usize = 4 * 1024;
+use crate::pipeline::READ_BUFFER_BYTES;
 
-/// Room behind a large frame, so that its buffer can be given back when the frame is split off.
+/// The size of one read. Larger reads save system calls: on loopback, 256 KiB takes half the CPU time of 8 KiB.
+pub(super) const READ_BYTES: usize = 256 * 1024;
+/// The size of one read while memory is low. It is small enough to be harmless in ten thousand sessions.
+const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
+
+/// The spare capacity behind a large frame, which lets the buffer return to the pool when the frame is split off.
 const SLACK_BYTES: usize = 4 * 1024;
 
-/// Buffers kept by one worker.
-const KEPT_BUFFERS: usize = 8;
-/// A buffer that grew beyond this for one large frame is not kept.
-pub(crate) const LARGEST_KEPT_BYTES: usize = 2 * 1024 * 1024;
+/// The number of buffers that a worker keeps.
+const POOL_SIZE: usize = 8;
+/// The largest buffer that returns to the pool after growing for a large frame.
+pub(super) const MAX_POOLED_BYTES: usize = 2 * 1024 * 1024;
 
 thread_local! {
     static BUFFERS: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Bytes of one read.
-pub(crate) const fn read_bytes(is_short: bool) -> usize {
-    if is_short {
-        SHORT_READ_BYTES
+/// Returns the size of one read.
+pub(super) const fn read_bytes(is_memory_low: bool) -> usize {
+    if is_memory_low {
+        LOW_MEMORY_READ_BYTES
     } else {
         READ_BYTES
     }
 }
 
-/// An empty buffer with room for [`BUFFER_BYTES`] at least.
-pub(crate) fn borrow() -> BytesMut {
-    lend(BUFFER_BYTES)
+/// Returns an empty buffer with a capacity of at least [`READ_BUFFER_BYTES`].
+pub(super) fn borrow() -> BytesMut {
+    take_from_pool(READ_BUFFER_BYTES)
 }
 
-/// An empty buffer with room for a frame of `frame_bytes`, and for [`BUFFER_BYTES`] at least.
-pub(crate) fn borrow_for(frame_bytes: usize) -> BytesMut {
-    lend(frame_bytes.saturating_add(SLACK_BYTES).max(BUFFER_BYTES))
+/// Like [`borrow`], with room for a frame of `frame_bytes`.
+pub(super) fn borrow_for(frame_bytes: usize) -> BytesMut {
+    take_from_pool(
+        frame_bytes
+            .saturating_add(SLACK_BYTES)
+            .max(READ_BUFFER_BYTES),
+    )
 }
 
-fn lend(bytes: usize) -> BytesMut {
-    BUFFERS.with_borrow_mut(|kept| {
-        let free = kept
+fn take_from_pool(bytes: usize) -> BytesMut {
+    BUFFERS.with_borrow_mut(|pool| {
+        let free = pool
             .iter_mut()
             .rposition(|buffer| buffer.try_reclaim(bytes));
-        free.map_or_else(|| BytesMut::with_capacity(bytes), |at| kept.swap_remove(at))
+        free.map_or_else(
+            || BytesMut::with_capacity(bytes),
+            |index| pool.swap_remove(index),
+        )
     })
 }
 
-/// Takes back a buffer that is empty. Slices of it may still be on their way.
-pub(crate) fn give_back(buffer: BytesMut) {
-    BUFFERS.with_borrow_mut(|kept| {
-        if kept.len() < KEPT_BUFFERS && buffer.capacity() <= LARGEST_KEPT_BYTES {
-            kept.push(buffer);
-        } else if let Some(oldest) = kept
+/// Returns an empty buffer to the pool. Slices of it may still be in use.
+pub(super) fn give_back(buffer: BytesMut) {
+    BUFFERS.with_borrow_mut(|pool| {
+        if pool.len() < POOL_SIZE && buffer.capacity() <= MAX_POOLED_BYTES {
+            pool.push(buffer);
+        } else if let Some(oldest) = pool
             .first_mut()
-            .filter(|_| buffer.capacity() <= LARGEST_KEPT_BYTES)
+            .filter(|_| buffer.capacity() <= MAX_POOLED_BYTES)
         {
             *oldest = buffer;
         }
     });
 }
 
-/// Reads at most `most` bytes to the end of `buffer`; 0 is the end of the stream.
-pub(crate) fn poll_read<R: AsyncRead + Unpin>(
+/// Appends up to `max_bytes` to `buffer`, and yields 0 at the end of the stream.
+pub(super) fn poll_read<R: AsyncRead + Unpin>(
     from: &mut R,
     cx: &mut Context<'_>,
     buffer: &mut BytesMut,
-    most: usize,
+    max_bytes: usize,
 ) -> Poll<io::Result<usize>> {
     if buffer.capacity() == buffer.len() {
-        buffer.reserve(most.min(READ_BYTES));
+        buffer.reserve(max_bytes.min(READ_BYTES));
     }
-    poll_read_buf(Pin::new(from), cx, &mut buffer.limit(most))
+    poll_read_buf(Pin::new(from), cx, &mut buffer.limit(max_bytes))
 }
 
-/// Reads what is there, at most `most` bytes; empty at the end of the stream.
-pub(crate) fn poll_read_chunk(
+/// Reads up to `max_bytes`, and yields an empty chunk at the end of the stream.
+pub(super) fn poll_read_chunk(
     from: &mut Stream,
     cx: &mut Context<'_>,
-    most: usize,
+    max_bytes: usize,
 ) -> Poll<io::Result<Bytes>> {
-    // Nothing is borrowed for nothing.
+    // Borrow a buffer only if there is something to read.
     ready!(from.poll_readable(cx))?;
     let mut buffer = borrow();
-    let read = poll_read(from, cx, &mut buffer, most);
+    let read = poll_read(from, cx, &mut buffer, max_bytes);
     let chunk = buffer.split().freeze();
     give_back(buffer);
     read.map_ok(|_| chunk)

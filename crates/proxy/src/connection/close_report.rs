@@ -1,6 +1,6 @@
-//! Reports ended connections: metrics by reason, and a line where the reason is worth knowing.
+//! Reports closed connections: a metric for every reason, and a log line for the reasons that an operator should know.
 //!
-//! Invariant: every reason is counted; of one client and reason at most one line a minute is written, with the count.
+//! Invariant: at most one line per minute is written for each client and reason, with a count.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,38 +8,38 @@ use std::sync::Arc;
 use sizegate_net::{Side, tls_reason};
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
 
-use super::Close;
+use crate::pipeline::Close;
 use crate::{ClientInfo, Shared};
 
-/// A connection that counts as open until it is noted why it ended, or until its session is gone without a word: then
-/// it has panicked, which is one connection's misfortune.
-pub(crate) struct Open {
+/// A guard that counts a connection as open. If it is dropped without a reported reason, the session has panicked,
+/// which affects only that connection.
+pub(crate) struct OpenConnection {
     shared: Arc<Shared>,
     address: SocketAddr,
-    is_noted: bool,
+    is_reported: bool,
 }
 
-impl Open {
-    /// Counts it.
-    pub(crate) fn count(shared: &Arc<Shared>, address: SocketAddr) -> Self {
+impl OpenConnection {
+    /// Counts a new connection.
+    pub(crate) fn new(shared: &Arc<Shared>, address: SocketAddr) -> Self {
         shared.metrics.connection_opened();
         Self {
             shared: Arc::clone(shared),
             address,
-            is_noted: false,
+            is_reported: false,
         }
     }
 
-    /// It ended.
-    pub(crate) fn note(mut self, who: &ClientInfo, close: &Close) {
-        self.is_noted = true;
-        note(who, close, &self.shared);
+    /// Reports why the connection ended.
+    pub(crate) fn close(mut self, info: &ClientInfo, close: &Close) {
+        self.is_reported = true;
+        report(info, close, &self.shared);
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
-        if !self.is_noted {
+        if !self.is_reported {
             self.shared.metrics.connection_closed("internal_error");
             if std::thread::panicking() {
                 tracing::error!(client = %self.address, reason = "internal_error", "connection closed: its session panicked; the lines before this one say where");
@@ -48,26 +48,26 @@ impl Drop for Open {
     }
 }
 
-/// Counts and logs the end of one connection.
-fn note(who: &ClientInfo, close: &Close, shared: &Shared) {
+/// Counts and logs the end of a connection.
+fn report(info: &ClientInfo, close: &Close, shared: &Shared) {
     count(close, shared);
     let Some(detail) = detail(close) else {
-        // Nothing is wrong, or nobody can help it.
-        tracing::debug!(client = %who.address, client_id = who.client_id_text(), reason = close.label(), close = ?close, "connection closed");
+        // The close is either normal or not actionable.
+        tracing::debug!(client = %info.address, client_id = info.client_id_text(), reason = close.label(), close = ?close, "connection closed");
         return;
     };
-    // What differs by chance must not make a line of its own.
+    // Leave incidental differences out of the key, so that they do not produce separate lines.
     let (client_id, reason) = match close {
-        // Each of our links introduces itself by another id.
+        // Each of sizegate's own connections has a different client id.
         Close::Loop => ("", close.label()),
-        // The broker's close comes as an end or as a reset.
-        Close::ByBrokerOnLarge { .. } => (who.client_id_text(), Close::ByBroker.label()),
-        _ => (who.client_id_text(), close.label()),
+        // A close by the broker may appear as end of stream or as a reset.
+        Close::ByBrokerOnLarge { .. } => (info.client_id_text(), Close::ByBroker.label()),
+        _ => (info.client_id_text(), close.label()),
     };
-    let write = || write(who, close, &detail, shared);
+    let write = || write(info, close, &detail, shared);
     shared
         .close_log
-        .log_close(who.address, client_id, reason, &detail, write);
+        .log_close(info.address, client_id, reason, &detail, write);
 }
 
 fn count(close: &Close, shared: &Shared) {
@@ -84,8 +84,9 @@ fn count(close: &Close, shared: &Shared) {
     }
 }
 
-/// What tells apart the closes of one reason; `None`: not worth a line. In TLS 1.3 a client learns only after its
-/// handshake that its certificate was not accepted, so a connection that broke may have no TLS session.
+/// Returns the text that distinguishes closes with the same reason, or `None` if the close is not worth a line. In TLS
+/// 1.3, a client learns only after its handshake that its certificate was rejected, so an I/O error may be a TLS
+/// failure.
 fn detail(close: &Close) -> Option<String> {
     match close {
         Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => None,
@@ -108,9 +109,9 @@ fn detail(close: &Close) -> Option<String> {
     }
 }
 
-fn write(who: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
-    let client = who.address;
-    let client_id = who.client_id_text();
+fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
+    let client = info.address;
+    let client_id = info.client_id_text();
     let reason = close.label();
     match close {
         Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => {}
@@ -177,7 +178,7 @@ mod tests {
     async fn a_session_that_panics_is_no_longer_open_and_has_its_own_reason() {
         let shared = testing::shared("");
         let address = SocketAddr::from(([127, 0, 0, 1], 9));
-        let open = Open::count(&shared, address);
+        let open = OpenConnection::new(&shared, address);
         assert_eq!(shared.metrics.open_connections(), 1);
         let session = tokio::spawn(async move {
             let _open = open;

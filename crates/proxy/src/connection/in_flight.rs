@@ -1,212 +1,176 @@
-//! Lists the responses that a client waits for, in the order of its requests.
+//! The responses that a client is waiting for, in the order of its requests.
 //!
-//! A broker answers one connection's requests in order, so a response made here queues behind those in flight.
-//! Invariant: exactly one entry per request that gets a response; a Produce with acks 0 gets none.
+//! A broker answers one connection's requests in order, so a response that sizegate generates waits behind earlier ones.
+//!
+//! Invariant: there is exactly one entry per request that gets a response. A Produce request with `acks=0` has none.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::time::Instant;
 
 use bytes::Bytes;
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::config_response::RefusedResource;
-use sizegate_protocol::wire::sasl::Mechanism;
 use sizegate_protocol::wire::{Malformed, Reason};
-use tokio::sync::oneshot;
 
-use crate::configs::governed::ForwardedTurn;
-use crate::fetch::claim_fetches::FetchAsked;
-use crate::fetch::share::ShareAsked;
-use crate::produce::verdict::{RefusedPartition, Sent, SentBatches, Stored};
+use crate::configs::ForwardedConfigs;
+use crate::fetch::ForwardedFetch;
+use crate::handshake::sasl::SaslIdentity;
+use crate::pipeline::{Orphans, Probe};
+use crate::produce::{ForwardedProduce, Stored};
 
-/// Requests in flight on one connection before its client is no longer read. A broker handles one at a time,
-/// so more than a few help nobody; the bound keeps a flood of tiny requests from growing the list of requests in flight.
-const MOST_IN_FLIGHT: usize = 4096;
+/// The number of requests in flight at which the client is no longer read. A broker handles one request at a time, so more
+/// than a few do not help. The limit keeps a flood of tiny requests from growing the queue.
+const MAX_IN_FLIGHT: usize = 4096;
 
-/// What may be remembered of requests in flight before their client is no longer read.
-const MOST_REMEMBERED_BYTES: usize = 4 * 1024 * 1024;
+/// The amount of handler state at which the client is no longer read.
+const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 
-/// A response to come.
+/// The capacity that an empty queue keeps.
+const IDLE_CAPACITY: usize = 16;
+
+const UNEXPECTED: Malformed = Malformed::new("correlation_id", Reason::UnexpectedResponse);
+
+/// A request that awaits its response.
 #[derive(Debug)]
-pub(crate) struct Expected {
-    /// Of the request.
+pub(super) struct Expected {
     pub correlation_id: i32,
-    /// Of the request.
     pub api_key: i16,
-    /// Of the request.
     pub api_version: i16,
-    /// Of the request, its length prefix left out.
+    /// The request's size without its length prefix.
     pub request_bytes: u32,
-    /// When the request's head arrived.
+    /// The time at which the request was read.
     pub since: Instant,
-    /// How it is answered.
-    pub response: Response,
+    pub awaited: Awaited,
 }
 
 impl Expected {
-    /// The response to a request that was read at `since`.
-    pub(crate) const fn new(head: &FrameHead, since: Instant, response: Response) -> Self {
+    pub(super) const fn new(head: &FrameHead, since: Instant, awaited: Awaited) -> Self {
         Self {
             correlation_id: head.correlation_id,
             api_key: head.api_key,
             api_version: head.api_version,
             request_bytes: head.request_bytes,
             since,
-            response,
+            awaited,
         }
     }
 }
 
-/// How a request is answered.
+/// The kind of response that is awaited, with the state that its handler needs.
 #[derive(Debug)]
-pub(crate) enum Response {
-    /// By the broker.
-    Forwarded,
-    /// By the broker, in a frame of which nothing is known: a SASL token without a Kafka header.
+pub(super) enum Awaited {
+    /// A response whose treatment depends only on its API key and version.
+    Stateless,
+    /// A raw SASL token, which has no Kafka header.
     Token,
-    /// By the broker; refusals are merged into its response.
-    Produce(Produced),
-    /// By the broker; any tickets in its response are redeemed.
-    Fetch(Box<FetchAsked>),
-    /// By the broker; errors are added for topics that hold tickets.
-    ShareFetch(Box<ShareAsked>),
-    /// By the broker; refusals are put into its response.
-    Configs {
-        refused: Vec<RefusedResource>,
-        /// Ends with the response.
-        _turn: Option<ForwardedTurn>,
-    },
-    /// By the broker; if it says yes, the client is who it claims to be.
-    Authenticate(SaslIdentity),
-    /// Here, with these bytes.
-    Made(Bytes),
-    /// By the broker, to a request of sizegate's own; the client does not see it.
+    Produce(ForwardedProduce),
+    Fetch(ForwardedFetch),
+    Configs(ForwardedConfigs),
+    Sasl(SaslIdentity),
+    /// A response that sizegate has generated. The broker sends none.
+    Reply(Bytes),
+    /// The response to sizegate's own request. The client does not see it.
     Probe(Box<Probe>),
 }
 
-/// Why sizegate sent a request of its own on a client's broker connection.
-#[derive(Debug)]
-pub(crate) enum Probe {
-    /// To learn whether the broker has accepted the client's login.
-    Login,
-    /// To learn which topics the client may write to.
-    WriteAccess(oneshot::Sender<Denials>),
-    /// To learn whether the `acks=0` request before it, which has tickets for these objects, was stored.
-    Stored(Orphans),
-}
-
-/// The topics that a client may not write to, each with the broker's error code.
-pub(crate) type Denials = HashMap<Arc<str>, i16>;
-
-/// Counts of new objects by topic, which are orphans unless their tickets are stored.
-pub(crate) type Orphans = Vec<(Arc<str>, u64)>;
-
-/// Returns a batch's topic and the number of objects created for it, if there are any.
-pub(crate) fn new_objects(sent: &Sent) -> Option<(Arc<str>, u64)> {
-    (sent.objects > 0).then(|| (Arc::clone(&sent.topic.name), sent.objects))
-}
-
-/// Who a client says it is, in a SASL exchange.
-#[derive(Debug)]
-pub(crate) struct SaslIdentity {
-    /// How it proves that.
-    pub mechanism: Mechanism,
-    /// Its user name.
-    pub name: Arc<str>,
-}
-
-/// What is remembered of a forwarded Produce.
-#[derive(Debug, Default)]
-pub(crate) struct Produced {
-    /// What was forwarded, to explain a refusal by the broker.
-    pub sent: SentBatches,
-    /// What was not.
-    pub refused: Vec<RefusedPartition>,
-}
-
-impl Produced {
-    /// Of a request of which nothing was refused.
-    pub(crate) const fn whole(sent: SentBatches) -> Self {
-        Self {
-            sent,
-            refused: Vec::new(),
+impl Awaited {
+    /// Estimates the memory of the handler's state.
+    #[inline]
+    fn state_bytes(&self) -> usize {
+        match self {
+            Self::Produce(state) => state.remembered_bytes(),
+            Self::Fetch(state) => state.remembered_bytes(),
+            Self::Configs(state) => state.remembered_bytes(),
+            Self::Stateless | Self::Token | Self::Sasl(_) | Self::Reply(_) | Self::Probe(_) => 0,
         }
     }
+}
 
-    /// About the memory it takes.
-    fn remembered_bytes(&self) -> usize {
-        let refused = self.refused.iter().map(RefusedPartition::remembered_bytes);
-        total([self.sent.remembered_bytes(), refused.sum()])
+impl From<ForwardedProduce> for Awaited {
+    #[inline]
+    fn from(state: ForwardedProduce) -> Self {
+        Self::Produce(state)
     }
 }
 
-/// About the memory that refused topics and brokers take.
-fn remembered_bytes(refused: &[RefusedResource]) -> usize {
-    let bytes = |resource: &RefusedResource| {
-        total([
-            size_of::<RefusedResource>(),
-            resource.name.len(),
-            resource.message.len(),
-        ])
-    };
-    refused.iter().map(bytes).sum()
+impl From<ForwardedFetch> for Awaited {
+    fn from(state: ForwardedFetch) -> Self {
+        Self::Fetch(state)
+    }
 }
 
-/// The queue.
+impl From<ForwardedConfigs> for Awaited {
+    fn from(state: ForwardedConfigs) -> Self {
+        Self::Configs(state)
+    }
+}
+
+impl From<SaslIdentity> for Awaited {
+    fn from(identity: SaslIdentity) -> Self {
+        Self::Sasl(identity)
+    }
+}
+
+/// Serves handlers that keep no state for a response.
+impl From<Infallible> for Awaited {
+    fn from(never: Infallible) -> Self {
+        match never {}
+    }
+}
+
+/// The queue of requests in flight.
 #[derive(Debug, Default)]
-pub(crate) struct InFlight {
+pub(super) struct InFlight {
     expected: VecDeque<Expected>,
-    made_bytes: usize,
-    /// What is remembered of forwarded Produce requests.
-    remembered_bytes: usize,
+    reply_bytes: usize,
+    state_bytes: usize,
 }
 
 impl InFlight {
-    /// No response is to come.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.expected.is_empty()
     }
 
-    /// Responses to come.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.expected.len()
     }
 
-    /// The next response is a bare token, of which not even the length is bounded from below.
-    pub(crate) fn is_token_next(&self) -> bool {
-        matches!(
-            self.expected.front(),
-            Some(Expected {
-                response: Response::Token,
-                ..
-            })
-        )
+    /// Returns whether the client must wait for responses before more requests are read.
+    pub(super) fn is_full(&self) -> bool {
+        self.expected.len() >= MAX_IN_FLIGHT || self.state_bytes >= MAX_STATE_BYTES
     }
 
-    /// The request read last was cut off on its way: nobody will answer it.
-    pub(crate) fn abandon_last(&mut self) {
-        self.expected.pop_back();
+    /// Returns whether the next response is a raw token, which has no minimum length.
+    pub(super) fn is_token_next(&self) -> bool {
+        let next = self.expected.front();
+        next.is_some_and(|next| matches!(next.awaited, Awaited::Token))
     }
 
-    /// No more requests for now.
-    pub(crate) fn is_full(&self) -> bool {
-        self.expected.len() >= MOST_IN_FLIGHT || self.remembered_bytes >= MOST_REMEMBERED_BYTES
+    /// Estimates the memory of the queue and its contents.
+    pub(super) fn remembered_bytes(&self) -> usize {
+        let entries = self.expected.len().saturating_mul(size_of::<Expected>());
+        total([entries, self.state_bytes, self.reply_bytes])
     }
 
-    /// The size of the request whose response is due, if that is a forwarded Produce: the broker handles one at a time.
-    pub(crate) fn unanswered_produce_bytes(&self) -> Option<u32> {
+    /// Returns the size of the generated responses that wait for their turn.
+    pub(super) const fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    /// Returns the size of the request that the broker is working on, if it is a Produce request.
+    pub(super) fn unanswered_produce_bytes(&self) -> Option<u32> {
         let next = self.expected.front()?;
-        matches!(next.response, Response::Produce(_)).then_some(next.request_bytes)
+        matches!(next.awaited, Awaited::Produce(_)).then_some(next.request_bytes)
     }
 
     /// Lists the new objects of the requests that the broker has not answered.
-    pub(crate) fn unanswered_objects(&self) -> Orphans {
+    pub(super) fn unanswered_objects(&self) -> Orphans {
         let mut objects = Orphans::new();
         for expected in &self.expected {
-            if let Response::Produce(produced) = &expected.response {
-                objects.extend(produced.sent.all().iter().filter_map(new_objects));
-            } else if let Response::Probe(probe) = &expected.response
+            if let Awaited::Produce(forwarded) = &expected.awaited {
+                objects.extend(forwarded.new_objects());
+            } else if let Awaited::Probe(probe) = &expected.awaited
                 && let Probe::Stored(unconfirmed) = &**probe
             {
                 objects.extend_from_slice(unconfirmed);
@@ -215,91 +179,58 @@ impl InFlight {
         objects
     }
 
-    /// About the memory for all of it.
-    pub(crate) fn remembered_bytes(&self) -> usize {
-        let entries = self.expected.len().saturating_mul(size_of::<Expected>());
-        total([entries, self.remembered_bytes, self.made_bytes])
-    }
-
-    /// Bytes of responses made here that wait for their turn.
-    pub(crate) const fn made_bytes(&self) -> usize {
-        self.made_bytes
-    }
-
-    /// A request was read.
     #[inline]
-    pub(crate) fn expect(&mut self, expected: Expected) {
-        match &expected.response {
-            Response::Made(bytes) => self.made_bytes.increase_by(bytes.len()),
-            Response::Produce(produced) => self
-                .remembered_bytes
-                .increase_by(produced.remembered_bytes()),
-            Response::Configs { refused, .. } => {
-                self.remembered_bytes.increase_by(remembered_bytes(refused));
-            }
-            Response::ShareFetch(asked) => {
-                self.remembered_bytes.increase_by(asked.remembered_bytes());
-            }
-            Response::Fetch(asked) => {
-                self.remembered_bytes.increase_by(asked.remembered_bytes());
-            }
-            Response::Forwarded
-            | Response::Token
-            | Response::Authenticate(_)
-            | Response::Probe(_) => {}
+    pub(super) fn push(&mut self, expected: Expected) {
+        match &expected.awaited {
+            Awaited::Reply(bytes) => self.reply_bytes.increase_by(bytes.len()),
+            awaited => self.state_bytes.increase_by(awaited.state_bytes()),
         }
         self.expected.push_back(expected);
     }
 
-    /// The next response, if it is to a Produce of which nothing was refused.
-    pub(crate) fn next_unrefused(&self) -> Option<&Expected> {
+    /// Removes the last request, a streamed one that was truncated and will not be answered.
+    pub(super) fn abandon_last(&mut self) {
+        self.expected.pop_back();
+    }
+
+    /// Returns the next request if it is a Produce request that was forwarded completely.
+    pub(super) fn next_unrefused(&self) -> Option<&Expected> {
         self.expected.front().filter(|next| {
-            matches!(&next.response, Response::Produce(produced) if produced.refused.is_empty())
+            matches!(&next.awaited, Awaited::Produce(forwarded) if forwarded.refused.is_empty())
         })
     }
 
-    /// That response has come, and tells of no error.
-    pub(crate) fn end_produce(&mut self, stored: &mut Stored) {
+    /// Removes that request after a response without errors, and adds its batches to `stored`.
+    pub(super) fn pop_stored(&mut self, stored: &mut Stored) {
         if let Some(Expected {
-            response: Response::Produce(produced),
+            awaited: Awaited::Produce(forwarded),
             ..
         }) = &mut self.expected.pop_front()
         {
-            self.remembered_bytes
-                .decrease_by(produced.remembered_bytes());
-            stored.take(&mut produced.sent);
+            self.state_bytes.decrease_by(forwarded.remembered_bytes());
+            stored.take(&mut forwarded.sent);
         }
         self.shrink();
     }
 
-    /// The next response, if it was made here.
-    pub(crate) fn take_made(&mut self) -> Option<(Expected, Bytes)> {
-        match self.expected.front()?.response {
-            Response::Made(_) => {}
-            _ => return None,
-        }
-        let mut next = self.expected.pop_front()?;
+    /// Removes the next request if sizegate has generated its response, and returns both.
+    pub(super) fn pop_reply(&mut self) -> Option<(Expected, Bytes)> {
+        let Awaited::Reply(bytes) = &mut self.expected.front_mut()?.awaited else {
+            return None;
+        };
+        let bytes = std::mem::take(bytes);
+        self.reply_bytes.decrease_by(bytes.len());
+        let expected = self.expected.pop_front()?;
         self.shrink();
-        match std::mem::replace(&mut next.response, Response::Forwarded) {
-            Response::Made(bytes) => {
-                self.made_bytes.decrease_by(bytes.len());
-                Some((next, bytes))
-            }
-            _ => None,
-        }
+        Some((expected, bytes))
     }
 
-    /// The entry that a broker's response with this correlation id belongs to: the next one, or none.
-    pub(crate) fn answered(&mut self, correlation_id: i32) -> Result<Expected, Malformed> {
-        let next = self
-            .expected
-            .front()
-            .ok_or(Malformed::new("correlation_id", Reason::UnexpectedResponse))?;
-        match next.response {
-            Response::Token => {}
-            Response::Made(_) => {
-                return Err(Malformed::new("correlation_id", Reason::UnexpectedResponse));
-            }
+    /// Removes the next request, which the broker's response with this correlation id must belong to.
+    pub(super) fn pop_answered(&mut self, correlation_id: i32) -> Result<Expected, Malformed> {
+        let next = self.expected.front().ok_or(UNEXPECTED)?;
+        match next.awaited {
+            Awaited::Token => {}
+            Awaited::Reply(_) => return Err(UNEXPECTED),
             _ if next.correlation_id != correlation_id => {
                 return Err(Malformed::new(
                     "correlation_id",
@@ -308,30 +239,15 @@ impl InFlight {
             }
             _ => {}
         }
+        self.state_bytes.decrease_by(next.awaited.state_bytes());
         let answered = self.expected.pop_front();
-        match answered.as_ref().map(|next| &next.response) {
-            Some(Response::Produce(produced)) => {
-                self.remembered_bytes
-                    .decrease_by(produced.remembered_bytes());
-            }
-            Some(Response::Configs { refused, .. }) => {
-                self.remembered_bytes.decrease_by(remembered_bytes(refused))
-            }
-            Some(Response::ShareFetch(asked)) => {
-                self.remembered_bytes.decrease_by(asked.remembered_bytes());
-            }
-            Some(Response::Fetch(asked)) => {
-                self.remembered_bytes.decrease_by(asked.remembered_bytes());
-            }
-            _ => {}
-        }
         self.shrink();
-        answered.ok_or(Malformed::new("correlation_id", Reason::UnexpectedResponse))
+        answered.ok_or(UNEXPECTED)
     }
 
-    /// An idle connection keeps no memory of a busy past.
+    /// Frees the memory of a burst once the connection is idle.
     fn shrink(&mut self) {
-        if self.expected.is_empty() && self.expected.capacity() > 16 {
+        if self.expected.is_empty() && self.expected.capacity() > IDLE_CAPACITY {
             self.expected = VecDeque::new();
         }
     }

@@ -1,434 +1,611 @@
-//! Brings requests from the client to the broker: reading and waiting. What arrives is cut into frames (`frames.rs`),
-//! Produce is judged (`produce.rs`) and waits where it must (`queue.rs`), the rest passes.
+//! The request side: reads the client's bytes, cuts them into frames, and forwards or dispatches each frame.
 //!
-//! Invariant: whatever leaves for the broker leaves in the order in which it came, and what has begun to leave is whole
-//! before anything else leaves.
+//! [`State`] shows the steps. Invariant: requests reach the broker in the order of their arrival, and a request that has
+//! started to leave is completed before anything else is sent.
 
-pub(crate) mod framing;
+mod framing;
+mod input;
+mod state;
 
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
-use sizegate_net::Stream;
-use sizegate_policy::{Arrival, Policy};
-use sizegate_protocol::count::total;
-use sizegate_protocol::wire::api;
+use bytes::BytesMut;
+use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::api::FrameHead;
-use sizegate_telemetry::ClientConnection;
 
-use super::buffers::{self, BUFFER_BYTES, READ_BYTES};
-use super::splice::PEEK_BYTES;
-use super::timers::{HEAD, LONGEST_GATHERING, STALL, STALL_BYTES};
-pub(crate) use super::{BACKLOG_BYTES, Close, Session};
-use crate::budget::{Account, Admission, Budget, Lease};
-use crate::connection::in_flight::{Expected, Response};
-use crate::handshake::login::Login;
-use crate::handshake::sasl::Exchange;
-use crate::produce::offload::upload::Original;
-use crate::produce::oversized::OversizedFrame;
-use crate::produce::queue::Queue;
-use crate::produce::streaming::{Foreseen, PassingFrame};
-use crate::produce::verdict::Gathered;
+use self::framing::{FrameStart, Framing};
+use self::input::Input;
+use self::state::{EarlyVerdict, PartialFrame, State};
+use super::dispatch::{self, Handler, RequestPlan};
+use super::in_flight::Awaited;
+use super::link::Link;
+use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
+use super::timers::{HEAD_TIMEOUT, MAX_BUFFERING_TIME, STALL_BYTES, STALL_TIMEOUT};
+use crate::budget::{Account, Lease};
+use crate::handshake::login;
+use crate::pipeline::{Close, Flow, Login, READ_BUFFER_BYTES, Request};
+use crate::produce::{Foresight, OversizedFrame, StreamedProduce};
 
-/// The way in.
+/// The amount of unsent responses at which the client is no longer read.
+const MAX_BACKLOG_BYTES: usize = 64 * 1024;
+
+/// Batch headers that end within this many bytes are awaited without reserving memory for the whole frame.
+const MAX_PEEKING_BYTES: usize = 4096;
+
+/// The request side of a session.
 #[derive(Default)]
-pub(crate) struct Requests {
-    pub(crate) intake: Intake,
-    /// Arrived and not yet used: half a frame, or what follows a frame that waits for its verdict.
-    pub(crate) rest: BytesMut,
-    /// The frame that is half here, once its bytes are admitted.
-    pub(crate) half: Option<Half>,
-    /// Whether that frame can pass before it is whole.
-    pub(crate) foreseen: Foreseen,
-    /// When the head began of which some bytes are here.
-    pub(crate) head_begun: Option<Instant>,
-    /// The last frame passed in the kernel, and the next one most likely does: only its heads are read.
-    pub(crate) peeks: bool,
-    /// What is in `rest` was read so.
-    pub(crate) was_peek: bool,
-    /// The size of the last frame, if that took more than one read: the next one is likely to be as large, and is
-    /// read in one piece into a buffer that it need not leave.
-    pub(crate) usual_bytes: usize,
-    /// For the buffer that `rest` keeps while something is waited for.
-    rest_lease: Lease,
-    pub(crate) waiting: Option<Waiting>,
-    /// Produce requests that wait.
-    pub(crate) queue: Queue,
-    /// The frame at the front of `rest` may not begin before some of the queue has left.
-    is_held_up: bool,
-    /// No more requests are read, and why.
-    pub ended: Option<Close>,
-    /// Produce requests judged since the last read: their share of our time is counted together.
-    pub(crate) judged: u32,
-    /// The connection is counted under its client's software.
-    counted: Option<ClientConnection>,
-    /// The first bytes of the connection were Kafka's.
-    is_kafka: bool,
-    /// The client authenticates with bare tokens (SaslHandshake version 0).
-    sends_tokens: bool,
-    exchange: Exchange,
-    /// The last Produce had `acks=0`, so the client may not be reading at all.
-    pub is_unacknowledged: bool,
-    /// Read to the end in this turn: whatever comes now wakes the task.
-    pub is_read: bool,
+pub(super) struct Requests {
+    state: State,
+    input: Input,
+    framing: Framing,
 }
 
-/// A frame of which the rest has yet to come.
-pub(crate) struct Half {
-    frame_bytes: usize,
-    pub(crate) lease: Lease,
-    /// When its first bytes were read.
-    pub(crate) begun: Instant,
-    since: Instant,
-    /// When it was last seen to have come on by [`STALL_BYTES`], and how much of it was here.
-    moved_at: Instant,
-    had_bytes: usize,
-}
-
-/// Where in a frame the stream stands.
-#[derive(Default)]
-pub(crate) enum Intake {
-    /// A frame begins at the front of `rest`.
-    #[default]
-    Frame,
-    /// A frame streams through: bytes to come.
-    Pass(usize),
-    /// The same of a Produce whose verdict is known.
-    Passing(PassingFrame),
-    /// A Produce above the limit is read and not kept; where it is only observed, it passes.
-    Drain(Box<OversizedFrame>),
-}
-
-/// What the way in waits for before it reads on.
-pub(crate) enum Waiting {
-    /// Memory for the frame that is half here.
-    Memory {
-        frame_bytes: usize,
-        begun: Instant,
-        admission: Admission,
-    },
-    /// What the verdict on a request that sets configs needs to know.
-    Configs(crate::configs::handler::PendingConfigs),
-    /// The broker's answer to the probe that tells whether the client has logged in.
-    Login,
-}
-
-/// A request in hand: whole, and not judged yet.
-pub(crate) struct Pending {
-    pub head: FrameHead,
-    pub frame: Bytes,
-    pub arrival: Arrival,
-    /// For the frame.
-    pub lease: Lease,
-    /// The rules that it was first judged by: it is judged by them to its end, whatever is reloaded meanwhile. `None`
-    /// until something has to be asked.
-    pub policy: Option<Arc<Policy>>,
-    /// What has been asked for it.
-    pub asked: Gathered,
-    /// As it came, while other bytes are in `frame`.
-    pub original: Option<Original>,
-}
-
+/// Reading and waiting.
 impl Requests {
-    /// Memory or knowledge is waited for. A login probe does not count: it is a request in flight, with that timeout.
-    pub(crate) fn is_waiting(&self) -> bool {
-        !matches!(self.waiting, None | Some(Waiting::Login)) || !self.queue.is_empty()
+    /// Notes that the task was woken, so the socket may have new bytes.
+    pub(super) const fn on_wake(&mut self) {
+        self.input.is_exhausted = false;
     }
 
-    /// What is in `rest` waits.
-    fn rest_waits(&self) -> bool {
-        self.waiting.is_some() || self.is_held_up
-    }
-
-    /// The rest of a frame has yet to come.
-    pub(crate) fn is_half_here(&self) -> bool {
-        !self.is_at_boundary()
-    }
-
-    fn is_at_boundary(&self) -> bool {
-        self.rest.is_empty() && matches!(self.intake, Intake::Frame)
-    }
-
-    /// Some of a frame's first bytes are here, and not all of its head.
-    fn is_inside_head(&self) -> bool {
-        !self.rest.is_empty()
-            && matches!(self.intake, Intake::Frame)
-            && self.half.is_none()
-            && self.foreseen == Foreseen::Nothing
-            && !self.rest_waits()
-    }
-
-    /// The Produce that has begun to leave, and has not come to its end: its bytes.
-    pub(crate) fn passing_bytes(&self) -> Option<u32> {
-        match &self.intake {
-            Intake::Passing(frame) => Some(frame.request_bytes()),
-            Intake::Frame | Intake::Pass(_) | Intake::Drain(_) => None,
-        }
-    }
-
-    /// A head takes longer than any client needs for it.
-    pub(crate) fn is_head_late(&self) -> bool {
-        self.head_begun.is_some_and(|begun| begun.elapsed() >= HEAD)
-    }
-
-    /// What is remembered of a frame that is not kept.
-    pub(crate) fn remembered_bytes(&self) -> usize {
-        match &self.intake {
-            Intake::Drain(oversized) => oversized.remembered_bytes(),
-            Intake::Passing(frame) => frame.remembered_bytes(),
-            Intake::Frame | Intake::Pass(_) => 0,
-        }
-    }
-
-    /// Too little of the frame that is half here came for too long, or it takes too long in all.
-    pub(crate) fn has_stalled(&mut self) -> bool {
-        let Some(half) = &mut self.half else {
-            return false;
-        };
-        if self.rest.len().saturating_sub(half.had_bytes) >= STALL_BYTES {
-            (half.moved_at, half.had_bytes) = (Instant::now(), self.rest.len());
-        }
-        half.moved_at.elapsed() >= STALL || half.since.elapsed() >= LONGEST_GATHERING
-    }
-
-    /// Reads once, no more than is worth reading.
-    fn poll_read(
+    /// Makes progress with at most one read, so that responses get their turn. Returns whether anything happened.
+    pub(super) fn poll(
         &mut self,
-        client: &mut Stream,
-        is_short: bool,
         cx: &mut Context<'_>,
-    ) -> Poll<io::Result<usize>> {
-        let peeks = self.peek_bytes();
-        self.was_peek = peeks.is_some();
-        let (rest, usual_bytes) = (&mut self.rest, self.usual_bytes);
-        let most = match &self.half {
-            // No further than a large frame's end: what follows would need as much room again, or need not be read.
-            Some(half) if half.frame_bytes > READ_BYTES || self.peeks => {
-                half.frame_bytes.saturating_sub(rest.len())
+        link: &mut Link,
+        is_draining: bool,
+    ) -> Result<bool, Close> {
+        // Poll the queue first, even if the broker accepts nothing, so that offloads release their memory.
+        let mut has_progress = link.handlers.produce.has_queued() && self.poll_queue(cx, link)?;
+        if !link.out.to_broker.is_empty() {
+            if link.poll_write_broker(cx)?.is_pending() {
+                return Ok(has_progress);
             }
-            _ if is_short => buffers::read_bytes(true),
-            _ => peeks.unwrap_or_else(|| buffers::read_bytes(false).max(usual_bytes)),
+            has_progress = true;
+        }
+        if self.state.is_blocked() {
+            return Ok(self.poll_blocked(cx, link)? || has_progress);
+        }
+        Ok((self.can_read(link, is_draining) && self.poll_read(cx, link)?) || has_progress)
+    }
+
+    fn poll_queue(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
+        let can_send = link.out.to_broker.is_empty();
+        let produce = &mut link.handlers.produce;
+        let Poll::Ready(flow) = produce.poll_queue(cx, can_send, &mut link.ctx, &mut link.out)
+        else {
+            return Ok(false);
         };
-        if self.half.is_none() && rest.capacity() == rest.len() {
-            let mut buffer = if is_short {
-                buffers::borrow()
-            } else {
-                buffers::borrow_for(usual_bytes)
-            };
-            buffer.extend_from_slice(rest);
-            *rest = buffer;
+        link.timers.on_activity();
+        if matches!(self.state, State::AwaitingQueue) {
+            self.state = State::default();
         }
-        let read = ready!(buffers::poll_read(client, cx, rest, most))?;
-        // As much as was asked for, and more may be here.
-        self.peeks &= peeks.is_none() || read < PEEK_BYTES;
-        Poll::Ready(Ok(read))
+        self.follow(flow, link)?;
+        self.process(link)?;
+        Ok(true)
     }
 
-    /// Between two reads: an empty buffer goes back to the worker, and little is kept in little memory.
-    fn keep_rest(&mut self, budget: &Arc<Budget>, is_short: bool) {
-        let waits = self.rest_waits();
-        let (rest, half) = (&mut self.rest, &self.half);
-        if rest.is_empty() {
-            if rest.capacity() > 0 {
-                buffers::give_back(std::mem::take(rest));
-            }
-        } else if half.is_none() || is_short {
-            let room = half.as_ref().map_or(rest.len(), |half| half.frame_bytes);
-            if rest.capacity() > room && !waits {
-                let mut small = BytesMut::with_capacity(room);
-                small.extend_from_slice(rest);
-                rest.clear();
-                buffers::give_back(std::mem::replace(rest, small));
-            } else if waits {
-                self.rest_lease = budget.charge(rest.capacity());
-            }
-        }
-    }
-
-    /// What has come and not been used is as if it had not come.
-    fn drop_rest(&mut self) {
-        self.intake = Intake::default();
-        self.rest = BytesMut::new();
-        self.half = None;
-        self.foreseen = Foreseen::Nothing;
-        self.head_begun = None;
-        self.is_held_up = false;
-    }
-}
-
-impl Session {
-    /// Moves what can be moved, one read at most: the responses have their turn too. `Ok(true)` when anything was.
-    pub(crate) fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, Close> {
-        // Whatever the broker takes or does not take: who has memory for offloading gets on.
-        let mut moved = !self.requests.queue.is_empty() && self.poll_queue(cx)?;
-        if !self.to_upstream.is_empty() {
-            if self.poll_write_upstream(cx)?.is_pending() {
-                return Ok(moved);
-            }
-            moved = true;
-        }
-        match self.poll_waiting(cx)? {
-            Poll::Pending => return Ok(moved),
-            Poll::Ready(true) => return Ok(true),
-            Poll::Ready(false) => {}
-        }
-        Ok((self.may_read() && self.poll_read_client(cx)?.is_ready()) || moved)
-    }
-
-    /// Nothing but the client keeps the next request from being read.
-    pub(crate) fn reads_requests(&self) -> bool {
-        self.to_upstream.is_empty() && self.requests.waiting.is_none() && self.may_read()
-    }
-
-    /// No request is read while the client owes too much reading, or after its last one. While memory is short, whoever
-    /// has much in flight waits for responses first.
-    fn may_read(&self) -> bool {
-        let is_last_read = self.is_draining && self.requests.is_at_boundary();
-        let is_patient = self.in_flight.remembered_bytes() > Account::FREE_BYTES
-            && self.shared.budget.is_short();
-        self.requests.ended.is_none()
-            && !self.requests.is_held_up
-            && !is_last_read
-            && !is_patient
-            && !self.in_flight.is_full()
-            && total([self.to_client.len(), self.in_flight.made_bytes()]) <= BACKLOG_BYTES
-    }
-
-    pub(crate) fn poll_write_upstream(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Close> {
-        if self.upstream.stream().is_none() {
-            self.poll_connect(cx)?;
-        }
-        let Some(stream) = self.upstream.stream() else {
-            return Ok(Poll::Pending);
-        };
-        match self.to_upstream.poll_write(stream, cx) {
-            Poll::Pending => Ok(Poll::Pending),
-            Poll::Ready(Ok(())) => Ok(Poll::Ready(())),
-            Poll::Ready(Err(error)) => Err(Close::Upstream(error)),
-        }
-    }
-
-    /// `Ready(true)`: what was waited for is here and was acted on.
-    fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Result<Poll<bool>, Close> {
-        match self.requests.waiting.take() {
-            None => Ok(Poll::Ready(false)),
-            Some(Waiting::Memory {
+    /// Leaves an `Awaiting` state if its condition is met. Returns whether it did.
+    fn poll_blocked(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
+        let flow = match &mut self.state {
+            State::AwaitingMemory {
                 frame_bytes,
-                begun,
-                mut admission,
-            }) => match Pin::new(&mut admission).poll(cx) {
-                Poll::Pending => {
-                    self.requests.waiting = Some(Waiting::Memory {
-                        frame_bytes,
-                        begun,
-                        admission,
-                    });
-                    Ok(Poll::Pending)
-                }
-                Poll::Ready(lease) => {
-                    self.clock.on_act();
-                    self.requests
-                        .expect_rest_of_frame(frame_bytes, begun, lease, &mut self.clock);
-                    Ok(Poll::Ready(true))
-                }
+                started,
+                early,
+                admission,
+            } => {
+                let Poll::Ready(lease) = Pin::new(admission).poll(cx) else {
+                    return Ok(false);
+                };
+                let (frame_bytes, started, early) = (*frame_bytes, *started, *early);
+                link.timers.on_activity();
+                self.start_buffering(frame_bytes, started, early, lease, link);
+                return Ok(true);
+            }
+            State::AwaitingLogin => match link.ctx.login {
+                Login::Refused => return Err(Close::Unauthenticated),
+                Login::Accepted | Login::NotRequired => Flow::Continue,
+                Login::Unknown | Login::Probing => return Ok(false),
             },
-            Some(Waiting::Login) => match self.login {
-                Login::Refused => Err(Close::Unauthenticated),
-                Login::Accepted | Login::NotRequired => self.consume().map(|()| Poll::Ready(true)),
-                Login::Unknown | Login::Probing => {
-                    self.requests.waiting = Some(Waiting::Login);
-                    Ok(Poll::Pending)
-                }
-            },
-            Some(Waiting::Configs(mut pending)) => match pending.poll(cx) {
-                Poll::Pending => {
-                    self.requests.waiting = Some(Waiting::Configs(pending));
-                    Ok(Poll::Pending)
-                }
-                Poll::Ready(facts) => {
-                    self.clock.on_act();
-                    self.on_configs_known(pending, facts);
-                    self.consume()?;
-                    Ok(Poll::Ready(true))
-                }
-            },
-        }
+            State::AwaitingHandler => {
+                let polled = link.handlers.poll_waiting(cx, &mut link.ctx, &mut link.out);
+                let Poll::Ready(flow) = polled else {
+                    return Ok(false);
+                };
+                link.timers.on_activity();
+                flow
+            }
+            // `poll_queue` ends `AwaitingQueue`.
+            _ => return Ok(false),
+        };
+        self.state = State::default();
+        self.follow(flow, link)?;
+        self.process(link)?;
+        Ok(true)
     }
 
-    fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Close> {
-        if self.requests.is_read {
-            return Ok(Poll::Pending);
+    /// Applies backpressure. No request is read while the client has too many unread responses, or after its last request.
+    /// While memory is low, a client with much in flight waits for responses first.
+    fn can_read(&self, link: &Link, is_draining: bool) -> bool {
+        let in_flight = &link.out.in_flight;
+        let is_done = self.is_stopped() || (is_draining && !self.is_inside_frame());
+        let is_backpressured =
+            in_flight.remembered_bytes() > Account::FREE_BYTES && link.ctx.shared.budget.is_short();
+        !is_done
+            && !is_backpressured
+            && !in_flight.is_full()
+            && total([link.to_client.len(), in_flight.reply_bytes()]) <= MAX_BACKLOG_BYTES
+    }
+
+    /// Reads or splices once, and processes the bytes. Returns whether the socket was ready.
+    fn poll_read(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
+        if self.input.is_exhausted {
+            return Ok(false);
         }
-        if let Some(polled) = self.poll_run_of_request(cx)? {
-            return Ok(polled);
+        if let Some(was_ready) = self.poll_splice(cx, link)? {
+            return Ok(was_ready);
         }
-        let has_room = self.requests.rest.capacity() > self.requests.rest.len();
-        if !has_room && self.client.poll_readable(cx).is_pending() {
-            // Nothing was borrowed, and nothing is to be given back.
-            self.requests.is_read = true;
-            return Ok(Poll::Pending);
+        let has_room = self.input.bytes.capacity() > self.input.bytes.len();
+        if !has_room && link.client.poll_readable(cx).is_pending() {
+            // No buffer was borrowed, so none has to be returned.
+            self.input.is_exhausted = true;
+            return Ok(false);
         }
-        let budget = &self.shared.budget;
-        let is_short = budget.is_short();
-        match self.requests.poll_read(&mut self.client, is_short, cx) {
+        let is_memory_low = link.ctx.shared.budget.is_short();
+        match (self.input).poll_read(cx, &mut link.client, &self.state, is_memory_low) {
             Poll::Pending => {
-                self.requests.is_read = true;
-                self.requests.keep_rest(budget, is_short);
-                return Ok(Poll::Pending);
+                self.input.is_exhausted = true;
+                (self.input).trim(&self.state, &link.ctx.shared.budget, is_memory_low);
+                return Ok(false);
             }
             Poll::Ready(Err(error)) => return Err(Close::Downstream(error)),
             Poll::Ready(Ok(0)) => {
-                self.end(Close::ByClient);
-                return Ok(Poll::Ready(()));
+                self.stop(Close::ByClient, link);
+                return Ok(true);
             }
-            Poll::Ready(Ok(_)) => self.clock.on_read(),
+            Poll::Ready(Ok(_)) => link.on_read(),
         }
-        self.consume()?;
-        // Written at once, most of it is gone before anybody needs to account for it.
-        if !self.to_upstream.is_empty() && self.poll_write_upstream(cx)?.is_pending() {
-            self.to_upstream
-                .hold(self.shared.budget.charge(BUFFER_BYTES));
+        self.process(link)?;
+        // An immediate write usually succeeds, and then the buffer need not be charged to the budget.
+        if !link.out.to_broker.is_empty() && link.poll_write_broker(cx)?.is_pending() {
+            let lease = link.ctx.shared.budget.charge(READ_BUFFER_BYTES);
+            link.out.to_broker.hold(lease);
         }
-        self.requests.keep_rest(&self.shared.budget, is_short);
-        self.count_judged();
-        Ok(Poll::Ready(()))
+        (self.input).trim(&self.state, &link.ctx.shared.budget, is_memory_low);
+        link.handlers.produce.record_latency(&link.ctx);
+        Ok(true)
     }
 
-    /// Our own part of every Produce in this read: from its arrival to its first attempt to leave.
-    pub(crate) fn count_judged(&mut self) {
-        let judged = std::mem::take(&mut self.requests.judged);
-        if judged > 0 {
-            let took = self.clock.read_at.elapsed();
-            self.shared
-                .metrics
-                .proxy_seconds(api::PRODUCE)
-                .observe_times(took, judged);
+    /// Splices part of a streamed request. Returns whether the socket was ready, or `None` if the bytes must be read.
+    fn poll_splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+    ) -> Result<Option<bool>, Close> {
+        let max_bytes = match self.state {
+            State::Streaming {
+                remaining_bytes, ..
+            } => remaining_bytes,
+            State::Forwarding { remaining_bytes }
+                if remaining_bytes >= MIN_REQUEST_SPLICE_BYTES
+                    && !link.handlers.fetch.observes_request() =>
+            {
+                remaining_bytes
+            }
+            _ => return Ok(None),
+        };
+        if !self.input.bytes.is_empty() || !link.can_splice() {
+            return Ok(None);
+        }
+        let is_memory_low = link.ctx.shared.budget.is_short();
+        let queue = &mut link.out.to_broker;
+        match splice::poll_fill(&link.client, queue, max_bytes, is_memory_low, cx) {
+            None => {
+                self.input.should_peek = false;
+                queue.set_more(false);
+                return Ok(None);
+            }
+            Some(Poll::Pending) => {
+                self.input.is_exhausted = true;
+                return Ok(Some(false));
+            }
+            Some(Poll::Ready(Err(error))) => return Err(Close::Downstream(error)),
+            Some(Poll::Ready(Ok(0))) => {
+                self.stop(Close::ByClient, link);
+                return Ok(Some(true));
+            }
+            Some(Poll::Ready(Ok(bytes))) => {
+                link.on_read();
+                self.on_forwarded(bytes, link);
+            }
+        }
+        if link.poll_write_broker(cx)?.is_pending() {
+            let lease = link.ctx.shared.budget.charge(link.out.to_broker.len());
+            link.out.to_broker.hold(lease);
+        }
+        link.handlers.produce.record_latency(&link.ctx);
+        Ok(Some(true))
+    }
+}
+
+/// State transitions.
+impl Requests {
+    /// Processes the input until it is used up, or until the state needs more bytes or is blocked.
+    fn process(&mut self, link: &mut Link) -> Result<(), Close> {
+        while !self.input.bytes.is_empty() {
+            match self.state {
+                State::Head { .. } | State::Peeking { .. } | State::Buffering(_) => {
+                    if !self.forward_same_shape(link) && !self.start_frame(link)? {
+                        break;
+                    }
+                }
+                State::Forwarding { remaining_bytes } => {
+                    let chunk = self.input.take(remaining_bytes);
+                    let (bytes, fetch) = (chunk.len(), &mut link.handlers.fetch);
+                    fetch.observe_request(&chunk, bytes == remaining_bytes, &mut link.ctx);
+                    link.out.to_broker.push(chunk);
+                    self.on_forwarded(bytes, link);
+                }
+                State::Streaming {
+                    remaining_bytes, ..
+                } => {
+                    let chunk = self.input.take(remaining_bytes);
+                    let bytes = chunk.len();
+                    link.out.to_broker.push(chunk);
+                    self.on_forwarded(bytes, link);
+                }
+                State::Discarding(_) => self.discard(link)?,
+                _ => break,
+            }
+        }
+        if self.input.bytes.is_empty() {
+            self.input.lease = Lease::default();
+        } else if let State::Head { since } = &mut self.state {
+            since.get_or_insert(link.ctx.now);
+            link.timers.watch_for_stall();
+        }
+        Ok(())
+    }
+
+    /// Forwards the leading Produce requests that take the fast path, in one piece. Returns whether there were any.
+    fn forward_same_shape(&mut self, link: &mut Link) -> bool {
+        // Large and partial frames have a reservation or a read size to maintain.
+        if matches!(self.state, State::Buffering(_)) || self.input.expected_bytes > 0 {
+            return false;
+        }
+        let produce = &mut link.handlers.produce;
+        let Some(bytes) = produce.on_same_shape(&self.input.bytes, &mut link.ctx, &mut link.out)
+        else {
+            return false;
+        };
+        self.state = State::default();
+        link.out.to_broker.push(self.input.take(bytes));
+        true
+    }
+
+    /// Acts on the frame at the start of the input. Returns `false` if that needs more bytes.
+    fn start_frame(&mut self, link: &mut Link) -> Result<bool, Close> {
+        match (self.framing).next(&self.input.bytes, link.ctx.shared.frame_bytes) {
+            Ok(None) => return Ok(false),
+            Ok(Some(FrameStart::Request(head))) => return self.start_request(head, link),
+            Ok(Some(FrameStart::Token { .. })) if link.handlers.produce.has_queued() => {
+                self.state = State::AwaitingQueue;
+            }
+            Ok(Some(FrameStart::Token { head, frame_bytes })) => {
+                link.out.expect(&head, link.ctx.now, Awaited::Token);
+                self.state = State::Forwarding {
+                    remaining_bytes: frame_bytes,
+                };
+            }
+            Err(close) => self.stop(close, link),
+        }
+        Ok(true)
+    }
+
+    fn start_request(&mut self, head: FrameHead, link: &mut Link) -> Result<bool, Close> {
+        let handler = Handler::of(head.api_key);
+        let plan = match dispatch::plan_request(handler, &head, &link.ctx) {
+            Ok(plan) => plan,
+            Err(close) => {
+                self.stop(close, link);
+                return Ok(true);
+            }
+        };
+        self.framing.on_request();
+        if let Some(blocked) = self.blocker(handler, plan, link) {
+            self.state = blocked;
+            return Ok(true);
+        }
+        let frame_bytes = head.frame_bytes();
+        match plan {
+            RequestPlan::Buffer if self.input.bytes.len() >= frame_bytes => {
+                let (started, lease) = self.state.finish_frame(link.ctx.now);
+                let request = Request {
+                    head,
+                    frame: self.input.take_frame(frame_bytes),
+                    started,
+                    lease,
+                };
+                let flow =
+                    (link.handlers).on_request(handler, request, &mut link.ctx, &mut link.out);
+                self.follow(flow, link)?;
+            }
+            RequestPlan::Buffer => return Ok(self.on_partial(handler, head, link)),
+            RequestPlan::Stream => {
+                link.out.expect(&head, link.ctx.now, Awaited::Stateless);
+                self.framing.on_forwarded(&head);
+                if handler == Handler::Position {
+                    link.handlers.fetch.begin_position_request(&head);
+                }
+                self.state = State::Forwarding {
+                    remaining_bytes: frame_bytes,
+                };
+            }
+            RequestPlan::Discard => {
+                let is_forwarded = link.ctx.shared.policy.load().observes();
+                self.state = State::Discarding(Box::new(OversizedFrame::new(head, is_forwarded)));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the state in which a request must wait before it can start, if any.
+    fn blocker(&self, handler: Handler, plan: RequestPlan, link: &mut Link) -> Option<State> {
+        if !link.ctx.login.is_settled() && plan != RequestPlan::Stream && handler.needs_login() {
+            let serves_anonymous = link.upstream.serves_anonymous(&link.ctx.shared.cluster);
+            if !login::settle(serves_anonymous, &mut link.ctx, &mut link.out) {
+                return Some(State::AwaitingLogin);
+            }
+        }
+        let produce = &link.handlers.produce;
+        // Only Produce requests join the queue. One whose memory is already reserved is always read to its end.
+        let can_start = !produce.has_queued()
+            || (handler == Handler::Produce
+                && plan == RequestPlan::Buffer
+                && (matches!(self.state, State::Buffering(_)) || produce.can_queue(&link.ctx)));
+        (!can_start).then_some(State::AwaitingQueue)
+    }
+
+    /// Handles an incomplete request that was planned for buffering. Returns `true` if it is streamed instead.
+    fn on_partial(&mut self, handler: Handler, head: FrameHead, link: &mut Link) -> bool {
+        let (frame_bytes, arrived_bytes) = (head.frame_bytes(), self.input.bytes.len());
+        let remaining_bytes = frame_bytes.saturating_sub(arrived_bytes);
+        let early = match self.state.early_verdict() {
+            early @ EarlyVerdict::Impossible => early,
+            early @ EarlyVerdict::NeedsBytes(bytes) if arrived_bytes < bytes => early,
+            // A short remainder arrives soon, so the frame is buffered even if only its headers were awaited so far.
+            _ if handler != Handler::Produce || remaining_bytes < MIN_REQUEST_SPLICE_BYTES => {
+                EarlyVerdict::Impossible
+            }
+            early => {
+                match (link.handlers.produce).early_verdict(&self.input.bytes, &head, &mut link.ctx)
+                {
+                    None => early,
+                    Some(Foresight::Later(bytes)) => EarlyVerdict::NeedsBytes(bytes),
+                    Some(Foresight::Hold) => EarlyVerdict::Impossible,
+                    Some(Foresight::Measure) => {
+                        self.input.should_peek = self.input.was_peek;
+                        EarlyVerdict::Impossible
+                    }
+                    Some(Foresight::Passes(verdict)) => {
+                        let (started, lease) = self.state.finish_frame(link.ctx.now);
+                        let request = StreamedProduce {
+                            head,
+                            started,
+                            verdict,
+                        };
+                        self.start_streaming(request, remaining_bytes, lease, link);
+                        return true;
+                    }
+                }
+            }
+        };
+        match (&mut self.state, early) {
+            (State::Buffering(partial), _) => partial.early = early,
+            (_, EarlyVerdict::NeedsBytes(needed_bytes @ ..=MAX_PEEKING_BYTES)) => {
+                self.state = State::Peeking { needed_bytes };
+            }
+            _ => self.reserve(frame_bytes, early, link),
+        }
+        false
+    }
+
+    fn start_streaming(
+        &mut self,
+        request: StreamedProduce,
+        remaining_bytes: usize,
+        lease: Lease,
+        link: &mut Link,
+    ) {
+        let can_splice = link.can_splice();
+        self.input.expected_bytes = 0;
+        self.input.should_peek = can_splice;
+        self.state = State::Streaming {
+            request,
+            remaining_bytes,
+        };
+        let queue = &mut link.out.to_broker;
+        queue.push(self.input.bytes.split().freeze());
+        queue.set_more(can_splice);
+        queue.hold(lease);
+    }
+
+    /// Reserves memory for a whole frame, or starts waiting for it.
+    fn reserve(&mut self, frame_bytes: usize, early: EarlyVerdict, link: &mut Link) {
+        let (budget, started) = (&link.ctx.shared.budget, link.ctx.now);
+        // While memory is plentiful, the frame stays in the worker's buffer, and the whole buffer is charged.
+        let bytes = if budget.is_short() {
+            frame_bytes
+        } else {
+            frame_bytes.max(READ_BUFFER_BYTES)
+        };
+        if let Some(lease) = budget.try_admit(bytes) {
+            return self.start_buffering(frame_bytes, started, early, lease, link);
+        }
+        self.input.move_to_own_buffer(self.input.bytes.len());
+        self.state = State::AwaitingMemory {
+            frame_bytes,
+            started,
+            early,
+            admission: budget.admit(frame_bytes),
+        };
+    }
+
+    fn start_buffering(
+        &mut self,
+        frame_bytes: usize,
+        started: Instant,
+        early: EarlyVerdict,
+        lease: Lease,
+        link: &mut Link,
+    ) {
+        let arrived_bytes = self.input.bytes.len();
+        (self.input.bytes).reserve(frame_bytes.saturating_sub(arrived_bytes));
+        let now = Instant::now();
+        self.state = State::Buffering(PartialFrame {
+            frame_bytes,
+            lease,
+            early,
+            started,
+            admitted: now,
+            progress: (now, arrived_bytes),
+        });
+        link.timers.watch_for_stall();
+    }
+
+    /// Accounts for bytes of the current frame that were queued for the broker, and finishes the frame after its last byte.
+    fn on_forwarded(&mut self, bytes: usize, link: &mut Link) {
+        let (State::Forwarding { remaining_bytes }
+        | State::Streaming {
+            remaining_bytes, ..
+        }) = &mut self.state
+        else {
+            return;
+        };
+        remaining_bytes.decrease_by(bytes);
+        if *remaining_bytes == 0
+            && let State::Streaming { request, .. } = std::mem::take(&mut self.state)
+        {
+            link.out.to_broker.set_more(false);
+            (link.handlers.produce).on_streamed(request, &mut link.ctx, &mut link.out);
         }
     }
 
-    /// Reads no more requests. What is half here is dropped; what is in flight is still answered.
-    pub(crate) fn end(&mut self, close: Close) {
-        // Its next connection may be here before this one is closed.
-        self.consumer.leave(&self.shared);
-        self.requests.ended.get_or_insert(close);
-        if matches!(self.requests.intake, Intake::Pass(_)) {
-            self.in_flight.abandon_last();
+    /// Reads the next part of an oversized Produce request. In observe mode, the part is also forwarded.
+    fn discard(&mut self, link: &mut Link) -> Result<(), Close> {
+        let State::Discarding(oversized) = &mut self.state else {
+            return Ok(());
+        };
+        let chunk = self.input.take(oversized.left());
+        if oversized.passes {
+            link.out.to_broker.push(chunk.clone());
         }
-        self.requests.drop_rest();
-        self.to_upstream.set_more(false);
+        if let Err(malformed) = oversized.read(&chunk) {
+            self.stop(Close::MalformedRequest(malformed), link);
+        } else if oversized.left() == 0
+            && let State::Discarding(oversized) = std::mem::take(&mut self.state)
+        {
+            let flow =
+                (link.handlers.produce).on_oversized(*oversized, &mut link.ctx, &mut link.out);
+            self.follow(flow, link)?;
+        }
+        Ok(())
     }
 
-    pub(crate) fn expect(&mut self, head: &FrameHead, response: Response) {
-        self.expect_since(head, self.clock.read_at, response);
+    /// Carries out a handler's instruction.
+    #[inline]
+    fn follow(&mut self, flow: Flow, link: &mut Link) -> Result<(), Close> {
+        match flow {
+            Flow::Continue => {}
+            Flow::Wait => self.state = State::AwaitingHandler,
+            Flow::Stop(close) => self.stop(close, link),
+            Flow::Abort(close) => return Err(close),
+        }
+        Ok(())
     }
 
-    /// `since`: when the request was read.
-    pub(crate) fn expect_since(&mut self, head: &FrameHead, since: Instant, response: Response) {
-        self.in_flight.expect(Expected::new(head, since, response));
+    /// Stops reading requests, and discards the buffered input.
+    #[cold]
+    fn stop(&mut self, close: Close, link: &mut Link) {
+        // The consumer's next connection may arrive before this one is closed.
+        link.handlers.fetch.on_disconnect(&link.ctx);
+        if let State::Forwarding { .. } = std::mem::replace(&mut self.state, State::Stopped(close))
+        {
+            link.out.in_flight.abandon_last();
+        }
+        self.input.bytes = BytesMut::new();
+        link.out.to_broker.set_more(false);
+    }
+}
+
+/// Status for the session's timers and accounting.
+impl Requests {
+    pub(super) const fn is_stopped(&self) -> bool {
+        matches!(self.state, State::Stopped(_))
+    }
+
+    /// Takes the reason for which no more requests are read.
+    pub(super) fn take_close(&mut self) -> Option<Close> {
+        match std::mem::take(&mut self.state) {
+            State::Stopped(close) => Some(close),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a request waits for memory or for its handler. A login probe does not count, because it is a
+    /// request in flight and has that timeout.
+    pub(super) const fn is_waiting(&self) -> bool {
+        matches!(
+            self.state,
+            State::AwaitingMemory { .. } | State::AwaitingHandler
+        )
+    }
+
+    /// Returns whether a frame has started and has not been processed to its end.
+    pub(super) fn is_inside_frame(&self) -> bool {
+        !self.input.bytes.is_empty()
+            || matches!(
+                self.state,
+                State::Forwarding { .. } | State::Streaming { .. } | State::Discarding(_)
+            )
+    }
+
+    /// Returns the size of the Produce request that is being streamed.
+    pub(super) const fn streamed_produce_bytes(&self) -> Option<u32> {
+        match &self.state {
+            State::Streaming { request, .. } => Some(request.head.request_bytes),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a frame's head is overdue, and only the client is to blame.
+    pub(super) fn is_head_late(&self, link: &Link, is_draining: bool) -> bool {
+        matches!(self.state, State::Head { since: Some(since) } if since.elapsed() >= HEAD_TIMEOUT)
+            && link.out.to_broker.is_empty()
+            && self.can_read(link, is_draining)
+    }
+
+    /// Returns whether the frame that is being buffered arrives too slowly, or takes too long in total.
+    pub(super) fn has_stalled(&mut self) -> bool {
+        let State::Buffering(partial) = &mut self.state else {
+            return false;
+        };
+        let arrived_bytes = self.input.bytes.len();
+        if arrived_bytes.saturating_sub(partial.progress.1) >= STALL_BYTES {
+            partial.progress = (Instant::now(), arrived_bytes);
+        }
+        partial.progress.0.elapsed() >= STALL_TIMEOUT
+            || partial.admitted.elapsed() >= MAX_BUFFERING_TIME
+    }
+
+    /// Estimates the memory that is kept about a frame that is not buffered.
+    pub(super) fn remembered_bytes(&self) -> usize {
+        match &self.state {
+            State::Discarding(oversized) => oversized.remembered_bytes(),
+            State::Streaming { request, .. } => request.verdict.remembered_bytes(),
+            _ => 0,
+        }
     }
 }

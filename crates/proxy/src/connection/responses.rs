@@ -1,562 +1,602 @@
-//! Brings responses from the broker to the client: matches them with the requests in flight, rewrites the few that
-//! carry addresses, merges refusals in, and passes everything else on as it comes.
+//! The response side: matches the broker's responses with the requests in flight, and forwards or dispatches each one.
+//!
+//! [`State`] shows the steps. Responses never wait for memory: when the budget is low, they are read in small pieces.
 
-pub(crate) mod splice;
-pub(crate) mod walk;
+mod state;
 
 use std::io;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes, BytesMut};
-use sizegate_net::Stream;
+use bytes::{Buf, Bytes};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::wire::addresses::TailKind;
-use sizegate_protocol::wire::api::PREFIX_BYTES;
-use sizegate_protocol::wire::walk::Walker;
-use sizegate_protocol::wire::{Malformed, Reader, Reason, addresses, api, api_versions, fetch};
+use sizegate_protocol::wire::api::{self, PREFIX_BYTES};
+use sizegate_protocol::wire::{Malformed, Reader, Reason, produce_response};
 
-use super::Close;
-pub(crate) use super::Session;
-use super::buffers::{self, BUFFER_BYTES};
+use self::state::{PartialResponse, State};
+use super::dispatch::{self, Handler, Processed, ResponsePlan};
+use super::in_flight::{Expected, InFlight};
+use super::link::Link;
 use super::splice::PEEK_BYTES;
-use crate::configs::handler;
-use crate::connection::in_flight::{Expected, InFlight, Response};
-use crate::fetch::response::Redeeming;
-use crate::handshake::metadata_tap::MetadataTap;
-use crate::handshake::sasl;
+use super::{buffers, splice};
+use crate::fetch::{FetchHandler, ResponseStream, Rewrite};
+use crate::handshake::metadata::{self, MetadataTap};
+use crate::pipeline::{Close, MIN_RESPONSE_SPLICE_BYTES, READ_BUFFER_BYTES, RESPONSE_HEAD_BYTES};
+use crate::produce::Stored;
 
-/// Length prefix and correlation id.
-pub(crate) const HEAD_BYTES: usize = 8;
-/// The largest response that is held to be rewritten: a Produce response for 100,000 partitions has 4 MB.
-const LONGEST_HELD: usize = 64 * 1024 * 1024;
-/// The longest broker list, and the longest tail of a Fetch response.
-const LONGEST_ADDRESSES: usize = 4 * 1024 * 1024;
+/// The largest response that is buffered. A Produce response for 100,000 partitions has 4 MB.
+const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
 
-/// The way back.
+/// The response side of a session.
 #[derive(Default)]
-pub(crate) struct Responses {
-    pub(crate) intake: Intake,
-    pub(crate) rest: Bytes,
-    /// A run is in hand: it passes to its end.
-    is_in_run: bool,
-    /// The last run is over, and most likely another follows behind a few bytes: no more is read than these.
-    peeks: bool,
-    /// What is in `rest` was read so.
+pub(super) struct Responses {
+    state: State,
+    /// The bytes that have been read and not processed.
+    input: Bytes,
+    /// Whether the next bytes of the current response are spliced.
+    is_splicing: bool,
+    /// Whether to read only a few bytes next, because a spliced span has ended and another probably follows.
+    should_peek: bool,
+    /// Whether the last read was limited in that way.
     was_peek: bool,
-    /// For how long the Produce response in hand asks its client to be silent.
-    pub(crate) throttle_ms: i32,
-    /// Read to the end in this turn: whatever comes now wakes the task.
-    pub is_read: bool,
+    /// Whether the socket has returned `Pending` in this poll, so that new bytes will wake the task.
+    is_exhausted: bool,
 }
 
-/// Where in a response the stream stands.
-pub(crate) enum Intake {
-    /// Between responses, or in the head of one whose first bytes came alone.
-    Head(Vec<u8>),
-    /// A response streams through: bytes to come, and what is read of them on the way.
-    Pass {
-        left: usize,
-        expected: Expected,
-        metadata_tap: Option<Box<MetadataTap>>,
-    },
-    /// A response is held until it is whole, or until its broker list is.
-    Hold {
-        frame: BytesMut,
-        frame_bytes: usize,
-        expected: Expected,
-    },
-    /// A response is held while its tickets are redeemed; nothing is read meanwhile.
-    Redeem {
-        redeeming: Redeeming,
-        frame_bytes: usize,
-        expected: Expected,
-    },
-    /// A Fetch response without addresses streams through and is watched; no walker: not understood.
-    Watch {
-        walker: Option<Walker>,
-        /// Bytes of the head still at the front of what comes: they are here, all of them.
-        head_left: usize,
-        left: usize,
-        expected: Expected,
-    },
-    /// A response streams through up to its tail, which is held.
-    Tail {
-        walker: Walker,
-        /// As in `Watch`.
-        head_left: usize,
-        left: usize,
-        tail: Vec<u8>,
-        kind: TailKind,
-        expected: Expected,
-    },
-}
-
-impl Default for Intake {
-    fn default() -> Self {
-        Self::Head(Vec::new())
-    }
-}
-
+/// Reading and waiting.
 impl Responses {
-    /// A response has begun and is not over: its entry has left the list of requests in flight, and some of its bytes have yet to come.
-    pub(crate) fn is_busy(&self) -> bool {
-        !matches!(&self.intake, Intake::Head(begun) if begun.is_empty())
+    /// Notes that the task was woken, so the socket may have new bytes.
+    pub(super) const fn on_wake(&mut self) {
+        self.is_exhausted = false;
     }
 
-    /// The response in hand waits for its originals.
-    pub(crate) fn is_redeeming(&self) -> bool {
-        matches!(self.intake, Intake::Redeem { .. })
-    }
-
-    /// Memory for what is held of the response in hand.
-    pub(crate) fn held_bytes(&self) -> usize {
-        match &self.intake {
-            Intake::Hold { frame, .. } => frame.capacity(),
-            Intake::Tail { tail, .. } => tail.capacity(),
-            Intake::Redeem { frame_bytes, .. } => *frame_bytes,
-            Intake::Head(_) | Intake::Pass { .. } | Intake::Watch { .. } => 0,
+    /// Makes progress with at most one read. Returns whether anything happened.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
+        if let Some(received) = link.upstream.take_received() {
+            self.input = received;
+            self.process(link).map_err(Close::MalformedResponse)?;
         }
+        self.send_replies(link);
+        let has_written = !link.to_client.is_empty();
+        if has_written && link.poll_write_client(cx)?.is_pending() {
+            return Ok(false);
+        }
+        let has_read = if self.is_redeeming() {
+            self.poll_redeeming(cx, link)
+                .map_err(Close::MalformedResponse)?
+        } else {
+            !self.is_exhausted && self.poll_broker(cx, link)?
+        };
+        Ok(has_read || has_written)
     }
 
-    /// Reads once: into what is held of a response, or into `rest`.
+    /// Reads or splices once, and processes the bytes. Returns whether the socket was ready.
+    fn poll_broker(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
+        let is_memory_low = link.ctx.shared.budget.is_short_for_responses();
+        if self.is_splicing
+            && let Some(was_ready) = self.poll_splice(cx, link, is_memory_low)?
+        {
+            return Ok(was_ready);
+        }
+        let Some(upstream) = link.upstream.stream() else {
+            return Ok(false);
+        };
+        let polled = self.poll_read(cx, upstream, is_memory_low);
+        if self.received_bytes(polled, link)?.is_none() {
+            return Ok(false);
+        }
+        let processed = if self.input.is_empty() {
+            self.on_buffered(link)
+        } else {
+            self.process(link)
+        };
+        processed.map_err(Close::MalformedResponse)?;
+        if self.input.is_empty() && link.can_splice() {
+            self.is_splicing = self.opaque_bytes(&link.handlers.fetch) >= MIN_RESPONSE_SPLICE_BYTES;
+            if self.is_splicing {
+                self.should_peek = true;
+                link.to_client.set_more(true);
+            }
+        }
+        // Queued bytes keep the worker's buffer alive, unless they were copied out because memory is low.
+        if !link.to_client.is_empty() && link.poll_write_client(cx)?.is_pending() && !is_memory_low
+        {
+            let lease = link.ctx.shared.budget.charge_response(READ_BUFFER_BYTES);
+            link.to_client.hold(lease);
+        }
+        Ok(true)
+    }
+
+    /// Reads once, into the response that is being buffered or else into `input`.
     fn poll_read(
         &mut self,
-        upstream: &mut Stream,
-        is_short: bool,
         cx: &mut Context<'_>,
+        upstream: &mut sizegate_net::Stream,
+        is_memory_low: bool,
     ) -> Poll<io::Result<usize>> {
-        let read = match &mut self.intake {
-            Intake::Hold {
-                frame, frame_bytes, ..
-            } => {
-                let need = frame_bytes.saturating_sub(frame.len());
-                ready!(buffers::poll_read(upstream, cx, frame, need))?
-            }
-            _ => {
-                let most = match self.peeks {
+        let read =
+            if let State::Buffering(partial) | State::BufferingBrokers(partial) = &mut self.state {
+                let missing_bytes = partial.missing_bytes();
+                ready!(buffers::poll_read(
+                    upstream,
+                    cx,
+                    &mut partial.frame,
+                    missing_bytes
+                ))?
+            } else {
+                let max_bytes = match self.should_peek {
                     true => PEEK_BYTES,
-                    false => buffers::read_bytes(is_short),
+                    false => buffers::read_bytes(is_memory_low),
                 };
-                self.rest = ready!(buffers::poll_read_chunk(upstream, cx, most))?;
-                if is_short {
+                self.input = ready!(buffers::poll_read_chunk(upstream, cx, max_bytes))?;
+                if is_memory_low {
                     // A client that does not read must not keep the worker's buffer.
-                    self.rest = Bytes::copy_from_slice(&self.rest);
+                    self.input = Bytes::copy_from_slice(&self.input);
                 }
-                self.rest.len()
-            }
-        };
-        self.was_peek = std::mem::take(&mut self.peeks);
-        // As much as was asked for: a head is longer than thought, or no run follows.
-        self.peeks = self.was_peek && read < PEEK_BYTES;
+                self.input.len()
+            };
+        self.was_peek = self.should_peek;
+        // A full peek means that the headers are longer than expected, or that no long span follows.
+        self.should_peek &= read < PEEK_BYTES;
         Poll::Ready(Ok(read))
     }
 
-    fn closed_by_broker(&self) -> Close {
-        if self.is_busy() {
-            Close::MalformedResponse(Malformed::new("response", Reason::Truncated))
-        } else {
-            Close::ByBroker
+    /// Interprets the result of a read or splice. Returns `None` if the socket was not ready.
+    #[inline]
+    fn received_bytes(
+        &mut self,
+        polled: Poll<io::Result<usize>>,
+        link: &mut Link,
+    ) -> Result<Option<usize>, Close> {
+        match polled {
+            Poll::Pending => {
+                self.is_exhausted = true;
+                Ok(None)
+            }
+            Poll::Ready(Err(error)) => Err(Close::Upstream(error)),
+            Poll::Ready(Ok(0)) if self.is_busy() => Err(Close::MalformedResponse(Malformed::new(
+                "response",
+                Reason::Truncated,
+            ))),
+            Poll::Ready(Ok(0)) => Err(Close::ByBroker),
+            Poll::Ready(Ok(bytes)) => {
+                link.on_read();
+                Ok(Some(bytes))
+            }
         }
     }
 
-    /// Frame length and correlation id at the front of `rest`, once both have come. A bare token has no
-    /// correlation id, and may be shorter than one.
+    /// Splices part of the current response. Returns whether the socket was ready, or `None` if the bytes must be read.
+    fn poll_splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        is_memory_low: bool,
+    ) -> Result<Option<bool>, Close> {
+        let max_bytes = self.opaque_bytes(&link.handlers.fetch);
+        let Some(upstream) = link.upstream.stream() else {
+            return Ok(None);
+        };
+        let queue = &mut link.to_client;
+        let Some(polled) = splice::poll_fill(upstream, queue, max_bytes, is_memory_low, cx) else {
+            self.should_peek = false;
+            queue.set_more(false);
+            return Ok(None);
+        };
+        let Some(bytes) = self.received_bytes(polled, link)? else {
+            return Ok(Some(false));
+        };
+        self.on_spliced(bytes, link)
+            .map_err(Close::MalformedResponse)?;
+        let _ = link.poll_write_client(cx)?;
+        Ok(Some(true))
+    }
+
+    /// Returns how many of the next bytes of the current response no handler needs to see.
+    fn opaque_bytes(&self, fetch: &FetchHandler) -> usize {
+        match &self.state {
+            State::Forwarding {
+                remaining_bytes,
+                metadata_tap: None,
+                ..
+            } => *remaining_bytes,
+            State::Walking {
+                remaining_bytes,
+                stream,
+                ..
+            } => fetch.opaque_bytes(stream).min(*remaining_bytes),
+            _ => 0,
+        }
+    }
+
+    /// Sends the response that was being redeemed, once it is ready. Returns whether it was.
+    fn poll_redeeming(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Malformed> {
+        let State::Redeeming { redeeming, .. } = &mut self.state else {
+            return Ok(false);
+        };
+        let Poll::Ready(pieces) = redeeming.as_mut().poll(cx)? else {
+            return Ok(false);
+        };
+        link.timers.on_activity();
+        if let State::Redeeming { expected, .. } = std::mem::take(&mut self.state) {
+            send_rewritten(pieces, &expected, link)?;
+            self.finish(&expected, link);
+        }
+        self.process(link)?;
+        Ok(true)
+    }
+}
+
+/// State transitions.
+impl Responses {
+    /// Processes the input until it is used up or a response is being redeemed.
+    fn process(&mut self, link: &mut Link) -> Result<(), Malformed> {
+        while !self.input.is_empty() {
+            match &mut self.state {
+                State::Head(partial) => {
+                    if !(partial.is_empty() && self.forward_acknowledgements(link))
+                        && let Some((frame_bytes, id)) = self.next_head(&link.out.in_flight)?
+                    {
+                        let expected = link.out.in_flight.pop_answered(id)?;
+                        self.start_response(expected, frame_bytes, link)?;
+                    }
+                }
+                State::Forwarding {
+                    remaining_bytes,
+                    metadata_tap,
+                    ..
+                } => {
+                    let chunk = take(&mut self.input, remaining_bytes);
+                    metadata_tap.take_if(|tap| !tap.read(&chunk));
+                    link.to_client.push(chunk);
+                    if *remaining_bytes == 0 {
+                        self.end_streamed(link);
+                    }
+                }
+                State::Walking {
+                    remaining_bytes,
+                    stream,
+                    ..
+                } => {
+                    let chunk = take(&mut self.input, remaining_bytes);
+                    let is_last = *remaining_bytes == 0;
+                    let emit = |bytes| link.to_client.push(bytes);
+                    (link.handlers.fetch).stream_response(
+                        stream,
+                        chunk,
+                        is_last,
+                        &mut link.ctx,
+                        emit,
+                    )?;
+                    if is_last {
+                        self.end_streamed(link);
+                    }
+                }
+                State::Buffering(partial) | State::BufferingBrokers(partial) => {
+                    let chunk = take(&mut self.input, &mut partial.missing_bytes());
+                    partial.frame.extend_from_slice(&chunk);
+                    self.on_buffered(link)?;
+                }
+                State::Redeeming { .. } => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Forwards the leading Produce responses that report no errors, in one piece. Returns whether there were any.
+    fn forward_acknowledgements(&mut self, link: &mut Link) -> bool {
+        let in_flight = &mut link.out.in_flight;
+        let Some(since) = in_flight.next_unrefused().map(|next| next.since) else {
+            return false;
+        };
+        let (mut count, mut bytes, mut stored) = (0u32, 0usize, Stored::default());
+        // Requests from the same read have the same latency, so they are recorded together.
+        while let Some(next) = in_flight.next_unrefused()
+            && next.since == since
+            && let Some(input) = self.input.get(bytes..)
+            && let Some(frame) = api::whole_response(input, next.correlation_id)
+            && let Ok(Some(throttle_ms)) =
+                produce_response::plain_throttle_ms(frame, next.api_version)
+        {
+            count.increment();
+            bytes.increase_by(frame.len());
+            in_flight.pop_stored(&mut stored);
+            (link.handlers.produce).on_acknowledged(since, throttle_ms, &link.ctx);
+        }
+        if count > 0 {
+            let latency = link.ctx.now.saturating_duration_since(since);
+            let histogram = link.ctx.shared.metrics.request_seconds(api::PRODUCE);
+            histogram.observe_times(latency, count);
+            link.to_client.push(self.input.split_to(bytes));
+            self.send_replies(link);
+        }
+        count > 0
+    }
+
+    /// Returns the size and correlation id of the response at the start of the input. If the response cannot start yet, its
+    /// bytes move into the state. A raw token has no correlation id, and may be shorter than one.
     fn next_head(&mut self, in_flight: &InFlight) -> Result<Option<(usize, i32)>, Malformed> {
         if in_flight.is_empty() {
             return Err(Malformed::new("correlation_id", Reason::UnexpectedResponse));
         }
-        let is_token = in_flight.is_token_next();
-        let Responses {
-            intake: Intake::Head(begun),
-            rest,
-            ..
-        } = self
-        else {
+        let State::Head(partial) = &mut self.state else {
             return Ok(None);
         };
-        if !begun.is_empty() {
-            // Back in front: from here on it is a head like any other.
-            *rest = [std::mem::take(begun).as_slice(), rest].concat().into();
+        if !partial.is_empty() {
+            self.input = [std::mem::take(partial).as_slice(), &self.input]
+                .concat()
+                .into();
         }
-        let r = &mut Reader::new(rest);
-        let length = match r.int32("response_length") {
-            Ok(length) => Some(response_bytes(length, is_token)?),
+        let is_token = in_flight.is_token_next();
+        let reader = &mut Reader::new(&self.input);
+        let frame_bytes = match reader.int32("response_length") {
+            Ok(length) => Some(frame_bytes(length, is_token)?),
             Err(_) => None,
         };
-        match (length, r.int32("correlation_id")) {
-            (Some(length), Ok(correlation_id)) => Ok(Some((length, correlation_id))),
-            (Some(length), Err(_)) if is_token => Ok(Some((length, 0))),
-            _ => {
-                *begun = rest.to_vec();
-                rest.clear();
-                Ok(None)
+        let correlation_id = reader.int32("correlation_id").ok();
+        if let Some(head) = frame_bytes.zip(correlation_id.or(is_token.then_some(0))) {
+            // A peek may have cut a response that is too small to splice. It is then read again with its remainder.
+            let is_cut =
+                self.was_peek && head.0 < MIN_RESPONSE_SPLICE_BYTES && head.0 > self.input.len();
+            if !is_cut {
+                return Ok(Some(head));
             }
+            self.should_peek = false;
+        }
+        *partial = std::mem::take(&mut self.input).to_vec();
+        Ok(None)
+    }
+
+    fn start_response(
+        &mut self,
+        mut expected: Expected,
+        frame_bytes: usize,
+        link: &mut Link,
+    ) -> Result<(), Malformed> {
+        let (is_complete, version) = (self.input.len() >= frame_bytes, expected.api_version);
+        self.state = match dispatch::plan_response(&mut expected, &mut link.ctx)? {
+            ResponsePlan::Stream => State::Forwarding {
+                expected,
+                remaining_bytes: frame_bytes,
+                metadata_tap: None,
+            },
+            ResponsePlan::Walk(kind) if is_complete && ResponseStream::has_tail(kind, version) => {
+                send_whole_fetch(self.input.split_to(frame_bytes), kind, version, link)?;
+                self.finish(&expected, link);
+                return Ok(());
+            }
+            ResponsePlan::Walk(kind) => {
+                let can_splice = link.can_splice();
+                State::Walking {
+                    expected,
+                    remaining_bytes: frame_bytes,
+                    stream: (link.handlers.fetch).begin_response(
+                        kind,
+                        version,
+                        frame_bytes,
+                        can_splice,
+                    ),
+                }
+            }
+            ResponsePlan::BufferBrokers => {
+                State::BufferingBrokers(PartialResponse::new(expected, frame_bytes))
+            }
+            ResponsePlan::Buffer if is_complete => {
+                let frame = self.input.split_to(frame_bytes);
+                return self.dispatch(frame, expected, link);
+            }
+            ResponsePlan::Buffer => {
+                // A Fetch response exceeds its limits by at most one batch.
+                let is_fetch = Handler::of(expected.api_key).fetch_kind().is_some();
+                let batch_bytes = if is_fetch {
+                    link.ctx.shared.frame_bytes
+                } else {
+                    0
+                };
+                if frame_bytes > MAX_BUFFERED_BYTES.saturating_add(batch_bytes as usize) {
+                    return Err(Malformed::new("response_length", Reason::TooLong));
+                }
+                State::Buffering(PartialResponse::new(expected, frame_bytes))
+            }
+        };
+        Ok(())
+    }
+
+    /// Continues with a buffered response after more of it has arrived.
+    fn on_buffered(&mut self, link: &mut Link) -> Result<(), Malformed> {
+        match std::mem::take(&mut self.state) {
+            State::Buffering(partial) if partial.missing_bytes() == 0 => {
+                return self.dispatch(partial.frame.freeze(), partial.expected, link);
+            }
+            State::BufferingBrokers(partial) => return self.rewrite_brokers(partial, link),
+            state => self.state = state,
+        }
+        Ok(())
+    }
+
+    /// Rewrites the broker list of a Metadata response once the list is complete, and starts forwarding the rest.
+    fn rewrite_brokers(
+        &mut self,
+        partial: PartialResponse,
+        link: &mut Link,
+    ) -> Result<(), Malformed> {
+        let (shared, version) = (&link.ctx.shared, partial.expected.api_version);
+        let Some((head, replaced_bytes)) =
+            metadata::rewrite_brokers(&partial.frame, version, shared)?
+        else {
+            self.state = State::BufferingBrokers(partial);
+            return Ok(());
+        };
+        let remaining_bytes = partial.missing_bytes();
+        let mut topics = partial.frame.freeze();
+        topics.advance(replaced_bytes);
+        let topics_bytes = partial.frame_bytes.saturating_sub(replaced_bytes);
+        let mut metadata_tap = MetadataTap::new(&shared.cluster, version, topics_bytes);
+        metadata_tap.take_if(|tap| !tap.read(&topics));
+        link.to_client.push(head.into());
+        link.to_client.push(topics);
+        self.state = State::Forwarding {
+            expected: partial.expected,
+            remaining_bytes,
+            metadata_tap,
+        };
+        if remaining_bytes == 0 {
+            self.end_streamed(link);
+        }
+        Ok(())
+    }
+
+    /// Passes a complete response to its handler, and sends the result.
+    fn dispatch(
+        &mut self,
+        frame: Bytes,
+        mut expected: Expected,
+        link: &mut Link,
+    ) -> Result<(), Malformed> {
+        let frame_bytes = frame.len();
+        match link
+            .handlers
+            .on_response(frame, &mut expected, &mut link.ctx)?
+        {
+            Processed::Frame(frame) => link.to_client.push(frame),
+            Processed::Fetch(Rewrite::Ready(pieces)) => send_rewritten(pieces, &expected, link)?,
+            Processed::Fetch(Rewrite::Pending(redeeming)) => {
+                self.state = State::Redeeming {
+                    expected,
+                    frame_bytes,
+                    redeeming,
+                };
+                return Ok(());
+            }
+            Processed::Consumed => {
+                self.send_replies(link);
+                return Ok(());
+            }
+        }
+        self.finish(&expected, link);
+        Ok(())
+    }
+
+    /// Accounts for bytes of the current response that were spliced.
+    fn on_spliced(&mut self, bytes: usize, link: &mut Link) -> Result<(), Malformed> {
+        let (remaining_bytes, stream) = match &mut self.state {
+            State::Forwarding {
+                remaining_bytes, ..
+            } => (remaining_bytes, None),
+            State::Walking {
+                remaining_bytes,
+                stream,
+                ..
+            } => (remaining_bytes, Some(stream)),
+            _ => return Ok(()),
+        };
+        remaining_bytes.decrease_by(bytes);
+        let is_last = *remaining_bytes == 0;
+        if let Some(stream) = stream {
+            (link.handlers.fetch).on_spliced(stream, bytes, is_last, &mut link.ctx)?;
+        }
+        self.is_splicing = self.opaque_bytes(&link.handlers.fetch) > 0;
+        if is_last {
+            self.end_streamed(link);
+        }
+        Ok(())
+    }
+
+    /// Returns to `Head` after the last byte of a streamed response.
+    fn end_streamed(&mut self, link: &mut Link) {
+        link.to_client.set_more(false);
+        if let State::Forwarding { expected, .. } | State::Walking { expected, .. } =
+            std::mem::take(&mut self.state)
+        {
+            self.finish(&expected, link);
+        }
+    }
+
+    /// Completes a response that is fully queued, and sends the generated responses behind it.
+    fn finish(&self, expected: &Expected, link: &mut Link) {
+        link.handlers.end_response(expected, &mut link.ctx);
+        self.send_replies(link);
+    }
+
+    /// Sends the responses that sizegate has generated, as soon as all earlier ones are queued.
+    fn send_replies(&self, link: &mut Link) {
+        while !self.is_busy()
+            && let Some((expected, response)) = link.out.in_flight.pop_reply()
+        {
+            link.to_client.push(response);
+            link.handlers.end_response(&expected, &mut link.ctx);
         }
     }
 }
 
-/// What a response needs.
-enum Treatment {
-    Pass,
-    Whole,
-    MetadataHead,
-    Watch,
-    Tail(TailKind),
-}
+/// Status for the session's timers and accounting.
+impl Responses {
+    /// Returns whether a response has started and is not finished. Its request may no longer be listed as in flight.
+    pub(super) fn is_busy(&self) -> bool {
+        !matches!(&self.state, State::Head(partial) if partial.is_empty())
+    }
 
-fn plan(expected: &Expected) -> Treatment {
-    let version = expected.api_version;
-    match (&expected.response, expected.api_key) {
-        (
-            Response::Produce(_)
-            | Response::Configs { .. }
-            | Response::Authenticate(_)
-            | Response::Probe(_)
-            | Response::Fetch(_)
-            | Response::ShareFetch(_),
-            _,
-        ) => Treatment::Whole,
-        (Response::Token | Response::Made(_), _) => Treatment::Pass,
-        (Response::Forwarded, api::API_VERSIONS) => Treatment::Whole,
-        (Response::Forwarded, api::METADATA) => Treatment::MetadataHead,
-        (Response::Forwarded, api::FETCH) if version >= 16 => Treatment::Tail(TailKind::Fetch),
-        (Response::Forwarded, api::FETCH) if fetch::VERSIONS.contains(&version) => Treatment::Watch,
-        (Response::Forwarded, api::SHARE_FETCH) => Treatment::Tail(TailKind::ShareFetch),
-        (Response::Forwarded, key) if addresses::is_rewritten_whole(key) => Treatment::Whole,
-        (Response::Forwarded, _) => Treatment::Pass,
+    /// Returns whether the current response waits for its original values.
+    pub(super) const fn is_redeeming(&self) -> bool {
+        matches!(self.state, State::Redeeming { .. })
+    }
+
+    /// Returns the memory that the buffered part of the current response uses.
+    pub(super) fn held_bytes(&self) -> usize {
+        match &self.state {
+            State::Buffering(partial) | State::BufferingBrokers(partial) => {
+                partial.frame.capacity()
+            }
+            State::Walking { stream, .. } => stream.held_bytes(),
+            State::Redeeming { frame_bytes, .. } => *frame_bytes,
+            State::Head(_) | State::Forwarding { .. } => 0,
+        }
     }
 }
 
-/// Bytes of a frame with this length prefix, if a response can have it.
-fn response_bytes(declared: i32, is_token: bool) -> Result<usize, Malformed> {
-    let length = usize::try_from(declared)
+/// Removes up to `remaining_bytes` from `input`, and subtracts their number.
+fn take(input: &mut Bytes, remaining_bytes: &mut usize) -> Bytes {
+    let length = input.len().min(*remaining_bytes);
+    remaining_bytes.decrease_by(length);
+    input.split_to(length)
+}
+
+/// Returns the size of a frame with this length prefix, if it is valid for a response.
+fn frame_bytes(length: i32, is_token: bool) -> Result<usize, Malformed> {
+    let length = usize::try_from(length)
         .map_err(|_| Malformed::new("response_length", Reason::NegativeLength))?;
-    if length < HEAD_BYTES - PREFIX_BYTES && !is_token {
+    if length < RESPONSE_HEAD_BYTES - PREFIX_BYTES && !is_token {
         return Err(Malformed::new("response_length", Reason::Truncated));
     }
     Ok(length.saturating_add(PREFIX_BYTES))
 }
 
-impl Session {
-    /// Moves what can be moved, one read at most. `Ok(true)` when anything was.
-    pub(crate) fn poll_responses(&mut self, cx: &mut Context<'_>) -> Result<bool, Close> {
-        self.place_made();
-        let had_responses = !self.to_client.is_empty();
-        if had_responses && self.poll_write_client(cx)?.is_pending() {
-            return Ok(false);
-        }
-        if self.responses.is_redeeming() {
-            let Poll::Ready(redeemed) = self.poll_redeeming(cx) else {
-                return Ok(had_responses);
-            };
-            redeemed
-                .and_then(|()| self.consume_responses())
-                .map_err(Close::MalformedResponse)?;
-            return Ok(true);
-        }
-        if self.responses.is_read {
-            return Ok(had_responses);
-        }
-        if let Some(polled) = self.poll_run_of_response(cx)? {
-            return Ok(polled.is_ready() || had_responses);
-        }
-        let Some(upstream) = self.upstream.stream() else {
-            return Ok(had_responses);
-        };
-        let is_short = self.shared.budget.is_short_for_responses();
-        match self.responses.poll_read(upstream, is_short, cx) {
-            Poll::Pending => {
-                self.responses.is_read = true;
-                return Ok(had_responses);
-            }
-            Poll::Ready(Err(error)) => return Err(Close::Upstream(error)),
-            Poll::Ready(Ok(0)) => return Err(self.responses.closed_by_broker()),
-            Poll::Ready(Ok(_)) => self.clock.on_read(),
-        }
-        let consumed = if self.responses.rest.is_empty() {
-            self.held_more()
-        } else {
-            self.consume_responses()
-        };
-        consumed.map_err(Close::MalformedResponse)?;
-        if self.upstream.may_pass(&self.client) {
-            let (consumer, to_client) = (&self.consumer, &mut self.to_client);
-            self.responses.begin_run(consumer, to_client);
-        }
-        // What waits keeps the worker's buffer, unless it was read into a small one.
-        if !self.to_client.is_empty() && self.poll_write_client(cx)?.is_pending() && !is_short {
-            self.to_client
-                .hold(self.shared.budget.charge_response(BUFFER_BYTES));
-        }
-        Ok(true)
-    }
+fn send_whole_fetch(
+    frame: Bytes,
+    kind: TailKind,
+    version: i16,
+    link: &mut Link,
+) -> Result<(), Malformed> {
+    let emit = |bytes| link.to_client.push(bytes);
+    (link.handlers.fetch).on_whole_response(frame, kind, version, &mut link.ctx, emit)
+}
 
-    /// Handles the first bytes from the broker, which were read while connecting.
-    pub(crate) fn receive(&mut self, received: Bytes) -> Result<(), Malformed> {
-        self.responses.rest = received;
-        self.consume_responses()
+/// Sends a Fetch or ShareFetch response that the claim check has rewritten.
+fn send_rewritten(
+    pieces: Vec<Bytes>,
+    expected: &Expected,
+    link: &mut Link,
+) -> Result<(), Malformed> {
+    let version = expected.api_version;
+    if Handler::of(expected.api_key) == Handler::ShareFetch {
+        // The result is one frame, whose addresses are not rewritten yet.
+        let mut frames = pieces.into_iter();
+        return frames
+            .try_for_each(|frame| send_whole_fetch(frame, TailKind::ShareFetch, version, link));
     }
-
-    fn poll_write_client(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Close> {
-        match self.to_client.poll_write(&mut self.client, cx) {
-            Poll::Pending => Ok(Poll::Pending),
-            Poll::Ready(Ok(())) => Ok(Poll::Ready(())),
-            Poll::Ready(Err(error)) => Err(Close::Downstream(error)),
-        }
+    (link.handlers.fetch).on_rewritten(&pieces, version, &mut link.ctx);
+    for piece in pieces {
+        link.to_client.push_paid(piece);
     }
-
-    /// Responses made here go out as soon as everything before them has.
-    pub(crate) fn place_made(&mut self) {
-        while !self.responses.is_busy() {
-            let Some((expected, bytes)) = self.in_flight.take_made() else {
-                return;
-            };
-            self.to_client.push(bytes);
-            self.answered(&expected);
-        }
-    }
-
-    pub(crate) fn answered(&mut self, expected: &Expected) {
-        let (api_key, version) = (expected.api_key, expected.api_version);
-        if api_key == api::PRODUCE {
-            let throttle_ms = std::mem::take(&mut self.responses.throttle_ms);
-            self.produce_answered(expected.since, throttle_ms);
-        } else if self.consumer.end_response(api_key, version) {
-            self.judge.topics.release();
-        }
-        let took = self.clock.read_at.saturating_duration_since(expected.since);
-        self.shared.metrics.request_seconds(api_key).observe(took);
-    }
-
-    fn consume_responses(&mut self) -> Result<(), Malformed> {
-        while !self.responses.rest.is_empty() {
-            match &mut self.responses.intake {
-                Intake::Head(begun) => {
-                    if begun.is_empty() && self.pass_plain_produced() {
-                        continue;
-                    }
-                    let head = self.responses.next_head(&self.in_flight)?;
-                    let Some((frame_bytes, correlation_id)) = head else {
-                        continue;
-                    };
-                    if self.responses.is_cut_by_peek(frame_bytes) {
-                        continue;
-                    }
-                    let expected = self.in_flight.answered(correlation_id)?;
-                    self.start_response(frame_bytes, expected)?;
-                }
-                Intake::Pass {
-                    left, metadata_tap, ..
-                } => {
-                    let here = (*left).min(self.responses.rest.len());
-                    left.decrease_by(here);
-                    let is_over = *left == 0;
-                    let chunk = self.responses.rest.split_to(here);
-                    metadata_tap.take_if(|metadata_tap| !metadata_tap.read(&chunk));
-                    self.to_client.push(chunk);
-                    if is_over {
-                        self.end_response();
-                    }
-                }
-                Intake::Hold {
-                    frame, frame_bytes, ..
-                } => {
-                    let need = frame_bytes.saturating_sub(frame.len());
-                    let here = need.min(self.responses.rest.len());
-                    frame.extend_from_slice(&self.responses.rest.split_to(here));
-                    self.held_more()?;
-                }
-                Intake::Watch { .. } => self.watch(),
-                Intake::Tail { .. } => self.walk_tail()?,
-                Intake::Redeem { .. } => return Ok(()),
-            }
-        }
-        Ok(())
-    }
-
-    /// The response in hand is over: count it, and let responses made here follow.
-    fn end_response(&mut self) {
-        self.to_client.set_more(false);
-        match std::mem::take(&mut self.responses.intake) {
-            Intake::Pass { expected, .. }
-            | Intake::Hold { expected, .. }
-            | Intake::Watch { expected, .. }
-            | Intake::Tail { expected, .. }
-            | Intake::Redeem { expected, .. } => self.answered(&expected),
-            Intake::Head(_) => {}
-        }
-        self.place_made();
-    }
-
-    fn start_response(
-        &mut self,
-        frame_bytes: usize,
-        mut expected: Expected,
-    ) -> Result<(), Malformed> {
-        if matches!(
-            expected.response,
-            Response::Fetch(_) | Response::ShareFetch(_)
-        ) && !self.is_inspected(&mut expected.response)?
-        {
-            expected.response = Response::Forwarded;
-        }
-        let plan = plan(&expected);
-        let is_whole = self.responses.rest.len() >= frame_bytes;
-        match plan {
-            Treatment::Pass => {
-                self.responses.intake = Intake::Pass {
-                    left: frame_bytes,
-                    expected,
-                    metadata_tap: None,
-                }
-            }
-            Treatment::Watch => {
-                let walker = self.begin_walk(TailKind::Fetch, &expected, frame_bytes);
-                self.responses.intake = Intake::Watch {
-                    walker: Some(walker),
-                    head_left: HEAD_BYTES,
-                    left: frame_bytes,
-                    expected,
-                };
-            }
-            Treatment::Tail(kind) if is_whole => {
-                let frame = self.responses.rest.split_to(frame_bytes);
-                self.rewrite_whole_tail(frame, kind, &expected)?;
-                self.answered(&expected);
-                self.place_made();
-            }
-            Treatment::Tail(kind) => {
-                let walker = self.begin_walk(kind, &expected, frame_bytes);
-                self.responses.intake = Intake::Tail {
-                    walker,
-                    head_left: HEAD_BYTES,
-                    left: frame_bytes,
-                    tail: Vec::new(),
-                    kind,
-                    expected,
-                };
-            }
-            Treatment::Whole if is_whole => {
-                let frame = self.responses.rest.split_to(frame_bytes);
-                self.rewrite_whole(frame, expected)?;
-                self.place_made();
-            }
-            Treatment::Whole | Treatment::MetadataHead => {
-                // A Fetch response exceeds its limits by at most one batch.
-                let batch_bytes = match expected.api_key {
-                    api::FETCH | api::SHARE_FETCH => self.shared.frame_bytes as usize,
-                    _ => 0,
-                };
-                let max_bytes = LONGEST_HELD.saturating_add(batch_bytes);
-                if matches!(plan, Treatment::Whole) && frame_bytes > max_bytes {
-                    return Err(Malformed::new("response_length", Reason::TooLong));
-                }
-                // Grows as bytes come: the declared length is the broker's word.
-                self.responses.intake = Intake::Hold {
-                    frame: BytesMut::new(),
-                    frame_bytes,
-                    expected,
-                };
-            }
-        }
-        Ok(())
-    }
-
-    /// More of a held response has come.
-    fn held_more(&mut self) -> Result<(), Malformed> {
-        let Intake::Hold {
-            frame,
-            frame_bytes,
-            expected,
-        } = &mut self.responses.intake
-        else {
-            return Ok(());
-        };
-        let (frame_bytes, is_whole) = (*frame_bytes, frame.len() == *frame_bytes);
-        if expected.api_key == api::METADATA && !matches!(expected.response, Response::Probe(_)) {
-            let Some((head, replaced)) = addresses::rewrite_metadata_head(
-                frame,
-                expected.api_version,
-                &self.shared.advertised,
-            )?
-            else {
-                return if frame.len() > LONGEST_ADDRESSES {
-                    Err(Malformed::new("brokers", Reason::TooLong))
-                } else {
-                    Ok(())
-                };
-            };
-            let mut here = frame.split().freeze();
-            let left = frame_bytes.saturating_sub(here.len());
-            here.advance(replaced);
-            let metadata_tap = MetadataTap::of(
-                &self.shared.cluster,
-                expected.api_version,
-                frame_bytes.saturating_sub(replaced),
-            );
-            self.to_client.push(head.into());
-            self.pass_rest(here, left, metadata_tap);
-        } else if is_whole {
-            let Intake::Hold {
-                frame, expected, ..
-            } = std::mem::take(&mut self.responses.intake)
-            else {
-                return Ok(());
-            };
-            self.rewrite_whole(frame.freeze(), expected)?;
-            self.place_made();
-        }
-        Ok(())
-    }
-
-    /// What is left of the response in hand streams through, after what is `here` of it.
-    fn pass_rest(&mut self, here: Bytes, left: usize, mut metadata_tap: Option<Box<MetadataTap>>) {
-        metadata_tap.take_if(|metadata_tap| !metadata_tap.read(&here));
-        self.to_client.push(here);
-        if let Intake::Hold { expected, .. } = std::mem::take(&mut self.responses.intake) {
-            self.responses.intake = Intake::Pass {
-                left,
-                expected,
-                metadata_tap,
-            };
-            if left == 0 {
-                self.end_response();
-            }
-        }
-    }
-
-    fn rewrite_whole(&mut self, frame: Bytes, mut expected: Expected) -> Result<(), Malformed> {
-        let version = expected.api_version;
-        let rewritten = match (
-            std::mem::replace(&mut expected.response, Response::Forwarded),
-            expected.api_key,
-        ) {
-            (Response::Produce(produced), _) => self.produce_response(frame, version, produced)?,
-            (Response::Fetch(asked), _) => return self.begin_redeeming(frame, expected, asked),
-            (Response::ShareFetch(asked), _) => {
-                return self.begin_refusing(frame, expected, *asked);
-            }
-            (Response::Configs { refused, .. }, key) => {
-                handler::merged(frame, key, version, &refused)?
-            }
-            (Response::Probe(purpose), _) => {
-                return self.on_probe_answered(&frame, version, *purpose);
-            }
-            (Response::Authenticate(claim), _) => {
-                sasl::on_authenticated(&mut self.who, &frame, version, claim);
-                frame
-            }
-            (_, api::API_VERSIONS) => {
-                let mut frame = BytesMut::from(frame);
-                api_versions::clamp(&mut frame, version)?;
-                frame.freeze()
-            }
-            (_, api_key) => {
-                addresses::rewrite(&frame, api_key, version, &self.shared.advertised)?.into()
-            }
-        };
-        self.to_client.push(rewritten);
-        self.answered(&expected);
-        Ok(())
-    }
+    Ok(())
 }

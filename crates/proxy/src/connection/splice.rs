@@ -1,49 +1,47 @@
-//! Opaque runs: bytes of which nobody needs to look at one. Between two plain sockets they go through a pipe and never
-//! come here; else they are copied like everything else.
+//! Moves bytes that no handler needs to see from one plain socket to the other through a pipe, without copying them
+//! into this process. Over TLS, and on systems other than Linux, they are copied instead.
 //!
-//! What is opaque is known from lengths: of a Produce after its verdict (`requests/passing.rs`), of a response from what its
-//! walker has yet to look at (`responses/runs.rs`). Invariant: a pipe is filled only where nothing is queued before it, and
-//! what is queued behind it leaves after it (`WriteQueue`).
+//! Such spans are known from length fields: the rest of a Produce request after its verdict, and the records of a Fetch
+//! response that the walker skips. A wrong CRC in them is the broker's to reject, as it is for any batch without a
+//! limit on its contents.
+//!
+//! Invariant: a pipe is filled only while its [`WriteQueue`] is empty, and later bytes leave after it.
 
 use std::io;
 use std::task::{Context, Poll};
 
 use sizegate_net::Stream;
 
-use crate::connection::write_queue::WriteQueue;
+use super::write_queue::WriteQueue;
 
-/// Fewer bytes of a request than this are copied: below, two system calls more cost as much as copying
-/// (`benches/README.md`).
-pub(crate) const REQUEST_RUN_BYTES: usize = 64 * 1024;
+/// The smallest part of a request that is spliced. Below this size, the two additional system calls cost as much as a
+/// copy (`benches/README.md`).
+pub(super) const MIN_REQUEST_SPLICE_BYTES: usize = 64 * 1024;
 
-/// The same of a response, which most often is here in one piece, still in the processor's cache: to read its head alone
-/// costs more calls than it saves copying.
-pub(crate) const RESPONSE_RUN_BYTES: usize = 256 * 1024;
+/// The size of a read that is probably followed by a spliced span. It covers the headers of a request or response, and
+/// copying the few bytes beyond them costs almost nothing.
+pub(super) const PEEK_BYTES: usize = 512;
 
-/// What is read where a run most likely follows: enough for the heads of a request or of a response. What is read beyond
-/// them is copied, which costs nothing yet.
-pub(crate) const PEEK_BYTES: usize = 512;
+/// The size of a splice while memory is low: the smallest that is worth its system calls.
+const LOW_MEMORY_SPLICE_BYTES: usize = 64 * 1024;
 
-/// A run when the budget is short: as little as makes its system calls worth while.
-const SHORT_RUN_BYTES: usize = 64 * 1024;
-
-/// Whether runs between these two may pass without being read.
-pub(crate) const fn may_pass(from: &Stream, to: &Stream) -> bool {
+/// Returns whether bytes can be spliced between these streams.
+pub(super) const fn can_splice(from: &Stream, to: &Stream) -> bool {
     cfg!(target_os = "linux") && from.plain().is_some() && to.plain().is_some()
 }
 
-/// Moves a part of a run, at most `most` bytes, from a stream into an empty queue: 0 is the end of the stream. `None`: it
-/// has to be copied.
-pub(crate) fn poll_fill(
+/// Splices up to `max_bytes` from a stream into an empty queue, and yields 0 at the end of the stream. Returns `None`
+/// if the bytes must be copied instead.
+pub(super) fn poll_fill(
     from: &Stream,
     queue: &mut WriteQueue,
-    most: usize,
-    is_short: bool,
+    max_bytes: usize,
+    is_memory_low: bool,
     cx: &mut Context<'_>,
 ) -> Option<Poll<io::Result<usize>>> {
-    let most = match is_short {
-        true => most.min(SHORT_RUN_BYTES),
-        false => most,
+    let max_bytes = match is_memory_low {
+        true => max_bytes.min(LOW_MEMORY_SPLICE_BYTES),
+        false => max_bytes,
     };
-    queue.poll_fill(from.plain()?, most, cx)
+    queue.poll_fill(from.plain()?, max_bytes, cx)
 }

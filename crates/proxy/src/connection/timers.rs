@@ -1,7 +1,7 @@
-//! Keeps a session's time: when something last happened, how long it may be quiet, and the timer that looks again.
+//! A session's timeouts, and the single timer that checks them.
 //!
-//! Invariant: the timer is set whenever the session waits, no later than its patience ends. It is not set again for every
-//! message: once it is over, it is set for what is left.
+//! Invariant: whenever the session waits, the timer is set no later than its timeout. The timer is not reset for each
+//! message. When it fires, it is set again for the remaining time.
 
 use std::future::Future as _;
 use std::pin::Pin;
@@ -11,48 +11,57 @@ use std::time::{Duration, Instant};
 use sizegate_net::deadline_in;
 use tokio::time::Sleep;
 
-use super::UnderWay;
-use crate::connection::write_queue::WriteQueue;
+use super::write_queue::WriteQueue;
 
-/// A frame of which less than [`STALL_BYTES`] has come in this time is given up when others wait for its memory.
-pub(crate) const STALL: Duration = Duration::from_secs(10);
-/// How often a frame that is half here is looked at.
-const STALL_CHECK: Duration = Duration::from_secs(1);
-/// Slower than this a frame of more than some hundred KiB never comes to its end before its client gives up
-/// (`request.timeout.ms`, 30 s).
-pub(crate) const STALL_BYTES: usize = 64 * 1024;
-/// A frame that takes longer than this is given up when others wait for its memory: its client has given up too.
-pub(crate) const LONGEST_GATHERING: Duration = Duration::from_secs(60);
-/// How long a frame's first twelve bytes may take: they fit into one segment, and nobody has a reason to split them.
-pub(crate) const HEAD: Duration = Duration::from_secs(5);
-/// A broker is given this long for a response, or for more of one, however short the idle timeout: what Kafka's clients
-/// give it (`request.timeout.ms`).
-const RESPONSE: Duration = Duration::from_secs(30);
+/// A partial frame that grows by less than [`STALL_BYTES`] in this time is dropped if others are waiting for its
+/// memory.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which a partial frame is checked.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// At a slower rate, a frame of a few hundred KiB would not complete before its client times out (`request.timeout.ms`,
+/// 30 s).
+pub(super) const STALL_BYTES: usize = 64 * 1024;
+/// A frame that takes longer is dropped if others are waiting for its memory. Its client has timed out by then.
+pub(super) const MAX_BUFFERING_TIME: Duration = Duration::from_secs(60);
+/// The time allowed for a frame's first twelve bytes. They fit into one segment, and no client has a reason to split
+/// them.
+pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// The minimum time that a broker has for a response or for its next part, however short the idle timeout is. It equals
+/// the default `request.timeout.ms` of Kafka's clients.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time of one session.
-pub(crate) struct Clock {
+/// The party that must act next for a session to make progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WaitingOn {
+    /// Every request is answered, and no frame has started.
+    Nothing,
+    /// The client has to read its responses, or to send the rest of a frame.
+    Client,
+    /// The broker has to accept a request, or to finish a response.
+    Broker,
+    /// The proxy has to find memory, reach a verdict or redeem tickets.
+    Proxy,
+}
+
+/// The timeout state of one session.
+pub(super) struct Timers {
     idle_timeout: Duration,
-    /// When something was last read.
-    pub read_at: Instant,
-    /// When something else was last done: it counts for the idle timeout only.
-    acted_at: Instant,
-    /// What both write queues had written when the timer last looked.
+    /// The time of the last activity other than a read. It matters only for the idle timeout.
+    last_activity: Instant,
+    /// The bytes that both write queues had written at the last check.
     seen_written: u64,
     timer: Pin<Box<Sleep>>,
-    /// The timer's waker is this task's: it need not be polled again until it has elapsed.
+    /// Whether the timer has this task's waker, so that it need not be polled until it has elapsed.
     is_timer_set: bool,
-    /// The timer looks after half a frame.
+    /// Whether the timer is checking a partial frame.
     is_watching: bool,
 }
 
-impl Clock {
-    /// A session begins.
-    pub(crate) fn start(idle_timeout: Duration) -> Self {
-        let now = Instant::now();
+impl Timers {
+    pub(super) fn start(idle_timeout: Duration) -> Self {
         Self {
             idle_timeout,
-            read_at: now,
-            acted_at: now,
+            last_activity: Instant::now(),
             seen_written: 0,
             timer: Box::pin(tokio::time::sleep(idle_timeout)),
             is_timer_set: false,
@@ -60,18 +69,13 @@ impl Clock {
         }
     }
 
-    /// Something was read.
-    pub(crate) fn on_read(&mut self) {
-        self.read_at = Instant::now();
+    /// Records progress that was not caused by a read.
+    pub(super) fn on_activity(&mut self) {
+        self.last_activity = Instant::now();
     }
 
-    /// Something was done that nobody sent.
-    pub(crate) fn on_act(&mut self) {
-        self.acted_at = Instant::now();
-    }
-
-    /// It is time to look. Else this task is woken when it is.
-    pub(crate) fn is_due(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Returns whether the timer has fired. Otherwise, the task is woken when it does.
+    pub(super) fn is_due(&mut self, cx: &mut Context<'_>) -> bool {
         if self.is_timer_set && !self.timer.is_elapsed() {
             return false;
         }
@@ -79,50 +83,51 @@ impl Clock {
         self.timer.as_mut().poll(cx).is_ready()
     }
 
-    /// How much longer nothing may come, leave or be done here. `None`: the session has been idle for too long.
-    pub(crate) fn patience_left(
+    /// Returns how much longer the session may stay inactive, or `None` if it has timed out.
+    pub(super) fn time_left(
         &mut self,
-        under_way: UnderWay,
+        waiting_on: WaitingOn,
+        last_read: Instant,
         queues: [&WriteQueue; 2],
     ) -> Option<Duration> {
-        let patience = match under_way {
-            // Each of these waits has an end of its own.
-            UnderWay::Ours => Duration::MAX,
-            UnderWay::Brokers => self.idle_timeout.max(RESPONSE),
-            UnderWay::Clients | UnderWay::Nothing => self.idle_timeout,
+        let timeout = match waiting_on {
+            // Each of the proxy's own waits has its own timeout.
+            WaitingOn::Proxy => Duration::MAX,
+            WaitingOn::Broker => self.idle_timeout.max(RESPONSE_TIMEOUT),
+            WaitingOn::Client | WaitingOn::Nothing => self.idle_timeout,
         };
-        let left = patience.saturating_sub(self.quiet_for(queues));
-        (!left.is_zero()).then_some(left)
+        let remaining = timeout.saturating_sub(self.inactive_for(last_read, queues));
+        (!remaining.is_zero()).then_some(remaining)
     }
 
-    /// For how long nothing came, nothing left and nothing was done here.
-    fn quiet_for(&mut self, queues: [&WriteQueue; 2]) -> Duration {
+    /// Returns the time since the last read, write or other activity.
+    fn inactive_for(&mut self, last_read: Instant, queues: [&WriteQueue; 2]) -> Duration {
         let written = queues.iter().map(|queue| queue.written());
         let written = written.fold(0, u64::saturating_add);
-        let waits = queues.iter().any(|queue| !queue.is_empty());
-        if std::mem::replace(&mut self.seen_written, written) != written && waits {
-            // Whoever it waits for reads, if slowly.
-            self.on_act();
+        let has_queued = queues.iter().any(|queue| !queue.is_empty());
+        if std::mem::replace(&mut self.seen_written, written) != written && has_queued {
+            // The peer is reading, although slowly.
+            self.on_activity();
         }
-        self.acted_at.max(self.read_at).elapsed()
+        self.last_activity.max(last_read).elapsed()
     }
 
-    /// Looks again when this much patience has ended, or sooner.
-    pub(crate) fn look_again(&mut self, left: Duration, is_half_here: bool) {
-        self.is_watching = is_half_here;
-        let left = left.min(self.idle_timeout);
-        self.set_timer(if is_half_here {
-            STALL_CHECK.min(left)
+    /// Sets the timer to `remaining`, or sooner while a frame is incomplete.
+    pub(super) fn rearm(&mut self, remaining: Duration, is_inside_frame: bool) {
+        self.is_watching = is_inside_frame;
+        let remaining = remaining.min(self.idle_timeout);
+        self.set_timer(if is_inside_frame {
+            STALL_CHECK_INTERVAL.min(remaining)
         } else {
-            left
+            remaining
         });
     }
 
-    /// Part of a frame is here: look after it sooner than after an idle connection.
-    pub(crate) fn watch_for_stall(&mut self) {
+    /// Shortens the timer because a frame is incomplete.
+    pub(super) fn watch_for_stall(&mut self) {
         if !self.is_watching {
             self.is_watching = true;
-            self.set_timer(STALL_CHECK.min(self.idle_timeout));
+            self.set_timer(STALL_CHECK_INTERVAL.min(self.idle_timeout));
         }
     }
 
@@ -138,27 +143,27 @@ mod tests {
 
     const IDLE: Duration = Duration::from_secs(20);
 
-    /// Whether a session that has been quiet for so long may go on.
-    fn may_go_on(quiet: Duration, under_way: UnderWay) -> bool {
-        let mut clock = Clock::start(IDLE);
-        let since = Instant::now().checked_sub(quiet).unwrap();
-        (clock.read_at, clock.acted_at) = (since, since);
-        let (to_client, to_upstream) = Default::default();
-        let left = clock.patience_left(under_way, [&to_client, &to_upstream]);
-        left.is_some()
+    /// Returns whether a session that has been inactive for this long stays open.
+    fn stays_open(inactive: Duration, waiting_on: WaitingOn) -> bool {
+        let mut timers = Timers::start(IDLE);
+        let since = Instant::now().checked_sub(inactive).unwrap();
+        timers.last_activity = since;
+        let (to_client, to_broker) = Default::default();
+        let remaining = timers.time_left(waiting_on, since, [&to_client, &to_broker]);
+        remaining.is_some()
     }
 
     #[tokio::test]
     async fn a_broker_is_given_longer_than_an_idle_client_and_our_own_work_has_no_end_here() {
         let second = Duration::from_secs(1);
-        for (under_way, patience) in [
-            (UnderWay::Nothing, IDLE),
-            (UnderWay::Clients, IDLE),
-            (UnderWay::Brokers, RESPONSE),
+        for (waiting_on, timeout) in [
+            (WaitingOn::Nothing, IDLE),
+            (WaitingOn::Client, IDLE),
+            (WaitingOn::Broker, RESPONSE_TIMEOUT),
         ] {
-            assert!(may_go_on(patience - second, under_way), "{under_way:?}");
-            assert!(!may_go_on(patience, under_way), "{under_way:?}");
+            assert!(stays_open(timeout - second, waiting_on), "{waiting_on:?}");
+            assert!(!stays_open(timeout, waiting_on), "{waiting_on:?}");
         }
-        assert!(may_go_on(RESPONSE * 10, UnderWay::Ours));
+        assert!(stays_open(RESPONSE_TIMEOUT * 10, WaitingOn::Proxy));
     }
 }

@@ -1,13 +1,12 @@
-//! Connects a session to the broker that its client wants to talk to.
+//! Connects a session to the broker that its client has addressed.
 //!
-//! Invariant: there is no connection to a broker before a byte has come that it is needed for, and never one from this
-//! proxy to itself.
+//! Invariant: a broker is connected only when there are bytes to send, and this proxy never connects to itself.
 
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,67 +15,45 @@ use sizegate_config::HostPort;
 use sizegate_net::Stream;
 use sizegate_protocol::wire::api::FrameHead;
 
-use super::{Close, Session, bootstrap, splice};
+use super::bootstrap::{self, Connected};
+use super::splice;
+use super::write_queue::WriteQueue;
 use crate::Shared;
-use crate::handshake::advertised::Route;
+use crate::advertised::Route;
+use crate::pipeline::{Close, Context};
 
-/// How long a broker is given to accept a connection, over all addresses tried.
-const CONNECT: Duration = Duration::from_secs(15);
+/// The time allowed for connecting, across all addresses that are tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The broker's side.
-pub(crate) struct Upstream {
+/// A session's connection to a broker.
+pub(super) struct Upstream {
     route: Route,
     connection: Connection,
-    /// Where the connection leads, once it is open.
+    /// The broker's address, once the connection is open.
     address: Option<HostPort>,
+    /// The response bytes that were read while choosing a broker.
+    received: Bytes,
 }
 
 enum Connection {
-    /// No byte has come yet that it would be needed for.
-    Unneeded,
+    /// Nothing has been queued for the broker yet.
+    NotStarted,
     Connecting(Pin<Box<dyn Future<Output = io::Result<Connected>> + Send>>),
     Open(Stream),
 }
 
-/// A new connection to a broker, and what was exchanged while choosing it.
-pub(crate) struct Connected {
-    pub stream: Stream,
-    pub address: HostPort,
-    /// Bytes of the queued requests that are already sent.
-    pub sent_bytes: usize,
-    /// The first bytes of the response.
-    pub received: Bytes,
-}
-
-impl Connected {
-    /// Wraps a connection on which nothing was exchanged.
-    pub(crate) const fn unused(stream: Stream, address: HostPort) -> Self {
+impl Upstream {
+    pub(super) const fn new(route: Route) -> Self {
         Self {
-            stream,
-            address,
-            sent_bytes: 0,
+            route,
+            connection: Connection::NotStarted,
+            address: None,
             received: Bytes::new(),
         }
     }
-}
-
-impl Upstream {
-    /// The broker that this route leads to.
-    pub(crate) const fn new(route: Route) -> Self {
-        Self {
-            route,
-            connection: Connection::Unneeded,
-            address: None,
-        }
-    }
-
-    /// The broker's id, where it is known to be a particular one.
-    pub(crate) const fn node_id(&self) -> Option<i32> {
-        self.route.node_id()
-    }
 
     /// Returns whether every broker that this connection may lead to is known to require no login.
-    pub(crate) fn serves_anonymous(&self, cluster: &Cluster) -> bool {
+    pub(super) fn serves_anonymous(&self, cluster: &Cluster) -> bool {
         let is_open = |address: &HostPort| cluster.serves_anonymous(address);
         match (&self.address, self.route) {
             (Some(address), _) => is_open(address),
@@ -89,53 +66,62 @@ impl Upstream {
         }
     }
 
-    /// The connection, once it is open.
-    pub(crate) const fn stream(&mut self) -> Option<&mut Stream> {
+    /// Returns the socket once the connection is open.
+    pub(super) const fn stream(&mut self) -> Option<&mut Stream> {
         match &mut self.connection {
             Connection::Open(stream) => Some(stream),
-            Connection::Unneeded | Connection::Connecting(_) => None,
+            Connection::NotStarted | Connection::Connecting(_) => None,
         }
     }
 
-    /// Runs between this broker and the client may pass without being read.
-    pub(crate) const fn may_pass(&self, client: &Stream) -> bool {
+    /// Returns whether bytes can be spliced between this broker and the client.
+    pub(super) const fn can_splice(&self, client: &Stream) -> bool {
         match &self.connection {
-            Connection::Open(stream) => splice::may_pass(stream, client),
-            Connection::Unneeded | Connection::Connecting(_) => false,
+            Connection::Open(stream) => splice::can_splice(stream, client),
+            Connection::NotStarted | Connection::Connecting(_) => false,
         }
     }
-}
 
-impl Session {
-    /// Opens the connection to the broker, or makes progress on that: the client has sent something.
+    /// Starts or continues connecting, because `queue` has bytes for the broker.
     #[cold]
-    pub(crate) fn poll_connect(&mut self, cx: &mut Context<'_>) -> Result<(), Close> {
-        if let Connection::Unneeded = self.upstream.connection {
-            // Its first byte came, and an upstream connection is known before it sends one.
-            let own = self.shared.connector.own();
-            let here = self.client.tcp().local_addr();
-            if here.is_ok_and(|here| own.is_upstream(self.who.address, here)) {
+    pub(super) fn poll_connect(
+        &mut self,
+        cx: &mut task::Context<'_>,
+        client: &Stream,
+        queue: &mut WriteQueue,
+        ctx: &Context,
+    ) -> Result<(), Close> {
+        if let Connection::NotStarted = self.connection {
+            // This proxy registers its own upstream connections before they send a byte, so a loop is detectable here.
+            let own = ctx.shared.connector.own();
+            let local = client.tcp().local_addr();
+            if local.is_ok_and(|local| own.is_upstream(ctx.client.address, local)) {
                 return Err(Close::Loop);
             }
-            let greeting = self.to_upstream.front().and_then(bootstrap::greeting);
-            let connecting = connect(Arc::clone(&self.shared), self.upstream.route, greeting);
-            self.upstream.connection = Connection::Connecting(Box::pin(connecting));
+            let greeting = queue.front().and_then(bootstrap::greeting);
+            let connecting = connect(Arc::clone(&ctx.shared), self.route, greeting);
+            self.connection = Connection::Connecting(Box::pin(connecting));
         }
-        if let Connection::Connecting(connecting) = &mut self.upstream.connection
+        if let Connection::Connecting(connecting) = &mut self.connection
             && let Poll::Ready(connected) = connecting.as_mut().poll(cx)
         {
             let connected = connected.map_err(Close::Unreachable)?;
-            self.upstream.connection = Connection::Open(connected.stream);
-            self.upstream.address = Some(connected.address);
-            self.to_upstream.advance(connected.sent_bytes);
-            self.receive(connected.received)
-                .map_err(Close::MalformedResponse)?;
+            self.connection = Connection::Open(connected.stream);
+            self.address = Some(connected.address);
+            self.received = connected.received;
+            queue.advance(connected.sent_bytes);
         }
         Ok(())
     }
+
+    /// Takes the first bytes of the response, if they were read while connecting.
+    #[inline]
+    pub(super) fn take_received(&mut self) -> Option<Bytes> {
+        (!self.received.is_empty()).then(|| std::mem::take(&mut self.received))
+    }
 }
 
-/// Connects where the client wants to go. `greeting`: the client's first request, if it may be sent more than once.
+/// Connects to the route's broker. `greeting` is the client's first request, if it may be sent more than once.
 async fn connect(
     shared: Arc<Shared>,
     route: Route,
@@ -147,7 +133,7 @@ async fn connect(
             Route::Node(node_id) => connect_to_node(&shared, node_id).await,
         }
     };
-    tokio::time::timeout(CONNECT, connecting)
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .inspect_err(|_| shared.cluster.note_connect_failure())

@@ -1,9 +1,8 @@
-//! Queues bytes for one peer, in order, with the budget they hold. What need not be looked at is in a pipe, and was
-//! never here.
+//! Queues the bytes for one peer in order, together with the budget that they hold. Spliced bytes wait in a pipe.
 //!
-//! A client that reads nothing: what waits for it is bounded, because its session reads no more requests while more than
-//! `session::BACKLOG_BYTES` wait, and no more of the broker's response before they are written. After
-//! `listener.idle_timeout` without a byte taken, its connection is closed.
+//! The queue of a client that does not read is bounded: its session stops reading requests above a backlog limit, and
+//! reads no more from the broker until the queue is written. If the client accepts no byte for `listener.idle_timeout`,
+//! its connection is closed.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -18,90 +17,88 @@ use tokio::net::TcpStream;
 
 use crate::budget::Lease;
 
-/// Pieces written with one system call.
-const VECTORED: usize = 64;
+/// The maximum number of pieces in one vectored write.
+const MAX_IO_SLICES: usize = 64;
 
-/// A queue of pieces. Empty, it holds no memory but its own few words, no pipe and no budget.
+/// A queue of byte slices. An empty queue holds no heap memory, pipe or budget.
 #[derive(Debug, Default)]
-pub(crate) struct WriteQueue {
-    /// Before all pieces: a pipe is filled only where nothing is queued.
+pub(super) struct WriteQueue {
+    /// The spliced bytes, which precede all pieces.
     pipe: Option<Pipe>,
     pieces: VecDeque<Bytes>,
-    /// What is queued, in the pipe and in pieces.
+    /// The number of queued bytes, in the pipe and in the pieces.
     bytes: usize,
-    /// More follows at once behind what is queued.
-    is_more: bool,
-    /// Bytes that left, in all.
+    /// Whether more bytes will follow the queued ones immediately.
+    has_more: bool,
+    /// The total number of bytes written.
     written: u64,
-    /// Everything is written, but a TLS stream may still hold some of it.
+    /// Whether a TLS stream may still be buffering bytes that were written to it.
     is_flushing: bool,
     lease: Lease,
-    /// Bytes whose memory is somebody else's account, until the queue is empty.
-    paid_bytes: usize,
+    /// The queued bytes whose memory is charged elsewhere. It is reset when the queue is empty.
+    prepaid_bytes: usize,
 }
 
 impl WriteQueue {
-    /// Nothing waits to be written.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && self.pipe.is_none() && !self.is_flushing
     }
 
-    /// Bytes that wait to be written.
-    pub(crate) const fn len(&self) -> usize {
+    pub(super) const fn len(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes that left, in all.
-    pub(crate) const fn written(&self) -> u64 {
+    /// Returns the total number of bytes written.
+    pub(super) const fn written(&self) -> u64 {
         self.written
     }
 
-    /// Bytes that wait and for which no budget is held.
-    pub(crate) fn uncovered_bytes(&self) -> usize {
+    /// Returns the number of queued bytes for which no budget is held.
+    pub(super) fn uncovered_bytes(&self) -> usize {
         self.bytes
             .saturating_sub(self.lease.bytes())
-            .saturating_sub(self.paid_bytes)
+            .saturating_sub(self.prepaid_bytes)
     }
 
     /// Appends a piece.
-    pub(crate) fn push(&mut self, piece: Bytes) {
+    pub(super) fn push(&mut self, piece: Bytes) {
         if !piece.is_empty() {
             self.bytes.increase_by(piece.len());
             self.pieces.push_back(piece);
         }
     }
 
-    /// Appends a piece whose memory is paid for already, and given back with the piece.
-    pub(crate) fn push_paid(&mut self, piece: Bytes) {
-        self.paid_bytes.increase_by(piece.len());
+    /// Appends a piece that carries its own memory reservation.
+    pub(super) fn push_paid(&mut self, piece: Bytes) {
+        self.prepaid_bytes.increase_by(piece.len());
         self.push(piece);
     }
 
-    /// Budget for what is queued: given back when everything is written, at once if nothing is queued.
-    pub(crate) fn hold(&mut self, lease: Lease) {
+    /// Keeps `lease` until everything is written. It is released immediately if the queue is empty.
+    pub(super) fn hold(&mut self, lease: Lease) {
         if !self.is_empty() {
             self.lease.join(lease);
         }
     }
 
-    /// Whether more follows at once behind what is queued: then it may leave together with that.
-    pub(crate) const fn set_more(&mut self, is_more: bool) {
-        self.is_more = is_more;
+    /// Tells the kernel whether more bytes follow immediately, so that it can send them together with the queued ones.
+    pub(super) const fn set_more(&mut self, has_more: bool) {
+        self.has_more = has_more;
     }
 
-    /// Fills the queue with what `from` has, at most `most` bytes, without reading it: 0 is the end of the stream. `None`:
-    /// something is queued already, or there is no pipe for it.
-    pub(crate) fn poll_fill(
+    /// Splices up to `max_bytes` from `from` into the queue, and yields 0 at the end of the stream. Returns `None` if
+    /// the queue is not empty or no pipe is available.
+    pub(super) fn poll_fill(
         &mut self,
         from: &TcpStream,
-        most: usize,
+        max_bytes: usize,
         cx: &mut Context<'_>,
     ) -> Option<Poll<io::Result<usize>>> {
         if !self.is_empty() {
             return None;
         }
         let mut pipe = lend_pipe()?;
-        let filled = pipe.poll_fill(from, most, cx);
+        let filled = pipe.poll_fill(from, max_bytes, cx);
         if pipe.is_empty() {
             pipe.give_back();
         } else {
@@ -115,9 +112,9 @@ impl WriteQueue {
         let (Some(pipe), Some(to)) = (&mut self.pipe, to.plain()) else {
             return Poll::Ready(Ok(()));
         };
-        let is_more = self.is_more || !self.pieces.is_empty();
+        let has_more = self.has_more || !self.pieces.is_empty();
         while !pipe.is_empty() {
-            let written = ready!(pipe.poll_drain(to, is_more, cx))?;
+            let written = ready!(pipe.poll_drain(to, has_more, cx))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -130,8 +127,8 @@ impl WriteQueue {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes until the queue is empty or the peer takes no more.
-    pub(crate) fn poll_write(
+    /// Writes until the queue is empty or the socket is full.
+    pub(super) fn poll_write(
         &mut self,
         to: &mut Stream,
         cx: &mut Context<'_>,
@@ -139,8 +136,8 @@ impl WriteQueue {
         ready!(self.poll_drain(to, cx))?;
         while !self.pieces.is_empty() {
             let written = match self.pieces.front() {
-                // One piece only: among several a whole message may be, which must not wait for the next.
-                Some(single) if self.pieces.len() == 1 && self.is_more => {
+                // Only a single piece is corked: several may include a complete message, which must not be delayed.
+                Some(single) if self.pieces.len() == 1 && self.has_more => {
                     ready!(to.poll_write_more(cx, single))?
                 }
                 Some(single) if self.pieces.len() == 1 => {
@@ -148,8 +145,8 @@ impl WriteQueue {
                 }
                 _ => {
                     let several = &*self.pieces.make_contiguous();
-                    let mut slices = [IoSlice::new(&[]); VECTORED];
-                    let count = several.len().min(VECTORED);
+                    let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+                    let count = several.len().min(MAX_IO_SLICES);
                     for (slice, piece) in slices.iter_mut().zip(several) {
                         *slice = IoSlice::new(piece);
                     }
@@ -167,21 +164,21 @@ impl WriteQueue {
         }
         ready!(Pin::new(&mut *to).poll_flush(cx))?;
         self.is_flushing = false;
-        if self.pieces.capacity() > VECTORED {
+        if self.pieces.capacity() > MAX_IO_SLICES {
             self.pieces = VecDeque::new();
         }
         self.lease = Lease::default();
-        self.paid_bytes = 0;
+        self.prepaid_bytes = 0;
         Poll::Ready(Ok(()))
     }
 
     /// Returns the piece that is written next.
-    pub(crate) fn front(&self) -> Option<&Bytes> {
+    pub(super) fn front(&self) -> Option<&Bytes> {
         self.pieces.front()
     }
 
     /// Removes bytes that have been written from the front of the pieces.
-    pub(crate) fn advance(&mut self, mut written: usize) {
+    pub(super) fn advance(&mut self, mut written: usize) {
         self.bytes.decrease_by(written);
         self.written.increase_by(written as u64);
         while let Some(front) = self.pieces.front_mut() {

@@ -14,16 +14,14 @@ use sizegate_policy::LARGE_BYTES;
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::inspect::SizesTally;
 use sizegate_protocol::wire::consumer::ConsumerRequest;
-use sizegate_protocol::wire::fetch::{
-    PartitionRequest, RequestReader, RequestVisitor, ResponseReader, ResponseVisitor,
-};
+use sizegate_protocol::wire::fetch::{PartitionRequest, ResponseReader, ResponseVisitor};
 use sizegate_protocol::wire::fetch_request::{INITIAL_EPOCH, Layout};
 use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_protocol::wire::{Malformed, Walker};
 use sizegate_telemetry::{FetchSetting, OTHER, TopicMetrics};
 
 use self::returns::{Partition, Positions, Returns, ServedTo};
-use crate::connection::RESPONSE_RUN_BYTES;
+use crate::pipeline::MIN_RESPONSE_SPLICE_BYTES;
 use crate::topics::{Resolved, TopicCache, TopicHandle};
 use crate::{ClientInfo, Shared};
 
@@ -46,7 +44,7 @@ const LONGEST_NAME: usize = 249;
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     /// The request that is being read.
-    request: Option<RequestInPieces>,
+    request: Option<ConsumerRequest>,
     asked: Remembered,
     /// Requests whose responses are to come. With more than one, what was asked last is not what is served next.
     in_flight: usize,
@@ -74,7 +72,8 @@ impl Looks {
     /// The first batch of a partition is known: whether those behind it are looked at.
     fn first(&mut self, wire_bytes: u64) -> bool {
         self.of_partition = 1;
-        if self.records_bytes >= RESPONSE_RUN_BYTES as u64 && wire_bytes < self.records_bytes {
+        if self.records_bytes >= MIN_RESPONSE_SPLICE_BYTES as u64 && wire_bytes < self.records_bytes
+        {
             let missed = &mut self.missed;
             self.of_partition = *self.weight.get_or_insert_with(|| match missed {
                 Some(count) if count.saturating_add(1) < LOOKED_AT => {
@@ -86,14 +85,6 @@ impl Looks {
         }
         self.of_partition > 0
     }
-}
-
-/// A request that is being read.
-#[derive(Debug)]
-enum RequestInPieces {
-    Fetch(RequestReader),
-    /// It tells how the consumer came to an offset.
-    Position(ConsumerRequest),
 }
 
 /// The next bytes of a response.
@@ -152,13 +143,10 @@ struct FetchRequestReader {
 }
 
 impl Fetches {
-    /// A request of so many bytes begins, in one of [`sizegate_protocol::wire::fetch::VERSIONS`].
-    pub(crate) fn begin_request(&mut self, version: i16, frame_bytes: usize) {
-        self.request = Some(RequestInPieces::Fetch(RequestReader::new(
-            version,
-            frame_bytes,
-        )));
+    /// Records a request that could not be parsed, after which the requested partitions are unknown.
+    pub(crate) fn on_unreadable_request(&mut self) {
         self.in_flight = self.in_flight.saturating_add(1);
+        self.asked = Remembered::default();
     }
 
     /// A whole request, laid out.
@@ -183,22 +171,13 @@ impl Fetches {
 
     /// Another request begins that tells how the consumer came to an offset.
     pub(crate) fn begin_position(&mut self, request: ConsumerRequest) {
-        self.request = Some(RequestInPieces::Position(request));
+        self.request = Some(request);
     }
 
     /// The next bytes of the request that is being read, if one is.
     pub(crate) fn read_request(&mut self, chunk: &[u8], shared: &Shared, client: &mut ClientInfo) {
         match &mut self.request {
-            Some(RequestInPieces::Fetch(request)) => {
-                let asked = &mut self.asked;
-                let asks = &mut Asks { asked, client };
-                if let Err(malformed) = request.read(chunk, asks) {
-                    tracing::debug!(client = %client.address, %malformed, "Fetch not understood");
-                    self.request = None;
-                    self.asked = Remembered::default();
-                }
-            }
-            Some(RequestInPieces::Position(request)) => {
+            Some(request) => {
                 let positions = &mut Positions {
                     returns: &mut self.returns,
                     shared,
@@ -351,26 +330,6 @@ impl Remembered {
         self.by_id.retain(|_, partitions| keep(partitions));
         let all = self.by_name.values().chain(self.by_id.values());
         self.partitions = all.map(HashMap::len).sum();
-    }
-}
-
-/// A request being read.
-struct Asks<'a> {
-    asked: &'a mut Remembered,
-    client: &'a mut ClientInfo,
-}
-
-impl RequestVisitor for Asks<'_> {
-    fn client_id(&mut self, client_id: Option<&[u8]>) {
-        self.client.learn_client_id(client_id);
-    }
-
-    fn begins(&mut self, max_bytes: i32, starts_anew: bool) {
-        self.asked.begin(max_bytes, starts_anew);
-    }
-
-    fn partition(&mut self, topic: TopicKey<'_>, ask: PartitionRequest) {
-        self.asked.remember(topic, ask);
     }
 }
 

@@ -1,123 +1,201 @@
-//! Holds the Fetch and ShareFetch responses that may contain tickets, and sends them once they have been rewritten.
-
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+//! Walks a Fetch or ShareFetch response: reports its batches to the observer, and rewrites the broker addresses that may
+//! follow the records (KIP-951). That part of the response is called its tail.
+//!
+//! A streamed response's length prefix is sent before its tail arrives, so the tail must keep its length. A response that
+//! arrives in one piece is rewritten exactly.
 
 use bytes::Bytes;
-use sizegate_protocol::wire::addresses::TailKind;
-use sizegate_protocol::wire::fetch_response::Layout;
-use sizegate_protocol::wire::{Malformed, api};
+use sizegate_protocol::count::{Count as _, total};
+use sizegate_protocol::wire::addresses::{self, TailKind};
+use sizegate_protocol::wire::api::PREFIX_BYTES;
+use sizegate_protocol::wire::walk::{self, Walker};
+use sizegate_protocol::wire::{Malformed, Reason, fetch};
 
-use crate::connection::in_flight::{Expected, Response};
-use crate::connection::responses::{Intake, Session};
-use crate::fetch::claim_fetches::FetchAsked;
-use crate::fetch::redeem;
-use crate::fetch::redeem::Job;
-use crate::fetch::share::ShareAsked;
+use super::observe::{Fetches, Next};
+use crate::pipeline::{Context, MAX_ADDRESS_BYTES, RESPONSE_HEAD_BYTES};
 
-/// A response that is being redeemed.
-pub(crate) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malformed>> + Send>>;
+/// The first version of Fetch whose response may contain broker addresses.
+const FIRST_VERSION_WITH_ADDRESSES: i16 = 16;
 
-impl Session {
-    /// Returns whether the response that is starting must be held. The rules and the topics that hold tickets may have
-    /// changed while the request was waiting at the broker.
-    pub(crate) fn is_inspected(&mut self, response: &mut Response) -> Result<bool, Malformed> {
-        let (shared, topics, now) = (&self.shared, &mut self.judge.topics, self.clock.read_at);
-        topics.follow(&shared.policy.load(), &self.who);
-        match response {
-            Response::Fetch(asked) => asked.is_inspected(shared, topics, now),
-            Response::ShareFetch(asked) => Ok(asked.is_rewritten(shared, topics, now)),
-            _ => Ok(false),
+const TRUNCATED: Malformed = Malformed::new("response_length", Reason::Truncated);
+
+/// A response that is forwarded as it arrives.
+pub(crate) struct ResponseStream {
+    /// `None` after a parse error in a response without a tail, which is forwarded anyway.
+    walker: Option<Walker>,
+    /// The bytes of the response head at the start of the next chunk. The first chunk contains all of them.
+    head_bytes: usize,
+    /// The part of the tail that has arrived, if this version has one.
+    tail: Option<(TailKind, Vec<u8>)>,
+}
+
+impl ResponseStream {
+    /// Returns whether responses of this version are walked at all.
+    pub(crate) fn is_walked(kind: TailKind, version: i16) -> bool {
+        Self::has_tail(kind, version) || fetch::VERSIONS.contains(&version)
+    }
+
+    /// Returns whether responses of this version may contain broker addresses.
+    pub(crate) const fn has_tail(kind: TailKind, version: i16) -> bool {
+        matches!(kind, TailKind::ShareFetch) || version >= FIRST_VERSION_WITH_ADDRESSES
+    }
+
+    pub(super) fn new(
+        kind: TailKind,
+        version: i16,
+        frame_bytes: usize,
+        can_splice: bool,
+        fetches: &mut Fetches,
+    ) -> Self {
+        Self {
+            walker: Some(begin(kind, version, frame_bytes, can_splice, fetches)),
+            head_bytes: RESPONSE_HEAD_BYTES,
+            tail: Self::has_tail(kind, version).then(|| (kind, Vec::new())),
         }
     }
 
-    /// Starts rewriting a whole ShareFetch response.
-    pub(crate) fn begin_refusing(
-        &mut self,
-        frame: Bytes,
-        expected: Expected,
-        asked: ShareAsked,
-    ) -> Result<(), Malformed> {
-        let frame_bytes = frame.len();
-        let (topics, now) = (&mut self.judge.topics, self.clock.read_at);
-        let rewriting = asked.rewrite(frame, &self.shared, topics, now)?;
-        self.responses.intake = Intake::Redeem {
-            redeeming: Box::pin(async { Ok(vec![rewriting.await]) }),
-            frame_bytes,
-            expected,
-        };
-        Ok(())
+    /// Returns the memory that the buffered tail uses.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.tail.as_ref().map_or(0, |(_, tail)| tail.capacity())
     }
 
-    /// Starts redeeming a whole Fetch response.
-    pub(crate) fn begin_redeeming(
+    pub(super) fn read(
         &mut self,
-        frame: Bytes,
-        expected: Expected,
-        asked: Box<FetchAsked>,
+        mut chunk: Bytes,
+        is_last: bool,
+        fetches: &mut Fetches,
+        ctx: &mut Context,
+        mut emit: impl FnMut(Bytes),
     ) -> Result<(), Malformed> {
-        let layout = Layout::read(&frame, expected.api_version)?;
-        let (topics, now) = (&mut self.judge.topics, self.clock.read_at);
-        let (candidates, ordinary) =
-            redeem::candidates(&frame, &layout, &asked, (&self.shared, topics, now));
-        if candidates.is_empty() {
-            asked.turns().record(std::iter::empty());
-            let pieces = layout.splice(&frame, |_| None, &self.shared.advertised)?;
-            self.pass_redeemed(pieces, expected);
+        let head_bytes = std::mem::take(&mut self.head_bytes);
+        let body = Next::Here(chunk.get(head_bytes..).unwrap_or_default());
+        let (Some(walker), Some((kind, tail))) = (&mut self.walker, &mut self.tail) else {
+            self.walker
+                .take_if(|walker| advance(walker, body, fetches, ctx).is_err());
+            emit(chunk);
             return Ok(());
+        };
+        let walked = advance(walker, body, fetches, ctx)?;
+        emit(chunk.split_to(total([head_bytes, walked])));
+        tail.extend_from_slice(&chunk);
+        if tail.len() > MAX_ADDRESS_BYTES {
+            return Err(Malformed::new("node_endpoints", Reason::TooLong));
         }
-        let frame_bytes = frame.len();
-        let job = Job {
-            shared: Arc::clone(&self.shared),
-            frame,
-            layout,
-            asked,
-            candidates,
-            ordinary,
-            rules: self.judge.topics.rules(),
-        };
-        self.responses.intake = Intake::Redeem {
-            redeeming: Box::pin(redeem::redeem(job)),
-            frame_bytes,
-            expected,
-        };
+        if is_last {
+            if !walker.is_at_tail() {
+                return Err(TRUNCATED);
+            }
+            emit(addresses::rewrite_tail_in_place(tail, *kind, &ctx.shared.advertised)?.into());
+        }
         Ok(())
     }
 
-    /// The response in hand is sent once it is redeemed.
-    pub(crate) fn poll_redeeming(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Malformed>> {
-        let Intake::Redeem { redeeming, .. } = &mut self.responses.intake else {
-            return Poll::Ready(Ok(()));
-        };
-        let pieces = std::task::ready!(redeeming.as_mut().poll(cx))?;
-        self.clock.on_act();
-        if let Intake::Redeem { expected, .. } = std::mem::take(&mut self.responses.intake) {
-            if expected.api_key == api::SHARE_FETCH {
-                for frame in pieces {
-                    self.rewrite_whole_tail(frame, TailKind::ShareFetch, &expected)?;
-                }
-                self.answered(&expected);
-            } else {
-                self.pass_redeemed(pieces, expected);
+    pub(super) fn opaque_bytes(&self, fetches: &Fetches) -> usize {
+        self.walker.as_ref().map_or(usize::MAX, |walker| {
+            usize::try_from(fetches.opaque_bytes(walker)).unwrap_or(usize::MAX)
+        })
+    }
+
+    pub(super) fn skip(
+        &mut self,
+        bytes: usize,
+        is_last: bool,
+        fetches: &mut Fetches,
+        ctx: &mut Context,
+    ) -> Result<(), Malformed> {
+        let mut skip = |walker: &mut Walker| advance(walker, Next::Passed(bytes), fetches, ctx);
+        match (&mut self.walker, &self.tail) {
+            (Some(walker), Some(_)) => {
+                skip(walker)?;
+                // A response with a tail cannot end in records.
+                if is_last { Err(TRUNCATED) } else { Ok(()) }
+            }
+            (walker, _) => {
+                walker.take_if(|walker| skip(walker).is_err());
+                Ok(())
             }
         }
-        self.place_made();
-        Poll::Ready(Ok(()))
     }
+}
 
-    /// Sends a response; what its consumer gets is looked at as if it had streamed past.
-    fn pass_redeemed(&mut self, pieces: Vec<Bytes>, expected: Expected) {
-        self.consumer.read_whole_response(
-            &pieces,
-            expected.api_version,
-            &mut self.judge.topics,
-            (&self.shared, &self.who, self.clock.read_at),
-        );
-        for piece in pieces {
-            self.to_client.push_paid(piece);
-        }
-        self.answered(&expected);
+/// Observes a complete response, and emits it with its addresses rewritten.
+pub(super) fn rewrite_whole(
+    frame: Bytes,
+    kind: TailKind,
+    version: i16,
+    fetches: &mut Fetches,
+    ctx: &mut Context,
+    mut emit: impl FnMut(Bytes),
+) -> Result<(), Malformed> {
+    let mut walker = begin(kind, version, frame.len(), false, fetches);
+    let body = Next::Here(frame.get(RESPONSE_HEAD_BYTES..).unwrap_or_default());
+    let walked = advance(&mut walker, body, fetches, ctx)?;
+    if !walker.is_at_tail() {
+        return Err(TRUNCATED);
     }
+    let tail_at = RESPONSE_HEAD_BYTES.saturating_add(walked);
+    let tail = frame.get(tail_at..).ok_or(TRUNCATED)?;
+    if !addresses::has_addresses(tail, kind)? {
+        emit(frame);
+        return Ok(());
+    }
+    let tail = addresses::rewrite_tail(tail, kind, &ctx.shared.advertised)?;
+    let length = total([tail_at, tail.len()]).saturating_sub(PREFIX_BYTES);
+    let length = u32::try_from(length).unwrap_or(u32::MAX);
+    emit(Bytes::copy_from_slice(&length.to_be_bytes()));
+    emit(frame.slice(PREFIX_BYTES..tail_at));
+    emit(tail.into());
+    Ok(())
+}
+
+/// Observes a complete Fetch response that consists of several pieces.
+pub(super) fn observe_pieces(
+    pieces: &[Bytes],
+    version: i16,
+    fetches: &mut Fetches,
+    ctx: &mut Context,
+) {
+    let frame_bytes = pieces.iter().map(Bytes::len).sum();
+    let mut walker = begin(TailKind::Fetch, version, frame_bytes, false, fetches);
+    let mut head_bytes = RESPONSE_HEAD_BYTES;
+    for piece in pieces {
+        let skipped = head_bytes.min(piece.len());
+        head_bytes.decrease_by(skipped);
+        let body = Next::Here(piece.get(skipped..).unwrap_or_default());
+        if advance(&mut walker, body, fetches, ctx).is_err() || walker.is_at_tail() {
+            break;
+        }
+    }
+}
+
+/// Starts observing a response, and returns a walker that is positioned after the response head.
+fn begin(
+    kind: TailKind,
+    version: i16,
+    frame_bytes: usize,
+    can_splice: bool,
+    fetches: &mut Fetches,
+) -> Walker {
+    fetches.begin_response(can_splice);
+    let schema = match kind {
+        TailKind::Fetch => &walk::FETCH_RESPONSE,
+        TailKind::ShareFetch => &walk::SHARE_FETCH_RESPONSE,
+    };
+    let body_bytes = frame_bytes.saturating_sub(RESPONSE_HEAD_BYTES);
+    Walker::new(schema, version, body_bytes as u64)
+}
+
+/// Walks the next bytes, and returns how many of them precede the tail.
+fn advance(
+    walker: &mut Walker,
+    next: Next<'_>,
+    fetches: &mut Fetches,
+    ctx: &mut Context,
+) -> Result<usize, Malformed> {
+    fetches.read_response(
+        walker,
+        next,
+        &mut ctx.topics,
+        (&ctx.shared, &ctx.client, ctx.now),
+    )
 }

@@ -1,76 +1,91 @@
-//! Learns who the client is from a SASL exchange that passes by unchanged.
+//! Learns the client's principal from a SASL exchange, which is forwarded unchanged.
 //!
-//! Invariant: a name is believed only when the broker's own response to that very exchange says so. Each response is
-//! matched with the name that was claimed when its request was read, so that pipelining proves nobody else.
+//! Invariant: a name is trusted only after the broker has accepted the exchange in which it was claimed. Each response is
+//! matched with the name that was claimed when its request was read, so pipelining cannot authenticate another name.
 
 use std::sync::Arc;
 
 use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::sasl::Mechanism;
+use sizegate_protocol::wire::sasl::{HIGHEST_AUTHENTICATE, Mechanism};
 use sizegate_protocol::wire::{Malformed, api, sasl};
 
-use crate::ClientInfo;
-use crate::connection::in_flight::{Response, SaslIdentity};
+use crate::pipeline::{Context, Flow, Outbox, Request};
 
-/// The exchange in hand.
+/// The state of the current SASL exchange.
 #[derive(Debug, Default)]
-pub(crate) struct Exchange {
+pub(crate) struct SaslHandler {
     mechanism: Option<Mechanism>,
-    /// The name in its first message; `Some(None)` where that shows none.
-    claimed: Option<Option<Arc<str>>>,
+    /// The name in the exchange's first message. It is `Some(None)` if that message shows no name.
+    claimed_name: Option<Option<Arc<str>>>,
 }
 
-impl Exchange {
-    /// A whole SaslHandshake (version 1) or SaslAuthenticate request: what is expected of its response.
-    pub(crate) fn note(&mut self, head: &FrameHead, frame: &[u8], who: &ClientInfo) -> Response {
-        let noted = match head.api_key {
-            api::SASL_HANDSHAKE => sasl::mechanism(frame).map(|mechanism| {
-                *self = Self {
-                    mechanism: Some(mechanism),
-                    claimed: None,
-                };
-                None
-            }),
-            _ => self.claim(head, frame),
-        };
-        match noted {
-            Ok(Some(claim)) => Response::Authenticate(claim),
-            Ok(None) => Response::Forwarded,
-            // The broker answers an unreadable request itself, or closes.
-            Err(malformed) => {
-                tracing::debug!(client = %who.address, %malformed, "SASL request not understood");
-                Response::Forwarded
-            }
-        }
+/// The identity that a client claims in a SASL exchange.
+#[derive(Debug)]
+pub(crate) struct SaslIdentity {
+    mechanism: Mechanism,
+    name: Arc<str>,
+}
+
+/// Returns whether this version of SaslHandshake or SaslAuthenticate is parsed.
+pub(crate) const fn is_parsed(head: &FrameHead) -> bool {
+    match head.api_key {
+        // Version 0 is followed by raw tokens, which are not parsed.
+        api::SASL_HANDSHAKE => head.api_version == 1,
+        _ => head.api_version >= 0 && head.api_version <= HIGHEST_AUTHENTICATE,
+    }
+}
+
+/// Returns whether the client follows this request with raw tokens that have no Kafka header (KIP-43).
+pub(crate) const fn starts_raw_tokens(head: &FrameHead) -> bool {
+    head.api_key == api::SASL_HANDSHAKE && head.api_version == 0
+}
+
+impl SaslHandler {
+    /// Forwards a SaslHandshake or SaslAuthenticate request, and remembers the identity that it claims.
+    pub(crate) fn on_request(
+        &mut self,
+        request: Request,
+        ctx: &Context,
+        out: &mut impl Outbox<SaslIdentity>,
+    ) -> Flow {
+        // The broker answers an unreadable request itself, or closes the connection.
+        let identity = self.parse(&request.head, &request.frame).unwrap_or_else(|malformed| {
+            tracing::debug!(client = %ctx.client.address, %malformed, "SASL request not understood");
+            None
+        });
+        out.expect(&request.head, ctx.now, identity);
+        out.send(request.frame);
+        out.hold(request.lease);
+        Flow::Continue
     }
 
-    fn claim(&mut self, head: &FrameHead, frame: &[u8]) -> Result<Option<SaslIdentity>, Malformed> {
+    fn parse(&mut self, head: &FrameHead, frame: &[u8]) -> Result<Option<SaslIdentity>, Malformed> {
+        if head.api_key == api::SASL_HANDSHAKE {
+            self.mechanism = Some(sasl::mechanism(frame)?);
+            self.claimed_name = None;
+            return Ok(None);
+        }
         let Some(mechanism) = self.mechanism else {
             return Ok(None);
         };
-        let name = match &self.claimed {
+        let name = match &self.claimed_name {
             Some(name) => name.clone(),
             None => {
                 let name = sasl::claimed_name(frame, head.api_version, mechanism)?.map(Arc::from);
-                self.claimed.insert(name).clone()
+                self.claimed_name.insert(name).clone()
             }
         };
         Ok(name.map(|name| SaslIdentity { mechanism, name }))
     }
 }
 
-/// The broker's response to a claim.
-pub(crate) fn on_authenticated(
-    who: &mut ClientInfo,
-    frame: &[u8],
-    version: i16,
-    claim: SaslIdentity,
-) {
-    match sasl::is_authenticated(frame, version, claim.mechanism) {
-        Ok(true) => who.learn_principal(claim.name),
+/// Adopts the claimed identity if the broker's response accepts it.
+pub(crate) fn on_response(frame: &[u8], version: i16, identity: SaslIdentity, ctx: &mut Context) {
+    match sasl::is_authenticated(frame, version, identity.mechanism) {
+        Ok(true) => ctx.client.learn_principal(identity.name),
         Ok(false) => {}
         Err(malformed) => {
-            tracing::debug!(client = %who.address, %malformed, "SASL response not understood");
+            tracing::debug!(client = %ctx.client.address, %malformed, "SASL response not understood");
         }
     }
 }

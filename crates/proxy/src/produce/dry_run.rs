@@ -15,11 +15,13 @@ use sizegate_protocol::vocabulary::{Action, Gate};
 use sizegate_protocol::wire::Writer;
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
 
+use super::lookups::confirm;
+use super::offload::upload::{plan_one, rebuilt};
 use super::verdict::{
     ClusterQuestion, Confirmed, Gathered, Judge, OffloadedParts, Outcome, Stage, Step, ToOffload,
     Work, inspect_long,
 };
-use crate::connection::{confirm, plan_one, rebuilt};
+use crate::pipeline::Context;
 use crate::{ClientInfo, Shared};
 
 /// The first version with a text and the last that is not flexible: names topics by their names.
@@ -93,9 +95,8 @@ impl SharedConfirmed {
 
 /// Judges batches as a session would.
 pub struct Trial {
-    shared: Arc<Shared>,
     judge: Judge,
-    client: ClientInfo,
+    ctx: Context,
     confirmed: SharedConfirmed,
     decoders: Decoders,
 }
@@ -105,14 +106,17 @@ impl Trial {
     pub fn new(shared: Arc<Shared>, confirmed: SharedConfirmed) -> Self {
         Self {
             judge: Judge::new(Arc::clone(&shared), None),
-            shared,
-            client: ClientInfo {
-                address: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-                client_id: None,
-                software: None,
-                principal: None,
-                revision: 0,
-            },
+            ctx: Context::new(
+                shared,
+                ClientInfo {
+                    address: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+                    client_id: None,
+                    software: None,
+                    principal: None,
+                    revision: 0,
+                },
+                None,
+            ),
             confirmed,
             decoders: Decoders::default(),
         }
@@ -132,10 +136,10 @@ impl Trial {
         let mut asked = Gathered::default();
         (asked.ids, asked.names, asked.frame) = (true, true, true);
         for _ in 0..MOST_QUESTIONS {
-            let policy = self.shared.policy.load_full();
+            let policy = self.ctx.shared.policy.load_full();
             let evaluated =
                 self.judge
-                    .evaluate(&frame, PRODUCE_VERSION, &policy, &asked, &mut self.client);
+                    .evaluate(&frame, PRODUCE_VERSION, &policy, &asked, &mut self.ctx);
             match evaluated {
                 Ok(Step::Do(Work::Decode(long))) => asked.inspect(inspect_long(&frame, &long)),
                 Ok(Step::Ask(ClusterQuestion::Topics(to_confirm))) => {
@@ -143,7 +147,7 @@ impl Trial {
                         let confirmed = match self.confirmed.get(&wanted.topic) {
                             Some(known) => known,
                             None => {
-                                let said = confirm(&self.shared, &wanted, None).await;
+                                let said = confirm(&self.ctx.shared, &wanted, None).await;
                                 self.confirmed.keep(&wanted.topic, said)
                             }
                         };
@@ -169,8 +173,8 @@ impl Trial {
     fn plan(&mut self, frame: &Bytes, wanted: Vec<ToOffload>, asked: &mut Gathered) -> Bytes {
         let mut progress = OffloadedParts::default();
         let mut chains = BTreeMap::new();
-        let place = self.shared.claims.as_ref();
-        let namespace = place.and_then(|claims| claims.namespace(&self.shared.cluster));
+        let place = self.ctx.shared.claims.as_ref();
+        let namespace = place.and_then(|claims| claims.namespace(&self.ctx.shared.cluster));
         for wanted in wanted {
             let Some(namespace) = &namespace else { break };
             let entry = wanted.partition_entry;

@@ -15,9 +15,9 @@ use sizegate_cluster::{Lookup, TopicName};
 use sizegate_policy::Learned;
 
 use super::offload::upload;
+use super::pending::Pending;
 use crate::Shared;
 use crate::budget::Lease;
-use crate::connection::requests::Pending;
 use crate::produce::verdict::{
     CURRENT, ClusterQuestion, Confirmed, Gathered, Inspected, LongDecode, Step, ToConfirm, Work,
     inspect_long,
@@ -101,14 +101,14 @@ async fn work_on(shared: &Shared, work: Work, pending: &mut Pending) {
     }
 }
 
-/// Decodes away from this thread; nobody can stop it, so it owns its frame's memory too ([`Shared::off_turn`]).
+/// Decodes away from this thread; nobody can stop it, so it owns its frame's memory too ([`Shared::run_blocking`]).
 async fn decode(
     shared: &Shared,
     frame: Bytes,
     decodes: Vec<LongDecode>,
     lease: Lease,
 ) -> (Inspected, Lease) {
-    let decoding = shared.off_turn(move || (inspect_long(&frame, &decodes), lease));
+    let decoding = shared.run_blocking(move || (inspect_long(&frame, &decodes), lease));
     decoding.await.unwrap_or_default()
 }
 

@@ -1,185 +1,103 @@
-//! Produce requests that wait: for what comes before their verdict, or for those before them.
+//! The Produce requests of one connection that wait for a lookup, a decode, an upload or an earlier request.
 //!
-//! What they wait for goes on side by side, and they leave in the order in which they came. Who waits here is here with
-//! all its bytes, and waits for the cluster, for a decode or for the store: never for the budget. So whoever does wait
-//! for the budget waits for requests that get on.
+//! Their steps run concurrently, and the requests leave in the order of their arrival. A queued request is completely
+//! buffered and never waits for the memory budget. So anything that does wait for the budget waits for requests that can
+//! make progress, and there is no deadlock.
 //!
 //! Invariant: nothing is committed, and nothing else is forwarded, while an earlier request waits.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
-use sizegate_protocol::count::Count as _;
-use sizegate_protocol::wire::api;
+use super::lookups::Gathering;
+use super::pending::Pending;
+use crate::pipeline::Orphans;
 
-use crate::budget::Budget;
-use crate::connection::Close;
-use crate::connection::buffers::BUFFER_BYTES;
-use crate::connection::in_flight::Orphans;
-use crate::connection::requests::{Pending, Requests, Session};
-use crate::produce::lookups::Gathering;
-use crate::produce::verdict::Step;
+/// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer
+/// queue lets more of their waits overlap. Every entry is polled whenever the connection is, so the length needs a bound.
+const MAX_QUEUED: usize = 16;
 
-/// Requests of one connection that wait at once. Kafka's clients keep five in flight unless they are told otherwise;
-/// some keep any number, and of these the more wait together the fewer times they wait. Each is polled whenever its
-/// session is, so there is an end to it.
-const MOST: usize = 16;
-
-/// A frame up to this size leaves the worker's buffer while it waits: copying it costs less than the buffer is worth.
-const COPIED_BYTES: usize = BUFFER_BYTES / 8;
-
-/// The requests, first come first. Empty, it has no memory of its own.
+/// The waiting requests, oldest first. An empty queue holds no memory.
 #[derive(Default)]
-pub(crate) struct Queue {
+pub(super) struct Queue {
     requests: VecDeque<Waiter>,
 }
 
 enum Waiter {
-    /// The next step is on its way.
-    Gathering(Gathering),
-    /// Only those before it are waited for.
+    /// The request's next step is running.
+    Running(Gathering),
+    /// The request waits only for earlier ones.
     Ready(Box<Pending>),
 }
 
 impl Queue {
-    /// Nothing waits.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Requests that wait.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.requests.len()
     }
 
-    /// One more may wait.
-    pub(crate) fn has_room(&self) -> bool {
-        self.requests.len() < MOST
+    pub(super) fn has_room(&self) -> bool {
+        self.requests.len() < MAX_QUEUED
     }
 
-    /// Takes out the request at `at` if something can be done for it: its step is over, or (`may_leave`) it is the first
-    /// and ready.
-    fn poll_take(
+    /// Inserts a request whose next step is running.
+    pub(super) fn insert_running(&mut self, index: usize, step: Gathering) {
+        self.requests.insert(index, Waiter::Running(step));
+    }
+
+    /// Inserts a request that has its verdict.
+    pub(super) fn insert_ready(&mut self, index: usize, mut pending: Pending) {
+        // A request that only waits for its turn must not hold memory that others need for offloading.
+        pending.original = None;
+        if let Some(offload) = &mut pending.asked.offload {
+            offload.end();
+        }
+        self.requests
+            .insert(index, Waiter::Ready(Box::new(pending)));
+    }
+
+    /// Drops the requests from `index` on.
+    pub(super) fn truncate(&mut self, index: usize) {
+        self.requests.truncate(index);
+    }
+
+    /// Removes the request at `index` if its step has finished, or if it is first, ready and `can_send` is set. Returns
+    /// `None` past the end of the queue.
+    pub(super) fn poll_take(
         &mut self,
-        at: usize,
-        may_leave: bool,
+        index: usize,
+        can_send: bool,
         cx: &mut Context<'_>,
     ) -> Option<Poll<Pending>> {
-        let waiter = self.requests.get_mut(at)?;
-        match waiter {
-            Waiter::Gathering(gathering) => {
-                let Poll::Ready(pending) = gathering.as_mut().poll(cx) else {
-                    return Some(Poll::Pending);
-                };
-                self.requests.remove(at);
-                Some(Poll::Ready(pending))
+        match self.requests.get_mut(index)? {
+            Waiter::Running(step) => {
+                let polled = step.as_mut().poll(cx);
+                if polled.is_ready() {
+                    self.requests.remove(index);
+                }
+                Some(polled)
             }
-            Waiter::Ready(_) if at > 0 || !may_leave => Some(Poll::Pending),
+            Waiter::Ready(_) if index > 0 || !can_send => Some(Poll::Pending),
             Waiter::Ready(_) => match self.requests.pop_front()? {
                 Waiter::Ready(mut pending) => {
-                    // It was evaluated when others were before it, which may be long ago.
+                    // The limits were confirmed while the request was behind others, possibly long ago.
                     pending.asked.confirm_again();
                     Some(Poll::Ready(*pending))
                 }
-                Waiter::Gathering(_) => None,
+                Waiter::Running(_) => None,
             },
         }
     }
-}
 
-impl Requests {
-    /// Lists the new objects of requests that have their tickets and wait for their turn.
-    pub(crate) fn queued_objects(&self) -> Orphans {
-        let ready = self
-            .queue
-            .requests
-            .iter()
-            .filter_map(|waiter| match waiter {
-                Waiter::Ready(pending) => pending.asked.offload.as_ref(),
-                Waiter::Gathering(_) => None,
-            });
+    /// Lists the new objects of the requests that have their tickets and wait for their turn.
+    pub(super) fn new_objects(&self) -> Orphans {
+        let ready = self.requests.iter().filter_map(|waiter| match waiter {
+            Waiter::Ready(pending) => pending.asked.offload.as_ref(),
+            Waiter::Running(_) => None,
+        });
         ready.flat_map(|offload| offload.new_objects()).collect()
-    }
-
-    /// A frame with this head may begin: nothing waits before it, or it may wait too. While memory is short, those that
-    /// wait are enough; a frame whose memory is there already goes on.
-    pub(crate) fn may_begin(&self, api_key: i16, is_held: bool, budget: &Budget) -> bool {
-        if self.queue.is_empty() {
-            return true;
-        }
-        let may_wait = is_held && api_key == api::PRODUCE;
-        let has_room = || self.queue.has_room() && !budget.is_short();
-        may_wait && (self.half.is_some() || has_room())
-    }
-}
-
-impl Session {
-    /// Lets every request that waits get on as far as it can, and commits those whose turn it is. `true`: something was
-    /// done.
-    pub(crate) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Result<bool, Close> {
-        // What cannot be written yet is not followed by more.
-        let may_leave = self.to_upstream.is_empty();
-        let (mut at, mut is_moved) = (0, false);
-        while let Some(taken) = self.requests.queue.poll_take(at, may_leave, cx) {
-            let Poll::Ready(mut pending) = taken else {
-                at.increment();
-                continue;
-            };
-            is_moved = true;
-            match self.evaluate(&mut pending) {
-                Err(malformed) => self.end_after(at, Close::MalformedRequest(malformed)),
-                Ok(Step::Done) if at == 0 && may_leave => self.commit(pending),
-                // Polled in the next turn of this loop: that is how its waker comes to it.
-                Ok(step) => self.put(at, step, pending),
-            }
-        }
-        if is_moved {
-            self.clock.on_act();
-            self.judge.release();
-            self.consume()?;
-        }
-        Ok(is_moved)
-    }
-
-    /// A request that was evaluated comes to wait.
-    pub(crate) fn enqueue(&mut self, step: Step, mut pending: Pending) {
-        if pending.lease.is_empty() {
-            let mut bytes = pending.frame.len();
-            if bytes <= COPIED_BYTES {
-                pending.frame = Bytes::copy_from_slice(&pending.frame);
-            } else {
-                // It keeps the worker's buffer.
-                bytes = bytes.max(BUFFER_BYTES);
-            }
-            pending.lease = self.shared.budget.charge(bytes);
-        }
-        self.judge.release();
-        self.put(self.requests.queue.len(), step, pending);
-    }
-
-    fn put(&mut self, at: usize, step: Step, mut pending: Pending) {
-        let waiter = match step {
-            Step::Done => {
-                // Memory for offloading is for who is not done yet: nobody waits for a turn with it.
-                pending.original = None;
-                if let Some(offload) = &mut pending.asked.offload {
-                    offload.end();
-                }
-                Waiter::Ready(Box::new(pending))
-            }
-            step @ (Step::Ask(_) | Step::Do(_)) => {
-                Waiter::Gathering(self.gather_permitted(step, pending))
-            }
-        };
-        self.requests.queue.requests.insert(at, waiter);
-    }
-
-    /// The connection ends with the request at this place of the queue: what came after it is as if it had not come.
-    pub(crate) fn end_after(&mut self, at: usize, close: Close) {
-        self.requests.queue.requests.truncate(at);
-        self.requests.waiting = None;
-        self.requests.ended = None;
-        self.end(close);
     }
 }

@@ -27,6 +27,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sizegate_config::Decode;
 use sizegate_policy::{LingerWatch, LoopDetector, Policy};
 use sizegate_protocol::count::total;
 use sizegate_protocol::error_code::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION};
@@ -47,9 +48,9 @@ pub(crate) use self::outcome::{Evaluated, Measured, Outcome};
 use self::repeated::Repeated;
 pub(crate) use self::sent::{Sent, SentBatches, Stored};
 pub(crate) use self::ticket_header::{ToVerify, Verifications};
-pub use crate::produce::dry_run::{Fate, SharedConfirmed, Trial, Tried};
-use crate::topics::{Resolved, TopicCache, TopicHandle};
-use crate::{ClientInfo, Shared};
+use crate::Shared;
+use crate::pipeline::Context;
+use crate::topics::{Resolved, TopicHandle};
 
 /// A rule is broken, for nobody yet.
 const PLACE_UNKNOWN: &str =
@@ -116,8 +117,8 @@ pub(crate) struct Judge {
     shared: Arc<Shared>,
     /// The broker whose limits count; `None` where it is not known which one this session talks to.
     node_id: Option<i32>,
-    /// The topics of this session, whoever asks for them.
-    pub topics: TopicCache,
+    /// The decode mode of the rules that the current request is evaluated with.
+    decode: Decode,
     loops: LoopDetector,
     /// How old the connection's batches are when they arrive.
     pub linger: LingerWatch<Arc<TopicHandle>>,
@@ -137,9 +138,9 @@ impl Judge {
     /// A judge for one session, which talks to this broker.
     pub(crate) fn new(shared: Arc<Shared>, node_id: Option<i32>) -> Self {
         Self {
+            decode: shared.policy.load().decode(),
             shared,
             node_id,
-            topics: TopicCache::new(node_id),
             loops: LoopDetector::default(),
             linger: LingerWatch::default(),
             layout: Layout::default(),
@@ -174,7 +175,14 @@ impl Judge {
             self.repeated = Repeated::default();
             self.ticket_topics = Vec::new();
         }
-        self.topics.release();
+    }
+
+    /// Switches to the client id in `frame` and to these rules.
+    #[inline]
+    fn begin(&mut self, frame: &[u8], policy: &Arc<Policy>, ctx: &mut Context) {
+        ctx.client.learn_client_id(self.client_id(frame));
+        ctx.topics.follow(policy, &ctx.client);
+        self.decode = policy.decode();
     }
 
     /// Looks at every partition of a whole frame by these rules, and tells what comes before [`Judge::commit`].
@@ -184,11 +192,10 @@ impl Judge {
         version: i16,
         policy: &Arc<Policy>,
         asked: &Gathered,
-        client: &mut ClientInfo,
+        ctx: &mut Context,
     ) -> Result<Step, Malformed> {
         self.layout.read(frame, version)?;
-        client.learn_client_id(self.client_id(frame));
-        self.topics.follow(policy, client);
+        self.begin(frame, policy, ctx);
         let mut evaluated = std::mem::take(&mut self.evaluated);
         evaluated.clear();
         self.ticket_topics.clear();
@@ -202,7 +209,7 @@ impl Judge {
             evaluation.judge_by_rules_only();
         }
         for (topic_entry, topic) in self.layout.topics.iter().enumerate() {
-            let resolved = self
+            let resolved = ctx
                 .topics
                 .resolve(&self.shared, self.layout.topic_key(frame, topic)?);
             match &resolved {
@@ -339,9 +346,8 @@ impl Judge {
         places: &[usize],
         asked: &Gathered,
     ) -> Option<Work> {
-        let mut evaluation =
-            Evaluation::new(frame, &self.layout, self.topics.decode(&self.shared), asked)
-                .knowing(self.measures.as_ref());
+        let mut evaluation = Evaluation::new(frame, &self.layout, self.decode, asked)
+            .knowing(self.measures.as_ref());
         evaluation.judge_by_rules_only();
         for at in places {
             let Some(evaluated) = self.evaluated.get_mut(*at) else {

@@ -14,8 +14,9 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::connection::{Close, Session, close_report};
-use crate::handshake::advertised::Route;
+use crate::advertised::Route;
+use crate::connection::{Session, close_report};
+use crate::pipeline::Close;
 use crate::{ClientInfo, Shared};
 
 /// Sockets that are bound but do not accept connections yet.
@@ -146,9 +147,9 @@ async fn run(
             return;
         }
     };
-    let open = close_report::Open::count(&shared, address);
+    let open = close_report::OpenConnection::new(&shared, address);
     let (client_info, close) = serve(stream, address, route, &shared, shutdown).await;
-    open.note(&client_info, &close);
+    open.close(&client_info, &close);
 }
 
 async fn serve(

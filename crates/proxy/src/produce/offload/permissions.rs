@@ -22,11 +22,10 @@ use sizegate_ticket::Class;
 use tokio::sync::oneshot;
 
 use crate::Shared;
-use crate::connection::in_flight::{Denials, Orphans, Probe, new_objects};
-use crate::connection::requests::Pending;
-use crate::connection::{Close, Session};
-use crate::handshake::login::Login;
+use crate::pipeline::{Context, Denials, Login, Orphans, Outbox, Probe};
+use crate::produce::forwarded::ForwardedProduce;
 use crate::produce::lookups::{Gathering, gather};
+use crate::produce::pending::Pending;
 use crate::produce::verdict::{Sent, Stage, Step, ToOffload, Work};
 
 /// Requests per topic whose values may be uploaded on the strength of one check.
@@ -134,22 +133,32 @@ const fn is_authorization_error(error_code: i16) -> bool {
     )
 }
 
-impl Session {
+impl Permissions {
     /// Starts a request's next step, without the uploads that the client has no permission for.
-    pub(crate) fn gather_permitted(&mut self, mut step: Step, mut pending: Pending) -> Gathering {
-        let node_id = self.upstream.node_id();
+    pub(crate) fn start_step(
+        &mut self,
+        mut step: Step,
+        mut pending: Pending,
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Gathering {
         if let Step::Do(Work::Upload(entries)) = &mut step {
             self.withhold_denied(entries, &mut pending);
         }
         let Step::Do(Work::Plan(wanted)) = step else {
-            return gather(&self.shared, node_id, step, pending);
+            return gather(&ctx.shared, ctx.node_id, step, pending);
         };
-        match self.check_write_access(&wanted) {
-            None => gather(&self.shared, node_id, Step::Do(Work::Plan(wanted)), pending),
+        match self.check_write_access(&wanted, ctx, out) {
+            None => gather(
+                &ctx.shared,
+                ctx.node_id,
+                Step::Do(Work::Plan(wanted)),
+                pending,
+            ),
             Some(check) => Box::pin(plan_after(
                 check,
-                Arc::clone(&self.shared),
-                node_id,
+                Arc::clone(&ctx.shared),
+                ctx.node_id,
                 wanted,
                 pending,
             )),
@@ -157,18 +166,22 @@ impl Session {
     }
 
     /// Asks the broker about the topics of these batches, if any of them needs it.
-    fn check_write_access(&mut self, wanted: &[ToOffload]) -> Option<oneshot::Receiver<Denials>> {
-        let trusts_unknown =
-            self.login == Login::NotRequired && self.in_flight.len() < UPLOADS_PER_CHECK;
+    fn check_write_access(
+        &mut self,
+        wanted: &[ToOffload],
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Option<oneshot::Receiver<Denials>> {
+        let trusts_unknown = ctx.login == Login::NotRequired && out.in_flight() < UPLOADS_PER_CHECK;
         let mut topics: Vec<&str> = wanted.iter().map(|batch| &*batch.topic.name).collect();
         topics.sort_unstable();
         topics.dedup();
-        topics.retain(|topic| self.permissions.needs_check(topic, trusts_unknown));
+        topics.retain(|topic| self.needs_check(topic, trusts_unknown));
         if topics.is_empty() {
             return None;
         }
         let (waiter, check) = oneshot::channel();
-        self.send_probe(&topics, Probe::WriteAccess(waiter));
+        out.probe(&topics, ctx.now, Probe::WriteAccess(waiter));
         Some(check)
     }
 
@@ -181,7 +194,7 @@ impl Session {
             let Some(Stage::Planned(ready)) = offload.stages.get(entry) else {
                 return true;
             };
-            let denial = self.permissions.denial(&ready.topic.name);
+            let denial = self.denial(&ready.topic.name);
             if let Some(error_code) = denial {
                 offload
                     .stages
@@ -190,28 +203,19 @@ impl Session {
             denial.is_none()
         });
     }
+}
 
-    /// Follows a forwarded `acks=0` request that has new objects with a probe. The broker closes the connection if it
-    /// refuses such a request, so an answer proves that the tickets were stored.
-    pub(crate) fn confirm_stored(&mut self, sent: &[Sent]) {
-        if self.login == Login::Accepted {
-            let objects: Orphans = sent.iter().filter_map(new_objects).collect();
-            if !objects.is_empty() {
-                self.send_probe(&[], Probe::Stored(objects));
-            }
-        }
-    }
-
-    /// Counts the objects of requests that end with the session: those never forwarded, and those that the broker
-    /// closed the connection on.
-    pub(crate) fn count_abandoned_objects(&self, close: &Close) {
-        let mut orphans = self.requests.queued_objects();
-        if close.is_by_broker() {
-            orphans.extend(self.in_flight.unanswered_objects());
-        }
-        for (topic, objects) in orphans {
-            let counts = self.shared.metrics.claims().topic(&topic);
-            counts.orphans.inc_by(objects);
+/// Follows a forwarded `acks=0` request that has new objects with a probe. The broker closes the connection if it
+/// refuses such a request, so an answer proves that the tickets were stored.
+pub(crate) fn confirm_stored(
+    forwarded: &ForwardedProduce,
+    ctx: &Context,
+    out: &mut impl Outbox<ForwardedProduce>,
+) {
+    if ctx.login == Login::Accepted {
+        let objects: Orphans = forwarded.new_objects().collect();
+        if !objects.is_empty() {
+            out.probe(&[], ctx.now, Probe::Stored(objects));
         }
     }
 }

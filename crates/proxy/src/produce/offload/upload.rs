@@ -22,10 +22,8 @@ use sizegate_ticket::{
     Class, Issuer, MAX_SEARCHED_BYTES, Namespace, OpenBatch, Planned, SignedTicket, offload,
     plan_offload,
 };
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::budget::Lease;
-use crate::connection::requests::Pending;
+use crate::produce::pending::{FrameMemory, Original, Pending};
 use crate::produce::verdict::{OffloadedParts, Ready, Stage, ToOffload, ToVerify, Verifications};
 use crate::{Claims, Shared};
 
@@ -34,20 +32,6 @@ const LONGEST: Duration = Duration::from_secs(24);
 
 /// Tickets are signed for the cluster id only if a broker has confirmed it this recently.
 const MAX_CLUSTER_ID_AGE: Duration = Duration::from_secs(1);
-
-/// A request as it came.
-pub(crate) struct Original {
-    frame: Bytes,
-    held: Arc<FrameMemory>,
-    deadline: Instant,
-    acks: i16,
-}
-
-/// Memory for a frame as it came and for what is made of it; whoever still needs either holds this.
-struct FrameMemory {
-    _frame: Lease,
-    _room: OwnedSemaphorePermit,
-}
 
 /// Verifies the records with the ticket header in these batches.
 pub(crate) async fn verify(shared: &Shared, pending: &mut Pending, batches: Vec<ToVerify>) {
@@ -165,7 +149,7 @@ pub(crate) async fn upload(shared: &Shared, pending: &mut Pending, entries: Vec<
         drop((frame, held));
         (stages, made)
     };
-    if let Some((stages, Some(frame))) = shared.off_turn(work).await {
+    if let Some((stages, Some(frame))) = shared.run_blocking(work).await {
         progress.stages.extend(stages);
         pending.frame = frame;
         pending.asked.forget_inspected();
@@ -214,7 +198,7 @@ async fn planned(
     let frame = pending.frame.clone();
     let lease = std::mem::take(&mut pending.lease);
     let ranges: Vec<Range<usize>> = wanted.iter().map(|wanted| wanted.records.clone()).collect();
-    let sized = shared.off_turn(move || {
+    let sized = shared.run_blocking(move || {
         let bytes = made_bytes(&frame, &ranges, most_bytes);
         drop(frame);
         (bytes, lease)
@@ -254,7 +238,7 @@ async fn planned(
         drop((frame, theirs));
         (stages, made)
     };
-    let Some((stages, made)) = shared.off_turn(work).await else {
+    let Some((stages, made)) = shared.run_blocking(work).await else {
         pending.lease = shared.budget.charge(pending.frame.len());
         return Err(stopped());
     };

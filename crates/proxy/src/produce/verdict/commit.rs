@@ -21,6 +21,7 @@ use super::{
     Verdict,
 };
 use crate::ClientInfo;
+use crate::pipeline::Context;
 use crate::refusal_topic::shown;
 use crate::topics::TopicHandle;
 
@@ -33,14 +34,15 @@ impl Judge {
         &mut self,
         frame: &[u8],
         asked: &Gathered,
-        client: &ClientInfo,
+        ctx: &mut Context,
         arrival: &Arrival,
     ) -> Verdict {
+        let (client, topics) = (&ctx.client, &mut ctx.topics);
         if let Some(limit_bytes) = asked.frame_limit {
             self.over_frame(request_bytes(frame), limit_bytes);
         }
         if self.has_failed_batches() {
-            self.hold_back_later_batches(frame);
+            self.hold_back_later_batches(frame, topics);
         }
         self.keep_shape(frame);
         let now = arrival.ended;
@@ -134,7 +136,12 @@ impl Judge {
             match result {
                 Some(mut result) => {
                     self.count_orphans(asked, partition_entry);
-                    self.note_refusal(frame, (topic_entry, partition_entry), result.error_code);
+                    self.note_refusal(
+                        frame,
+                        topics,
+                        (topic_entry, partition_entry),
+                        result.error_code,
+                    );
                     client.fit(&mut result);
                     verdict.refused.push(RefusedPartition {
                         topic_key: self.encoded_key(frame, topic_entry),
@@ -291,13 +298,7 @@ impl Judge {
         if measured.facts.codec.is_none() {
             return;
         }
-        sample(
-            measured,
-            batch,
-            self.topics.decode(&self.shared),
-            &self.shared.metrics,
-            now,
-        );
+        sample(measured, batch, self.decode, &self.shared.metrics, now);
     }
 
     /// Counts by what it is known what is in a batch.

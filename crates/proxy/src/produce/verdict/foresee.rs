@@ -6,7 +6,6 @@
 //! whole, and is judged by [`Judge::evaluate`].
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use sizegate_policy::{Arrival, Learned, Policy};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
@@ -20,7 +19,8 @@ use super::evaluate::{FIRST_BATCH_VERSION, is_judged_by_size};
 use super::sent::Forwarded;
 use super::{Judge, Measured, SentBatches, TopicHandle, sampling};
 use crate::ClientInfo;
-use crate::topics::Resolved;
+use crate::pipeline::Context;
+use crate::topics::{Resolved, TopicCache};
 
 /// What the front of a request tells.
 pub(crate) enum Foresight {
@@ -59,8 +59,7 @@ impl Judge {
         here: &[u8],
         head: &FrameHead,
         policy: &Arc<Policy>,
-        client: &mut ClientInfo,
-        now: Instant,
+        ctx: &mut Context,
     ) -> Foresight {
         let version = head.api_version;
         if version < FIRST_BATCH_VERSION
@@ -73,13 +72,12 @@ impl Judge {
             Ahead::Later(bytes) => return Foresight::Later(bytes),
             Ahead::Never => return Foresight::Hold,
         }
-        client.learn_client_id(self.client_id(here));
-        self.topics.follow(policy, client);
-        let Some(parts) = self.foresee_parts(here) else {
+        self.begin(here, policy, ctx);
+        let Some(parts) = self.foresee_parts(here, &mut ctx.topics) else {
             return Foresight::Hold;
         };
         let batches = parts.iter().map(|(measured, _)| measured);
-        if sampling::holds(policy.decode(), head.request_bytes, batches, now) {
+        if sampling::holds(policy.decode(), head.request_bytes, batches, ctx.now) {
             return Foresight::Measure;
         }
         Foresight::Passes(Box::new(Passing {
@@ -90,7 +88,11 @@ impl Judge {
     }
 
     /// Every partition of the layout, if all are certain to pass.
-    fn foresee_parts(&mut self, here: &[u8]) -> Option<SmallVec<[(Measured, i32); 1]>> {
+    fn foresee_parts(
+        &mut self,
+        here: &[u8],
+        topics: &mut TopicCache,
+    ) -> Option<SmallVec<[(Measured, i32); 1]>> {
         if !matches!(self.layout.acks, -1..=1)
             || !self.repeated.has_none(here, &self.layout).ok()?
         {
@@ -98,7 +100,7 @@ impl Judge {
         }
         let mut parts = SmallVec::with_capacity(self.layout.partitions.len());
         for topic_entry in 0..self.layout.topics.len() {
-            let topic = self.foresee_topic(here, topic_entry)?;
+            let topic = self.foresee_topic(here, topic_entry, topics)?;
             let learned = topic.learned();
             let entries = self.layout.topics.get(topic_entry)?.partitions.clone();
             for entry in self.layout.partitions.get(entries)? {
@@ -116,13 +118,14 @@ impl Judge {
 
     /// A topic of the layout, if heads may decide about its batches.
     pub(super) fn foresee_topic(
-        &mut self,
+        &self,
         here: &[u8],
         topic_entry: usize,
+        topics: &mut TopicCache,
     ) -> Option<Arc<TopicHandle>> {
         let topic = self.layout.topics.get(topic_entry)?;
         let key = self.layout.topic_key(here, topic).ok()?;
-        let Resolved::Topic(handle) = self.topics.resolve(&self.shared, key) else {
+        let Resolved::Topic(handle) = topics.resolve(&self.shared, key) else {
             return None;
         };
         handle.may_go_by_heads().then_some(handle)

@@ -16,7 +16,7 @@ use sizegate_protocol::error_code::is_retriable;
 use sizegate_protocol::wire::produce::TopicKey;
 
 use super::{Judge, Outcome, records_of};
-use crate::topics::{OwnedKey, Resolved};
+use crate::topics::{OwnedKey, Resolved, TopicCache};
 
 /// A connection with more failed batches than this is closed.
 const MAX_FAILED_BATCHES: usize = 16_384;
@@ -120,11 +120,11 @@ const fn is_later(sequence: i32, other: i32) -> bool {
 impl Judge {
     /// Replaces the outcome of each batch that would overtake a failed one. Requests must pass here in their order.
     #[cold]
-    pub(super) fn hold_back_later_batches(&mut self, frame: &[u8]) {
+    pub(super) fn hold_back_later_batches(&mut self, frame: &[u8], topics: &mut TopicCache) {
         let mut evaluated = std::mem::take(&mut self.evaluated);
         for evaluated in &mut evaluated {
             let entry = (evaluated.topic_entry, evaluated.partition_entry);
-            let Some((batch, keys)) = self.idempotent_batch(frame, entry) else {
+            let Some((batch, keys)) = self.idempotent_batch(frame, topics, entry) else {
                 continue;
             };
             let mut errors = keys.iter().filter_map(|key| self.failed.check(key, &batch));
@@ -141,9 +141,15 @@ impl Judge {
     }
 
     /// Records that the batch of a topic entry and partition entry is answered with this error.
-    pub(super) fn note_refusal(&mut self, frame: &[u8], entry: (usize, usize), error_code: i16) {
+    pub(super) fn note_refusal(
+        &mut self,
+        frame: &[u8],
+        topics: &mut TopicCache,
+        entry: (usize, usize),
+        error_code: i16,
+    ) {
         if is_retriable(error_code)
-            && let Some((batch, keys)) = self.idempotent_batch(frame, entry)
+            && let Some((batch, keys)) = self.idempotent_batch(frame, topics, entry)
             && let Some(key) = keys.into_iter().next_back()
         {
             self.failed.insert(key, &batch, error_code);
@@ -152,8 +158,9 @@ impl Judge {
 
     /// Returns a batch's header and its keys: by topic id if the request uses ids, then by name if that is known.
     fn idempotent_batch(
-        &mut self,
+        &self,
         frame: &[u8],
+        cache: &mut TopicCache,
         (topic_entry, partition_entry): (usize, usize),
     ) -> Option<(BatchHeader, Vec<Key>)> {
         let records = frame.get(records_of(&self.layout, partition_entry)?)?;
@@ -168,7 +175,7 @@ impl Judge {
         if let TopicKey::Id(_) = topic {
             topics.push(topic.into());
         }
-        if let Resolved::Topic(handle) = self.topics.resolve(&self.shared, topic) {
+        if let Resolved::Topic(handle) = cache.resolve(&self.shared, topic) {
             topics.push(TopicKey::Name(handle.name.as_bytes()).into());
         }
         let keys = topics.into_iter();

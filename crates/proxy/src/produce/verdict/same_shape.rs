@@ -10,7 +10,7 @@ use sizegate_protocol::wire::api::FrameHead;
 
 use super::evaluate::FIRST_BATCH_VERSION;
 use super::{Judge, Outcome, SentBatches};
-use crate::ClientInfo;
+use crate::pipeline::Context;
 
 impl Judge {
     /// Keeps the shape of the request last evaluated if its head decided: else the next one's most likely will not either.
@@ -30,14 +30,14 @@ impl Judge {
     pub(crate) fn commit_same_shape(
         &mut self,
         here: &[u8],
-        client: &mut ClientInfo,
+        ctx: &mut Context,
         mut arrival: Arrival,
         mut expect: impl FnMut(&FrameHead, SentBatches),
     ) -> Option<(u32, usize)> {
         let mut next = Some(self.layout.read_same_shape(here)?);
-        client.learn_client_id(self.client_id(here));
-        self.topics.follow(&self.shared.policy.load(), client);
-        let topic = self.foresee_topic(here, 0)?;
+        self.begin(here, &ctx.shared.policy.load(), ctx);
+        let topic = self.foresee_topic(here, 0, &mut ctx.topics)?;
+        let client = &ctx.client;
         let learned = topic.learned();
         let longest_bytes = self.shared.cluster.least_frame_limit();
         let longest_bytes = longest_bytes.min(self.shared.frame_bytes.into());

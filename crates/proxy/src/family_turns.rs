@@ -37,7 +37,7 @@ pub(crate) struct ForwardedTurn {
 
 impl FamilyTurns {
     /// Waits until no change to a family is under way.
-    pub(super) async fn shared(&self) -> Option<Turn> {
+    pub(crate) async fn shared(&self) -> Option<Turn> {
         let guard = in_time(Arc::clone(&self.0).read_owned()).await?;
         Some(Turn::Shared {
             _guard: Arc::new(guard),
@@ -45,7 +45,7 @@ impl FamilyTurns {
     }
 
     /// Waits until no other change is under way.
-    pub(super) async fn exclusive(&self) -> Option<Turn> {
+    pub(crate) async fn exclusive(&self) -> Option<Turn> {
         let guard = in_time(Arc::clone(&self.0).write_owned()).await?;
         Some(Turn::Exclusive {
             _guard: Arc::new(guard),

@@ -1,28 +1,45 @@
-//! The cluster id and the topics that a Metadata response names, read as it streams past to the client.
+//! Handles Metadata responses: replaces the broker addresses, and reads the cluster id and topics as the rest streams past.
 //!
-//! The control plane learns of new topics by them before its own next refresh, and where it has no right to ask it is
-//! the only way to learn a topic's id. Invariant: nothing here keeps a response from the client.
+//! This tells the control plane about new topics before its next refresh. Where it has no permission to ask, this is the only
+//! way to learn a topic's id. Invariant: reading the topics never delays or fails a response.
 
 use sizegate_cluster::Cluster;
 use sizegate_protocol::wire::walk::{METADATA_TOPICS, Visitor, Walker};
+use sizegate_protocol::wire::{Malformed, Reason, addresses};
 use uuid::Uuid;
 
-/// TopicFields ids came with Metadata 10 (KIP-516).
+use crate::pipeline::MAX_ADDRESS_BYTES;
+use crate::shared::Shared;
+
+/// The first version of Metadata with topic ids (KIP-516).
 const FIRST_WITH_IDS: i16 = 10;
 
-/// Reads one response from behind its broker list.
-pub(crate) struct MetadataTap {
-    walker: Walker,
-    listener: TopicTap,
+/// Rewrites the broker list at the start of a response. Returns the new bytes and the number of bytes that they replace, or
+/// `None` if the list is not complete yet.
+pub(crate) fn rewrite_brokers(
+    prefix: &[u8],
+    version: i16,
+    shared: &Shared,
+) -> Result<Option<(Vec<u8>, usize)>, Malformed> {
+    match addresses::rewrite_metadata_head(prefix, version, &shared.advertised)? {
+        None if prefix.len() > MAX_ADDRESS_BYTES => Err(Malformed::new("brokers", Reason::TooLong)),
+        rewritten => Ok(rewritten),
+    }
 }
 
-/// Puts a topic's fields together and tells the control plane.
+/// A reader for the part of a response that follows its broker list.
+pub(crate) struct MetadataTap {
+    walker: Walker,
+    visitor: TopicTap,
+}
+
+/// A visitor that collects each topic's fields and reports them to the control plane.
 struct TopicTap {
     cluster: Cluster,
     topic: TopicFields,
 }
 
-/// The topic in hand.
+/// The fields of the current topic.
 #[derive(Default)]
 struct TopicFields {
     has_failed: bool,
@@ -33,12 +50,16 @@ struct TopicFields {
 }
 
 impl MetadataTap {
-    /// For a response of which `left` bytes follow its broker list; `None` if it bears no topic ids.
-    pub(crate) fn of(cluster: &Cluster, version: i16, left: usize) -> Option<Box<Self>> {
+    /// Starts reading the bytes after the broker list. Returns `None` for a version without topic ids.
+    pub(crate) fn new(
+        cluster: &Cluster,
+        version: i16,
+        remaining_bytes: usize,
+    ) -> Option<Box<Self>> {
         (version >= FIRST_WITH_IDS).then(|| {
             Box::new(Self {
-                walker: Walker::new(&METADATA_TOPICS, version, left as u64),
-                listener: TopicTap {
+                walker: Walker::new(&METADATA_TOPICS, version, remaining_bytes as u64),
+                visitor: TopicTap {
                     cluster: cluster.clone(),
                     topic: TopicFields::default(),
                 },
@@ -46,9 +67,9 @@ impl MetadataTap {
         })
     }
 
-    /// More of the response. `false`: there is no more to learn from it.
+    /// Reads the next bytes. Returns `false` once there is nothing more to learn from the response.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> bool {
-        match self.walker.advance(bytes, &mut self.listener) {
+        match self.walker.advance(bytes, &mut self.visitor) {
             Ok(_) => !self.walker.is_at_tail(),
             Err(malformed) => {
                 tracing::debug!(%malformed, "a Metadata response cannot be read to its end");
@@ -71,8 +92,8 @@ impl Visitor for TopicTap {
             "topic_id" => topic.id = Uuid::from_slice(bytes).unwrap_or_default(),
             "is_internal" => topic.is_internal = bytes != [0],
             "partition_index" => topic.partitions = topic.partitions.saturating_add(1),
-            // A topic's last field.
-            "topic_authorized_operations" => self.tell(),
+            // This is a topic's last field.
+            "topic_authorized_operations" => self.report(),
             _ => {}
         }
     }
@@ -88,7 +109,7 @@ impl Visitor for TopicTap {
 }
 
 impl TopicTap {
-    fn tell(&self) {
+    fn report(&self) {
         let topic = &self.topic;
         if !topic.has_failed && !topic.name.is_empty() && !topic.id.is_nil() {
             self.cluster

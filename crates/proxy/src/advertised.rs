@@ -1,20 +1,20 @@
-//! Holds the addresses that clients are told: each broker's own port (or name) on this proxy.
+//! Maps each broker to the port or host name on this proxy that is advertised to clients.
 
 use sizegate_cluster::Cluster;
 use sizegate_config::{Advertise, HostPort};
 use sizegate_protocol::wire::AddressMap;
 
-/// Where a client connected.
+/// The broker that a client has addressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// The bootstrap address: any broker will do.
+    /// The bootstrap address, which may lead to any broker.
     Bootstrap,
-    /// A broker's own address.
+    /// The address of the broker with this id.
     Node(i32),
 }
 
 impl Route {
-    /// The broker it leads to, where it is a particular one.
+    /// Returns the broker's id, unless this is the bootstrap route.
     pub const fn node_id(self) -> Option<i32> {
         match self {
             Self::Node(node_id) => Some(node_id),
@@ -30,12 +30,12 @@ pub struct Advertised {
 }
 
 impl Advertised {
-    /// A advertised that also teaches `cluster` where the brokers are.
+    /// Creates the map. The brokers' real addresses are reported to `cluster` as responses are rewritten.
     pub fn new(advertise: Advertise, cluster: Cluster) -> Self {
         Self { advertise, cluster }
     }
 
-    /// The port and node of every broker listener.
+    /// Lists the port and node id of every broker listener.
     pub fn node_ports(&self) -> Vec<(u16, i32)> {
         match &self.advertise {
             Advertise::NodePorts {
@@ -45,7 +45,7 @@ impl Advertised {
         }
     }
 
-    /// Where a TLS client wants to go, by the name in its hello; `None` for a name that is nobody's.
+    /// Returns the route for a TLS server name (SNI), or `None` if the name is unknown.
     pub fn route_by_name(&self, server_name: Option<&str>) -> Option<Route> {
         let Advertise::Sni {
             bootstrap, node, ..
@@ -63,11 +63,11 @@ impl Advertised {
             .strip_prefix(&before.to_ascii_lowercase())?
             .strip_suffix(&after.to_ascii_lowercase())?;
         let node_id: i32 = id.parse().ok()?;
-        // Only the name that clients are told: not `b+1`, not `b01`.
+        // Accept only the advertised spelling, not `b+1` or `b01`.
         (node_id >= 0 && node_id.to_string() == id).then_some(Route::Node(node_id))
     }
 
-    /// What clients are told for a node; `None` where the configuration has no address for it.
+    /// Returns a node's advertised address, or `None` if the configuration has none for it.
     pub fn advertised(&self, node_id: i32) -> Option<HostPort> {
         match &self.advertise {
             Advertise::NodePorts {
@@ -118,8 +118,8 @@ impl AddressMap for Advertised {
         if let Some(HostPort { host, port }) = self.advertised(node_id) {
             return (host.into_bytes(), i32::from(port));
         }
-        // A port that leads nowhere: the broker's own address would lead past the proxy. The control plane says in
-        // the log which node it is.
+        // Advertise port 0, because the broker's real address would bypass the proxy. The failure shows in the client's
+        // log, and the control plane logs the node and the key to change.
         (self.host().as_bytes().to_vec(), 0)
     }
 }

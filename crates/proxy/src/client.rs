@@ -1,0 +1,107 @@
+//! The identity of a connection's client, as far as its requests have shown it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use sizegate_policy::{Client, ClientRules, Framework, Library, Policy};
+use sizegate_protocol::count::Count as _;
+use sizegate_protocol::text::printable;
+use sizegate_protocol::wire::api_versions::ClientSoftware;
+use sizegate_protocol::wire::produce_response::PartitionResult;
+use sizegate_telemetry::Peer;
+
+/// The identity of a connection's client.
+#[derive(Debug, Clone)]
+pub struct ClientInfo {
+    /// The client's socket address.
+    pub address: SocketAddr,
+    /// The most recent `client_id`, with control characters replaced.
+    pub client_id: Option<String>,
+    /// The software that the client named in ApiVersions.
+    pub software: Option<ClientSoftware>,
+    /// The authenticated user name. It is `None` without SASL, and if the mechanism does not show the name.
+    pub principal: Option<Arc<str>>,
+    /// A counter that increases whenever one of the other fields changes.
+    pub revision: u64,
+}
+
+impl ClientInfo {
+    /// Returns the client id, or an empty string if the client sent none.
+    pub(crate) fn client_id_text(&self) -> &str {
+        self.client_id.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the identity under which observations about this client are kept.
+    pub(crate) fn peer(&self) -> Peer {
+        Peer::new(
+            self.client_id_text(),
+            &self.software_text(),
+            &self.address.to_string(),
+        )
+    }
+
+    /// Returns the client library, if it is recognised.
+    pub(crate) fn library(&self) -> Option<Library> {
+        let software = self.software.as_ref();
+        let software = software.map(|software| (&*software.name, &*software.version));
+        Library::of(software, self.client_id.as_deref())
+    }
+
+    /// Returns the framework that configures the producer, if the client id shows it.
+    pub(crate) fn framework(&self) -> Option<Framework> {
+        Framework::of(self.client_id_text())
+    }
+
+    /// Removes the error message for client libraries that mishandle one.
+    pub(crate) fn fit(&self, result: &mut PartitionResult) {
+        if !self.library().is_none_or(Library::bears_texts) {
+            result.error_message = None;
+        }
+    }
+
+    /// Returns `name/version`, or an empty string if the client did not name its software.
+    pub(crate) fn software_text(&self) -> String {
+        let software = self.software.as_ref();
+        software
+            .map(|s| format!("{}/{}", s.name, s.version))
+            .unwrap_or_default()
+    }
+
+    /// Records the client id of the current request.
+    pub(crate) fn learn_client_id(&mut self, client_id: Option<&[u8]>) {
+        let known = self.client_id.as_deref().map(str::as_bytes);
+        if known != client_id {
+            let client_id = client_id.map(printable);
+            // An id with unprintable characters always differs from the stored one, so compare again after escaping.
+            if self.client_id != client_id {
+                self.client_id = client_id;
+                self.revision.increment();
+            }
+        }
+    }
+
+    /// Returns the rules whose `clients` condition matches this client.
+    pub(crate) fn rules(&self, policy: &Policy) -> ClientRules {
+        let software = self
+            .software
+            .as_ref()
+            .map(|software| format!("{}/{}", software.name, software.version));
+        policy.client_rules(Client {
+            client_id: self.client_id.as_deref(),
+            principal: self.principal.as_deref(),
+            software: software.as_deref(),
+        })
+    }
+
+    /// Records the software that the client names in ApiVersions.
+    pub(crate) fn learn_software(&mut self, software: ClientSoftware) {
+        self.software = Some(software);
+        self.revision.increment();
+    }
+
+    /// Records the principal that the broker has authenticated.
+    pub(crate) fn learn_principal(&mut self, principal: Arc<str>) {
+        self.principal = Some(principal);
+        self.revision.increment();
+    }
+}

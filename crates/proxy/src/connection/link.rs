@@ -1,0 +1,65 @@
+//! The parts of a session that both directions use: the two sockets, their queues, the handlers and the timers.
+
+use std::task::{self, Poll};
+use std::time::Instant;
+
+use sizegate_net::Stream;
+
+use super::dispatch::Handlers;
+use super::outbound::Outbound;
+use super::timers::Timers;
+use super::upstream::Upstream;
+use super::write_queue::WriteQueue;
+use crate::pipeline::{Close, Context};
+
+/// A client connection paired with its broker connection.
+pub(super) struct Link {
+    pub client: Stream,
+    pub upstream: Upstream,
+    pub out: Outbound,
+    pub to_client: WriteQueue,
+    pub ctx: Context,
+    pub handlers: Handlers,
+    pub timers: Timers,
+}
+
+impl Link {
+    /// Records that bytes have arrived on either socket.
+    pub(super) fn on_read(&mut self) {
+        self.ctx.now = Instant::now();
+    }
+
+    /// Returns whether bytes can be spliced between the two sockets.
+    pub(super) const fn can_splice(&self) -> bool {
+        self.upstream.can_splice(&self.client)
+    }
+
+    /// Writes the queued bytes to the broker, connecting first if necessary.
+    pub(super) fn poll_write_broker(
+        &mut self,
+        cx: &mut task::Context<'_>,
+    ) -> Result<Poll<()>, Close> {
+        let queue = &mut self.out.to_broker;
+        if self.upstream.stream().is_none() {
+            (self.upstream).poll_connect(cx, &self.client, queue, &self.ctx)?;
+        }
+        let Some(stream) = self.upstream.stream() else {
+            return Ok(Poll::Pending);
+        };
+        match queue.poll_write(stream, cx) {
+            Poll::Pending => Ok(Poll::Pending),
+            Poll::Ready(result) => result.map(Poll::Ready).map_err(Close::Upstream),
+        }
+    }
+
+    /// Writes the queued bytes to the client.
+    pub(super) fn poll_write_client(
+        &mut self,
+        cx: &mut task::Context<'_>,
+    ) -> Result<Poll<()>, Close> {
+        match self.to_client.poll_write(&mut self.client, cx) {
+            Poll::Pending => Ok(Poll::Pending),
+            Poll::Ready(result) => result.map(Poll::Ready).map_err(Close::Downstream),
+        }
+    }
+}

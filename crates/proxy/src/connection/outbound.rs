@@ -1,0 +1,59 @@
+//! The connection's [`Outbox`]: the bytes for the broker, and the requests that await a response.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::probe;
+
+use super::in_flight::{Awaited, Expected, InFlight};
+use super::write_queue::WriteQueue;
+use crate::budget::Lease;
+use crate::pipeline::{Outbox, Probe};
+
+/// The output of the request side.
+#[derive(Default)]
+pub(super) struct Outbound {
+    pub to_broker: WriteQueue,
+    pub in_flight: InFlight,
+}
+
+impl Outbound {
+    /// Records that the request that was read at `since` gets a response.
+    #[inline]
+    pub(super) fn expect(&mut self, head: &FrameHead, since: Instant, awaited: Awaited) {
+        self.in_flight.push(Expected::new(head, since, awaited));
+    }
+}
+
+impl<S: Into<Awaited>> Outbox<S> for Outbound {
+    #[inline]
+    fn send(&mut self, bytes: Bytes) {
+        self.to_broker.push(bytes);
+    }
+
+    #[inline]
+    fn hold(&mut self, lease: Lease) {
+        self.to_broker.hold(lease);
+    }
+
+    #[inline]
+    fn expect(&mut self, head: &FrameHead, since: Instant, state: Option<S>) {
+        Self::expect(self, head, since, state.map_or(Awaited::Stateless, S::into));
+    }
+
+    fn reply(&mut self, head: &FrameHead, since: Instant, response: Bytes) {
+        Self::expect(self, head, since, Awaited::Reply(response));
+    }
+
+    fn probe(&mut self, topics: &[&str], since: Instant, purpose: Probe) {
+        let (head, frame) = probe::request(topics);
+        Self::expect(self, &head, since, Awaited::Probe(Box::new(purpose)));
+        self.to_broker.push(Bytes::from(frame));
+    }
+
+    #[inline]
+    fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+}

@@ -1,0 +1,106 @@
+//! Buffers the bytes that have arrived from the client, and chooses the size of each read.
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use sizegate_net::Stream;
+
+use super::state::State;
+use crate::budget::{Budget, Lease};
+use crate::connection::buffers::{self, MAX_POOLED_BYTES, READ_BYTES};
+use crate::connection::splice::PEEK_BYTES;
+
+/// The client's unprocessed bytes.
+#[derive(Default)]
+pub(super) struct Input {
+    /// Part of a frame, or the frames behind one that is blocked.
+    pub bytes: BytesMut,
+    /// The charge for the buffer while its contents are blocked.
+    pub lease: Lease,
+    /// Whether to read only the headers of the next frame, because the last one was spliced and this one probably will be.
+    pub should_peek: bool,
+    /// Whether the last read was limited in that way.
+    pub was_peek: bool,
+    /// The size of the last frame if it exceeded one read, or 0. The next frame is likely to be as large, so it is read in
+    /// one piece into a buffer that can hold it.
+    pub expected_bytes: usize,
+    /// Whether the socket has returned `Pending` in this poll, so that new bytes will wake the task.
+    pub is_exhausted: bool,
+}
+
+impl Input {
+    /// Removes and returns up to `max_bytes`.
+    pub(super) fn take(&mut self, max_bytes: usize) -> Bytes {
+        let length = max_bytes.min(self.bytes.len());
+        self.bytes.split_to(length).freeze()
+    }
+
+    /// Removes and returns a complete frame, and remembers its size.
+    pub(super) fn take_frame(&mut self, frame_bytes: usize) -> Bytes {
+        let is_large = frame_bytes > READ_BYTES && frame_bytes <= MAX_POOLED_BYTES;
+        self.expected_bytes = if is_large { frame_bytes } else { 0 };
+        self.take(frame_bytes)
+    }
+
+    /// Reads once, no more than is useful in this state.
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut Stream,
+        state: &State,
+        is_memory_low: bool,
+    ) -> Poll<io::Result<usize>> {
+        let (bytes, reserved_bytes) = (&mut self.bytes, state.reserved_bytes());
+        self.was_peek = self.should_peek && bytes.is_empty() && matches!(state, State::Head { .. });
+        let max_bytes = match reserved_bytes {
+            // Stop at the end of a large frame: the next one would need as much room again, or could be spliced.
+            Some(frame_bytes) if frame_bytes > READ_BYTES || self.should_peek => {
+                frame_bytes.saturating_sub(bytes.len())
+            }
+            _ if is_memory_low => buffers::read_bytes(true),
+            _ if self.was_peek => PEEK_BYTES,
+            _ => buffers::read_bytes(false).max(self.expected_bytes),
+        };
+        if reserved_bytes.is_none() && bytes.capacity() == bytes.len() {
+            let mut buffer = if is_memory_low {
+                buffers::borrow()
+            } else {
+                buffers::borrow_for(self.expected_bytes)
+            };
+            buffer.extend_from_slice(bytes);
+            *bytes = buffer;
+        }
+        let read = ready!(buffers::poll_read(client, cx, bytes, max_bytes))?;
+        // A full peek means that more may be waiting.
+        self.should_peek &= !self.was_peek || read < PEEK_BYTES;
+        Poll::Ready(Ok(read))
+    }
+
+    /// Minimises the memory that is held between reads: returns an empty buffer to the worker, and moves a small remainder
+    /// out of a large buffer. A buffer whose contents are blocked is charged to the budget instead.
+    pub(super) fn trim(&mut self, state: &State, budget: &Arc<Budget>, is_memory_low: bool) {
+        let reserved_bytes = state.reserved_bytes();
+        if self.bytes.is_empty() {
+            if self.bytes.capacity() > 0 {
+                buffers::give_back(std::mem::take(&mut self.bytes));
+            }
+        } else if state.is_blocked() {
+            self.lease = budget.charge(self.bytes.capacity());
+        } else if reserved_bytes.is_none() || is_memory_low {
+            let capacity = reserved_bytes.unwrap_or(self.bytes.len());
+            if self.bytes.capacity() > capacity {
+                self.move_to_own_buffer(capacity);
+            }
+        }
+    }
+
+    /// Copies the bytes into a buffer of this capacity, and returns the worker's buffer.
+    pub(super) fn move_to_own_buffer(&mut self, capacity: usize) {
+        let mut own = BytesMut::with_capacity(capacity);
+        own.extend_from_slice(&self.bytes);
+        self.bytes.clear();
+        buffers::give_back(std::mem::replace(&mut self.bytes, own));
+    }
+}

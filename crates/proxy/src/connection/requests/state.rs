@@ -1,0 +1,138 @@
+//! The states of the request side.
+
+use std::time::Instant;
+
+use crate::budget::{Admission, Lease};
+use crate::pipeline::Close;
+use crate::produce::{OversizedFrame, StreamedProduce};
+
+/// The position of the request side in the client's byte stream.
+///
+/// ```text
+///                                  not ready yet
+///          ┌───────────── Head ◄──────────────────► AwaitingLogin, AwaitingQueue
+///          │                │
+///          │ plan: Discard  ├─ plan: Stream ──────► Forwarding ──────────────────────► Head
+///          ▼                │
+///      Discarding           │ plan: Buffer          a large Produce request whose
+///          │                ├─────────────────────► Peeking    batch headers pass
+///          ▼                │                        │   └───────────────────────┐
+///        Head               │ ┌──────────────────────┘                           ▼
+///                           ▼ ▼    budget is full                            Streaming ──► Head
+///                    reserve memory ──────────────► AwaitingMemory               ▲
+///                           │ ┌──────────────────────┘                           │
+///                           ▼ ▼                                                  │
+///                       Buffering ───────────────────────────────────────────────┘
+///                           │ frame is complete
+///                           ▼      Flow::Wait
+///                        handler ◄────────────────► AwaitingHandler
+///                           │ Flow::Continue
+///                           ▼
+///                         Head          any state ── end of input, error, Flow::Stop ──► Stopped
+/// ```
+///
+/// A frame that arrives in one read goes from `Head` directly to its handler. The client is not read in any `Awaiting` state.
+pub(super) enum State {
+    /// The next frame has not started, or its head is incomplete.
+    Head {
+        /// The time at which an incomplete head was first seen.
+        since: Option<Instant>,
+    },
+    /// A probe will show whether the broker has accepted the client's login.
+    AwaitingLogin,
+    /// The frame may not start until queued Produce requests have left.
+    AwaitingQueue,
+    /// A frame is forwarded without being buffered.
+    Forwarding { remaining_bytes: usize },
+    /// A Produce request above the frame limit is read without being kept.
+    Discarding(Box<OversizedFrame>),
+    /// A Produce request's batch headers end within this many bytes, which need no memory reservation.
+    Peeking { needed_bytes: usize },
+    /// A Produce request that was accepted from its batch headers is forwarded without being buffered.
+    Streaming {
+        request: StreamedProduce,
+        remaining_bytes: usize,
+    },
+    /// The budget has no room for the frame yet.
+    AwaitingMemory {
+        frame_bytes: usize,
+        started: Instant,
+        early: EarlyVerdict,
+        admission: Admission,
+    },
+    /// Memory is reserved, and the rest of the frame is arriving.
+    Buffering(PartialFrame),
+    /// A handler needs information from the cluster before the next request is read.
+    AwaitingHandler,
+    /// No more requests are read. Those in flight are still answered.
+    Stopped(Close),
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self::Head { since: None }
+    }
+}
+
+/// A frame whose memory is reserved and whose remainder has not arrived.
+pub(super) struct PartialFrame {
+    pub frame_bytes: usize,
+    pub lease: Lease,
+    pub early: EarlyVerdict,
+    /// The time at which the first bytes were read.
+    pub started: Instant,
+    /// The time at which memory was reserved.
+    pub admitted: Instant,
+    /// The time at which the frame last made enough progress, and its length at that time.
+    pub progress: (Instant, usize),
+}
+
+/// The progress of deciding a partial frame from its batch headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EarlyVerdict {
+    /// No attempt has been made.
+    Untried,
+    /// The next attempt needs this many bytes of the frame.
+    NeedsBytes(usize),
+    /// The frame must be complete.
+    Impossible,
+}
+
+impl State {
+    /// Returns whether buffered input is blocked until something other than the client acts.
+    pub(super) const fn is_blocked(&self) -> bool {
+        matches!(
+            self,
+            Self::AwaitingLogin
+                | Self::AwaitingQueue
+                | Self::AwaitingMemory { .. }
+                | Self::AwaitingHandler
+        )
+    }
+
+    /// Returns the size of the frame whose memory is reserved.
+    pub(super) const fn reserved_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Buffering(partial) => Some(partial.frame_bytes),
+            _ => None,
+        }
+    }
+
+    /// Returns the progress of the early verdict on the current frame.
+    pub(super) const fn early_verdict(&self) -> EarlyVerdict {
+        match self {
+            Self::Peeking { needed_bytes } => EarlyVerdict::NeedsBytes(*needed_bytes),
+            Self::Buffering(partial) => partial.early,
+            _ => EarlyVerdict::Untried,
+        }
+    }
+
+    /// Returns to `Head`, and yields the current frame's start time and memory. `now` is the start time of a frame that was
+    /// not being buffered.
+    pub(super) fn finish_frame(&mut self, now: Instant) -> (Instant, Lease) {
+        match std::mem::take(self) {
+            Self::Buffering(partial) => (partial.started, partial.lease),
+            _ => (now, Lease::default()),
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! The entry points of the fetch pipeline, in the order in which a request and its response reach them.
+//!
+//! Invariant: a connection that consumes nothing allocates nothing here.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use sizegate_protocol::count::total;
+use sizegate_protocol::error_code::{FETCH_SESSION_ID_NOT_FOUND, SHARE_SESSION_NOT_FOUND};
+use sizegate_protocol::wire::addresses::TailKind;
+use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::consumer::ConsumerRequest;
+use sizegate_protocol::wire::share_fetch::ShareRequest;
+use sizegate_protocol::wire::{Malformed, api, fetch, fetch_request, fetch_response, share_fetch};
+
+use super::claim_fetches::{ClaimFetches, FetchAsked};
+use super::observe::Fetches;
+use super::redeem::{self, Job};
+use super::response::{self, ResponseStream};
+use super::share::{ShareAsked, ShareSession};
+use crate::pipeline::{Close, Context, Flow, Outbox, Request};
+
+/// Handles one connection's Fetch and ShareFetch requests, and observes the requests that position a consumer.
+#[derive(Default)]
+pub(crate) struct FetchHandler {
+    /// `None` until the client consumes.
+    fetches: Option<Box<Fetches>>,
+    /// `None` without a claim check.
+    claims: Option<Box<ClaimFetches>>,
+    /// `None` without a claim check or a share session.
+    share: Option<Box<ShareSession>>,
+}
+
+/// The state of a forwarded request whose response may contain tickets.
+#[derive(Debug)]
+pub(crate) enum ForwardedFetch {
+    Fetch(Box<FetchAsked>),
+    Share(Box<ShareAsked>),
+}
+
+/// A buffered response on its way to the client.
+pub(crate) enum Rewrite {
+    /// The pieces of the response, for [`FetchHandler::on_rewritten`].
+    Ready(Vec<Bytes>),
+    /// The response waits for the object store or the cluster.
+    Pending(Redeeming),
+}
+
+/// A future that yields the pieces of a rewritten response.
+pub(crate) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malformed>> + Send>>;
+
+impl FetchHandler {
+    /// Records and forwards a Fetch request. With a claim check, it lowers the limits of partitions that return tickets.
+    pub(crate) fn on_fetch(
+        &mut self,
+        request: Request,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedFetch>,
+    ) -> Flow {
+        let Request {
+            head,
+            mut frame,
+            lease,
+            ..
+        } = request;
+        let version = head.api_version;
+        let client_id = api::frame_client_id(&frame);
+        ctx.client.learn_client_id(client_id);
+        let parsed = fetch_request::Layout::read(&frame, version);
+        // With a claim check, any topic may hold tickets, whatever the rules say.
+        let has_claim_check = ctx.shared.claims.is_some();
+        let layout = match &parsed {
+            Ok(layout) => Some(layout),
+            Err(malformed) if has_claim_check => {
+                return Flow::Stop(Close::MalformedRequest(*malformed));
+            }
+            Err(_) => None,
+        };
+        if fetch::VERSIONS.contains(&version) {
+            let fetches = self.fetches.get_or_insert_default();
+            match &parsed {
+                Ok(layout) => fetches.hear(&frame, layout),
+                Err(malformed) => {
+                    tracing::debug!(client = %ctx.client.address, %malformed, "Fetch not understood");
+                    fetches.on_unreadable_request();
+                }
+            }
+        }
+        let mut state = None;
+        // Followers and sizegate's own commands need the stored records.
+        if let Some(layout) = layout
+            && has_claim_check
+            && layout.replica_id < 0
+            && client_id != Some(api::STORED_RECORDS_CLIENT_ID.as_bytes())
+        {
+            match self.track(layout, &mut frame, version, ctx) {
+                Ok(Some(asked)) => state = Some(ForwardedFetch::Fetch(asked)),
+                Ok(None) => {
+                    let (id, error_code) = (head.correlation_id, FETCH_SESSION_ID_NOT_FOUND);
+                    let response = fetch_response::error_response(version, id, error_code);
+                    out.reply(&head, ctx.now, response.into());
+                    return Flow::Continue;
+                }
+                Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
+            }
+        }
+        out.expect(&head, ctx.now, state);
+        out.send(frame);
+        out.hold(lease);
+        Flow::Continue
+    }
+
+    /// Tracks a request for the claim check, and lowers the limits in `frame` if its response is expected to be
+    /// inspected. Returns `None` if its fetch session is unknown.
+    fn track(
+        &mut self,
+        layout: &fetch_request::Layout,
+        frame: &mut Bytes,
+        version: i16,
+        ctx: &mut Context,
+    ) -> Result<Option<Box<FetchAsked>>, Malformed> {
+        ctx.refresh_topics();
+        let (shared, topics) = (&ctx.shared, &mut ctx.topics);
+        let claims = self.claims.get_or_insert_default();
+        let Some(mut asked) = claims.track(layout, frame, version, shared, topics)? else {
+            return Ok(None);
+        };
+        if asked.is_inspected(shared, topics, ctx.now)? {
+            let mut lowered = BytesMut::from(&frame[..]);
+            asked.lower(layout, &mut lowered, shared.budget.is_short_for_responses());
+            *frame = lowered.freeze();
+        }
+        Ok(Some(asked))
+    }
+
+    /// Forwards a ShareFetch request without the topics that hold tickets.
+    pub(crate) fn on_share_fetch(
+        &mut self,
+        request: Request,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedFetch>,
+    ) -> Flow {
+        let Request {
+            head, frame, lease, ..
+        } = request;
+        ctx.client.learn_client_id(api::frame_client_id(&frame));
+        ctx.refresh_topics();
+        let tracked = ShareRequest::read(&frame, head.api_version).and_then(|request| {
+            let session = self.share.get_or_insert_default();
+            let asked = session.track(&request, &ctx.shared, &mut ctx.topics)?;
+            Ok(asked.map(|asked| (request, asked)))
+        });
+        match tracked {
+            Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
+            Ok(None) => {
+                let error =
+                    share_fetch::error_response(head.correlation_id, SHARE_SESSION_NOT_FOUND);
+                out.reply(&head, ctx.now, error.into());
+            }
+            Ok(Some((request, asked))) => {
+                let reduced = request.without(&frame, |id| asked.is_refused(id));
+                out.expect(&head, ctx.now, Some(ForwardedFetch::Share(Box::new(asked))));
+                out.send(reduced.map_or(frame, Bytes::from));
+                out.hold(lease);
+            }
+        }
+        Flow::Continue
+    }
+
+    /// Starts observing a streamed request that shows how the consumer arrived at an offset.
+    pub(crate) fn begin_position_request(&mut self, head: &FrameHead) {
+        let request = ConsumerRequest::new(head.api_key, head.api_version, head.frame_bytes());
+        if let Some(request) = request {
+            self.fetches.get_or_insert_default().begin_position(request);
+        }
+    }
+
+    /// Returns whether the streamed request is being observed, so that it cannot be spliced.
+    pub(crate) fn observes_request(&self) -> bool {
+        let fetches = self.fetches.as_ref();
+        fetches.is_some_and(|fetches| fetches.reads_request())
+    }
+
+    /// Observes the next bytes of a streamed request.
+    pub(crate) fn observe_request(&mut self, chunk: &[u8], is_last: bool, ctx: &mut Context) {
+        if let Some(fetches) = &mut self.fetches {
+            fetches.read_request(chunk, &ctx.shared, &mut ctx.client);
+            if is_last {
+                fetches.end_request();
+            }
+        }
+    }
+
+    /// Starts a response that streams through. `can_splice` tells whether records can bypass this process.
+    pub(crate) fn begin_response(
+        &mut self,
+        kind: TailKind,
+        version: i16,
+        frame_bytes: usize,
+        can_splice: bool,
+    ) -> ResponseStream {
+        let fetches = self.fetches.get_or_insert_default();
+        ResponseStream::new(kind, version, frame_bytes, can_splice, fetches)
+    }
+
+    /// Observes the next bytes of a streamed response, and passes the bytes for the client to `emit`.
+    pub(crate) fn stream_response(
+        &mut self,
+        stream: &mut ResponseStream,
+        chunk: Bytes,
+        is_last: bool,
+        ctx: &mut Context,
+        emit: impl FnMut(Bytes),
+    ) -> Result<(), Malformed> {
+        stream.read(
+            chunk,
+            is_last,
+            self.fetches.get_or_insert_default(),
+            ctx,
+            emit,
+        )
+    }
+
+    /// Returns how many of the next bytes of a streamed response may be spliced without being read.
+    pub(crate) fn opaque_bytes(&self, stream: &ResponseStream) -> usize {
+        let fetches = self.fetches.as_ref();
+        fetches.map_or(0, |fetches| stream.opaque_bytes(fetches))
+    }
+
+    /// Accounts for bytes of a streamed response that were spliced.
+    pub(crate) fn on_spliced(
+        &mut self,
+        stream: &mut ResponseStream,
+        bytes: usize,
+        is_last: bool,
+        ctx: &mut Context,
+    ) -> Result<(), Malformed> {
+        stream.skip(bytes, is_last, self.fetches.get_or_insert_default(), ctx)
+    }
+
+    /// Observes a response that arrived in one piece, and rewrites the broker addresses at its end.
+    pub(crate) fn on_whole_response(
+        &mut self,
+        frame: Bytes,
+        kind: TailKind,
+        version: i16,
+        ctx: &mut Context,
+        emit: impl FnMut(Bytes),
+    ) -> Result<(), Malformed> {
+        let fetches = self.fetches.get_or_insert_default();
+        response::rewrite_whole(frame, kind, version, fetches, ctx, emit)
+    }
+
+    /// Observes a redeemed Fetch response as if it had streamed through.
+    pub(crate) fn on_rewritten(&mut self, pieces: &[Bytes], version: i16, ctx: &mut Context) {
+        response::observe_pieces(pieces, version, self.fetches.get_or_insert_default(), ctx);
+    }
+
+    /// Finishes the observation of a response.
+    pub(crate) fn end_response(&mut self, kind: TailKind, version: i16, ctx: &mut Context) {
+        match kind {
+            TailKind::Fetch if !fetch::VERSIONS.contains(&version) => return,
+            TailKind::Fetch => self.fetches.get_or_insert_default().end_response(),
+            TailKind::ShareFetch => self.fetches.get_or_insert_default().served(),
+        }
+        ctx.topics.release();
+    }
+
+    /// Saves the consumer's positions for its next connection.
+    pub(crate) fn on_disconnect(&mut self, ctx: &Context) {
+        if let Some(fetches) = &mut self.fetches {
+            fetches.leave(&ctx.shared, Instant::now());
+        }
+    }
+
+    /// Estimates the memory that the tracked partitions use.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        let (fetches, claims) = (self.fetches.as_ref(), self.claims.as_ref());
+        total([
+            fetches.map_or(0, |fetches| fetches.remembered_bytes()),
+            claims.map_or(0, |claims| claims.remembered_bytes()),
+            (self.share.as_ref()).map_or(0, |share| share.remembered_bytes()),
+        ])
+    }
+}
+
+impl ForwardedFetch {
+    /// Returns whether the response that is starting must be buffered. The rules and the topics that hold tickets may have
+    /// changed while the request was waiting at the broker.
+    pub(crate) fn needs_rewrite(&mut self, ctx: &mut Context) -> Result<bool, Malformed> {
+        ctx.refresh_topics();
+        match self {
+            Self::Fetch(asked) => asked.is_inspected(&ctx.shared, &mut ctx.topics, ctx.now),
+            Self::Share(asked) => Ok(asked.is_rewritten(&ctx.shared, &mut ctx.topics, ctx.now)),
+        }
+    }
+
+    /// Starts redeeming the tickets in a Fetch response, or adding the refused topics to a ShareFetch response.
+    pub(crate) fn on_response(
+        self,
+        frame: Bytes,
+        version: i16,
+        ctx: &mut Context,
+    ) -> Result<Rewrite, Malformed> {
+        let (shared, topics, now) = (&ctx.shared, &mut ctx.topics, ctx.now);
+        let asked = match self {
+            Self::Fetch(asked) => asked,
+            Self::Share(asked) => {
+                let rewriting = asked.rewrite(frame, shared, topics, now)?;
+                return Ok(Rewrite::Pending(Box::pin(async {
+                    Ok(vec![rewriting.await])
+                })));
+            }
+        };
+        let layout = fetch_response::Layout::read(&frame, version)?;
+        let (candidates, ordinary) =
+            redeem::candidates(&frame, &layout, &asked, (shared, topics, now));
+        if candidates.is_empty() {
+            asked.turns().record(std::iter::empty());
+            let pieces = layout.splice(&frame, |_| None, &shared.advertised)?;
+            return Ok(Rewrite::Ready(pieces));
+        }
+        Ok(Rewrite::Pending(Box::pin(redeem::redeem(Job {
+            shared: Arc::clone(shared),
+            frame,
+            layout,
+            asked,
+            candidates,
+            ordinary,
+            rules: topics.rules(),
+        }))))
+    }
+
+    /// Estimates the memory that this state uses.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        match self {
+            Self::Fetch(asked) => asked.remembered_bytes(),
+            Self::Share(asked) => asked.remembered_bytes(),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The reasons for which a connection ends.
+
+use std::io;
+
+use sizegate_protocol::wire::Malformed;
+
+/// The smallest request that is suspected of exceeding `socket.request.max.bytes`. Nobody sets that limit lower, and most
+/// requests are smaller.
+const LARGE_REQUEST_BYTES: u32 = 256 * 1024;
+
+/// The reason for which a connection ends.
+#[derive(Debug)]
+pub(crate) enum Close {
+    /// The client closed the connection, and has received all its responses.
+    ByClient,
+    /// The broker closed the connection.
+    ByBroker,
+    /// The client sent bytes that are not valid Kafka protocol.
+    MalformedRequest(Malformed),
+    /// The broker sent bytes that are not valid Kafka protocol.
+    MalformedResponse(Malformed),
+    /// The client speaks this other protocol.
+    Foreign(&'static str),
+    /// The client speaks this protocol without TLS on a TLS port.
+    Plaintext(&'static str),
+    /// The TLS handshake failed for this reason.
+    NoTls(String),
+    /// A request above `frame_bytes` cannot be answered with an error per partition.
+    FrameTooLarge { api_key: i16, request_bytes: u32 },
+    /// A Produce request with `acks=0` was refused, and closing is the only way to tell the client.
+    RefusedWithoutResponse,
+    /// A producer continued without resending a batch that failed on this connection.
+    RetryOverdue,
+    /// The broker did not accept the connection, because the client has not logged in.
+    Unauthenticated,
+    /// No broker could be reached.
+    Unreachable(io::Error),
+    /// There was no traffic for `idle_timeout`.
+    Idle,
+    /// A request's head did not arrive completely in time.
+    HeadLate,
+    /// A slow partial frame held memory that others were waiting for.
+    Stalled,
+    /// The proxy is shutting down, and all requests in flight are answered.
+    Shutdown,
+    /// The client's socket failed.
+    Downstream(io::Error),
+    /// The broker's socket failed.
+    Upstream(io::Error),
+    /// The broker closed the connection, or its socket failed, while a large Produce request was unanswered.
+    ByBrokerOnLarge {
+        request_bytes: u32,
+        /// The label of the underlying reason.
+        reason: &'static str,
+    },
+    /// The client is this proxy itself: an address that is configured for a broker leads back to it.
+    Loop,
+}
+
+impl Close {
+    /// Returns the metric label and log field.
+    pub(crate) const fn label(&self) -> &'static str {
+        match self {
+            Self::ByClient => "client_closed",
+            Self::ByBroker => "broker_closed",
+            Self::MalformedRequest(_) => "malformed_request",
+            Self::MalformedResponse(_) => "malformed_response",
+            Self::Foreign(_) => "foreign_protocol",
+            Self::Plaintext(_) => "plaintext",
+            Self::NoTls(_) => "tls",
+            Self::FrameTooLarge { .. } => "frame_too_large",
+            Self::RefusedWithoutResponse => "refused_without_response",
+            Self::RetryOverdue => "retry_overdue",
+            Self::Unauthenticated => "unauthenticated",
+            Self::Unreachable(_) => "broker_unreachable",
+            Self::Idle => "idle",
+            Self::HeadLate => "head_late",
+            Self::Stalled => "stalled",
+            Self::Shutdown => "shutdown",
+            Self::Downstream(_) => "client_error",
+            Self::Upstream(_) => "broker_error",
+            Self::ByBrokerOnLarge { reason, .. } => reason,
+            Self::Loop => "loop",
+        }
+    }
+
+    /// Returns whether the broker ended the connection, or its socket failed.
+    pub(crate) const fn is_by_broker(&self) -> bool {
+        matches!(
+            self,
+            Self::ByBroker | Self::Upstream(_) | Self::ByBrokerOnLarge { .. }
+        )
+    }
+
+    /// Attributes a close by the broker to the unanswered Produce request, if that was large enough to exceed its limit.
+    pub(crate) fn blame_large_request(self, unanswered_bytes: Option<u32>) -> Self {
+        let is_by_broker = matches!(self, Self::ByBroker | Self::Upstream(_));
+        match unanswered_bytes.filter(|bytes| is_by_broker && *bytes >= LARGE_REQUEST_BYTES) {
+            Some(request_bytes) => Self::ByBrokerOnLarge {
+                request_bytes,
+                reason: self.label(),
+            },
+            None => self,
+        }
+    }
+
+    /// Returns whether the broker's socket can still be shut down in an orderly way.
+    pub(crate) const fn is_broker_usable(&self) -> bool {
+        !matches!(
+            self,
+            Self::MalformedResponse(_) | Self::Upstream(_) | Self::ByBrokerOnLarge { .. }
+        )
+    }
+}

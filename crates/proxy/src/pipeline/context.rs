@@ -1,0 +1,74 @@
+//! The per-connection state that all handlers share.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use sizegate_telemetry::ClientConnection;
+
+use crate::client::ClientInfo;
+use crate::shared::Shared;
+use crate::topics::TopicCache;
+
+/// The facts about a connection that a handler may use.
+pub(crate) struct Context {
+    pub shared: Arc<Shared>,
+    pub client: ClientInfo,
+    /// The broker's id. It is `None` on a bootstrap connection, which may lead to any broker.
+    pub node_id: Option<i32>,
+    /// The time of the last read from either socket. Handlers use it to avoid reading the clock per request.
+    pub now: Instant,
+    pub topics: TopicCache,
+    pub login: Login,
+    /// Keeps the connection counted under its client software until it is dropped.
+    pub software_gauge: Option<ClientConnection>,
+}
+
+/// Whether the broker has accepted the client's connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Login {
+    /// No request has depended on the login yet.
+    Unknown,
+    /// A probe is in flight.
+    Probing,
+    /// The broker requires no login.
+    NotRequired,
+    /// The broker serves this connection.
+    Accepted,
+    /// The broker answered the probe with an error.
+    Refused,
+}
+
+impl Context {
+    /// Creates the context for a connection to the broker `node_id`.
+    pub(crate) fn new(shared: Arc<Shared>, client: ClientInfo, node_id: Option<i32>) -> Self {
+        Self {
+            shared,
+            client,
+            node_id,
+            now: Instant::now(),
+            topics: TopicCache::new(node_id),
+            login: Login::Unknown,
+            software_gauge: None,
+        }
+    }
+
+    /// Counts a client that has not named its software, by its client id.
+    pub(crate) fn count_unnamed_software(&mut self) {
+        if self.software_gauge.is_none() {
+            let client_id = self.client.client_id_text();
+            self.software_gauge = Some(self.shared.metrics.client_software("", "", client_id));
+        }
+    }
+
+    /// Brings the topic cache up to date with the current rules and the client's identity.
+    pub(crate) fn refresh_topics(&mut self) {
+        self.topics.follow(&self.shared.policy.load(), &self.client);
+    }
+}
+
+impl Login {
+    /// Returns whether sizegate may act for the client.
+    pub(crate) const fn is_settled(self) -> bool {
+        matches!(self, Self::NotRequired | Self::Accepted)
+    }
+}

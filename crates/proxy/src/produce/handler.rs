@@ -1,0 +1,439 @@
+//! The entry points of the Produce pipeline.
+//!
+//! A request takes one of four routes: a batch of small requests with a known shape, a large request that is accepted from
+//! its batch headers and streamed, a buffered request that is evaluated in full, or a request above the frame limit.
+
+use std::sync::Arc;
+use std::task::{self, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sizegate_policy::Arrival;
+use sizegate_protocol::count::{Count as _, total};
+use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::probe::WriteAccess;
+use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
+use sizegate_protocol::wire::{Malformed, Reason, api};
+
+use super::explain::Explainer;
+use super::forwarded::ForwardedProduce;
+use super::offload::permissions::{self, Permissions};
+use super::oversized::OversizedFrame;
+use super::pending::Pending;
+use super::queue::Queue;
+use super::verdict::{
+    Foresight, Forward, Gathered, Judge, Passing, RefusedPartition, Step, Verdict, by_topic,
+};
+use crate::pipeline::{Close, Context, Denials, Flow, Orphans, Outbox, READ_BUFFER_BYTES, Request};
+
+/// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
+/// client that invents thousands of topic names receives the broker's response unchanged.
+const MAX_UNKNOWN_SENT: usize = 256;
+
+/// A queued frame up to this size is copied, which costs less than keeping the worker's read buffer.
+const MAX_COPIED_BYTES: usize = READ_BUFFER_BYTES / 8;
+
+/// Handles one connection's Produce requests.
+pub(crate) struct ProduceHandler {
+    judge: Judge,
+    queue: Queue,
+    permissions: Permissions,
+    /// The number of requests committed since the last read. Their latency is recorded together.
+    untimed_requests: u32,
+    /// Whether the last request had `acks=0`, in which case the client may not be reading at all.
+    is_unacknowledged: bool,
+    /// The throttle time of the response that is being processed.
+    throttle_ms: i32,
+}
+
+/// A request that was accepted from its batch headers, and is forwarded as it arrives.
+///
+/// It is committed when its last byte has arrived. A truncated request has no effect, here or at the broker.
+pub(crate) struct StreamedProduce {
+    pub head: FrameHead,
+    /// The time at which the first bytes were read.
+    pub started: Instant,
+    pub verdict: Box<Passing>,
+}
+
+impl ProduceHandler {
+    pub(crate) fn new(ctx: &Context) -> Self {
+        Self {
+            judge: Judge::new(Arc::clone(&ctx.shared), ctx.node_id),
+            queue: Queue::default(),
+            permissions: Permissions::default(),
+            untimed_requests: 0,
+            is_unacknowledged: false,
+            throttle_ms: 0,
+        }
+    }
+
+    /// Commits the requests at the start of `input` that have the previous request's shape and are within their limits.
+    /// Returns their total size, which the caller forwards in one piece.
+    #[inline]
+    pub(crate) fn on_same_shape(
+        &mut self,
+        input: &[u8],
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Option<usize> {
+        if !self.queue.is_empty() {
+            return None;
+        }
+        let now = ctx.now;
+        let arrival = self.arrival(now, ctx, out);
+        let expect = |head: &FrameHead, sent| {
+            out.expect(head, now, Some(ForwardedProduce::whole(sent)));
+        };
+        let (count, bytes) = self.judge.commit_same_shape(input, ctx, arrival, expect)?;
+        self.untimed_requests.increase_by(count);
+        Some(bytes)
+    }
+
+    /// Tries to decide a partial request from the batch headers in `prefix`. Returns `None` while earlier requests are
+    /// queued, because they must be committed first.
+    pub(crate) fn early_verdict(
+        &mut self,
+        prefix: &[u8],
+        head: &FrameHead,
+        ctx: &mut Context,
+    ) -> Option<Foresight> {
+        self.queue.is_empty().then(|| {
+            let policy = ctx.shared.policy.load_full();
+            self.judge.foresee(prefix, head, &policy, ctx)
+        })
+    }
+
+    /// Commits a streamed request whose last byte has arrived.
+    pub(crate) fn on_streamed(
+        &mut self,
+        request: StreamedProduce,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) {
+        ctx.count_unnamed_software();
+        let arrival = self.arrival(request.started, ctx, out);
+        self.is_unacknowledged = !request.verdict.wants_response;
+        let sent = (self.judge).commit_passing(*request.verdict, &ctx.client, &arrival);
+        if !self.is_unacknowledged {
+            out.expect(&request.head, ctx.now, Some(ForwardedProduce::whole(sent)));
+        }
+        self.release(ctx);
+        self.untimed_requests.increment();
+    }
+
+    /// Evaluates a buffered request, and commits or queues it.
+    pub(crate) fn on_request(
+        &mut self,
+        request: Request,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Flow {
+        let mut pending = Pending {
+            head: request.head,
+            frame: request.frame,
+            arrival: self.arrival(request.started, ctx, out),
+            lease: request.lease,
+            policy: None,
+            asked: Gathered::default(),
+            original: None,
+        };
+        match self.evaluate(&mut pending, ctx) {
+            Err(malformed) => Flow::Stop(Close::MalformedRequest(malformed)),
+            Ok(Step::Done) if self.queue.is_empty() => self.commit(pending, ctx, out),
+            Ok(step) => {
+                charge_while_queued(&mut pending, ctx);
+                self.release(ctx);
+                self.enqueue(self.queue.len(), step, pending, ctx, out);
+                Flow::Continue
+            }
+        }
+    }
+
+    /// Refuses a request above the frame limit after all of it was read. In observe mode it was forwarded, and is only
+    /// reported.
+    pub(crate) fn on_oversized(
+        &mut self,
+        request: OversizedFrame,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Flow {
+        let (head, is_forwarded) = (request.head, request.passes);
+        let contents = request.into_found();
+        ctx.client.learn_client_id(contents.client_id.as_deref());
+        match explainer(ctx).refuse_oversized(&head, is_forwarded, contents) {
+            Some(_) if is_forwarded => {
+                out.expect(&head, ctx.now, Some(ForwardedProduce::default()))
+            }
+            None if is_forwarded => {}
+            Some(refused) => out.reply(&head, ctx.now, refusal_response(&head, refused)),
+            None => return Flow::Stop(Close::RefusedWithoutResponse),
+        }
+        Flow::Continue
+    }
+
+    /// Advances the queued requests, and commits those whose turn has come. `can_send` is false while the broker has not
+    /// accepted earlier bytes. Returns `Pending` if no request made progress.
+    pub(crate) fn poll_queue(
+        &mut self,
+        cx: &mut task::Context<'_>,
+        can_send: bool,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Poll<Flow> {
+        let (mut index, mut flow) = (0, Poll::Pending);
+        while let Some(polled) = self.queue.poll_take(index, can_send, cx) {
+            let Poll::Ready(mut pending) = polled else {
+                index.increment();
+                continue;
+            };
+            // A request that stops the connection also drops those behind it, so it is the last in this loop.
+            flow = Poll::Ready(match self.evaluate(&mut pending, ctx) {
+                Err(malformed) => {
+                    self.queue.truncate(index);
+                    Flow::Stop(Close::MalformedRequest(malformed))
+                }
+                Ok(Step::Done) if index == 0 && can_send => self.commit(pending, ctx, out),
+                Ok(step) => {
+                    // The next iteration polls the new step, which registers its waker.
+                    self.enqueue(index, step, pending, ctx, out);
+                    Flow::Continue
+                }
+            });
+        }
+        if flow.is_ready() {
+            self.release(ctx);
+        }
+        flow
+    }
+
+    fn arrival(
+        &self,
+        started: Instant,
+        ctx: &Context,
+        out: &impl Outbox<ForwardedProduce>,
+    ) -> Arrival {
+        Arrival {
+            begun: started,
+            ended: ctx.now,
+            in_flight: total([out.in_flight(), self.queue.len()]),
+        }
+    }
+
+    /// Returns a request's next step. A request that has to wait keeps the rules of its first evaluation.
+    fn evaluate(&mut self, pending: &mut Pending, ctx: &mut Context) -> Result<Step, Malformed> {
+        let current = ctx.shared.policy.load();
+        let policy = pending.policy.as_ref().unwrap_or(&current);
+        let (frame, version) = (&pending.frame, pending.head.api_version);
+        let step = (self.judge).evaluate(frame, version, policy, &pending.asked, ctx)?;
+        let waits = !matches!(step, Step::Done) || !self.queue.is_empty();
+        if waits && pending.policy.is_none() {
+            pending.policy = Some(Arc::clone(policy));
+        }
+        Ok(step)
+    }
+
+    fn enqueue(
+        &mut self,
+        index: usize,
+        step: Step,
+        pending: Pending,
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) {
+        match step {
+            Step::Done => self.queue.insert_ready(index, pending),
+            Step::Ask(_) | Step::Do(_) => {
+                let running = self.permissions.start_step(step, pending, ctx, out);
+                self.queue.insert_running(index, running);
+            }
+        }
+    }
+
+    /// Commits the request that was evaluated last. It must have no step left and no request ahead of it.
+    fn commit(
+        &mut self,
+        pending: Pending,
+        ctx: &mut Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Flow {
+        let Pending {
+            head,
+            frame,
+            arrival,
+            lease,
+            policy,
+            asked,
+            ..
+        } = pending;
+        ctx.count_unnamed_software();
+        let verdict = self.judge.commit(&frame, &asked, ctx, &arrival);
+        let mut close = self.apply(&head, frame, arrival.ended, verdict, ctx, out);
+        out.hold(lease);
+        if self.judge.failed.has_overflowed() {
+            let too_many = Malformed::new("partitions", Reason::TooLong);
+            close = Some(Close::MalformedRequest(too_many));
+        } else if self.judge.failed.is_retry_overdue() {
+            close = Some(Close::RetryOverdue);
+        }
+        self.release(ctx);
+        if policy.is_none() {
+            self.untimed_requests.increment();
+        } else {
+            let latency = ctx.shared.metrics.proxy_seconds(api::PRODUCE);
+            latency.observe(arrival.ended.elapsed());
+        }
+        close.map_or(Flow::Continue, |close| {
+            self.queue.truncate(0);
+            Flow::Stop(close)
+        })
+    }
+
+    /// Forwards the partitions that the verdict keeps, and arranges a response for all partitions. Returns the reason if
+    /// the connection must be closed instead.
+    fn apply(
+        &mut self,
+        head: &FrameHead,
+        frame: Bytes,
+        since: Instant,
+        verdict: Verdict,
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Option<Close> {
+        let Verdict {
+            forward,
+            mut sent,
+            refused,
+        } = verdict;
+        sent.forget_unknown(MAX_UNKNOWN_SENT);
+        self.is_unacknowledged = self.judge.layout().acks == 0;
+        match &forward {
+            Forward::Whole => out.send(frame),
+            Forward::Spliced(kept) => out.send_pieces(&frame, self.judge.layout().splice(kept)),
+            Forward::Nothing => {}
+        }
+        if self.is_unacknowledged {
+            // The broker also stores the valid partitions of an `acks=0` request and then closes the connection.
+            if !refused.is_empty() {
+                return Some(Close::RefusedWithoutResponse);
+            }
+            permissions::confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
+        } else if matches!(forward, Forward::Nothing) {
+            out.reply(head, since, refusal_response(head, refused));
+        } else {
+            out.expect(head, since, Some(ForwardedProduce { sent, refused }));
+        }
+        None
+    }
+
+    /// Frees the scratch memory of an unusually large request.
+    fn release(&mut self, ctx: &mut Context) {
+        self.judge.release();
+        ctx.topics.release();
+    }
+
+    /// Records the proxy's share of the latency of the requests in the last read: from arrival to the first write attempt.
+    pub(crate) fn record_latency(&mut self, ctx: &Context) {
+        let count = std::mem::take(&mut self.untimed_requests);
+        if count > 0 {
+            let latency = ctx.shared.metrics.proxy_seconds(api::PRODUCE);
+            latency.observe_times(ctx.now.elapsed(), count);
+        }
+    }
+
+    /// Merges sizegate's refusals into the broker's response, and explains the broker's own refusals.
+    pub(crate) fn on_response(
+        &mut self,
+        frame: Bytes,
+        version: i16,
+        forwarded: ForwardedProduce,
+        ctx: &Context,
+    ) -> Result<Bytes, Malformed> {
+        if forwarded.refused.is_empty()
+            && let Some(throttle_ms) = produce_response::plain_throttle_ms(&frame, version)?
+        {
+            self.throttle_ms = throttle_ms;
+            return Ok(frame);
+        }
+        let mut response = ProduceResponse::read(&frame, version)?;
+        self.throttle_ms = response.throttle_time_ms;
+        let sent = forwarded.sent.all();
+        self.permissions.note_errors(&response, version, sent)?;
+        explainer(ctx).explain_broker_refusals(&mut response, version, sent)?;
+        response.rewrite_addresses(&ctx.shared.advertised)?;
+        response.merge(by_topic(forwarded.refused));
+        Ok(response.encode(version).into())
+    }
+
+    /// Completes the request that was read at `since`, after its response was rewritten or generated.
+    pub(crate) fn end_response(&mut self, since: Instant, ctx: &Context) {
+        let throttle_ms = std::mem::take(&mut self.throttle_ms);
+        self.on_acknowledged(since, throttle_ms, ctx);
+    }
+
+    /// Reports a record that lingered in the producer. The response time is needed to be certain of that.
+    pub(crate) fn on_acknowledged(&mut self, since: Instant, throttle_ms: i32, ctx: &Context) {
+        let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
+        if let Some(suspect) = self.judge.linger.answered(since, ctx.now, throttled) {
+            ctx.shared.report_linger(suspect, &ctx.client);
+        }
+    }
+
+    /// Records the broker's response to a permission probe, and returns the denied topics.
+    pub(crate) fn on_write_access(&mut self, topics: &[(&[u8], WriteAccess)]) -> Denials {
+        self.permissions.learn(topics)
+    }
+
+    /// Returns whether any request is queued.
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Returns whether another request may start behind the queued ones. None may while memory is low.
+    pub(crate) fn can_queue(&self, ctx: &Context) -> bool {
+        self.queue.has_room() && !ctx.shared.budget.is_short()
+    }
+
+    /// Lists the new objects of the queued requests.
+    pub(crate) fn queued_objects(&self) -> Orphans {
+        self.queue.new_objects()
+    }
+
+    /// Returns whether the last request had `acks=0`.
+    pub(crate) const fn is_unacknowledged(&self) -> bool {
+        self.is_unacknowledged
+    }
+
+    /// Estimates the memory that is kept between requests.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        self.judge.failed.remembered_bytes()
+    }
+}
+
+/// Charges the budget for a frame that arrived in one read and is about to be queued.
+fn charge_while_queued(pending: &mut Pending, ctx: &Context) {
+    if !pending.lease.is_empty() {
+        return;
+    }
+    let mut bytes = pending.frame.len();
+    if bytes <= MAX_COPIED_BYTES {
+        pending.frame = Bytes::copy_from_slice(&pending.frame);
+    } else {
+        // The frame keeps the worker's read buffer alive.
+        bytes = bytes.max(READ_BUFFER_BYTES);
+    }
+    pending.lease = ctx.shared.budget.charge(bytes);
+}
+
+fn refusal_response(head: &FrameHead, refused: Vec<RefusedPartition>) -> Bytes {
+    let response = ProduceResponse::new(head.correlation_id, by_topic(refused));
+    response.encode(head.api_version).into()
+}
+
+fn explainer(ctx: &Context) -> Explainer<'_> {
+    Explainer {
+        shared: &ctx.shared,
+        who: &ctx.client,
+        node_id: ctx.node_id,
+    }
+}

@@ -1,0 +1,104 @@
+//! The process-wide state that all connections share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use sizegate_cluster::Cluster;
+use sizegate_config::HostPort;
+use sizegate_net::{Acceptor, Connector};
+use sizegate_policy::findings::Commands;
+use sizegate_policy::{Policy, StuckWatch};
+use sizegate_protocol::vocabulary::RecordKey;
+use sizegate_telemetry::log::{CloseLog, OffloadLog, RedeemLog, RefusalLog};
+use sizegate_telemetry::{Metrics, Observed, Refusals};
+use tokio::sync::Semaphore;
+
+use crate::advertised::Advertised;
+use crate::budget::Budget;
+use crate::claims::Claims;
+use crate::family_turns::FamilyTurns;
+use crate::refusal_topic::RefusalTopic;
+
+/// The state that all connections share.
+pub struct Shared {
+    /// The current rules. A reload replaces them.
+    pub policy: ArcSwap<Policy>,
+    /// The control plane's view of the cluster.
+    pub cluster: Cluster,
+    /// The configured bootstrap servers.
+    pub bootstrap_servers: Vec<HostPort>,
+    /// The connector for broker connections.
+    pub connector: Connector,
+    /// The acceptor for client connections.
+    pub acceptor: Acceptor,
+    /// The addresses that clients receive in place of the brokers' addresses.
+    pub advertised: Advertised,
+    /// The memory budget for buffered frames.
+    pub budget: Arc<Budget>,
+    /// The Prometheus metrics.
+    pub metrics: Arc<Metrics>,
+    /// The most recent refusals.
+    pub refusals: Arc<Refusals>,
+    /// The log of refusals, which summarises repeats.
+    pub refusal_log: RefusalLog,
+    /// The topic to which refusals are written, if one is configured.
+    pub refusal_topic: Option<RefusalTopic>,
+    /// The form in which a refused record's key is reported.
+    pub record_key: RecordKey,
+    /// The log of connections that were closed for a notable reason.
+    pub close_log: CloseLog,
+    /// The findings of the gates that only observe.
+    pub observed: Arc<Observed>,
+    /// The detector for consumers that keep returning to a large batch.
+    pub stuck: StuckWatch,
+    /// The frame gate's limit.
+    pub frame_bytes: u32,
+    /// The time without traffic after which a connection is closed.
+    pub idle_timeout: Duration,
+    /// The config key of each certificate file in use, with the Unix time in seconds at which its first certificate expires.
+    pub certificates: ArcSwap<Vec<(&'static str, u64)>>,
+    /// Whether the proxy is shutting down. Sessions then end as soon as their requests in flight are answered.
+    pub is_draining: AtomicBool,
+    /// Whether the cluster's families are in force, which requires that all topics have been read once.
+    pub is_grouped: AtomicBool,
+    /// The builder of the commands that log messages suggest.
+    pub commands: Commands,
+    /// Whether the control plane's thread has died, so that limits are never refreshed again.
+    pub is_control_plane_lost: AtomicBool,
+    /// The claim check, if one is configured.
+    pub claims: Option<Claims>,
+    /// The log of offloaded values, which summarises repeats.
+    pub offload_log: OffloadLog,
+    /// The log of tickets that cannot be redeemed, which summarises repeats.
+    pub redeem_log: Arc<RedeemLog>,
+    /// The counter from which refusal ids are made.
+    pub refusal_ids: AtomicU64,
+    /// The limit on concurrent long decodes, so that decompression bombs cannot occupy every core.
+    pub decoding: Arc<Semaphore>,
+    /// The limit on concurrent cluster lookups for config requests.
+    pub governing: Semaphore,
+    /// The lock that serialises changes to families.
+    pub family_turns: FamilyTurns,
+}
+
+impl Shared {
+    /// Runs CPU-heavy work on a blocking thread once a decode permit is free. Returns `None` if the work panicked or the
+    /// process is ending.
+    ///
+    /// Work that has started cannot be cancelled. It therefore owns its permit, and releases it when it finishes, even if its
+    /// session has ended by then.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let permit = Arc::clone(&self.decoding).acquire_owned().await.ok()?;
+        let task = tokio::task::spawn_blocking(move || {
+            let result = work();
+            drop(permit);
+            result
+        });
+        task.await.ok()
+    }
+}

@@ -1,0 +1,22 @@
+//! Helpers for this crate's unit tests.
+
+use std::sync::Arc;
+
+use crate::shared::Shared;
+
+/// Returns the shared state for these rules, in front of a cluster that does not exist.
+pub(crate) fn shared(yaml: &str) -> Arc<Shared> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sizegate.yaml");
+    let addresses = "cluster: {bootstrap_servers: [\"127.0.0.1:1\"]}\nlistener: {bind: \"127.0.0.1:9\", \
+                         advertised_host: h, node_ports: {first: 9093, node_ids: 1-2}}\n";
+    std::fs::write(&file, format!("{addresses}{yaml}\n")).unwrap();
+    let config = sizegate_config::load(
+        Some(&file),
+        &Default::default(),
+        &Default::default(),
+        sizegate_store::has_option,
+    )
+    .unwrap_or_else(|mistakes| panic!("{mistakes}"));
+    crate::build(&config).unwrap()
+}
