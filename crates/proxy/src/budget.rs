@@ -1,13 +1,17 @@
-//! Keeps the process-wide budget for bytes that are held: frames being gathered, and what could not be written yet.
+//! Bounds the memory that all connections together use for buffered frames and unwritten data.
 //!
-//! A frame's bytes are spent before they are read and given back after they have left. When the budget is
-//! spent, sessions wait in order; nobody is refused for it. Small frames have a queue and a share of their own,
-//! so that a few clients that are slow over large ones do not stop everybody. Where waiting could never end
-//! (every byte is held by somebody who waits), the first in a queue is let in over the budget: one frame of each
-//! lane at most.
+//! A frame's bytes are reserved before they are read and released after they have been written. The whole frame is
+//! reserved at once: reserving it piece by piece could leave every connection with half a frame and no memory for the
+//! rest. The lock is taken only for frames that arrive incomplete, not for every message.
+//!
+//! When the budget is exhausted, connections wait in FIFO order; no request is refused for lack of memory. Small frames
+//! have their own queue and share, so that a few clients that send large frames slowly do not block everyone. If every
+//! byte is held by a waiter, waiting could never end, so the first in a queue is admitted over the budget: at most one
+//! frame per lane.
 //!
 //! Responses that clients have not read get half of the budget. Above that, responses are read in small steps, and the
-//! excess does not count against frames: consumers that never read cannot make producers wait.
+//! excess does not count against frames: consumers that never read cannot make producers wait. Responses never wait for
+//! memory, which rules out a deadlock.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -23,20 +27,20 @@ use tokio::sync::oneshot;
 #[cfg(test)]
 mod tests;
 
-/// The share of the budget that large frames leave to small ones: an eighth.
+/// The share of the budget that is reserved for small frames: an eighth.
 const RESERVE: usize = 8;
-/// A frame of at most this share of the budget is small: 8 MiB of 512.
+/// A frame of at most this share of the budget is small: 8 MiB of 512 MiB.
 const SMALL: usize = 64;
 
 /// The share of the budget that unread responses may take: a half.
 const RESPONSES: usize = 2;
 
-/// The budget. Cheap to share.
+/// The process-wide memory budget.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
     state: Mutex<State>,
-    /// What `state` says, to be read without its lock.
+    /// A copy of [`State::used`] that can be read without the lock.
     used: AtomicUsize,
     /// Bytes of unread responses above their share; not part of `used`.
     excess: AtomicUsize,
@@ -51,46 +55,46 @@ struct State {
     used: usize,
     /// Bytes of unread responses.
     responses: usize,
-    /// From small frames to large ones: a frame goes into the first that takes it.
+    /// The lanes for small and large frames. A frame uses the first lane that accepts its size.
     lanes: [Lane; 2],
-    /// Numbers those who come to wait.
+    /// The sequence number of the next waiter.
     next_ticket: u64,
 }
 
-/// Frames up to one size.
+/// The admission queue for frames up to one size.
 #[derive(Debug)]
 struct Lane {
-    /// The largest frame that it takes.
+    /// The size of the largest frame in this lane.
     frame_bytes: usize,
-    /// Its frames are let in while no more than this is used, by anybody.
+    /// Frames are admitted as long as the total of all lanes stays within this.
     room_bytes: usize,
-    /// Let in and not yet given back.
+    /// The number of admitted frames that have not been released.
     admitted: usize,
-    /// By ticket: the first in line is the first here, and whoever gives up leaves without a search.
+    /// The waiters by sequence number. A map lets a cancelled waiter leave without a linear search.
     queue: BTreeMap<u64, Turn>,
 }
 
-/// A place in a queue.
+/// A frame that waits for admission.
 #[derive(Debug)]
 struct Turn {
     bytes: usize,
     admit: oneshot::Sender<Lease>,
 }
 
-/// What a lease is for.
+/// The purpose of a lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Purpose {
-    /// Bytes that are here already.
+    /// Bytes that are already in memory.
     #[default]
     Backlog,
-    /// The same, of a response that its client has not read.
+    /// Bytes of a response that the client has not read.
     Response,
-    /// A frame that its lane has let in.
+    /// A frame that was admitted through its lane.
     Frame,
 }
 
 impl Budget {
-    /// A budget of `limit` bytes that counts how often somebody waited.
+    /// Creates a budget of `limit` bytes. `waits` counts the frames that have to wait.
     pub fn new(limit: usize, waits: IntCounter) -> Arc<Self> {
         let lanes = [
             Lane::new(limit / SMALL, limit),
@@ -112,13 +116,13 @@ impl Budget {
         })
     }
 
-    /// Bytes held now.
+    /// Returns the bytes that are currently held.
     pub fn held_bytes(&self) -> usize {
         let excess = self.excess.load(Ordering::Relaxed);
         self.used.load(Ordering::Relaxed).saturating_add(excess)
     }
 
-    /// Sessions wait, or soon will: read in small steps.
+    /// Returns whether connections are waiting for memory or soon will be, in which case they read in small steps.
     pub fn is_short(&self) -> bool {
         let used = self.used.load(Ordering::Relaxed);
         self.has_waiters() || used.saturating_mul(8) > self.limit.saturating_mul(7)
@@ -129,17 +133,17 @@ impl Budget {
         self.is_response_share_spent.load(Ordering::Relaxed) || self.is_short()
     }
 
-    /// Somebody waits for bytes to come back.
+    /// Returns whether any frame is waiting for memory.
     pub fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Spends bytes that are already here, over the budget if need be.
+    /// Charges bytes that are already in memory, even if that exceeds the budget.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Lease {
         self.charge_for(bytes, Purpose::Backlog)
     }
 
-    /// Spends the bytes of a response that its client has not read.
+    /// Charges the bytes of a response that the client has not read.
     pub(crate) fn charge_response(self: &Arc<Self>, bytes: usize) -> Lease {
         self.charge_for(bytes, Purpose::Response)
     }
@@ -167,7 +171,7 @@ impl Budget {
             .store(bytes >= share, Ordering::Relaxed);
     }
 
-    /// Spends the bytes of a frame before they are read, if nobody waits and they fit.
+    /// Reserves memory for a frame before it is read, if it fits and no other frame of its lane is waiting.
     pub fn try_admit(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
         let mut state = self.lock();
         let State { used, lanes, .. } = &mut *state;
@@ -179,7 +183,7 @@ impl Budget {
         Some(Lease::new(self, bytes, Purpose::Frame))
     }
 
-    /// Waits in turn for the bytes of a frame.
+    /// Queues a frame for admission.
     pub fn admit(self: &Arc<Self>, bytes: usize) -> Admission {
         self.waits.inc();
         let (admit, lease) = oneshot::channel();
@@ -189,7 +193,7 @@ impl Budget {
         lane_for(&mut state.lanes, bytes)
             .queue
             .insert(ticket, Turn { bytes, admit });
-        // Bytes may have come back between the attempt and the place in the queue.
+        // Memory may have been released since the caller's `try_admit`.
         self.let_in(state);
         Admission {
             budget: Arc::clone(self),
@@ -212,7 +216,7 @@ impl Budget {
         self.let_in(state);
     }
 
-    /// Admits from the front of each queue what now fits.
+    /// Admits the frames at the front of each queue for as long as they fit.
     fn let_in(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
         let State { used, lanes, .. } = &mut *state;
@@ -228,7 +232,7 @@ impl Budget {
         self.publish(&state);
         drop(state);
         for (admit, lease) in admitted {
-            // If nobody waits for it any more, the lease comes back, and gives its bytes back.
+            // If the waiter is gone, the lease is dropped here and releases its bytes.
             let _ = admit.send(lease);
         }
     }
@@ -244,7 +248,7 @@ impl Budget {
     }
 }
 
-/// The lane of a frame of so many bytes.
+/// Returns the lane for a frame of this size.
 fn lane_for([narrower @ .., widest]: &mut [Lane; 2], bytes: usize) -> &mut Lane {
     let narrow = narrower.iter_mut().find(|lane| bytes <= lane.frame_bytes);
     narrow.unwrap_or(widest)
@@ -260,7 +264,7 @@ impl Lane {
         }
     }
 
-    /// Lets a frame in and adds it to what is `used`, if there is room or it is the only one of this lane.
+    /// Admits a frame and adds it to `used`, if it fits or would be the only frame of this lane.
     fn take(&mut self, bytes: usize, used: &mut usize) -> bool {
         let fits = used.saturating_add(bytes) <= self.room_bytes || self.admitted == 0;
         if fits {
@@ -271,13 +275,13 @@ impl Lane {
     }
 }
 
-/// Bytes spent; dropping it gives them back.
+/// Bytes that are charged to the budget until the lease is dropped.
 #[derive(Debug, Default)]
 pub struct Lease {
     parts: Vec<Part>,
 }
 
-/// Bytes for one purpose.
+/// The bytes of a lease that have one purpose.
 #[derive(Debug)]
 struct Part {
     budget: Arc<Budget>,
@@ -297,17 +301,17 @@ impl Lease {
         }
     }
 
-    /// Nothing is spent.
+    /// Returns whether the lease holds nothing.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
-    /// Bytes spent.
+    /// Returns the bytes that the lease holds.
     pub fn bytes(&self) -> usize {
         self.parts.iter().map(|part| part.bytes).sum()
     }
 
-    /// Holds `other`'s bytes as well.
+    /// Takes over the bytes of `other`.
     pub fn join(&mut self, mut other: Lease) {
         self.parts.append(&mut other.parts);
     }
@@ -319,12 +323,12 @@ impl Drop for Part {
     }
 }
 
-/// Waits for a frame's turn; gives the [`Lease`] for it.
+/// A future that yields a frame's [`Lease`] once the frame is admitted.
 #[derive(Debug)]
 pub struct Admission {
     budget: Arc<Budget>,
     lease: oneshot::Receiver<Lease>,
-    /// Its bytes and its ticket; `None` once it has been served.
+    /// The frame's size and sequence number; `None` once it has been admitted.
     place: Option<(usize, u64)>,
 }
 
@@ -332,7 +336,7 @@ impl Future for Admission {
     type Output = Lease;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Lease> {
-        // The sender is only ever dropped unused when this is gone.
+        // The sender is dropped unused only after this future has been dropped.
         let lease = std::task::ready!(Pin::new(&mut self.lease).poll(cx));
         self.place = None;
         Poll::Ready(lease.unwrap_or_default())
@@ -351,14 +355,14 @@ impl Drop for Admission {
             .remove(&ticket)
             .is_some()
         {
-            // The next in line may fit where this one did not.
+            // The next frame may fit although this one did not.
             self.budget.let_in(state);
         }
     }
 }
 
-/// What a session remembers beyond frames and write queue, charged in steps: an ordinary session remembers little, and
-/// takes no lock for it.
+/// The charge for a connection's state other than frames and write queues, such as cached topics and in-flight
+/// requests. It grows in steps, so an ordinary connection never takes the budget's lock for it.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     lease: Lease,
@@ -366,9 +370,9 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// So much is not charged: ten thousand sessions have 160 MiB of it at most.
+    /// This much is free of charge, which adds up to at most 160 MiB for 10,000 connections.
     pub(crate) const FREE_BYTES: usize = 16 * 1024;
-    /// What is charged is a multiple of this.
+    /// The charge is a multiple of this.
     const STEP_BYTES: usize = 64 * 1024;
 
     /// Opens an account that is charged to the share of unread responses.
@@ -379,7 +383,7 @@ impl Account {
         }
     }
 
-    /// Sees to it that `bytes` are charged, over the budget if need be: they are here already.
+    /// Adjusts the charge to cover `bytes`. They are already in memory, so this may exceed the budget.
     pub(crate) fn cover(&mut self, budget: &Arc<Budget>, bytes: usize) {
         let charged = self.lease.bytes();
         if bytes <= Self::FREE_BYTES {
@@ -392,7 +396,7 @@ impl Account {
             self.lease
                 .join(budget.charge_for(wanted.saturating_sub(charged), self.purpose));
         } else if charged > Self::STEP_BYTES && bytes < charged / 2 {
-            // In this order: both at once would be too much.
+            // Release before charging again, so that the bytes are not counted twice.
             self.lease = Lease::default();
             self.cover(budget, bytes);
         }

@@ -2,8 +2,19 @@
 //!
 //! The requests are CreateTopics, AlterConfigs, IncrementalAlterConfigs and StreamsGroupHeartbeat, which creates internal
 //! topics. They are forwarded without parsing unless a rule has `topic_config` or the configuration names families.
+//!
+//! `handler` takes a request through these steps:
+//!
+//! 1. `request` converts its entries into changes.
+//! 2. `review` finds the objections to them.
+//! 3. `lookup` reads the cluster if an objection depends on it, and the review is repeated.
+//! 4. `decide` reports the objections. Refused entries are removed from the request, and their errors are put in front
+//!    of the entries of the broker's response.
 
-mod governed;
+mod decide;
 mod handler;
+mod lookup;
+mod request;
+mod review;
 
 pub(crate) use self::handler::{ConfigsHandler, ForwardedConfigs, is_governed};

@@ -33,7 +33,7 @@ mod claims;
 mod client;
 mod configs;
 mod connection;
-mod family_turns;
+mod family_lock;
 mod fetch;
 mod handshake;
 mod pipeline;
@@ -50,7 +50,7 @@ pub use advertised::Advertised;
 pub use budget::Budget;
 pub use claims::Claims;
 pub use client::ClientInfo;
-pub use family_turns::FamilyTurns;
+pub use family_lock::FamilyTurns;
 pub use produce::{Fate, SharedConfirmed, Trial, Tried};
 pub use refusal_topic::RefusalTopic;
 pub use server::{

@@ -1,6 +1,7 @@
 //! Writes each refusal to a topic (`refusals.topic`).
 //!
-//! Invariant: nobody waits for it. What has no room, or is not acknowledged, is counted by why.
+//! Invariant: no request waits for these writes. Records that do not fit into the buffer or are not acknowledged are
+//! counted by reason.
 
 use std::sync::Arc;
 
@@ -12,15 +13,15 @@ use sizegate_protocol::vocabulary::RecordKey;
 use sizegate_telemetry::log::{RefusalJson, RefusalRecords};
 use sizegate_telemetry::{BrokerRefusal, Metrics, RefusalRecord};
 
-/// What may wait to be written: some 2,000 refusals.
+/// The size of the write buffer, which holds about 2,000 refusals.
 const ROOM_BYTES: u32 = 4 << 20;
 
-/// Bytes of a hash that are shown: enough to find a record by, and no more.
+/// The bytes of a key's hash that are shown: just enough to find the record.
 const HASH_BYTES: usize = 8;
-/// Characters of a key that `prefix` shows.
+/// The characters of a key that `prefix` shows.
 const PREFIX_CHARS: usize = 8;
 
-/// Writes refusals to their topic.
+/// The writer of the refusal topic.
 pub struct RefusalTopic {
     topic: Arc<str>,
     producer: Producer,
@@ -29,7 +30,8 @@ pub struct RefusalTopic {
 }
 
 impl RefusalTopic {
-    /// Connects nowhere before the cluster's control plane runs. `instance`: which sizegate tells.
+    /// Creates the writer, which connects only once the control plane runs. `instance` names this process in the
+    /// records.
     pub fn new(topic: &str, instance: String, cluster: &Cluster, metrics: &Arc<Metrics>) -> Self {
         Self {
             topic: topic.into(),
@@ -51,7 +53,7 @@ impl RefusalTopic {
         }
     }
 
-    /// Writes what was counted since the last call.
+    /// Writes summaries of the refusals that were only counted since the last call.
     pub fn summarise(&self) {
         for json in self.records.summary() {
             self.write(json);
@@ -59,7 +61,7 @@ impl RefusalTopic {
         self.records.summarise_unwritten();
     }
 
-    /// Waits until what was told so far is written, or is not to be.
+    /// Waits until every record submitted so far has been written or has failed.
     pub async fn finished(&self) {
         self.producer.finished().await;
     }
@@ -89,7 +91,7 @@ impl RefusalTopic {
     }
 }
 
-/// What is told of a record's key.
+/// Formats a record's key for a refusal, as the configuration specifies.
 pub(crate) fn shown(how: RecordKey, key: &[u8]) -> Option<String> {
     match how {
         RecordKey::None => None,

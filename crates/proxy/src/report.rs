@@ -1,4 +1,4 @@
-//! Refusals told to everybody who is not on the connection: the log, the metrics, `/api/v1/refusals`.
+//! Reports refusals and observations to operators: in the log, the metrics, `/api/v1/refusals` and the refusal topic.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,7 @@ use crate::topics::TopicHandle;
 use crate::{ClientInfo, Shared};
 
 impl Shared {
-    /// A refusal of a measured batch.
+    /// Builds the refusal for a measured batch.
     pub(crate) fn refusal(
         &self,
         topic: &TopicHandle,
@@ -46,7 +46,7 @@ impl Shared {
         )
     }
 
-    /// For a dead letter that grew because it is written without its main topic's compression.
+    /// Returns advice for a dead letter that is too large because it lacks its main topic's compression.
     fn remedy_for_uncompressed(
         &self,
         topic: &str,
@@ -67,7 +67,7 @@ impl Shared {
         ))
     }
 
-    /// Six hexadecimal digits, different for each refusal of a day: a counter that starts anywhere.
+    /// Returns six hexadecimal digits from a counter with an arbitrary start, which keeps the ids of one day distinct.
     pub(crate) fn next_refusal_id(&self) -> String {
         format!(
             "{:06x}",
@@ -75,7 +75,7 @@ impl Shared {
         )
     }
 
-    /// Logs a refusal and keeps it for the API. `error_code` is 0 where it was only observed.
+    /// Logs a refusal and stores it for the API. `error_code` is 0 if the violation was only observed.
     pub(crate) fn report(
         &self,
         refusal: &Refusal,
@@ -92,7 +92,7 @@ impl Shared {
         self.keep(record);
     }
 
-    /// Likewise what a batch that is only observed is over beside another gate.
+    /// Like [`Shared::report`], for a further gate that an observed batch violates.
     pub(crate) fn report_beside(
         &self,
         refusal: &Refusal,
@@ -199,7 +199,7 @@ fn record(refusal: &Refusal, error_code: i16, is_loop: bool, client: &ClientInfo
 }
 
 impl Shared {
-    /// The broker refused what passed here: kept for the API. `said`: what the client was told.
+    /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text that the client got.
     pub(crate) fn report_broker_refusal(
         &self,
         sent: &Sent,
@@ -214,7 +214,7 @@ impl Shared {
             text: said.cloned().unwrap_or_default(),
             topic: sent.topic.name.to_string(),
             partition: sent.partition,
-            // INVALID_RECORD says many things.
+            // INVALID_RECORD has many causes, so it does not identify a gate.
             gate: (error_code != INVALID_RECORD).then_some(Gate::Batch),
             size_bytes: sent.wire_bytes,
             limit_bytes: limit.map(|limit| limit.value),
@@ -236,7 +236,7 @@ impl Shared {
 }
 
 impl Shared {
-    /// A record that lingered in its producer, told to everybody.
+    /// Reports a record that lingered needlessly in its producer.
     pub(crate) fn report_linger(&self, suspect: Suspect<Arc<TopicHandle>>, client: &ClientInfo) {
         let Suspect {
             of: topic,
@@ -255,7 +255,7 @@ impl Shared {
 }
 
 impl Shared {
-    /// A batch larger than its consumer asked for.
+    /// Reports a batch that is larger than its consumer's fetch limit.
     pub(crate) fn report_oversized(
         &self,
         topic: &TopicHandle,
@@ -278,7 +278,8 @@ impl Shared {
         });
     }
 
-    /// A consumer came back to a large batch once too often; `behind`: to smaller ones before it.
+    /// Reports a consumer that keeps returning to a large batch. `behind` is the batch's offset if the consumer returns
+    /// to smaller batches before it.
     pub(crate) fn report_stuck(
         &self,
         topic: &TopicHandle,

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
-use crate::family_turns::FamilyTurns;
+use crate::family_lock::FamilyTurns;
 use crate::refusal_topic::RefusalTopic;
 
 /// The state that all connections share.

@@ -1,5 +1,8 @@
-//! Holds what one session knows of the topics it produces to: policy, limits and metrics, resolved once per topic so
-//! that no request looks anything up by name.
+//! Caches the policy, limits and metrics of the topics that one connection uses, so that they are resolved once per
+//! topic instead of once per request.
+//!
+//! A cached handle is resolved again when its topic, a member of the topic's family or the broker is retired, or when
+//! its counters have been evicted.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -18,36 +21,36 @@ use uuid::Uuid;
 use crate::claims::{ClaimTopic, Redemption, verifies_produced};
 use crate::{ClientInfo, Shared};
 
-/// Topics remembered by one session, by name and by id: of more, one is forgotten for each that comes.
+/// The maximum number of cached topics, by name and by id. Above it, each new topic evicts another.
 const REMEMBERED: usize = 4096;
 
-/// Names that the control plane does not know, remembered from request to request. Anybody can invent names; whoever
-/// uses more of them has them looked at again for each request.
+/// The maximum number of names unknown to the control plane that stay cached between requests. Any client can invent
+/// names; one that uses more has them resolved again for each request.
 const REMEMBERED_UNKNOWN: usize = 256;
 
-/// About what a tree takes for one topic, its key and the allocator's own included.
+/// The approximate overhead of one map entry, including the key and the allocator's bookkeeping.
 const ENTRY_BYTES: usize = 160;
 
-/// One topic, resolved.
+/// Everything that a request needs to know about one topic.
 #[derive(Debug)]
 pub(crate) struct TopicHandle {
-    /// Its name.
+    /// The topic's name.
     pub name: Arc<str>,
-    /// What the configuration says of it.
+    /// The configured policy for this topic and client.
     pub policy: TopicPolicy,
-    /// Its counters.
+    /// The topic's counters.
     pub metrics: Arc<TopicMetrics>,
     /// The [`TopicMetrics::epoch`] at which `metrics` was resolved.
     metrics_epoch: u32,
-    /// What the control plane knows of it; `None` while it knows no such topic.
+    /// The control plane's entry for the topic; `None` while it knows no such topic.
     pub known: Option<Arc<sizegate_cluster::Topic>>,
-    /// The family members whose limits count, as [`TopicPolicy::members`]; `None` for one that is gone.
+    /// The family members whose limits apply, in the order of [`TopicPolicy::members`]; `None` for a deleted one.
     members: Box<[Option<Arc<sizegate_cluster::Topic>>]>,
-    /// The broker whose limits count; `None` where it is not known, or not known which one this session talks to.
+    /// The broker whose limits apply; `None` if the broker is unknown or the connection is not to a specific one.
     node: Option<Arc<sizegate_cluster::Node>>,
-    /// The broker this session talks to, where it is a particular one.
+    /// The id of the connection's broker, if it is a specific one.
     node_id: Option<i32>,
-    /// The topic's own limit at this broker was asked for, or is known.
+    /// The topic's limit at this broker is known or has been requested.
     was_asked: AtomicBool,
     /// Produced records with the ticket header must be verified.
     pub verifies_tickets: bool,
@@ -57,7 +60,7 @@ pub(crate) struct TopicHandle {
 }
 
 impl TopicHandle {
-    /// About the memory it takes.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         let member_bytes = size_of::<Option<Arc<sizegate_cluster::Topic>>>();
         total([
@@ -75,13 +78,13 @@ impl TopicHandle {
         shared.metrics.topic_with_refusals(label)
     }
 
-    /// The topic's own limit at this session's broker, as last read.
+    /// Returns the topic's own limit at this connection's broker, as last read.
     pub(crate) fn own(&self) -> Option<Learned> {
         let known = self.known.as_ref()?;
         known.batch_limit_at(self.node.as_deref()).map(Learned::own)
     }
 
-    /// The tightest limit that was learned: the topic's own, or what a member of its family leaves.
+    /// Returns the tightest learned limit: the topic's own, or one derived from a member of its family.
     pub(crate) fn learned(&self) -> Option<Learned> {
         let own = self.own();
         if self.members.is_empty() {
@@ -94,13 +97,14 @@ impl TopicHandle {
         })
     }
 
-    /// The broker writes a batch of this codec again before it stores it: the topic has a `compression.type` of its own,
-    /// or it is not known that it has none. By what was read last: only batches that no usual client makes differ.
+    /// Returns whether the broker rewrites a batch with this codec before storing it, because the topic has its own
+    /// `compression.type` or may have one. The cached setting is good enough: rewriting changes the size only of
+    /// batches that no common client produces.
     pub(crate) fn is_rewritten(&self, codec: Option<Codec>) -> bool {
         let known = self.known.as_ref();
         match known.and_then(|known| known.compression_type_at(self.node.as_deref())) {
             Some(CompressionType::Producer) => false,
-            // A codec with itself: only where its offsets are not counted.
+            // A batch already in the topic's codec is rewritten only if its offsets are not consecutive.
             Some(CompressionType::Stored(stored)) => codec != Some(stored) || stored != Codec::None,
             None => true,
         }
@@ -117,24 +121,25 @@ impl TopicHandle {
         ClaimTopic::new(topic, &self.policy, self.redemption, shared)
     }
 
-    /// The family member with this name, if its limits count here.
+    /// Returns the family member with this name, if its limits apply to this topic.
     pub(crate) fn member(&self, name: &str) -> Option<&Arc<sizegate_cluster::Topic>> {
         let mut members = self.members.iter().flatten();
         members.find(|known| &*known.name == name)
     }
 
-    /// The topic's own limit counts, and nobody has looked the topic up yet, or its limits are not known as this
-    /// session's broker applies them. The latter is said once: we may not be allowed to know.
+    /// Returns whether the topic's own limit applies and must be looked up, because the topic or its limit at this
+    /// broker is unknown. An unknown limit is reported only once, because sizegate may lack the permission to read it.
     pub(crate) fn wants_looking_up(&self) -> bool {
         self.may_want_looking_up() && (self.known.is_none() || !self.was_asked.swap(true, Relaxed))
     }
 
-    /// The same, and nothing is said by it.
+    /// Like [`TopicHandle::wants_looking_up`], without setting the flag.
     fn may_want_looking_up(&self) -> bool {
         self.policy.inherits && (self.known.is_none() || !self.was_asked.load(Relaxed))
     }
 
-    /// The head of a batch may be all that its verdict needs: nothing is to be asked, no codec to be tried, no value to be stored.
+    /// Returns whether a batch's header can be enough for its verdict: the topic needs no lookup, codec check,
+    /// offloading or ticket verification.
     pub(crate) fn may_go_by_heads(&self) -> bool {
         self.known.is_some()
             && !self.may_want_looking_up()
@@ -143,8 +148,8 @@ impl TopicHandle {
             && !self.verifies_tickets
     }
 
-    /// What is resolved lives as long as what it was resolved from: the topic (deleted, created again under its name,
-    /// or known only now), its family's members, the broker, the counters.
+    /// Returns whether everything that the handle was resolved from is still current: the topic (which may have been
+    /// deleted, recreated or only just discovered), its family members, the broker and the counters.
     fn holds(&self, shared: &Shared) -> bool {
         let is_known = match &self.known {
             Some(known) => !known.is_retired(),
@@ -162,7 +167,7 @@ impl TopicHandle {
             && (self.members.is_empty() || self.holds_members(shared))
     }
 
-    /// As [`TopicHandle::holds`], for the members of its family.
+    /// Like [`TopicHandle::holds`], for the family members.
     fn holds_members(&self, shared: &Shared) -> bool {
         let mut members = self.members.iter().zip(&self.policy.members);
         members.all(|(known, bound)| match known {
@@ -171,7 +176,7 @@ impl TopicHandle {
         })
     }
 
-    /// The topic is the one a response names.
+    /// Returns whether `key` names this topic.
     pub(crate) fn is(&self, key: TopicKey<'_>) -> bool {
         match key {
             TopicKey::Name(name) => name == self.name.as_bytes(),
@@ -213,41 +218,41 @@ impl From<TopicKey<'_>> for OwnedKey {
     }
 }
 
-/// How a session looks a topic up.
+/// The result of resolving a topic.
 #[derive(Debug)]
 pub(crate) enum Resolved {
-    /// Here it is.
+    /// The topic's handle.
     Topic(Arc<TopicHandle>),
-    /// A name that no topic can have.
+    /// The name is not a legal topic name.
     Impossible,
-    /// An id that the control plane does not know (yet).
+    /// The control plane does not know this id yet.
     UnknownId(Uuid),
 }
 
-/// The handles of one session.
+/// The topic handles of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct TopicCache {
-    /// The broker this session talks to, where it is a particular one.
+    /// The id of the connection's broker, if it is a specific one.
     node_id: Option<i32>,
-    /// The policy they were made from.
+    /// The policy that the handles were resolved from.
     policy: Option<Arc<Policy>>,
-    /// The rules that are for this client, where any rule asks who it is.
+    /// The rules that match this client, if any rule selects by client.
     client: ClientRules,
-    /// [`ClientInfo::revision`] that they were found for.
+    /// The [`ClientInfo::revision`] for which `client` was computed.
     client_revision: Option<u64>,
-    /// Goes up whenever other rules are for the client.
+    /// Incremented whenever the rules for this client change.
     generation: u64,
-    // Most sessions have a handful of topics: a tree finds one with fewer steps than it takes to hash its name.
+    // Most connections use a few topics, and a tree finds one faster than its name can be hashed.
     by_name: BTreeMap<Box<[u8]>, Arc<TopicHandle>>,
     by_id: BTreeMap<[u8; 16], Arc<TopicHandle>>,
-    /// About the memory for all of them.
+    /// The approximate memory of all entries.
     bytes: usize,
-    /// Of those by name: topics that the control plane does not know.
+    /// The number of entries in `by_name` that the control plane does not know.
     unknown: usize,
 }
 
 impl TopicCache {
-    /// Nothing yet, for a session that talks to this broker.
+    /// Creates an empty cache for a connection to this broker.
     pub(crate) fn new(node_id: Option<i32>) -> Self {
         Self {
             node_id,
@@ -255,8 +260,8 @@ impl TopicCache {
         }
     }
 
-    /// Forgets everything if the policy has changed since, or other rules are for the client by what is known of it
-    /// now. Where no rule asks for clients, nothing is looked at.
+    /// Clears the cache if the policy has changed, or if different rules now match the client. The client is examined
+    /// only if a rule selects by client.
     pub(crate) fn follow(&mut self, policy: &Arc<Policy>, client: &ClientInfo) {
         if self
             .policy
@@ -280,29 +285,29 @@ impl TopicCache {
         }
     }
 
-    /// The same for as long as the same rules are for the client.
+    /// Returns a number that changes whenever the rules for this client change.
     pub(crate) const fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// The rules in force and which of them are for the client, for whoever outlives this.
+    /// Returns a copy of the policy and the client's rules, for work that outlives this cache.
     pub(crate) fn rules(&self) -> Option<(Arc<Policy>, ClientRules)> {
         Some((Arc::clone(self.policy.as_ref()?), self.client.clone()))
     }
 
-    /// About the memory that its handles take.
+    /// Returns the approximate memory in use.
     pub(crate) const fn remembered_bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Forgets every topic.
+    /// Removes every topic.
     pub(crate) fn forget(&mut self) {
         self.by_name.clear();
         self.by_id.clear();
         (self.bytes, self.unknown) = (0, 0);
     }
 
-    /// After a request or a response that named many unknown topics: forgets these.
+    /// Removes the unknown topics if a request or response has named too many of them.
     pub(crate) fn release(&mut self) {
         if self.unknown > REMEMBERED_UNKNOWN {
             let bytes = &mut self.bytes;
@@ -349,13 +354,13 @@ impl TopicCache {
         if let Some((key, handle)) = entry {
             let bytes = entry_bytes(key.as_ref(), &handle);
             self.bytes = self.bytes.saturating_sub(bytes);
-            // What is found by its id is known.
+            // Entries in `by_id` are always known, so they never count here.
             self.unknown
                 .decrease_by(usize::from(handle.known.is_none()));
         }
     }
 
-    /// The handle for a topic as a request names it.
+    /// Returns the handle for a topic name or id.
     pub(crate) fn resolve(&mut self, shared: &Shared, key: TopicKey<'_>) -> Resolved {
         match key {
             TopicKey::Name(name) => match self.by_name.get(name) {
@@ -399,7 +404,7 @@ impl TopicCache {
             Some(policy) => policy.for_client(name, &self.client),
             None => shared.policy.load().for_client(name, &self.client),
         };
-        // Only topics that exist get labels of their own: anybody can invent names.
+        // Only existing topics get their own metric label, because any client can invent names.
         let (metrics, metrics_epoch) = shared.metrics.topic_at_epoch(
             known
                 .as_ref()
@@ -435,8 +440,8 @@ fn entry_bytes(key: &[u8], handle: &TopicHandle) -> usize {
     total([ENTRY_BYTES, key.len(), handle.remembered_bytes()])
 }
 
-/// Whom to forget for a newcomer: the one before it, else the last. A client with more topics than are remembered goes
-/// through them in some order, again and again: forgetting the oldest would forget each before its next turn.
+/// Chooses the entry to evict for a new key: its predecessor, or else the last entry. A client with more topics than
+/// the cache holds cycles through them, so evicting the oldest would evict each topic just before its next use.
 fn neighbour<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
     topics: &BTreeMap<K, Arc<TopicHandle>>,
     newcomer: &Q,
@@ -449,7 +454,7 @@ fn neighbour<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
     Some(key.clone())
 }
 
-/// `org.apache.kafka.common.internals.Topic.isValid`
+/// Returns whether a topic name is legal, as `org.apache.kafka.common.internals.Topic.isValid` does.
 fn is_legal(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.chars().all(legal)
@@ -508,11 +513,11 @@ mod tests {
         for n in 0..REMEMBERED + 10 {
             resolve(&mut cache, &shared, &format!("t{n}"));
         }
-        // Resolved again although it is known: as after a topic was created.
+        // Replace a cached entry, as happens after a topic is created.
         let handle = resolve(&mut cache, &shared, "t1");
         cache.keep_by_name(b"t1", &handle);
         assert_eq!((cache.bytes, cache.unknown), (sum(&cache), REMEMBERED));
-        // The real memory is about that: a handle has a name, a rule's limits, and its place in two trees.
+        // The estimate is realistic: a handle has a name, a rule's limits, and entries in two trees.
         assert!(cache.bytes / REMEMBERED > 400 && cache.bytes / REMEMBERED < 1200);
         cache.release();
         assert_eq!((cache.bytes, cache.unknown, cache.by_name.len()), (0, 0, 0));

@@ -72,7 +72,7 @@ fn an_admission_that_nobody_collects_gives_its_bytes_back() {
     assert_eq!(budget.held_bytes(), 0);
 }
 
-/// A quadratic step takes minutes here.
+/// A quadratic algorithm would take minutes here.
 #[test]
 fn a_hundred_thousand_waiters_leave_one_by_one() {
     const WAITERS: usize = 100_000;
@@ -81,7 +81,7 @@ fn a_hundred_thousand_waiters_leave_one_by_one() {
         let budget = budget();
         let held = budget.try_admit(LIMIT).unwrap();
         let mut waiting: Vec<_> = (0..WAITERS).map(|_| budget.admit(LIMIT / 2)).collect();
-        // Those who came last give up first, then one of each two; the rest are served in turn.
+        // The newest half cancels first, then every second waiter. The rest are served in order.
         for _ in 0..WAITERS / 2 {
             waiting.pop();
         }
@@ -113,7 +113,7 @@ fn what_a_session_remembers_is_charged_in_steps_and_given_back() {
         (Account::FREE_BYTES + 1, Account::STEP_BYTES),
         (Account::STEP_BYTES, Account::STEP_BYTES),
         (Account::STEP_BYTES + 1, 2 * Account::STEP_BYTES),
-        // Not for every byte less, but when half of it is gone.
+        // The charge shrinks only when less than half of it is needed.
         (Account::STEP_BYTES, 2 * Account::STEP_BYTES),
         (Account::STEP_BYTES - 1, Account::STEP_BYTES),
         (10 * Account::STEP_BYTES, 10 * Account::STEP_BYTES),
@@ -177,10 +177,10 @@ proptest! {
                 Step::GiveUp(at) if !waiting.is_empty() => drop(waiting.swap_remove(at % waiting.len())),
                 Step::Collect(_) | Step::Drop(_) | Step::GiveUp(_) => {}
             }
-            // One frame of each kind over the budget at most.
+            // At most one frame per lane exceeds the budget.
             prop_assert!(budget.held_bytes() <= LIMIT + charged + LIMIT + LIMIT / SMALL);
         }
-        // Everything that is held is given back: then everybody who waits is served.
+        // Once every lease is released, every waiter is served.
         while !waiting.is_empty() {
             leases.clear();
             let before = waiting.len();
@@ -222,7 +222,7 @@ fn threads_never_hold_more_than_one_frame_of_each_kind_over_the_budget_and_all_a
                         };
                         let lease = match budget.try_admit(bytes) {
                             Some(lease) => lease,
-                            // Some give up while they wait.
+                            // Some waiters cancel.
                             None if round % 7 == 0 => {
                                 let admission = tokio::time::timeout(
                                     Duration::from_micros(50),

@@ -13,8 +13,10 @@ use sizegate_protocol::wire::config_requests::{ConfigApi, Layout};
 use sizegate_protocol::wire::config_response::RefusedResource;
 use sizegate_protocol::wire::{Malformed, api, config_response};
 
-use super::governed::{self, Deciding, Decision, ReadFacts};
-use crate::family_turns::{ForwardedTurn, Turn};
+use super::decide::{DecideStep, Decision, decide};
+use super::lookup::{LookupResult, look_up};
+use sizegate_protocol::error_code::POLICY_VIOLATION;
+use crate::family_lock::{ForwardedGuard, FamilyGuard};
 use crate::pipeline::{Close, Context, Flow, Outbox, READ_BUFFER_BYTES, Request};
 
 /// Handles one connection's config requests, one at a time.
@@ -26,7 +28,7 @@ pub(crate) struct ConfigsHandler {
 /// A request whose decision needs facts from the cluster.
 struct WaitingRequest {
     request: Request,
-    lookup: Pin<Box<dyn Future<Output = ReadFacts> + Send>>,
+    lookup: Pin<Box<dyn Future<Output = LookupResult> + Send>>,
 }
 
 /// The state of a forwarded request until the broker responds.
@@ -35,7 +37,7 @@ pub(crate) struct ForwardedConfigs {
     /// The entries that were removed from the request.
     refused: Vec<RefusedResource>,
     /// Blocks other changes to families until the response arrives.
-    _turn: Option<ForwardedTurn>,
+    _guard: Option<ForwardedGuard>,
 }
 
 /// Returns whether a config request must be checked. A request in a version that no broker supports is forwarded.
@@ -75,7 +77,7 @@ impl ConfigsHandler {
     fn decide(
         &mut self,
         mut request: Request,
-        facts: Option<&ReadFacts>,
+        facts: Option<&LookupResult>,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedConfigs>,
     ) -> Flow {
@@ -89,22 +91,22 @@ impl ConfigsHandler {
             Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
         };
         ctx.client.learn_client_id(api::frame_client_id(frame));
-        match governed::decide(&ctx.shared, &ctx.client, &layout, frame, facts) {
-            Deciding::ToRead(to_read) => {
+        match decide(&ctx.shared, &ctx.client, &layout, frame, facts) {
+            DecideStep::LookUp(lookup) => {
                 if request.lease.is_empty() {
                     // The frame keeps the worker's read buffer alive while it waits.
                     request.lease = ctx.shared.budget.charge(READ_BUFFER_BYTES);
                 }
-                let lookup = Box::pin(governed::gather(Arc::clone(&ctx.shared), to_read));
+                let lookup = Box::pin(look_up(Arc::clone(&ctx.shared), lookup));
                 self.waiting = Some(Box::new(WaitingRequest { request, lookup }));
                 Flow::Wait
             }
-            Deciding::Decided(decision) => {
-                let turn = facts.and_then(ReadFacts::turn);
+            DecideStep::Decided(decision) => {
+                let guard = facts.and_then(LookupResult::guard);
                 if head.api_key == api::STREAMS_GROUP_HEARTBEAT {
-                    apply_to_heartbeat(&request, &decision, turn, ctx, out);
+                    apply_to_heartbeat(&request, &decision, guard, ctx, out);
                 } else {
-                    apply(&request, &layout, decision, turn, ctx, out);
+                    apply(&request, &layout, decision, guard, ctx, out);
                 }
                 out.hold(request.lease);
                 Flow::Continue
@@ -117,12 +119,12 @@ impl ConfigsHandler {
 fn apply_to_heartbeat(
     Request { head, frame, .. }: &Request,
     decision: &Decision,
-    turn: Option<Turn>,
+    guard: Option<FamilyGuard>,
     ctx: &Context,
     out: &mut impl Outbox<ForwardedConfigs>,
 ) {
     let mut refused = decision.refused.iter();
-    if let Some(topic) = refused.find(|topic| topic.error_code == governed::POLICY_VIOLATION) {
+    if let Some(topic) = refused.find(|topic| topic.error_code == POLICY_VIOLATION) {
         let response = heartbeat_refusal(
             head.api_version,
             head.correlation_id,
@@ -131,7 +133,7 @@ fn apply_to_heartbeat(
         );
         out.reply(head, ctx.now, response.into());
     } else {
-        out.expect(head, ctx.now, ForwardedConfigs::new(Vec::new(), turn));
+        out.expect(head, ctx.now, ForwardedConfigs::new(Vec::new(), guard));
         out.send(frame.clone());
     }
 }
@@ -141,7 +143,7 @@ fn apply(
     Request { head, frame, .. }: &Request,
     layout: &Layout,
     Decision { kept, refused }: Decision,
-    turn: Option<Turn>,
+    guard: Option<FamilyGuard>,
     ctx: &Context,
     out: &mut impl Outbox<ForwardedConfigs>,
 ) {
@@ -154,15 +156,15 @@ fn apply(
     } else {
         out.send_pieces(frame, layout.splice(&kept));
     }
-    out.expect(head, ctx.now, ForwardedConfigs::new(refused, turn));
+    out.expect(head, ctx.now, ForwardedConfigs::new(refused, guard));
 }
 
 impl ForwardedConfigs {
     /// Returns `None` if the response needs no processing.
-    fn new(refused: Vec<RefusedResource>, turn: Option<Turn>) -> Option<Self> {
-        (!refused.is_empty() || turn.is_some()).then(|| Self {
+    fn new(refused: Vec<RefusedResource>, guard: Option<FamilyGuard>) -> Option<Self> {
+        (!refused.is_empty() || guard.is_some()).then(|| Self {
             refused,
-            _turn: turn.map(Turn::until_answered),
+            _guard: guard.map(FamilyGuard::until_answered),
         })
     }
 

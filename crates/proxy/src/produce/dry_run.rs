@@ -1,7 +1,7 @@
-//! What would become of a batch if it were produced now: the verdict of a session, without one.
+//! Predicts the verdict on a stored batch if it were produced now, without a connection.
 //!
-//! Invariant: the same code decides as for a client's request; nothing is counted, logged, stored or sent on. What was
-//! confirmed of a topic once holds for the whole trial, whoever of those that share it asks next.
+//! Invariant: the same code decides as for a client's request, but nothing is counted, logged, stored or forwarded. A
+//! topic is confirmed once, and the answer holds for every dry run that shares the [`SharedConfirmed`].
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,43 +24,44 @@ use super::verdict::{
 use crate::pipeline::Context;
 use crate::{ClientInfo, Shared};
 
-/// The first version with a text and the last that is not flexible: names topics by their names.
+/// The first version with error messages and the last that is not flexible. It identifies topics by name.
 const PRODUCE_VERSION: i16 = 8;
 const PRODUCE_KEY: i16 = 0;
-/// A batch that would go through this many questions is not judged to an end.
+/// The maximum number of steps for one batch. A batch that needs more is left to the broker.
 const MOST_QUESTIONS: usize = 16;
-/// The bit of a batch's attributes for a transaction.
+/// The transactional flag in a batch's attributes.
 const TRANSACTIONAL: u8 = 0x10;
-/// Uncompressed bytes that a plan for the object store may make, without a store to say.
+/// The maximum uncompressed size of a batch whose offload is planned. A dry run has no offload memory to derive it
+/// from.
 const MOST_PLANNED_BYTES: u64 = 256 << 20;
 
-/// What would become of a batch.
+/// The predicted verdict on a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It is within all limits, or none is known.
+    /// The batch is within all known limits.
     Forwarded,
-    /// It would be refused.
+    /// The batch would be refused.
     Refused,
-    /// It is over a limit that is only observed.
+    /// The batch exceeds a limit that is only observed.
     Observed,
-    /// Values of it would go to the object store.
+    /// Some of the batch's values would be offloaded.
     Offloaded,
-    /// It is nothing that is judged by size: the broker would decide.
+    /// The batch is not evaluated by size, so the broker would decide.
     LeftToBroker,
 }
 
-/// A batch's trial.
+/// The result of a dry run for one batch.
 #[derive(Debug, Clone)]
 pub struct Tried {
-    /// What would become of it.
+    /// The predicted verdict.
     pub fate: Fate,
-    /// The limits that it is over: the first, and where nothing is refused all.
+    /// The first violation or, if the batch is only observed, all of them.
     pub over: Vec<Violation>,
-    /// The gates at which it is within the limit and near it.
+    /// The gates at which the batch is within the limit but near it.
     pub near: Vec<Gate>,
-    /// Records whose values would be offloaded.
+    /// The number of records whose values would be offloaded.
     pub offloaded_records: u64,
-    /// Bytes of these.
+    /// The total size of those values.
     pub offloaded_bytes: u64,
 }
 
@@ -76,7 +77,7 @@ impl Tried {
     }
 }
 
-/// What was confirmed of topics; for all trials that judge by the same.
+/// A cache of confirmed topics, shared by dry runs that must apply the same limits.
 #[derive(Debug, Clone, Default)]
 pub struct SharedConfirmed(Arc<Mutex<BTreeMap<Arc<str>, Confirmed>>>);
 
@@ -86,14 +87,14 @@ impl SharedConfirmed {
         known.get(topic).copied()
     }
 
-    /// What was confirmed first stays.
+    /// Stores an answer and returns the one in force: the first one wins.
     fn keep(&self, topic: &Arc<str>, confirmed: Confirmed) -> Confirmed {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *known.entry(Arc::clone(topic)).or_insert(confirmed)
     }
 }
 
-/// Judges batches as a session would.
+/// Evaluates batches as a connection would.
 pub struct Trial {
     judge: Judge,
     ctx: Context,
@@ -102,7 +103,7 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// For a client that says nothing of itself.
+    /// Creates a dry run for an anonymous client.
     pub fn new(shared: Arc<Shared>, confirmed: SharedConfirmed) -> Self {
         Self {
             judge: Judge::new(Arc::clone(&shared), None),
@@ -122,8 +123,8 @@ impl Trial {
         }
     }
 
-    /// Judges a batch as the broker stores it, for a partition that exists. Where all of it was `measured`, it is decoded
-    /// only to tell what is over.
+    /// Evaluates a stored batch of an existing partition. If `measured` has its sizes, the batch is decoded only to
+    /// identify a violation.
     pub async fn judge(
         &mut self,
         topic: &str,
@@ -160,16 +161,16 @@ impl Trial {
                 Ok(Step::Do(Work::Plan(to_offload))) => {
                     frame = self.plan(&frame, to_offload, &mut asked);
                 }
-                // With stand-ins for its tickets it is within all limits.
+                // The batch is within all limits once it has placeholders for its tickets.
                 Ok(Step::Do(Work::Upload(_)) | Step::Done) => return self.tried(&asked),
-                // Nothing else is asked of one batch that is named by its topic.
+                // A single batch of a topic that is identified by name needs no other lookup.
                 Ok(Step::Ask(_)) | Err(_) => break,
             }
         }
         Tried::of(Fate::LeftToBroker)
     }
 
-    /// The frame with stand-ins for tickets, where there are any.
+    /// Plans the offload, and returns the frame with placeholders for any tickets.
     fn plan(&mut self, frame: &Bytes, wanted: Vec<ToOffload>, asked: &mut Gathered) -> Bytes {
         let mut progress = OffloadedParts::default();
         let mut chains = BTreeMap::new();
@@ -196,7 +197,7 @@ impl Trial {
         asked.offload = Some(Box::new(progress));
         asked.forget_inspected();
         if made.is_some() {
-            // Other records than were measured.
+            // The measurements describe the original records.
             self.judge.measures = None;
         }
         made.unwrap_or_else(|| frame.clone())
@@ -234,7 +235,7 @@ impl Trial {
                     ..Tried::of(fate)
                 }
             }
-            // A mark of a ticket that is none of ours; or what is answered for another reason than size.
+            // The batch has an invalid ticket, or cannot be offloaded.
             Outcome::Undone(..) => Tried::of(Fate::Refused),
             Outcome::Pass
             | Outcome::Invalid
@@ -245,7 +246,7 @@ impl Trial {
     }
 }
 
-/// A request of one batch, as its producer would send it: the broker has numbered its offsets since.
+/// Builds a Produce request for one stored batch. The base offset is reset to 0, as the producer sent it.
 fn frame(topic: &str, partition: i32, stored: &[u8]) -> Bytes {
     let is_transactional = stored
         .get(ATTRIBUTES_LOW_AT)

@@ -1,5 +1,4 @@
-//! Writes what a client is told beyond a verdict on a batch: it refuses each partition of a request above the frame
-//! limit, and explains a broker's own refusal on its way back.
+//! Adds an explanation to the broker's own refusal of a batch that sizegate forwarded.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,17 +23,17 @@ use crate::produce::verdict::{RefusedPartition, Sent};
 use crate::topics::TopicHandle;
 use crate::{ClientInfo, Shared};
 
-/// Who is told, and of which broker.
+/// The connection whose responses are explained.
 pub(crate) struct Explainer<'a> {
     pub shared: &'a Shared,
     pub who: &'a ClientInfo,
-    /// The broker's id, where it is known to be a particular one.
+    /// The broker's id, if the connection is to a specific one.
     pub node_id: Option<i32>,
 }
 
 impl Explainer<'_> {
-    /// Refuses every partition of a request above the frame limit, or says that it would; `None` where no response is
-    /// wanted.
+    /// Refuses every partition of a request above the frame limit, or only reports it if it was forwarded. Returns
+    /// `None` if the client expects no response.
     pub(crate) fn refuse_oversized(
         &self,
         head: &FrameHead,
@@ -108,7 +107,7 @@ impl Explainer<'_> {
         (found.acks != 0).then_some(refused)
     }
 
-    /// A topic's name for people.
+    /// Returns a topic's name for display.
     fn topic_name(&self, encoded_key: &[u8], version: i16) -> String {
         match produce::encoded_key(encoded_key, version) {
             Ok(TopicKey::Name(name)) => printable(name),
@@ -123,7 +122,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Adds to a broker's own refusal for size what was measured, which limit it most likely broke and what to do.
+    /// Adds the measured sizes, the most likely limit and a remedy to each refusal for size.
     pub(crate) fn explain_broker_refusals(
         &self,
         response: &mut ProduceResponse,
@@ -157,7 +156,7 @@ impl Explainer<'_> {
                 let metrics = sent.topic.refusal_metrics(self.shared);
                 metrics.broker_refusal(result.error_code);
                 sent.refused_by_broker();
-                // The broker knows a limit better: it is learned before the next batch. Once for each topic.
+                // The cached limit may be out of date, so read it again before the next batch, once per topic.
                 if result.error_code != INVALID_RECORD && outdated.insert(&sent.topic.name) {
                     let cluster = &self.shared.cluster;
                     cluster.read_limits_soon(&sent.topic.name, self.node_id);
@@ -186,7 +185,7 @@ impl Explainer<'_> {
         Ok(())
     }
 
-    /// Counts objects of tickets that the broker did not take, and that their client will not send again.
+    /// Counts the objects of tickets that the broker refused and the client will not resend.
     fn count_orphans(&self, error_code: i16, sent: &Sent) {
         let is_stored_or_sent_again =
             error_code == DUPLICATE_SEQUENCE_NUMBER || is_retriable(error_code);
@@ -196,7 +195,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// What the broker most likely means. Nothing where it need not be a size: code 87 says many things.
+    /// Returns the explanation, or `None` if the error may not be about size: INVALID_RECORD (87) has many causes.
     fn explanation(&self, error_code: i16, sent: &Sent) -> Option<String> {
         let (cause, remedy) = cause(error_code, sent, self.who.library(), &|| {
             self.no_limit(&sent.topic)
@@ -213,7 +212,7 @@ impl Explainer<'_> {
         let codec = codec.map_or("unknown", Codec::label);
         let (size, size_tail) = match *uncompressed {
             _ if codec == Codec::None.label() => Default::default(),
-            // That it is at least as large as a part of it says nothing.
+            // A lower bound below the wire size adds no information.
             Some(Size::AtLeast(bytes)) if bytes < *wire_bytes => Default::default(),
             None => Default::default(),
             Some(Size::Exact(bytes)) => (
@@ -236,7 +235,7 @@ impl Explainer<'_> {
         ))
     }
 
-    /// Why the topic's own limit is not known here.
+    /// Returns the reason why the topic's own limit is not known.
     fn no_limit(&self, topic: &TopicHandle) -> String {
         const MOST_LIKELY: &str = "most likely the topic's max.message.bytes";
         const MOST_LIKELY_OVER: &str = "most likely over the topic's max.message.bytes";
@@ -260,8 +259,8 @@ impl Explainer<'_> {
     }
 }
 
-/// The limit that a broker's refusal most likely means, and what to do about it; `None` where it need not be one.
-/// `no_limit` says why none is known.
+/// Returns the most likely cause of a broker's refusal and its remedy, or `None` if it may not be a limit. `no_limit`
+/// explains why no limit is known.
 fn cause(
     error_code: i16,
     sent: &Sent,
@@ -288,7 +287,7 @@ fn cause(
         Some(CompressionType::Stored(codec)) => Some(codec),
         Some(CompressionType::Producer) | None => None,
     };
-    // A limit that this batch was over as it came explains it better than how it would have been stored.
+    // If the batch exceeded the limit as it was sent, that is a better explanation than recompression.
     let was_over = limit.is_some_and(|limit| sent.wire_bytes > limit.value);
     if let Some(codec) = stored.filter(|codec| sent.codec != Some(*codec) && !was_over) {
         return Some((
@@ -318,7 +317,8 @@ fn cause(
     Some((cause, less(sent, library, Some(raise))))
 }
 
-/// What to send instead, or what else to do. Of a batch of many nobody knows here whether one record is to blame.
+/// Returns advice to send less, followed by `alternative`. For a batch of several records, it is unknown whether a
+/// single one is at fault.
 fn less(sent: &Sent, library: Option<Library>, or: Option<&str>) -> String {
     let less = match sent.records {
         ..=1 => "Send less in one record".to_owned(),
@@ -333,10 +333,10 @@ fn less(sent: &Sent, library: Option<Library>, or: Option<&str>) -> String {
     }
 }
 
-/// Code 87 says many things. This one only of a batch that can hold such a record: the broker compares the body of each
-/// record of a compressed batch.
+/// Attributes INVALID_RECORD (87) to `max.decompressed.message.bytes` if the batch could hold a record that large. The
+/// broker checks the body of each record of a compressed batch.
 fn too_large_decompressed(sent: &Sent, limit: u64) -> Option<String> {
-    /// `max.decompressed.message.bytes` by default: no record is larger.
+    /// The default of `max.decompressed.message.bytes`, which no record can exceed.
     const DEFAULT: u64 = 2_147_483_639;
     let ratio = match sent.codec? {
         Codec::None => return None,
@@ -357,7 +357,7 @@ fn too_large_decompressed(sent: &Sent, limit: u64) -> Option<String> {
     })
 }
 
-/// The topic rewrites batches, and judges what it stores.
+/// Describes a refusal by a topic that recompresses batches and checks their stored size.
 fn stored_too_large(codec: Codec, sent: &Sent, limit: Option<u64>) -> String {
     let limit = match limit {
         Some(limit) => format!("max.message.bytes of {}", grouped(limit)),

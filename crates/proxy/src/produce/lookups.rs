@@ -23,13 +23,13 @@ use crate::produce::verdict::{
     inspect_long,
 };
 
-/// How long the control plane is waited for before a verdict: one question, and a little of another.
+/// The timeout for a lookup. It allows for one request to the cluster and part of a second.
 const ASK: Duration = Duration::from_secs(8);
 
-/// A step on its way.
+/// A running step, which yields its request when it is done.
 pub(crate) type Gathering = Pin<Box<dyn Future<Output = Pending> + Send>>;
 
-/// Takes the next step of a request to this broker.
+/// Starts the next step of a request to the broker `node_id`.
 pub(crate) fn gather(
     shared: &Arc<Shared>,
     node_id: Option<i32>,
@@ -101,7 +101,7 @@ async fn work_on(shared: &Shared, work: Work, pending: &mut Pending) {
     }
 }
 
-/// Decodes away from this thread; nobody can stop it, so it owns its frame's memory too ([`Shared::run_blocking`]).
+/// Decodes on a blocking thread. That cannot be cancelled, so the task owns the frame's memory lease.
 async fn decode(
     shared: &Shared,
     frame: Bytes,
@@ -112,7 +112,7 @@ async fn decode(
     decoding.await.unwrap_or_default()
 }
 
-/// Finds a topic, and reads its limits if they, or what topics inherit from this broker, were never read.
+/// Finds a topic, and reads its limits if they or this broker's defaults have never been read.
 async fn first_look(shared: &Shared, name: &str, node_id: Option<i32>) {
     let found = shared.cluster.find_topic_at(TopicName::Name(name), node_id);
     let Lookup::Found(topic) = found.await else {
@@ -120,13 +120,13 @@ async fn first_look(shared: &Shared, name: &str, node_id: Option<i32>) {
     };
     let node = node_id.and_then(|id| shared.cluster.node(id));
     if topic.limits_age().is_none() || node.is_some_and(|node| !node.is_read()) {
-        // Without it, what was read from another broker is the best there is.
+        // If this fails, the limits from another broker apply.
         let _ = shared.cluster.read_limits(&topic, node_id, CURRENT).await;
     }
 }
 
-/// Makes sure of a topic and of its limits as `node_id` applies them now. Where its partition is in doubt the broker
-/// itself is asked: another one may be behind it.
+/// Confirms a topic, and reads the limits that `node_id` currently applies to it. An unknown partition is looked up at
+/// that broker, because other brokers may be behind.
 pub(crate) async fn confirm(
     shared: &Shared,
     topic_to_confirm: &ToConfirm,

@@ -1,4 +1,5 @@
-//! Reads a Produce above the frame limit for its names and partitions, keeps nothing else, and refuses it.
+//! Refuses a Produce request above the `frame_bytes` limit without buffering it. Only its topics and partitions are
+//! kept, because the response must name them.
 
 use std::sync::Arc;
 
@@ -8,38 +9,38 @@ use sizegate_protocol::wire::produce::FIRST_FLEXIBLE_VERSION;
 use sizegate_protocol::wire::walk::Visitor;
 use sizegate_protocol::wire::{Malformed, Reason, Walker, Writer, walk};
 
-/// Names and partitions remembered: enough for 40,000 partitions.
+/// The maximum memory for topics and partitions, which is enough for 40,000 partitions.
 const MOST_REMEMBERED_BYTES: usize = 1024 * 1024;
 
-/// An oversized request that is read and dropped.
+/// An oversized request that is being read.
 pub(crate) struct OversizedFrame {
-    /// Its head.
+    /// The request's header.
     pub head: FrameHead,
-    /// It is only observed.
+    /// The limit is only observed, so the request is forwarded.
     pub passes: bool,
     left: usize,
-    /// Bytes of the head still at the front of what comes.
+    /// The bytes of the header that remain to be skipped.
     head_left: usize,
     walker: Walker,
     found: OversizedContents,
 }
 
-/// What a response must name.
+/// The parts of an oversized request that its response needs.
 #[derive(Debug, Default)]
 pub(crate) struct OversizedContents {
     flexible: bool,
-    /// `acks`
+    /// The request's `acks`.
     pub acks: i16,
-    /// `client_id`
+    /// The request's `client_id`.
     pub client_id: Option<Vec<u8>>,
     topic_key: Arc<[u8]>,
-    /// Topic as encoded, and partition.
+    /// Each partition's encoded topic key and index.
     pub partitions: Vec<(Arc<[u8]>, i32)>,
     remembered_bytes: usize,
 }
 
 impl OversizedFrame {
-    /// A request that begins with `head`.
+    /// Starts reading the request that begins with `head`.
     pub(crate) fn new(head: FrameHead, passes: bool) -> Self {
         let body = head.frame_bytes().saturating_sub(HEAD_BYTES);
         Self {
@@ -55,12 +56,12 @@ impl OversizedFrame {
         }
     }
 
-    /// Bytes of the frame still to come.
+    /// Returns the bytes of the frame that have not been read.
     pub(crate) const fn left(&self) -> usize {
         self.left
     }
 
-    /// Memory for the names and partitions found so far.
+    /// Returns the memory used for the topics and partitions so far.
     pub(crate) const fn remembered_bytes(&self) -> usize {
         self.found.remembered_bytes
     }
@@ -81,7 +82,7 @@ impl OversizedFrame {
         Ok(())
     }
 
-    /// What was found, once all of it was read.
+    /// Returns the contents, once the whole frame has been read.
     pub(crate) fn into_found(self) -> OversizedContents {
         self.found
     }

@@ -52,34 +52,34 @@ use crate::Shared;
 use crate::pipeline::Context;
 use crate::topics::{Resolved, TopicHandle};
 
-/// A rule is broken, for nobody yet.
+/// The error text for a violation on an unknown partition.
 const PLACE_UNKNOWN: &str =
     "sizegate: the batch breaks a rule, and the broker does not know the partition (yet)";
 
-/// No records, and no such topic or partition.
+/// The error text for null records on an unknown partition.
 const NO_RECORDS: &str = "sizegate: the request holds no records for this partition, and the cluster has no such partition";
 
-/// A learned limit this young refuses without being read again: no broker changes a limit and tells of it in less,
-/// and a client that resends what is refused without pause costs its broker at most 200 reads a second.
+/// A learned limit of at most this age may refuse a batch without being read again. No broker changes a limit and
+/// reports it faster, and a client that resends a refused batch without a pause causes at most 200 reads per second.
 pub(crate) const CURRENT: Duration = Duration::from_millis(5);
 
-/// Unknown topics of one request that are looked up; more are answered as if the cluster had not been asked.
+/// The maximum number of unknown topics that are looked up for one request. The rest are treated as not found.
 const MOST_ASKED: usize = 1000;
 
-/// Partitions for which a session keeps room between requests.
+/// The number of partitions for which a connection keeps its buffers between requests.
 const KEPT_PARTITIONS: usize = 256;
 
 /// A partition that is not forwarded.
 #[derive(Debug)]
 pub(crate) struct RefusedPartition {
-    /// The topic as the request encodes it.
+    /// The topic's name or id, as the request encodes it.
     pub topic_key: Vec<u8>,
-    /// Its result.
+    /// The partition's entry in the response.
     pub result: PartitionResult,
 }
 
 impl RefusedPartition {
-    /// About the memory it takes.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         total([
             size_of::<Self>(),
@@ -89,53 +89,53 @@ impl RefusedPartition {
     }
 }
 
-/// A verdict.
+/// The final decision on a Produce request.
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
-    /// What goes on to the broker.
+    /// The part of the request to forward.
     pub forward: Forward,
-    /// What is forwarded and was measured.
+    /// The forwarded batches that were measured.
     pub sent: SentBatches,
-    /// What is refused.
+    /// The partitions that sizegate answers itself.
     pub refused: Vec<RefusedPartition>,
 }
 
-/// What goes on to the broker.
+/// The part of a request that is forwarded to the broker.
 #[derive(Debug, Default)]
 pub(crate) enum Forward {
-    /// The frame as it is.
+    /// The unchanged frame.
     #[default]
     Whole,
-    /// These entries of it, as [`Layout::splice`] takes them.
+    /// These entries of the frame, in the form that [`Layout::splice`] takes.
     Spliced(Vec<(usize, Vec<usize>)>),
-    /// Nothing: every partition is answered here.
+    /// Nothing, because sizegate answers every partition itself.
     Nothing,
 }
 
-/// Judges the requests of one session.
+/// Evaluates the Produce requests of one connection. Each stage of the pipeline adds its own methods.
 pub(crate) struct Judge {
     shared: Arc<Shared>,
-    /// The broker whose limits count; `None` where it is not known which one this session talks to.
+    /// The broker whose limits apply; `None` if the connection is not to a specific broker.
     node_id: Option<i32>,
     /// The decode mode of the rules that the current request is evaluated with.
     decode: Decode,
     loops: LoopDetector,
-    /// How old the connection's batches are when they arrive.
+    /// Tracks the age of the connection's batches on arrival.
     pub linger: LingerWatch<Arc<TopicHandle>>,
-    /// Where the request in hand keeps things; reused.
+    /// The layout of the current request. Its buffers are reused.
     layout: Layout,
     pub(crate) evaluated: Vec<Evaluated>,
     repeated: Repeated,
-    /// The topics of the request in hand whose tickets are verified, each with its partition entries.
+    /// The topics of the current request whose tickets are verified, each with its partition entries.
     ticket_topics: Vec<(Arc<TopicHandle>, Range<usize>)>,
     /// The batches that got a retriable error from sizegate and have not been sent again.
     pub failed: FailedBatches,
-    /// Sizes of the one batch that is judged, where somebody measured it before; of a client's request nobody did.
+    /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.
     pub(crate) measures: Option<Measures>,
 }
 
 impl Judge {
-    /// A judge for one session, which talks to this broker.
+    /// Creates the evaluator for a connection to this broker.
     pub(crate) fn new(shared: Arc<Shared>, node_id: Option<i32>) -> Self {
         Self {
             decode: shared.policy.load().decode(),
@@ -152,17 +152,17 @@ impl Judge {
         }
     }
 
-    /// The request last evaluated.
+    /// Returns the layout of the request last evaluated.
     pub(crate) const fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// The `client_id` of the request last evaluated.
+    /// Returns the `client_id` of the request last evaluated.
     pub(crate) fn client_id<'a>(&self, frame: &'a [u8]) -> Option<&'a [u8]> {
         frame.get(self.layout.client_id.clone()?)
     }
 
-    /// Gives back the memory of an unusually large request.
+    /// Frees the buffers after an unusually large request.
     pub(crate) fn release(&mut self) {
         let room = self
             .layout
@@ -185,7 +185,7 @@ impl Judge {
         self.decode = policy.decode();
     }
 
-    /// Looks at every partition of a whole frame by these rules, and tells what comes before [`Judge::commit`].
+    /// Evaluates every partition of a complete frame, and returns the step that must come before [`Judge::commit`].
     pub(crate) fn evaluate(
         &mut self,
         frame: &[u8],
@@ -199,7 +199,7 @@ impl Judge {
         let mut evaluated = std::mem::take(&mut self.evaluated);
         evaluated.clear();
         self.ticket_topics.clear();
-        // Nothing to drop where every topic is known.
+        // `None` costs nothing to drop in the usual case, where every topic is known.
         let mut unknown_ids: Option<BTreeSet<Uuid>> = None;
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
         let may_look_up = !asked.names && self.shared.cluster.is_reached();
@@ -260,7 +260,7 @@ impl Judge {
             let ids = ids.into_iter().collect();
             return Ok(Step::Ask(ClusterQuestion::Ids(ids)));
         }
-        // Once per topic: a limit set by its creator is in force from the first batch on.
+        // Look each topic up once, so that a limit set at its creation applies from the first batch.
         if let Some(names) = unknown_names {
             let names = names.into_iter().collect();
             return Ok(Step::Ask(ClusterQuestion::Names(names)));
@@ -270,7 +270,7 @@ impl Judge {
         }
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.any(Outcome::spoils_request) {
-            // Its error is the response. But what a rule forbids is kept from it all the same.
+            // The broker's error will be the response, but a batch that a rule forbids must not reach it anyway.
             let learned = self.over_learned();
             if let Some(work) = self.evaluate_by_rules(frame, &learned, asked) {
                 return Ok(Step::Do(work));
@@ -309,8 +309,9 @@ impl Judge {
         Step::Done
     }
 
-    /// Requests that brokers do not agree on: Kafka 4.4 closes on more than 10,000 tagged fields. Where only the
-    /// broker's own limit speaks, it judges; what a rule forbids is closed on.
+    /// Handles a request with more than 10,000 tagged fields, on which Kafka 4.4 closes the connection and other
+    /// versions do not. The broker applies its own limits to such a request; if a rule forbids a batch, sizegate closes
+    /// the connection.
     fn leave_to_broker(&self) -> Result<(), Malformed> {
         if !self.layout.has_many_tags {
             return Ok(());
@@ -324,7 +325,7 @@ impl Judge {
         Ok(())
     }
 
-    /// Where in `evaluated` a limit that was learned is what is exceeded.
+    /// Returns the indexes in `evaluated` of the batches that exceed a learned limit.
     fn over_learned(&self) -> Vec<usize> {
         let is_over_learned = |evaluated: &Evaluated| {
             let violation = evaluated.outcome.violation();
@@ -338,8 +339,8 @@ impl Judge {
             .collect()
     }
 
-    /// Evaluates these again by what is configured alone: a learned limit that does not count must not hide a rule that
-    /// is broken inside the batch.
+    /// Evaluates these batches again with the configured limits only. A learned limit that does not apply must not hide
+    /// a rule that is violated inside the batch.
     fn evaluate_by_rules(
         &mut self,
         frame: &[u8],
@@ -381,10 +382,10 @@ impl Judge {
             return self.null_records(resolved, asked);
         };
         match resolved {
-            // Other acks are refused by the broker before it looks at sizes.
+            // The broker refuses any other `acks` before it checks sizes.
             _ if !matches!(self.layout.acks, -1..=1) => evaluation.leave(records),
             Resolved::Topic(handle) => evaluation.evaluate(handle, partition_entry, records),
-            // Retriable, and what the broker itself says of an id it does not know.
+            // This error is retriable, and the broker returns the same for an id that it does not know.
             Resolved::UnknownId(_) if asked.ids && policy.is_governed() => Outcome::Response(
                 UNKNOWN_TOPIC_ID,
                 "sizegate: the topic's name is not known yet, so its limits are not either",
@@ -393,11 +394,11 @@ impl Judge {
         }
     }
 
-    /// A partition whose records are null. A broker that has to do with another partition of the request stores that
-    /// one and then neither answers nor closes, so this never reaches it.
+    /// Returns the outcome for a partition whose records are null. Such a partition is never forwarded: a broker that
+    /// leads another partition of the request stores that one, and then neither answers nor closes the connection.
     fn null_records(&self, resolved: &Resolved, asked: &Gathered) -> Outcome {
         match resolved {
-            // Kafka 4 closes on these versions.
+            // Kafka 4 closes the connection on these versions.
             _ if self.layout.version < 3 => Outcome::Pass,
             Resolved::Topic(handle) => Outcome::NoRecords(Arc::clone(handle)),
             Resolved::UnknownId(_) if !asked.ids => Outcome::Pass,
@@ -406,7 +407,7 @@ impl Judge {
         }
     }
 
-    /// Kept partitions under one entry per topic, in the order in which topics first appear.
+    /// Groups the kept partitions under one entry per topic, in the order in which the topics first appear.
     fn grouped(&self, frame: &[u8], kept: &[(usize, usize)]) -> Vec<(usize, Vec<usize>)> {
         let mut order: Vec<(usize, Vec<usize>)> = Vec::new();
         let mut places: HashMap<Option<&[u8]>, usize> = HashMap::new();
@@ -424,17 +425,17 @@ impl Judge {
     }
 }
 
-/// One more may be looked up.
+/// Returns whether one more topic may be looked up.
 fn may_ask<T>(asked: &Option<BTreeSet<T>>) -> bool {
     asked.as_ref().is_none_or(|asked| asked.len() < MOST_ASKED)
 }
 
-/// Where a partition's records stand in the frame; `None`: they are null.
+/// Returns the position of a partition's records in the frame, or `None` if they are null.
 fn records_of(layout: &Layout, partition_entry: usize) -> Option<Range<usize>> {
     layout.partitions.get(partition_entry)?.records.clone()
 }
 
-/// Refusals as the response groups them: one entry per topic.
+/// Groups refusals by topic, as the response does.
 pub(crate) fn by_topic(refused: Vec<RefusedPartition>) -> Vec<TopicResult> {
     let mut topics: Vec<TopicResult> = Vec::new();
     let mut places: HashMap<Vec<u8>, usize> = HashMap::new();

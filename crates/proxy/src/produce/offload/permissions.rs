@@ -28,14 +28,14 @@ use crate::produce::lookups::{Gathering, gather};
 use crate::produce::pending::Pending;
 use crate::produce::verdict::{Sent, Stage, Step, ToOffload, Work};
 
-/// Requests per topic whose values may be uploaded on the strength of one check.
+/// The number of requests per topic whose values may be uploaded after one check.
 const UPLOADS_PER_CHECK: usize = 16;
-/// Topics remembered per session. With more, all are forgotten and every later upload is checked first.
+/// The maximum number of topics per connection. Above it, all are forgotten and every later upload is checked first.
 const MAX_TOPICS: usize = 256;
-/// Time for the broker to answer a check; most clients give a request 30 s.
+/// The timeout for a check. It is below the 30 s request timeout of most clients.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One session's record of its client's permission to write.
+/// One connection's record of its client's permission to write.
 #[derive(Debug, Default)]
 pub(crate) struct Permissions {
     topics: HashMap<Arc<str>, Permission>,
@@ -185,7 +185,7 @@ impl Permissions {
         Some(check)
     }
 
-    /// Takes out the batches whose topic was denied since they were planned.
+    /// Removes the batches whose topic has been denied since they were planned.
     fn withhold_denied(&self, entries: &mut Vec<usize>, pending: &mut Pending) {
         let Some(offload) = &mut pending.asked.offload else {
             return;

@@ -27,7 +27,7 @@ use crate::produce::pending::{FrameMemory, Original, Pending};
 use crate::produce::verdict::{OffloadedParts, Ready, Stage, ToOffload, ToVerify, Verifications};
 use crate::{Claims, Shared};
 
-/// The longest that a client is kept waiting, whatever it would wait: below the 30 s that most give a request.
+/// The maximum time that a client waits for an offload. It is below the 30 s request timeout of most clients.
 const LONGEST: Duration = Duration::from_secs(24);
 
 /// Tickets are signed for the cluster id only if a broker has confirmed it this recently.
@@ -50,10 +50,10 @@ pub(crate) async fn verify(shared: &Shared, pending: &mut Pending, batches: Vec<
     pending.asked.verified = Some(Box::new(verifications));
 }
 
-/// Plans what is offloaded, and puts a frame with stand-ins in the place of the one that came.
+/// Plans the offload, and replaces the request's frame with one that has placeholders for the tickets.
 pub(crate) async fn plan(shared: &Shared, pending: &mut Pending, wanted: Vec<ToOffload>) {
     let mut layout = Layout::default();
-    // It was read before.
+    // The frame has been parsed before, so this cannot fail.
     let _ = layout.read(&pending.frame, pending.head.api_version);
     let deadline = deadline(pending.arrival.ended, layout.timeout_ms);
     let acks = layout.acks;
@@ -102,12 +102,12 @@ pub(crate) async fn plan(shared: &Shared, pending: &mut Pending, wanted: Vec<ToO
     pending.asked.forget_inspected();
 }
 
-/// Uploads the values of these entries, all at once, and puts a frame with their tickets in place.
+/// Uploads the values of these entries concurrently, and replaces the request's frame with one that has their tickets.
 pub(crate) async fn upload(shared: &Shared, pending: &mut Pending, entries: Vec<usize>) {
     let Some(progress) = pending.asked.offload.as_mut() else {
         return;
     };
-    // From here on no stand-in is forwarded, whatever goes wrong.
+    // From here on no placeholder is forwarded, whatever goes wrong.
     progress.is_over = true;
     let (Some(claims), Some(original)) = (&shared.claims, pending.original.take()) else {
         return;
@@ -155,17 +155,17 @@ pub(crate) async fn upload(shared: &Shared, pending: &mut Pending, entries: Vec<
         pending.asked.forget_inspected();
         take_on(shared, pending);
     }
-    // Else stand-ins are still in the frame, and nothing of it is forwarded.
+    // Otherwise the frame still contains placeholders, and their batches are refused.
 }
 
-/// The frame in hand is another one: its size, and the memory for it.
+/// Updates the request's size and memory lease after its frame has been replaced.
 fn take_on(shared: &Shared, pending: &mut Pending) {
     let bytes = pending.frame.len().saturating_sub(PREFIX_BYTES);
     pending.head.request_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     pending.lease = shared.budget.charge(pending.frame.len());
 }
 
-/// What a client waits for, or less.
+/// Returns the deadline for an offload: the request's timeout, capped at [`LONGEST`].
 fn deadline(arrived: Instant, timeout_ms: i32) -> Instant {
     let timeout = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
     let patience = timeout.map_or(LONGEST, Duration::from_millis).min(LONGEST);
@@ -184,7 +184,8 @@ fn on_failure(wanted: &ToOffload) -> StoreFailure {
 
 type Plans = (BTreeMap<usize, Stage>, Option<Bytes>, Arc<FrameMemory>);
 
-/// Takes memory, then plans. The frame's lease is the result's, or again the request's.
+/// Reserves offload memory and plans each batch. The frame's lease moves into the result; after a failure, the request
+/// keeps one.
 async fn planned(
     shared: &Shared,
     claims: &Claims,
@@ -193,7 +194,7 @@ async fn planned(
     wanted: Vec<ToOffload>,
     deadline: Instant,
 ) -> Result<Plans, Failure> {
-    // A batch, its objects and the frames that are made of it.
+    // The pool must hold a decompressed batch as well as its objects and the rewritten frames.
     let most_bytes = claims.lane_bytes() / 2;
     let frame = pending.frame.clone();
     let lease = std::mem::take(&mut pending.lease);
@@ -245,7 +246,8 @@ async fn planned(
     Ok((stages, made, held))
 }
 
-/// Bytes that are made of these batches: each uncompressed, compressed again as objects, and the frames.
+/// Estimates the memory for offloading these batches: each decompressed, compressed again as objects, and the rewritten
+/// frame.
 fn made_bytes(frame: &[u8], batches: &[Range<usize>], most_bytes: u64) -> u64 {
     let mut decoders = Decoders::new();
     let frames = frame.len() as u64;
@@ -272,7 +274,7 @@ pub(crate) fn plan_one(
     let (Some(offloading), Some(batch)) = (&topic.policy.offload, frame.get(records)) else {
         return Stage::Left;
     };
-    // Without compression nothing is made: its records are the frame's own bytes.
+    // An uncompressed batch needs no extra memory, because its records are slices of the frame.
     let is_plain = BatchHeader::read(batch).is_ok_and(|header| header.codec() == Some(Codec::None));
     let most_bytes = if is_plain { u64::MAX } else { most_bytes };
     let Ok(batch) = OpenBatch::open(&frame.slice_ref(batch), most_bytes, decoders) else {
@@ -310,7 +312,7 @@ struct Issued {
     new_objects: Vec<Arc<NewObject>>,
 }
 
-/// Begins all uploads of a batch at once, when it is called, and waits for them until the deadline.
+/// Starts all uploads of a batch immediately. The returned future waits for them until the deadline.
 fn upload_one(
     claims: &Claims,
     entry: usize,
@@ -367,7 +369,7 @@ fn upload_one(
     }
 }
 
-/// What goes into the frame for a batch whose uploads are over.
+/// Returns a batch's state after its uploads have ended, and adds its new records to `replacements`.
 fn finished(
     ready: Ready,
     tickets: Tickets,
@@ -405,7 +407,7 @@ fn finished(
                 .as_ref()
                 .map_or(StoreFailure::Refuse, |offload| offload.on_store_failure);
             let stage = Stage::failed(failure, on_failure, acks);
-            // Inline: as it came, which is what is there where nothing else is put in.
+            // An inline batch needs no replacement, because the frame is rebuilt from the original.
             if !matches!(stage, Stage::Inline(_)) {
                 chains.insert(entry, stand_in);
             }
@@ -414,7 +416,7 @@ fn finished(
     }
 }
 
-/// The request with other records for these entries, in one piece.
+/// Returns a contiguous copy of the request in which the records of these entries are replaced.
 pub(crate) fn rebuilt(
     frame: &Bytes,
     version: i16,

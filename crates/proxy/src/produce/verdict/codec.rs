@@ -1,6 +1,7 @@
-//! Gate `codec`: whether a batch within every limit is large and in a codec that its rule does not take.
+//! The `codec` gate: refuses a large batch whose codec its rule does not allow.
 //!
-//! Invariant: where no rule has `codecs`, nothing here is called.
+//! The gate applies to batches that are within every size limit or only observed. Nothing here runs unless the rule has
+//! `codecs`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,19 +18,19 @@ use super::measure::with_scratch;
 use super::{Judge, Measured, Outcome};
 use crate::ClientInfo;
 
-/// A batch of which a sample shrinks by less (in hundredths) would not gain by a codec.
+/// A batch counts as incompressible if a sample of it shrinks by less than this.
 const LEAST_GAIN_PERCENT: u64 = 5;
 
-/// What the gate says of a batch.
+/// The gate's result for one batch.
 enum CodecVerdict {
     Within,
-    /// The broker refuses it for something else, or it must be decoded first.
+    /// The broker will refuse the batch for another reason, or it must be decoded first.
     Left,
     Over(Violation),
 }
 
 impl Evaluation<'_> {
-    /// Evaluates a batch that is within every limit.
+    /// Applies the gate to a batch that is within every size limit.
     pub(super) fn evaluate_codec(
         &mut self,
         mut measured: Measured,
@@ -44,8 +45,8 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Evaluates a batch that is over a limit, which is only observed: whoever enforces later is to know of every gate
-    /// that would refuse.
+    /// Applies the gate to a batch that exceeds an observed limit. An operator who enforces the rule later needs to
+    /// know every gate that would refuse the batch.
     pub(super) fn note_codec(
         &mut self,
         measured: &mut Measured,
@@ -62,7 +63,7 @@ impl Evaluation<'_> {
         {
             measured.also.push(violation);
         }
-        // Of what it was told of first.
+        // Keep the proof of the first violation.
         measured.proof = proof.or(measured.proof);
     }
 
@@ -94,7 +95,7 @@ impl Evaluation<'_> {
         let known = measured.facts.uncompressed;
         let violation = match inspection.finding {
             Judgement::Within => return CodecVerdict::Within,
-            // The broker refuses it for its checksum.
+            // The broker will refuse the batch for its checksum.
             Judgement::BadCrc => return CodecVerdict::Left,
             Judgement::Over(over) => {
                 let size = known.unwrap_or(over.size);
@@ -102,7 +103,7 @@ impl Evaluation<'_> {
                 rule.violation(size).or_else(|| rule.violation(over.size))
             }
             Judgement::Undecodable(why) => Some(rule.unreadable(why.label())),
-            // The limits inside needed all of it decoded, so its size is known.
+            // The other gates have decoded the whole batch, so its size is known.
             Judgement::Unfinished if matches!(known, Some(Size::Exact(_))) => {
                 known.and_then(|size| rule.violation(size))
             }
@@ -140,11 +141,11 @@ fn limits(rule: &CodecRule) -> DeepLimits {
     }
 }
 
-/// What the fastest allowed codec would save of it, in hundredths.
+/// Returns the fastest allowed codec and the percentage that it would save.
 fn gain(rule: &CodecRule, measured: &Measured, bytes: &[u8]) -> Option<(Codec, u64)> {
     let with = rule.fastest()?;
     let codec = measured.facts.codec?;
-    // Of an old message set the messages as they stand: one that wraps others is not opened.
+    // A legacy message set is sampled as it is. Compressed wrapper messages are not opened.
     let (payload, codec) = match measured.header.magic {
         2 => {
             let end = usize::try_from(measured.facts.wire_bytes).ok()?;
@@ -158,7 +159,7 @@ fn gain(rule: &CodecRule, measured: &Measured, bytes: &[u8]) -> Option<(Codec, u
 }
 
 impl Judge {
-    /// The refusal of a measured batch, for whichever gate.
+    /// Builds the refusal of a measured batch for any gate.
     pub(super) fn refusal(
         &self,
         measured: &Measured,
@@ -196,7 +197,7 @@ impl Judge {
     }
 }
 
-/// The setting, as the client's library calls it.
+/// Returns advice that names the compression setting as the client's library does.
 fn remedy(rule: &CodecRule, client: &ClientInfo) -> String {
     let name = client.software.as_ref().map(|software| &*software.name);
     let setting = setting_for(name.unwrap_or_default(), rule.proposed());

@@ -1,4 +1,7 @@
-//! The second half of judging: counting what passes, refusing what does not.
+//! Stage 5: turns the final evaluation of a request into its [`Verdict`].
+//!
+//! A request may be evaluated several times, but it is committed exactly once, in arrival order. All counting, logging
+//! and reporting therefore happens here.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,11 +28,11 @@ use crate::pipeline::Context;
 use crate::refusal_topic::shown;
 use crate::topics::TopicHandle;
 
-/// Records flagged in one `record_errors`: the count is the peer's own claim.
+/// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
 const MOST_FLAGGED: i32 = 65_536;
 
 impl Judge {
-    /// Counts, logs and refuses what [`Judge::evaluate`] found.
+    /// Counts and reports the result of [`Judge::evaluate`], and decides what is forwarded and what is refused.
     pub(crate) fn commit(
         &mut self,
         frame: &[u8],
@@ -161,7 +164,7 @@ impl Judge {
         verdict
     }
 
-    /// Counts the objects of a batch that is refused here although its values were uploaded.
+    /// Counts the objects of a batch that is refused although its values were uploaded.
     fn count_orphans(&self, asked: &Gathered, partition_entry: usize) {
         let stage = asked
             .offload
@@ -177,7 +180,7 @@ impl Judge {
         }
     }
 
-    /// Counts a batch that is within all limits, as it came or with tickets.
+    /// Counts a batch that is within all limits, either unchanged or with tickets.
     fn count_forwarded(&self, topic: &TopicHandle, stage: Option<&Stage>, client: &ClientInfo) {
         match stage {
             Some(Stage::Done { records, bytes, .. }) => {
@@ -212,7 +215,8 @@ impl Judge {
         }
     }
 
-    /// Counts what was to be offloaded and is not. `None`: nobody waits for a response, and it is dropped.
+    /// Reports a batch that could not be offloaded and returns its error. Returns `None` if the client expects no
+    /// response, in which case the batch is dropped.
     fn undone(
         &self,
         topic: &TopicHandle,
@@ -270,7 +274,7 @@ impl Judge {
         }
     }
 
-    /// Whether a record waited in its producer for nothing: a few integer operations.
+    /// Checks whether a record lingered needlessly in its producer. This costs a few integer operations.
     pub(super) fn watch_linger(&mut self, measured: &Measured, client: &ClientInfo) {
         let Measured { topic, header, .. } = measured;
         let sent = sizegate_policy::SentBatch {
@@ -292,7 +296,7 @@ impl Judge {
             .to_vec()
     }
 
-    /// Counts what was measured of a batch that goes on to the broker.
+    /// Counts the inspection of a forwarded batch, and samples it for the histograms.
     pub(super) fn count(&self, measured: &mut Measured, batch: &[u8], now: Instant) {
         self.count_proof(measured);
         if measured.facts.codec.is_none() {
@@ -301,15 +305,15 @@ impl Judge {
         sample(measured, batch, self.decode, &self.shared.metrics, now);
     }
 
-    /// Counts by what it is known what is in a batch.
+    /// Counts the kind of proof that decided the limits inside a batch.
     pub(super) fn count_proof(&self, measured: &Measured) {
         if let (Some(proof), Some(codec)) = (measured.proof, measured.facts.codec) {
             self.shared.metrics.inspection(proof.label(), codec);
         }
     }
 
-    /// Counts the gates at which a batch is near the limit, each once. Nothing is near a limit in a batch that is not
-    /// within all of them: enforcing, it would not be looked at.
+    /// Counts each gate at which a batch is near the limit. Call it only for a batch that is within all limits: an
+    /// enforcing rule would not have inspected any other.
     pub(super) fn count_near(&self, measured: &Measured, request_bytes: u64) {
         let topic = &measured.topic;
         for gate in measured.near_gates() {
@@ -330,7 +334,7 @@ impl Judge {
         now: Instant,
     ) -> PartitionResult {
         let Measured { topic, header, .. } = measured;
-        // Nobody sends again what a policy refuses.
+        // No client resends a batch after POLICY_VIOLATION.
         let is_policy = violation.limit.gate == Gate::Codec;
         let is_loop = topic.policy.error_code == ErrorCode::Auto
             && !is_policy
@@ -391,7 +395,7 @@ impl Judge {
         }
     }
 
-    /// What is to be told of the key of the record at fault: of one that is named, or is alone in its batch.
+    /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.
     fn key_of_record(
         &self,
         measured: &Measured,
@@ -440,10 +444,10 @@ impl Judge {
 }
 
 impl Measured {
-    /// The gates that compare sizes of the batch, at which it is near its limit.
+    /// Returns the gates at which the batch is near its limit.
     pub(crate) fn near_gates(&self) -> impl Iterator<Item = Gate> + '_ {
         let policy = &self.topic.policy;
-        // Near the threshold for offloading: that is no limit.
+        // The offload threshold is not a limit.
         let is_limit = |gate: &Gate| *gate != Gate::Value || policy.inside.value_bytes.is_some();
         self.is_near
             .then_some(Gate::Batch)
@@ -453,20 +457,21 @@ impl Measured {
 }
 
 impl ClientInfo {
-    /// Only the Java producer is known to keep a record that nothing can join; others send a batch as soon as it is
-    /// above its size.
+    /// Returns whether the client may be the Java producer, the only one known to hold back a record that no other can
+    /// join. Other producers send a batch as soon as it exceeds the batch size.
     pub(super) fn may_linger(&self) -> bool {
         let software = self.software.as_ref();
         software.is_none_or(|software| LoopDetector::is_java(&software.name))
     }
 }
 
-/// What the gate `frame` compares: the request as its length prefix declares it.
+/// Returns the size that the `frame` gate compares: the request without its length prefix.
 pub(super) fn request_bytes(frame: &[u8]) -> u64 {
     (frame.len() as u64).saturating_sub(4)
 }
 
-/// `record_errors` go with code 87 only: with 10 and 44 they make librdkafka lose the code.
+/// Returns the indexes for `record_errors`. Only INVALID_RECORD (87) gets any: with MESSAGE_TOO_LARGE (10) or
+/// POLICY_VIOLATION (44), they make librdkafka lose the error code.
 fn flagged_records(
     error_code: i16,
     is_loop: bool,

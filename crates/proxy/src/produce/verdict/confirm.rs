@@ -1,5 +1,14 @@
-//! Confirms what is about to be refused: would the broker have judged it by its size at all, and is the limit still
-//! true?
+//! Decides what must be confirmed with the broker before a batch is refused.
+//!
+//! A learned limit may be out of date, so it is read again unless it is at most [`CURRENT`] old. It is read from the
+//! connection's own broker, because brokers may have different defaults. If it cannot be confirmed, the batch is
+//! forwarded and the broker checks it.
+//!
+//! A configured limit needs no confirmation, but its topic and partition must exist. An unknown partition may have just
+//! been added, so the connection's broker is asked for Metadata. If it has no such partition, sizegate returns the
+//! broker's own retriable error: UNKNOWN_TOPIC_OR_PARTITION (3) or UNKNOWN_TOPIC_ID (100). If the broker does not
+//! answer or hides the topic, the rule refuses. A batch that violates a rule is never forwarded just because its
+//! partition is unknown.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,31 +25,32 @@ use super::{
     TopicHandle,
 };
 
-/// What is asked of one topic before anything is refused.
+/// A topic to be confirmed before a batch is refused.
 #[derive(Debug)]
 pub(crate) struct ToConfirm {
-    /// Its name.
+    /// The topic's name.
     pub topic: Arc<str>,
-    /// Whether the session's own broker has a partition of it that nobody has told us of. Else only its limits.
+    /// Whether to ask the broker for a partition that the control plane does not know. Otherwise only the limits are
+    /// read.
     pub is_place_in_doubt: bool,
-    /// Its id, where the request names it so.
+    /// The topic's id, if the request names the topic by id.
     pub id: Option<Uuid>,
 }
 
-/// Whether a violation is reason to refuse.
+/// Whether a violation justifies a refusal.
 enum Standing {
     Stands,
     /// A learned limit may be out of date.
     LimitDoubtful,
-    /// The topic or its partition is not known here.
+    /// The topic or partition is not known yet.
     PlaceDoubtful,
     /// The broker was asked and has no such topic or partition.
     Falls,
 }
 
 impl Judge {
-    /// What must be confirmed before anything is refused: that the broker would have judged the batch by its
-    /// size at all (topic and partition exist), and that a learned limit is still true.
+    /// Returns the step that must come before a refusal: confirming that the topic and partition exist, so that the
+    /// broker would check the batch's size at all, and that a learned limit is still in force.
     #[expect(
         clippy::wrong_self_convention,
         reason = "a list of what is to be confirmed, not a conversion"
@@ -60,13 +70,14 @@ impl Judge {
         if let Some(work) = self.evaluate_by_rules(frame, &fallen, asked) {
             return Step::Do(work);
         }
-        // Rules are all that is left, and for them everything was asked.
+        // Only configured limits remain, and everything they need has been looked up.
         self.look_at_each(asked);
         Step::Done
     }
 
-    /// What is to be confirmed, and where in `evaluated` a learned limit no longer counts. A rule is never given up for a place
-    /// that is not known: another broker, or this one a moment later, may know it and store the batch.
+    /// Returns the topics to confirm, and the indexes in `evaluated` whose learned limit does not apply. A rule is
+    /// never waived for an unknown partition: another broker, or this one a moment later, may know it and store the
+    /// batch.
     fn look_at_each(&mut self, asked: &Gathered) -> (Vec<ToConfirm>, Vec<usize>) {
         let mut over: BTreeMap<Arc<str>, ToConfirm> = BTreeMap::new();
         let (mut is_doubtful, mut fallen) = (false, Vec::new());
@@ -115,12 +126,13 @@ impl Judge {
             }
         }
         self.evaluated = evaluated;
-        // All of them: what stands now may be too old when the others are confirmed.
+        // Confirm all of them: a limit that is fresh now may be stale once the others are confirmed.
         let to_confirm = is_doubtful.then(|| over.into_values().collect());
         (to_confirm.unwrap_or_default(), fallen)
     }
 
-    /// `learned` is the limit that is exceeded; `None` where it is configured, or where no limit is needed.
+    /// Classifies one violation. `learned` is the exceeded limit, or `None` if the limit is configured or none is
+    /// involved.
     fn standing(
         &self,
         topic: &TopicHandle,
@@ -129,7 +141,7 @@ impl Judge {
         asked: &Gathered,
     ) -> Standing {
         match topic.known.as_ref().and_then(|known| known.partitions()) {
-            // Once asked, only what was read is judged by.
+            // After a confirmation, evaluation uses only the confirmed limits.
             Some(count) if (0..count).contains(&partition) => {
                 if asked.limits || learned.is_none_or(|limit| self.is_current(topic, limit)) {
                     Standing::Stands
@@ -140,13 +152,13 @@ impl Judge {
             // No broker has such a partition.
             _ if partition < 0 => Standing::Falls,
             _ if !asked.limits => Standing::PlaceDoubtful,
-            // What the cluster does not let us see may well exist, and then a configured number counts.
+            // A topic that sizegate may not see can still exist, so a configured limit applies.
             _ if learned.is_none() && asked.is_unseen(&topic.name) => Standing::Stands,
             _ => Standing::Falls,
         }
     }
 
-    /// What was read last was read just now, and is what this session's broker applies.
+    /// Returns whether a learned limit has just been read and is the one that this connection's broker applies.
     fn is_current(&self, topic: &TopicHandle, limit: &Limit) -> bool {
         let whose = match (limit.source, &limit.name) {
             (Source::Family, Some(member)) => topic.member(member),
@@ -164,7 +176,7 @@ impl Judge {
 }
 
 impl Outcome {
-    /// The topic that must be there before it is refused, and the limit that must still be true.
+    /// Returns the topic that must exist and the limit that must hold for this outcome to be a refusal.
     const fn to_confirm(&self) -> Option<(&Arc<TopicHandle>, Option<&Limit>)> {
         match self {
             Self::Over(measured, violation) => Some((&measured.topic, Some(&violation.limit))),
@@ -178,8 +190,7 @@ impl Outcome {
         }
     }
 
-    /// What a rule forbids, or nobody can store, has no place at the broker: what the broker itself would say of that,
-    /// a retriable error, is said here.
+    /// Replaces a refusal with the retriable error that the broker would return for a partition that it does not have.
     fn demote(&mut self, error_code: i16) {
         *self = match std::mem::replace(self, Self::Pass) {
             Self::Over(measured, _) => match measured.topic.policy.action {

@@ -1,4 +1,9 @@
-//! Evaluates one partition's batch: first the batch gate, by the header alone, then what is inside.
+//! Evaluates one partition's batch: first the `batch` gate, from the header alone, and then the limits inside the
+//! batch.
+//!
+//! A batch is refused for its size only if the broker would get as far as checking its size. A batch that fails one of
+//! the broker's earlier checks is forwarded, so that the client gets the broker's own error. A transactional batch over
+//! a learned limit is forwarded too, because the broker first checks whether its transaction has begun.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,30 +24,30 @@ use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 use super::measure::with_scratch;
 use super::{Gathered, Measured, Outcome, TopicHandle};
 
-/// Before this version the broker looks at the codec before it looks at sizes.
+/// Before this version, the broker checks the codec before it checks sizes.
 const FIRST_ZSTD_VERSION: i16 = 7;
 
-/// The bit of a magic-2 batch's attributes for a transaction.
+/// The transactional flag in the attributes of a magic-2 batch.
 const TRANSACTIONAL: u8 = 0x10;
 
 /// From this version on, Produce carries exactly one magic-2 batch per partition.
 pub(super) const FIRST_BATCH_VERSION: i16 = 3;
 
-/// Bytes that may be decompressed for one request on its session's own turn: a millisecond of gzip, less of every
-/// other codec.
+/// The bytes of one request that may be decompressed on the connection's thread: a millisecond of gzip, and less with
+/// any other codec.
 const DECODE_ON_TURN_BYTES: u64 = 400 * 1024;
 
-/// Bytes that may be decompressed for one request in all: gzip takes 2.5 s.
+/// The bytes of one request that one background decode may decompress: 2.5 s of gzip.
 const DECODE_IN_ALL_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// How often a request is decoded off its session's turn: once for what is judged first, and once more for what a
-/// learned limit kept from that and then does not count; each once more for the codec.
+/// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
+/// whose learned limit turns out not to apply, and one more after each of these for the `codec` gate.
 const MOST_DECODES: u8 = 5;
 
-/// A batch whose verdict needs a decode too long for a session's turn.
+/// A batch that takes too long to decode on the connection's thread.
 #[derive(Debug)]
 pub(crate) struct LongDecode {
-    /// As [`Evaluation::known`] counts.
+    /// The key of the result: the partition entry, plus the number of partition entries if the `codec` gate asks.
     pub(super) partition_entry: usize,
     pub(super) records: Range<usize>,
     pub(super) header: BatchHeader,
@@ -50,19 +55,19 @@ pub(crate) struct LongDecode {
     pub(super) look: Look,
 }
 
-/// What is looked for inside a batch, beside the first violation.
+/// The scope of an inspection beyond the first violation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Look {
-    /// `near_limit`, where what is near is counted.
+    /// The `near_limit` share, if sizes near a limit are counted.
     near_share: Option<f64>,
-    /// A violation does not end it: every gate that would refuse is told of.
+    /// Continue after a violation, to report every gate that would refuse.
     all_gates: bool,
-    /// It is over by its header already.
+    /// The header already shows that the batch exceeds a limit.
     is_over: bool,
 }
 
 impl Look {
-    /// For the first violation alone.
+    /// Stops at the first violation.
     pub(super) const VERDICT: Self = Self {
         near_share: None,
         all_gates: false,
@@ -76,18 +81,18 @@ impl Look {
     }
 }
 
-/// What was found inside a batch.
+/// The result of inspecting a batch.
 #[derive(Debug, Clone)]
 pub(crate) struct Contents {
     pub(super) inspection: Inspection,
-    /// One violation for every gate, where all were looked at.
+    /// One violation per gate, if all gates were checked.
     overs: Vec<Over>,
 }
 
-/// What was found off the session's turn, by partition entry, in ascending order.
+/// The results of background decodes, sorted by the key in [`LongDecode`].
 pub(crate) type Inspected = Vec<(usize, Contents)>;
 
-/// Inspects what was too long for the session's turn. Runs where nobody waits for the thread.
+/// Inspects the batches that take too long for the connection's thread. Call it from a blocking thread.
 pub(crate) fn inspect_long(frame: &[u8], decodes: &[LongDecode]) -> Inspected {
     let mut left = DECODE_IN_ALL_BYTES;
     let inspect_one = |decode: &LongDecode| {
@@ -104,7 +109,8 @@ pub(crate) fn inspect_long(frame: &[u8], decodes: &[LongDecode]) -> Inspected {
     decodes.iter().filter_map(inspect_one).collect()
 }
 
-/// Inspects a batch until the verdict is known, and then what else is wanted. Takes what it decodes off `left`.
+/// Inspects a batch until its verdict is known, and then as far as `wanted` asks. Subtracts the decoded bytes from
+/// `left`.
 fn see(
     header: &BatchHeader,
     records: &[u8],
@@ -131,7 +137,7 @@ fn see(
     })
 }
 
-/// Inspects a batch, or an old message set where the header only stands for one.
+/// Inspects a batch, or the legacy message set that `header` stands for.
 fn look(
     header: &BatchHeader,
     records: &[u8],
@@ -146,25 +152,25 @@ fn look(
     }
 }
 
-/// The evaluation for the partitions of one request.
+/// Evaluates the batches of one request.
 pub(super) struct Evaluation<'a> {
     frame: &'a [u8],
     layout: &'a Layout,
     decode: Decode,
-    /// Bytes that may still be decompressed on this turn.
+    /// The bytes that may still be decompressed on the connection's thread.
     decode_left: u64,
     asked: &'a Gathered,
-    /// What was learned for the topic in hand: its partitions follow each other.
+    /// The learned limit of the current topic, whose partitions are consecutive.
     learned: Option<(Arc<TopicHandle>, Option<Learned>)>,
-    /// What was learned of the cluster does not count.
+    /// Learned limits are ignored.
     by_rules_only: bool,
-    /// Of the one batch of the request, where somebody measured it before.
+    /// The sizes of the request's only batch, if the caller has measured it.
     measures: Option<&'a Measures>,
     long: Vec<LongDecode>,
 }
 
 impl<'a> Evaluation<'a> {
-    /// Evaluation for one request; `asked` is what is known already.
+    /// Starts the evaluation of one request with the results of its earlier steps.
     pub(super) fn new(
         frame: &'a [u8],
         layout: &'a Layout,
@@ -184,18 +190,18 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// The request is one batch, and its sizes are known.
+    /// Supplies the measured sizes of the request's only batch.
     pub(super) const fn knowing(mut self, measures: Option<&'a Measures>) -> Self {
         self.measures = measures;
         self
     }
 
-    /// From now on the broker judges by its own limits, or refuses all of the request: only what is configured counts.
+    /// Ignores learned limits from here on, because the broker will apply them itself or refuse the whole request.
     pub(super) fn judge_by_rules_only(&mut self) {
         self.by_rules_only = true;
     }
 
-    /// What must be decoded off this turn.
+    /// Returns the batches that need a background decode.
     pub(super) fn into_long(self) -> Vec<LongDecode> {
         self.long
     }
@@ -220,11 +226,11 @@ impl<'a> Evaluation<'a> {
             return self.leave(records);
         }
         let last = self.learned(topic);
-        // Whether its transaction was begun, the broker asks before it looks at sizes, and only it knows.
+        // The broker checks that the transaction has begun before it checks sizes, and only the broker knows that.
         let learned = last.filter(|_| !self.by_rules_only && !header.is_transactional());
         let policy = &topic.policy;
         let limit = policy.batch_limit_bytes(learned);
-        // Nearly all batches, and not moved about: what is measured has some hundreds of bytes.
+        // The usual case. Build the result in place, because `Measured` has hundreds of bytes.
         if limit.is_none_or(|limit| header.wire_bytes() <= limit)
             && policy.codecs.is_none()
             && self.limits_inside(topic).is_none()
@@ -251,7 +257,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// What no header alone decides: the limits inside, then the codec.
+    /// Evaluates what the header alone does not decide: the limits inside the batch, then the codec.
     #[inline]
     fn evaluate_more(
         &mut self,
@@ -280,13 +286,12 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Partition entries of the request.
+    /// Returns the number of partition entries in the request.
     pub(super) const fn partitions(&self) -> usize {
         self.layout.partitions.len()
     }
 
-    /// What was found off this turn: of a partition entry's limits under its number, of its codec under its number and
-    /// that of all entries.
+    /// Returns the result of a background decode by its key (see [`LongDecode`]).
     pub(super) fn known(&self, entry: usize) -> Option<&'a Contents> {
         let inspected = &self.asked.inspected;
         let known = inspected.binary_search_by_key(&entry, |(entry, _)| *entry);
@@ -294,17 +299,17 @@ impl<'a> Evaluation<'a> {
         Some(seen)
     }
 
-    /// Whatever was not decoded by now will not be.
+    /// Returns whether the request has used up its background decodes.
     pub(super) const fn has_decoded(&self) -> bool {
         self.asked.decodes >= MOST_DECODES
     }
 
-    /// Must be decoded off this turn.
+    /// Schedules a background decode.
     pub(super) fn decode_later(&mut self, long: LongDecode) {
         self.long.push(long);
     }
 
-    /// Inspects on this turn, as far as it allows.
+    /// Inspects a batch on the connection's thread, within the remaining decode budget.
     pub(super) fn inspect_now(
         &mut self,
         header: &BatchHeader,
@@ -312,7 +317,7 @@ impl<'a> Evaluation<'a> {
         limits: &DeepLimits,
         wanted: Look,
     ) -> Contents {
-        // `never` keeps every limit that needs a decode out of the configuration; what a header proves is still used.
+        // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.
         if self.decode == Decode::Never {
             see(header, bytes, limits, wanted, &mut 0)
         } else {
@@ -320,9 +325,9 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// What is not judged here. The broker looks at the first batch of every partition before anything else
-    /// (`RequestUtils.hasTransactionalRecords`), then at the records of those partitions that exist
-    /// (`ProduceRequest.validateRecords`).
+    /// Predicts how the broker treats records that sizegate does not evaluate. The broker first examines the first
+    /// batch of every partition (`RequestUtils.hasTransactionalRecords`), and then the records of the partitions that
+    /// exist (`ProduceRequest.validateRecords`).
     pub(super) fn leave(&self, records: Range<usize>) -> Outcome {
         let bytes = self.frame.get(records).unwrap_or_default();
         let version = self.layout.version;
@@ -353,9 +358,9 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Evaluates what Produce carried before version 3. Kafka 4 closes on it, older brokers judge each message by their
-    /// own limit; so it is passed on where no rule forbids it. What a rule forbids is refused by its code: these
-    /// versions have no room for a text.
+    /// Evaluates the message set of a Produce request before version 3. Kafka 4 closes the connection on it, and older
+    /// brokers check each message against their own limit, so it is forwarded unless a rule forbids it. A refusal has
+    /// only an error code, because these versions have no error message.
     fn evaluate_message_set(
         &mut self,
         topic: &Arc<TopicHandle>,
@@ -366,7 +371,7 @@ impl<'a> Evaluation<'a> {
         let Ok((largest, count)) = largest_message(bytes) else {
             return Outcome::Pass;
         };
-        // Alone, or with the others as the one batch that the broker stores.
+        // Check both the largest message and the single batch that the broker converts the set into.
         let stored_bytes = as_one_batch(bytes).map_or(0, |batch| batch.batch_bytes());
         let mut header =
             BatchHeader::of_message(largest.wire_bytes(), largest.crc, largest.attributes, count);
@@ -379,7 +384,7 @@ impl<'a> Evaluation<'a> {
         }
         let mut measured = Measured::new(topic, header, self.learned(topic));
         if measured.facts.codec != Some(Codec::None) {
-            // How many records it wraps is not said.
+            // A wrapper message does not state how many records it holds.
             measured.facts.records = 0;
         }
         match topic.policy.judge_batch(&measured.facts, None) {
@@ -390,8 +395,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Over by its header. What is only observed is looked into all the same: whoever enforces later is to know of
-    /// every gate that would refuse.
+    /// Handles a batch that exceeds the `batch` gate. An observed batch is inspected anyway: an operator who enforces
+    /// the rule later needs to know every gate that would refuse it.
     fn over_batch(
         &mut self,
         mut measured: Measured,
@@ -410,7 +415,7 @@ impl<'a> Evaluation<'a> {
         Outcome::Over(measured, violation)
     }
 
-    /// Climbs the ladder where a limit lies inside the batch.
+    /// Checks the limits inside the batch, using the cheapest sufficient proof.
     #[inline]
     fn evaluate_inside(
         &mut self,
@@ -429,14 +434,14 @@ impl<'a> Evaluation<'a> {
         measured.inspected(&inspection);
         let violation = match inspection.finding {
             Judgement::Within => return Outcome::Within(measured),
-            // The broker refuses it for its checksum.
+            // The broker will refuse the batch for its checksum.
             Judgement::BadCrc => None,
             Judgement::Over(over) => topic
                 .policy
                 .violation(&over)
                 .or_else(|| topic.policy.above_threshold(&over)),
             Judgement::Undecodable(why) => topic.policy.unreadable(why.label()),
-            // Decoded off this turn, and still not to its end; or that did not work out.
+            // A background decode has failed or has not reached the end either.
             Judgement::Unfinished if was_decoded || self.has_decoded() => {
                 topic.policy.unreadable("too_much_to_decode")
             }
@@ -451,7 +456,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// A value above the threshold is over until what is offloaded has been decided.
+    /// Returns the limits inside a batch. Until the offload is planned, the offload threshold counts as a limit.
     fn limits_inside(&self, topic: &TopicHandle) -> DeepLimits {
         if self.asked.is_offload_decided() {
             topic.policy.inside
@@ -460,7 +465,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// What is inside, as far as this turn allows; the rest of it is put down as a long decode.
+    /// Inspects a batch as far as the decode budget allows, and schedules a background decode for the rest. Also
+    /// returns whether the result is final.
     fn look_inside(
         &mut self,
         measured: &Measured,
@@ -526,7 +532,7 @@ impl Measured {
         }
     }
 
-    /// What was found inside it.
+    /// Records the result of an inspection.
     pub(super) fn inspected(&mut self, inspection: &Inspection) {
         self.proof = Some(inspection.proof);
         self.facts.uncompressed = inspection.uncompressed.or(self.facts.uncompressed);
@@ -535,7 +541,7 @@ impl Measured {
         self.near = inspection.near;
     }
 
-    /// What else the batch is over, beside `first`.
+    /// Records the violations at gates other than that of `first`.
     pub(super) fn note_overs(&mut self, overs: &[Over], first: &Violation) {
         for over in overs {
             let is_noted = |noted: &Violation| noted.limit.gate == over.gate;
@@ -548,7 +554,7 @@ impl Measured {
     }
 }
 
-/// What the header alone says.
+/// Returns the facts that the header alone provides.
 fn facts(header: &BatchHeader) -> BatchFacts {
     let codec = header.codec();
     let wire_bytes = header.wire_bytes();
@@ -562,19 +568,19 @@ fn facts(header: &BatchHeader) -> BatchFacts {
     }
 }
 
-/// The broker would come to judge this batch by its size, if nothing that counts stands behind it: one whole magic-2 batch
-/// with base offset 0 and nothing wrong that is checked earlier (`RequestUtils.hasTransactionalRecords`,
-/// `ProduceRequest.validateRecords`, `LogValidator`).
+/// Returns whether the broker would check this batch's size, provided that no further batch follows it. That requires
+/// one complete magic-2 batch with base offset 0 that passes the earlier checks
+/// (`RequestUtils.hasTransactionalRecords`, `ProduceRequest.validateRecords`, `LogValidator`).
 pub(super) fn is_judged_by_size(layout: &Layout, header: &BatchHeader) -> bool {
     header.magic == 2
         && header.base_offset == 0
         && header.wire_bytes() >= BATCH_HEADER_BYTES as u64
-        // Before version 7 the broker looks at the codec first: at zstd, and at one that nobody has.
+        // Before version 7, the broker first refuses zstd and unknown codecs.
         && (layout.version >= FIRST_ZSTD_VERSION || header.codec().is_some_and(|codec| codec != Codec::Zstd))
         && (!header.is_transactional() || layout.is_transactional)
 }
 
-/// Whether the broker ignores what stands behind a batch: it reads it as a batch that was cut off.
+/// Returns whether the broker ignores the bytes after a batch, which it does if they look like a truncated batch.
 fn is_ignored(behind: &[u8]) -> bool {
     matches!(prefix(behind), Prefix::Cut)
 }

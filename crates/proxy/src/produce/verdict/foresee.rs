@@ -1,9 +1,13 @@
-//! The verdict on a Produce of which only the front is here: where the heads alone decide that everything passes, the rest
-//! need not be held.
+//! Reaches an early verdict on an incomplete Produce request. If the batch headers prove that everything passes, the
+//! rest of the request is forwarded as it arrives, which saves memory and lets the broker start earlier.
 //!
-//! Invariant: what is let pass here would be let pass whole, by the same comparisons. Whatever needs more than heads (a
-//! question, a decode, a sample, a value for the store), is refused, or is only observed to be too large, waits until it is
-//! whole, and is judged by [`Judge::evaluate`].
+//! A response must name exactly the requested partitions, so nothing is forwarded before the last batch's header has
+//! arrived. The request must also have the usual shape: one magic-2 batch per partition that fills its field exactly,
+//! no repeated topic or partition, and only empty tags after the last batch.
+//!
+//! Invariant: a request that passes here would also pass complete, by the same comparisons. A request that needs more
+//! than its headers (a lookup, a decode, a sample or an offload) or exceeds a limit, even an observed one, is buffered
+//! and goes through [`Judge::evaluate`].
 
 use std::sync::Arc;
 
@@ -22,29 +26,29 @@ use crate::ClientInfo;
 use crate::pipeline::Context;
 use crate::topics::{Resolved, TopicCache};
 
-/// What the front of a request tells.
+/// The verdict on the beginning of a request.
 pub(crate) enum Foresight {
-    /// Nothing yet: so many bytes of the frame must be here first.
+    /// Undecided until this many bytes of the frame have arrived.
     Later(usize),
-    /// It must be whole to be judged.
+    /// The request must be buffered to be evaluated.
     Hold,
-    /// It would pass, and must be whole to be measured.
+    /// The request would pass, but must be buffered to be sampled.
     Measure,
-    /// All of it passes.
+    /// The whole request passes.
     Passes(Box<Passing>),
 }
 
-/// A request that passes. Counted when its last byte has come.
+/// A request that has passed early. It is counted when its last byte arrives, so a truncated request is never counted.
 #[derive(Debug)]
 pub(crate) struct Passing {
-    /// A response is wanted.
+    /// The client expects a response.
     pub wants_response: bool,
     request_bytes: u64,
     parts: SmallVec<[(Measured, i32); 1]>,
 }
 
 impl Passing {
-    /// About the memory it takes.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         self.parts
             .len()
@@ -53,7 +57,7 @@ impl Passing {
 }
 
 impl Judge {
-    /// Looks at the front of a Produce, by these rules.
+    /// Evaluates the part of a Produce request that has arrived.
     pub(crate) fn foresee(
         &mut self,
         here: &[u8],
@@ -87,7 +91,7 @@ impl Judge {
         }))
     }
 
-    /// Every partition of the layout, if all are certain to pass.
+    /// Returns every partition's batch and index, if all of them are certain to pass.
     fn foresee_parts(
         &mut self,
         here: &[u8],
@@ -116,7 +120,7 @@ impl Judge {
         Some(parts)
     }
 
-    /// A topic of the layout, if heads may decide about its batches.
+    /// Resolves a topic of the request, if headers can be enough to decide on its batches.
     pub(super) fn foresee_topic(
         &self,
         here: &[u8],
@@ -131,7 +135,8 @@ impl Judge {
         handle.may_go_by_heads().then_some(handle)
     }
 
-    /// Records for such a topic, of which only the first bytes need to be `here`, if they are one batch that is certain to pass.
+    /// Measures a partition's records if they are one batch that is certain to pass. Only the batch header has to be
+    /// present.
     #[inline]
     pub(super) fn foresee_batch(
         &self,
@@ -165,7 +170,7 @@ impl Judge {
         Some(measured)
     }
 
-    /// Counts a request of which the last byte has come: what [`Judge::commit`] does for one that is here.
+    /// Counts a request whose last byte has arrived, as [`Judge::commit`] does for a buffered one.
     pub(crate) fn commit_passing(
         &mut self,
         passing: Passing,

@@ -1,5 +1,8 @@
-//! The broker's own limit of a whole request (`socket.request.max.bytes`), enforced as the frame gate: the broker would close
-//! without a response, and the client send it again until its time is up.
+//! Enforces the broker's `socket.request.max.bytes` as the `frame` gate. The broker would close the connection without
+//! a response, and the client would resend the request until it times out.
+//!
+//! The setting is static. Each request is compared with the smallest value of any broker, which takes one atomic load.
+//! Only a larger request causes a lookup at the connection's own broker.
 
 use sizegate_policy::{Limit, Size, Violation};
 use sizegate_protocol::vocabulary::{Gate, Source};
@@ -8,12 +11,12 @@ use super::commit::request_bytes;
 use super::{Judge, Outcome};
 
 impl Judge {
-    /// Some broker would close on a request of this size.
+    /// Returns whether any broker would close the connection on a request of this size.
     pub(super) fn may_be_too_large(&self, frame: &[u8]) -> bool {
         request_bytes(frame) > self.shared.cluster.least_frame_limit()
     }
 
-    /// Refuses what other gates leave of the request last evaluated, if that is still too large for the broker.
+    /// Refuses the batches that the other gates let through, if the request is still too large for the broker.
     pub(super) fn over_frame(&mut self, request_bytes: u64, limit_bytes: u64) {
         let refused = self
             .evaluated

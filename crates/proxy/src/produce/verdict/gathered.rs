@@ -1,4 +1,4 @@
-//! What a verdict waits for: the steps before it, and what they brought.
+//! The steps that an evaluation can ask for, and the results that they feed into the next evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,83 +10,83 @@ use super::evaluate::{Inspected, LongDecode};
 use super::offload::{OffloadedParts, ToOffload};
 use super::{ToConfirm, ToVerify, TopicHandle, Verifications};
 
-/// What has been asked for this request already: nothing is asked twice. (One is made and dropped for every request: so
-/// it is small, and has nothing to drop while nothing was asked.)
+/// The results of a request's steps so far, which ensure that no step is repeated. One is created and dropped for every
+/// request, so it is small and allocates nothing until a step has run.
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
-    /// Unknown topic ids were looked up.
+    /// Unknown topic ids have been looked up.
     pub ids: bool,
-    /// Unknown topic names were looked up.
+    /// Unknown topic names have been looked up.
     pub names: bool,
-    /// Topics and learned limits were confirmed.
+    /// Topics and learned limits have been confirmed.
     pub limits: bool,
     said: Option<Box<Confirmations>>,
-    /// The broker's limit of a whole request was read.
+    /// The broker's request size limit has been looked up.
     pub frame: bool,
-    /// What it is, where it may be read.
+    /// The broker's request size limit, if it could be read.
     pub frame_limit: Option<u64>,
-    /// How often long decodes were done, and what they found.
+    /// The number of background decodes so far.
     pub(super) decodes: u8,
     pub(super) inspected: Inspected,
     /// The result of verifying the records with the ticket header, once that is done.
     pub verified: Option<Box<Verifications>>,
-    /// What is offloaded, once that is decided.
+    /// The state of the offload, once it has been planned.
     pub offload: Option<Box<OffloadedParts>>,
 }
 
-/// What was said of topics that were asked for.
+/// The broker's answers about the topics that were confirmed.
 #[derive(Debug, Default)]
 struct Confirmations {
-    /// Topics that could not be confirmed: the cluster did not answer, or does not let us see them.
+    /// Topics that could not be confirmed, because the cluster did not answer or hides them.
     unseen: BTreeSet<Arc<str>>,
-    /// Topics that the broker says it does not have.
+    /// Topics that the broker does not have.
     absent: BTreeSet<Arc<str>>,
-    /// The limits that this session's broker applies to the topics, as read just now.
+    /// The limits that this connection's broker applies, freshly read.
     confirmed: BTreeMap<Arc<str>, Learned>,
 }
 
-/// What a session's broker says of a topic when asked.
+/// The broker's answer about one topic.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Confirmed {
-    /// Nothing: it did not answer, or does not let us see the topic.
+    /// The broker did not answer, or hides the topic.
     Unseen,
-    /// There is no such topic.
+    /// The topic does not exist.
     Absent,
-    /// There is one; `None` where its limit cannot be read.
+    /// The topic exists and has this limit; `None` if the limit cannot be read.
     Here(Option<Learned>),
 }
 
 impl Gathered {
-    /// What the cluster said is older than it may be when something is refused: where it matters, it is asked again.
+    /// Discards confirmations that have become too old to justify a refusal. They are repeated if they still matter.
     pub(crate) fn confirm_again(&mut self) {
         self.limits = false;
         self.said = None;
     }
 
-    /// Values above the threshold are looked for no more: what is offloaded has been decided.
+    /// Returns whether the offload has been planned, after which the offload threshold is not checked again.
     pub(super) fn is_offload_decided(&self) -> bool {
         self.offload.is_some()
     }
 
-    /// What was found inside batches no longer holds: other bytes are in the frame.
+    /// Discards the results of background decodes, because the frame has been rewritten.
     pub(crate) fn forget_inspected(&mut self) {
         self.decodes = 0;
         self.inspected.clear();
     }
 
-    /// The topic could not be confirmed.
+    /// Returns whether the topic could not be confirmed.
     pub(super) fn is_unseen(&self, topic: &str) -> bool {
         let said = self.said.as_ref();
         said.is_some_and(|said| said.unseen.contains(topic))
     }
 
-    /// The broker says that it does not have the topic.
+    /// Returns whether the broker does not have the topic.
     pub(super) fn is_absent(&self, topic: &str) -> bool {
         let said = self.said.as_ref();
         said.is_some_and(|said| said.absent.contains(topic))
     }
 
-    /// What was asked of a topic.
+    /// Records the broker's answer about a topic.
     pub(crate) fn confirm(&mut self, topic: Arc<str>, confirmed: Confirmed) {
         let said = self.said.get_or_insert_default();
         match confirmed {
@@ -97,14 +97,14 @@ impl Gathered {
         }
     }
 
-    /// What long decodes found; there may be more of them when a learned limit no longer counts.
+    /// Adds the results of a background decode. Another may follow if a learned limit turns out not to apply.
     pub(crate) fn inspect(&mut self, inspected: Inspected) {
         self.decodes = self.decodes.saturating_add(1);
         self.inspected.extend(inspected);
         self.inspected.sort_by_key(|(entry, _)| *entry);
     }
 
-    /// The learned limit to judge by: what was read for this request, else what was read last.
+    /// Returns the learned limit to apply: the confirmed one after a confirmation, and the cached one before.
     pub(super) fn learned(&self, topic: &TopicHandle) -> Option<Learned> {
         if !self.limits {
             return topic.learned();
@@ -119,39 +119,39 @@ impl Gathered {
     }
 }
 
-/// What comes next for a request.
+/// The next step for a request.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// The cluster is asked.
+    /// Query the cluster.
     Ask(ClusterQuestion),
-    /// Something is done that takes longer than a session's turn.
+    /// Do work that takes too long for the connection's thread.
     Do(Work),
-    /// Nothing: it can be committed.
+    /// The request is ready to be committed.
     Done,
 }
 
-/// What the cluster must say before the verdict.
+/// A query to the cluster that a verdict depends on.
 #[derive(Debug)]
 pub(crate) enum ClusterQuestion {
-    /// The names of these topic ids.
+    /// Resolve these topic ids to names.
     Ids(Vec<Uuid>),
-    /// Topics that nobody has heard of yet, by name.
+    /// Look up these topics, which the control plane does not know yet.
     Names(Vec<Arc<str>>),
-    /// Whether these topics and their partitions exist, and their limits as they are now.
+    /// Confirm that these topics and their partitions exist, and read their current limits.
     Topics(Vec<ToConfirm>),
-    /// How large a request this session's broker takes.
+    /// Read the request size limit of this connection's broker.
     FrameLimit,
 }
 
-/// What must be done before the verdict.
+/// Background work that a verdict depends on.
 #[derive(Debug)]
 pub(crate) enum Work {
-    /// These batches are decoded.
+    /// Decode these batches.
     Decode(Vec<LongDecode>),
-    /// The records with the ticket header in these batches are verified.
+    /// Verify the records with the ticket header in these batches.
     Verify(Vec<ToVerify>),
-    /// It is found out what tickets would make of these batches.
+    /// Plan which values of these batches to replace with tickets.
     Plan(Vec<ToOffload>),
-    /// The values of these partition entries are put into the store.
+    /// Upload the values of these partition entries.
     Upload(Vec<usize>),
 }

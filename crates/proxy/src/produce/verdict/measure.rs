@@ -1,4 +1,4 @@
-//! Looks into batches that are about to be refused, for the text; lends the decoders of its thread.
+//! Provides each thread's reusable decoders, and measures a refused batch for its error message.
 
 use std::cell::RefCell;
 
@@ -7,29 +7,29 @@ use sizegate_protocol::inspect::{DeepLimits, Effort, Inspection, Scratch, inspec
 
 use super::Measured;
 
-/// Bytes decompressed for one sample, or for the text of one refusal: under a millisecond of zstd.
+/// The bytes decompressed for one sample or one refusal message: under a millisecond of zstd.
 pub(super) const MOST_BYTES: u64 = 512 * 1024;
 
 thread_local! {
-    /// Decoders and their buffers, kept from batch to batch.
+    /// Decoders and their buffers, reused for every batch.
     static SCRATCH: RefCell<Scratch> = RefCell::new(Scratch::new());
 }
 
-/// Lends this thread's decoders.
+/// Runs `act` with this thread's decoders.
 pub(super) fn with_scratch<T>(act: impl FnOnce(&mut Scratch) -> T) -> T {
     SCRATCH.with_borrow_mut(act)
 }
 
-/// Bytes decompressed for the text of a refusal, at most: as many as came on the wire tell whether compression gained
-/// anything. What gained nothing decodes at the speed of a copy.
+/// The maximum bytes decompressed for a refusal message. Decoding as many bytes as arrived shows whether compression
+/// saved anything, and incompressible data decodes as fast as a copy.
 const MOST_LOOKED_AT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// What is inside a batch about to be refused, for the text: as far as it can be seen in passing.
+/// Measures the contents of a refused batch for the error message, as far as that is cheap.
 pub(super) fn look_inside(measured: &mut Measured, batch: &[u8]) {
     if measured.header.magic < 2 {
         return;
     }
-    // Some more than came: what shrank by next to nothing is measured to its end too.
+    // Allow a little more than the wire size, so that a barely compressed batch is measured to its end.
     let wire_bytes = measured.facts.wire_bytes;
     let enough = wire_bytes.saturating_add(wire_bytes / 4);
     let effort = Effort::MEASURES.decode_at_most(enough.clamp(MOST_BYTES, MOST_LOOKED_AT_BYTES));

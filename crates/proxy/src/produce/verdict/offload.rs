@@ -1,7 +1,9 @@
-//! Tells what of a request is offloaded, and what has become of it so far.
+//! The state of a request's offload, batch by batch.
 //!
-//! A request is judged up to three times: as it came, with stand-ins for the tickets (so that nothing is uploaded for a
-//! batch that is refused all the same), and with the tickets themselves. Invariant: a stand-in is never forwarded.
+//! A request is evaluated up to three times: as it arrived, with placeholders for the tickets, and with the real
+//! tickets. The placeholders ensure that nothing is uploaded for a batch that would be refused anyway.
+//!
+//! Invariant: a placeholder is never forwarded.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,63 +18,64 @@ use sizegate_ticket::{Fit, OpenBatch, Plan, Refuted};
 use super::evaluate::FIRST_BATCH_VERSION;
 use super::{Gathered, Judge, Outcome, TopicHandle};
 
-/// Names neither the rule nor the topic: the client may not know them.
+/// The error text for an unauthorised client. It names neither the rule nor the topic, which the client may not be
+/// allowed to know.
 const UNAUTHORIZED: &str = "Authorization failed.";
 
 /// A batch that may be offloaded.
 #[derive(Debug)]
 pub(crate) struct ToOffload {
-    /// Entry in [`sizegate_protocol::wire::produce::Layout::partitions`].
+    /// The index in [`sizegate_protocol::wire::produce::Layout::partitions`].
     pub partition_entry: usize,
-    /// Its bytes in the frame.
+    /// The batch's position in the frame.
     pub records: Range<usize>,
-    /// Its topic.
+    /// The batch's topic.
     pub topic: Arc<TopicHandle>,
-    /// What a ticket has to mend.
+    /// The limits that the batch must meet after offloading.
     pub fit: Fit,
 }
 
-/// What was offloaded of one request.
+/// The offload state of one request.
 #[derive(Debug, Default)]
 pub(crate) struct OffloadedParts {
-    /// By partition entry.
+    /// The state of each batch, by partition entry.
     pub stages: BTreeMap<usize, Stage>,
-    /// Nothing more is uploaded.
+    /// No further uploads will be made.
     pub is_over: bool,
 }
 
-/// How far a batch has come.
+/// The offload state of one batch.
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// Nothing in it is offloaded: it is judged as it came.
+    /// Nothing is offloaded, and the batch is evaluated unchanged.
     Left,
-    /// It has a record with our mark that is none of ours.
+    /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, Refuted),
-    /// Stand-ins are in the frame.
+    /// The frame contains placeholders.
     Planned(Box<Ready>),
-    /// Stand-ins are in the frame, and no tickets will be.
+    /// The frame contains placeholders that will not be replaced.
     GivenUp,
-    /// It cannot be offloaded, and is sent again by its client.
+    /// Offloading failed, and the client must retry.
     Failed(Failure),
-    /// It cannot be offloaded, and goes as it came, if it fits.
+    /// Offloading failed, and the batch is forwarded unchanged if it fits.
     Inline(Failure),
     /// Nothing was uploaded, because the broker denies its client with this error code.
     Unauthorized(i16),
-    /// Its objects are there, and the tickets are in the frame.
+    /// The objects are stored, and the frame contains the tickets.
     Done {
-        /// Its topic's name.
+        /// The topic's name.
         topic: Arc<str>,
-        /// Records with a ticket.
+        /// The number of records with a ticket.
         records: u64,
-        /// Bytes of their values.
+        /// The total size of their values.
         bytes: u64,
-        /// Objects that were not there before.
+        /// The number of objects that did not exist before.
         created: u64,
     },
 }
 
 impl Stage {
-    /// Objects that were written for it, and were not there before.
+    /// Returns the number of objects that were created for this batch.
     pub(super) const fn created(&self) -> u64 {
         match self {
             Self::Done { created, .. } => *created,
@@ -86,7 +89,7 @@ impl Stage {
         }
     }
 
-    /// What follows from a failure. A client that waits for no response cannot be told to send again.
+    /// Returns the state after a failure. With `acks=0`, the client cannot be told to retry.
     pub(crate) fn failed(failure: Failure, on_failure: StoreFailure, acks: i16) -> Self {
         match on_failure {
             StoreFailure::Refuse if acks != 0 => Self::Failed(failure),
@@ -95,22 +98,22 @@ impl Stage {
     }
 }
 
-/// A batch that was planned.
+/// A batch whose offload has been planned.
 #[derive(Debug)]
 pub(crate) struct Ready {
-    /// Its topic.
+    /// The batch's topic.
     pub topic: Arc<TopicHandle>,
-    /// As it came.
+    /// The original batch.
     pub batch: OpenBatch,
-    /// What is offloaded.
+    /// The values to offload.
     pub plan: Plan,
-    /// Who signs.
+    /// The issuer of the tickets.
     pub issuer: Arc<sizegate_ticket::Issuer>,
-    /// With stand-ins.
+    /// The batch with placeholders for its tickets.
     pub stand_in: Vec<Bytes>,
 }
 
-/// Why a batch is answered here that was to be offloaded.
+/// The reason why a batch is refused by the claim check.
 #[derive(Debug)]
 pub(crate) enum Undone {
     Forged(u32, Refuted),
@@ -130,7 +133,7 @@ impl OffloadedParts {
         })
     }
 
-    /// Gives back what was kept for uploads: there will be no more.
+    /// Ends the offload, and frees the memory of the batches that were not uploaded.
     pub(crate) fn end(&mut self) {
         self.is_over = true;
         for stage in self.stages.values_mut() {
@@ -140,7 +143,7 @@ impl OffloadedParts {
         }
     }
 
-    /// The outcome for an entry, by how far it has come.
+    /// Adjusts an entry's outcome to the state of its offload.
     pub(super) fn adjust(
         &self,
         partition_entry: usize,
@@ -167,7 +170,7 @@ impl OffloadedParts {
 }
 
 impl Judge {
-    /// What is to be offloaded of the request last evaluated, with nothing left to ask.
+    /// Returns the batches of the request last evaluated that offloading may fix. Call it after all lookups.
     pub(super) fn to_offload(&self, asked: &Gathered) -> Vec<ToOffload> {
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         let is_refused_whole = outcomes.any(Outcome::spoils_request);
@@ -206,7 +209,7 @@ impl Judge {
         to_offload.collect()
     }
 
-    /// The entries whose values are to be uploaded: those that are forwarded with a ticket.
+    /// Returns the entries whose values must be uploaded: those that pass with placeholders.
     pub(super) fn to_upload(&self, asked: &Gathered) -> Vec<usize> {
         let Some(offload) = asked.offload.as_ref().filter(|offload| !offload.is_over) else {
             return Vec::new();

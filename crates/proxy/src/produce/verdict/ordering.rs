@@ -20,7 +20,7 @@ use crate::topics::{OwnedKey, Resolved, TopicCache};
 
 /// A connection with more failed batches than this is closed.
 const MAX_FAILED_BATCHES: usize = 16_384;
-/// About the memory for one of them.
+/// The approximate memory of one entry.
 const ENTRY_BYTES: usize = 128;
 /// Batches that were in flight behind a failed one arrive well within this time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ impl FailedBatches {
         self.is_retry_overdue
     }
 
-    /// Returns about the memory in use.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         self.batches.len().saturating_mul(ENTRY_BYTES)
     }

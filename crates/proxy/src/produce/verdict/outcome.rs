@@ -1,6 +1,6 @@
-//! What evaluating finds of one partition.
+//! The result of evaluating one partition.
 //!
-//! Invariant: no wildcard in a match on an [`Outcome`]: a new one is thought of at every place, or does not compile.
+//! Matches on [`Outcome`] use no wildcard, so that the compiler points to every place that a new variant affects.
 
 use std::sync::Arc;
 
@@ -12,34 +12,34 @@ use sizegate_protocol::vocabulary::{Action, Codec};
 use super::TopicHandle;
 use super::offload::Undone;
 
-/// One partition and what was found of it.
+/// One partition entry and its outcome.
 #[derive(Debug)]
 pub(crate) struct Evaluated {
-    /// Entry in [`Layout::topics`].
+    /// The index in the layout's `topics`.
     pub(super) topic_entry: usize,
-    /// Entry in [`Layout::partitions`].
+    /// The index in the layout's `partitions`.
     pub(crate) partition_entry: usize,
     pub(crate) outcome: Outcome,
 }
 
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The broker judges it.
+    /// The batch is forwarded unmeasured, and the broker decides.
     Pass,
-    /// The broker refuses the partition for it, whatever other batches of the same partition are in the request.
+    /// The broker will refuse the partition, whatever other batches the request has for it.
     Invalid,
-    /// The broker refuses the whole request for it, before it looks at sizes: a transactional batch without a
+    /// The broker will refuse the whole request before it checks sizes, for example for a transactional batch without a
     /// transactional id.
     SpoilsRequest,
-    /// It is within all limits.
+    /// The batch is within all limits.
     Within(Measured),
-    /// It is over a limit.
+    /// The batch exceeds a limit.
     Over(Measured, Violation),
-    /// It has no records, where the broker would neither answer nor close.
+    /// The records are null, on which the broker would neither answer nor close the connection.
     NoRecords(Arc<TopicHandle>),
-    /// It was to be offloaded, and is not.
+    /// The batch has an invalid ticket, or its offload failed.
     Undone(Arc<TopicHandle>, Undone),
-    /// It is answered here for another reason than size.
+    /// sizegate answers with this error code and text, for a reason other than size.
     Response(i16, &'static str),
 }
 
@@ -49,37 +49,37 @@ pub(crate) struct Measured {
     pub(crate) topic: Arc<TopicHandle>,
     pub(super) header: BatchHeader,
     pub(super) facts: BatchFacts,
-    /// Its wire bytes are near the limit of the gate `batch`.
+    /// The wire size is near the limit of the `batch` gate.
     pub(super) is_near: bool,
-    /// What sufficed to judge what is inside, where a limit is inside.
+    /// The proof that decided the limits inside the batch, if there are any.
     pub(super) proof: Option<Proof>,
-    /// The gates inside it at which it is near the limit.
+    /// The gates inside the batch at which it is near the limit.
     pub(super) near: NearGates,
-    /// The sizes of its records, where they were measured for the histograms.
+    /// The sizes of the records, if they were sampled for the histograms.
     pub(super) sizes: Option<Box<Sizes>>,
-    /// And 61 + all of them.
+    /// The uncompressed size including the 61-byte header, if it was sampled.
     pub(super) uncompressed_bytes: Option<u64>,
-    /// Of a batch that is over a limit: what else it is over, as far as that was looked at.
+    /// Further violations of a batch that exceeds a limit, as far as they were checked.
     pub(crate) also: Vec<Violation>,
-    /// What a sample of it saved with an allowed codec, in hundredths, where the gate `codec` asked.
+    /// An allowed codec and the percentage that it saved on a sample, if the `codec` gate tried it.
     pub(super) gain: Option<(Codec, u64)>,
 }
 
 impl Outcome {
-    /// The partition is answered here.
+    /// Returns whether sizegate answers this partition itself.
     pub(super) fn is_refused(&self) -> bool {
         match self {
             Self::Pass | Self::Invalid | Self::SpoilsRequest | Self::Within(_) => false,
             Self::Over(measured, _) => match measured.topic.policy.action {
                 Action::Observe => false,
-                // Over even with tickets, or not to be mended by any.
+                // The batch is too large even with tickets, or tickets cannot fix it.
                 Action::Reject | Action::Offload | Action::Redeem => true,
             },
             Self::NoRecords(_) | Self::Response(..) | Self::Undone(..) => true,
         }
     }
 
-    /// What it is over.
+    /// Returns the batch and its violation, if it exceeds a limit.
     pub(super) const fn violation(&self) -> Option<(&Measured, &Violation)> {
         match self {
             Self::Over(measured, violation) => Some((measured, violation)),
@@ -93,7 +93,7 @@ impl Outcome {
         }
     }
 
-    /// What was measured of a batch that is judged by its size.
+    /// Returns the measurements of a batch that was evaluated by size.
     pub(super) const fn measured(&self) -> Option<&Measured> {
         match self {
             Self::Within(measured) | Self::Over(measured, _) => Some(measured),
@@ -106,7 +106,7 @@ impl Outcome {
         }
     }
 
-    /// The broker refuses the whole request for it.
+    /// Returns whether the broker will refuse the whole request because of this batch.
     pub(super) const fn spoils_request(&self) -> bool {
         match self {
             Self::SpoilsRequest => true,
@@ -120,7 +120,7 @@ impl Outcome {
         }
     }
 
-    /// The broker's response is due to it even if it is not the partition's last batch.
+    /// Returns whether this batch determines the broker's response even if it is not the partition's last.
     pub(super) const fn always_counts(&self) -> bool {
         match self {
             Self::Invalid | Self::SpoilsRequest => true,

@@ -1,31 +1,31 @@
-//! Topics and partitions that one request names more than once.
+//! Finds the topics and partitions that one request names more than once.
 //!
-//! Sorted, in vectors that are kept from request to request: a request of a thousand partitions hashes nothing.
+//! It sorts vectors that are reused between requests, so even a request with a thousand partitions needs no hashing.
 
 use sizegate_protocol::wire::Malformed;
 use sizegate_protocol::wire::produce::{Layout, TopicKey};
 
 use super::Evaluated;
 
-/// What is repeated in the request evaluated last.
+/// The duplicates in the request last evaluated.
 #[derive(Debug, Default)]
 pub(super) struct Repeated {
-    /// For each topic entry the first one of the same topic.
+    /// For each topic entry, the first entry of the same topic.
     first: Vec<usize>,
     has_topics: bool,
-    /// Topic entry, partition index and place of each batch that may be repeated.
+    /// The topic entry, partition index and position of each batch that may be a duplicate.
     places: Vec<(usize, i32, usize)>,
-    /// Places of batches that another one follows.
+    /// The positions of batches that a later one supersedes.
     followed: Vec<usize>,
 }
 
 impl Repeated {
-    /// A topic has several entries.
+    /// Returns whether any topic has several entries.
     pub(super) fn has_topics(&self) -> bool {
         self.has_topics
     }
 
-    /// Looks for topics with several entries.
+    /// Finds the topics with several entries.
     pub(super) fn find(&mut self, frame: &[u8], layout: &Layout) -> Result<(), Malformed> {
         self.has_topics = false;
         self.first.clear();
@@ -51,7 +51,7 @@ impl Repeated {
         Ok(())
     }
 
-    /// No topic and no partition is named twice.
+    /// Returns whether no topic or partition is named twice.
     pub(super) fn has_none(&mut self, frame: &[u8], layout: &Layout) -> Result<bool, Malformed> {
         if layout.partitions.len() < 2 {
             return Ok(true);
@@ -71,8 +71,8 @@ impl Repeated {
         Ok(self.places.is_sorted_by(|a, b| a < b))
     }
 
-    /// Of a partition named twice only the last batch counts, as in the broker. But what its first look finds fault with
-    /// is the response even so, and is left to it.
+    /// Keeps only the last batch of a repeated partition, as the broker does. A batch that fails the broker's first
+    /// checks is kept too, because it determines the response.
     pub(super) fn keep_last(&mut self, layout: &Layout, evaluated: &mut Vec<Evaluated>) {
         self.places.clear();
         let batches = evaluated.iter().enumerate();
@@ -116,7 +116,7 @@ mod tests {
 
     const VERSION: i16 = 9;
 
-    /// A request with one empty batch for each of these partitions, by topic entry.
+    /// Builds a request with one empty batch for each of these partitions, by topic entry.
     fn request(topics: &[(String, Vec<i32>)]) -> Vec<u8> {
         let mut w = Writer::frame(0);
         w.int16(0);

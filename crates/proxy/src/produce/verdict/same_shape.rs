@@ -1,7 +1,9 @@
-//! Judges requests that have the shape of the one before, all of one read together: rules, topic and limits are looked at once.
+//! Commits consecutive single-partition requests that have the same shape as the previous one. The rules, topic and
+//! limits are resolved once for all requests of one read.
 //!
-//! Invariant: no verdict is remembered, only a layout. Each batch is judged by its head as in `foresee.rs`; the first that
-//! is not certain to pass is left to [`Judge::evaluate`].
+//! Invariant: only a layout is cached, never a verdict, so a reload or a changed limit has nothing to invalidate. Each
+//! batch is evaluated by its header, as for an early verdict. The first that is not certain to pass is left to
+//! [`Judge::evaluate`].
 
 use sizegate_policy::Arrival;
 use sizegate_protocol::count::Count as _;
@@ -13,7 +15,8 @@ use super::{Judge, Outcome, SentBatches};
 use crate::pipeline::Context;
 
 impl Judge {
-    /// Keeps the shape of the request last evaluated if its head decided: else the next one's most likely will not either.
+    /// Caches the shape of the request last evaluated if its header was enough. Otherwise the next request's header
+    /// probably will not be enough either.
     pub(super) fn keep_shape(&mut self, frame: &[u8]) {
         if self.layout.version >= FIRST_BATCH_VERSION
             && let [only] = self.evaluated.as_slice()
@@ -25,8 +28,8 @@ impl Judge {
         }
     }
 
-    /// Commits the frames at the front of `here` that have that shape and pass as they are; `expect` is told of each that gets
-    /// a response. Tells how many they are, and their bytes.
+    /// Commits the leading frames that have the cached shape and pass unchanged, and calls `expect` for each that gets
+    /// a response. Returns their number and total size.
     pub(crate) fn commit_same_shape(
         &mut self,
         here: &[u8],

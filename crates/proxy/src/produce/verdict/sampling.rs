@@ -1,8 +1,8 @@
-//! Measures a share of the batches that no limit asks to look into: their sizes are for the histograms.
+//! Samples batches that no limit requires to be inspected, for the size histograms.
 //!
-//! Invariant: on average at most [`SHARE`] of a worker's time goes into it; what is left out is left out evenly
-//! over time, not by size, but for batches that pass before they are whole: of these one in [`PASSING_SHARE`] at most is
-//! held to be measured, and holding it counts as time spent.
+//! Invariant: on average, sampling takes at most one part in [`SHARE`] of a worker's time. Batches are skipped evenly
+//! over time, not by size, except for those that could be streamed. At most one in [`PASSING_SHARE`] of these is
+//! buffered to be sampled, and buffering it counts as sampling time.
 //!
 //! Such a sample misses rare large records. Each worker therefore has a small allowance of extra samples for batches that
 //! may hold their topic's largest record so far. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
@@ -20,23 +20,23 @@ use sizegate_telemetry::Metrics;
 use super::Measured;
 use super::measure::{MOST_BYTES, with_scratch};
 
-/// One two-hundredth of a worker's time.
+/// Sampling may take a worker's time divided by this.
 const SHARE: u32 = 200;
-/// Time is accounted for in windows of this length, so that a quiet night does not pay for a busy morning.
+/// Time is accounted in windows of this length, so that an idle period does not save up for a busy one.
 const WINDOW: Duration = Duration::from_secs(1);
-/// Samples in one window: more would not make a histogram truer.
+/// The maximum number of samples per window. More would not improve a histogram.
 const MOST_SAMPLES: u32 = 1000;
-/// What samples may take of a window.
+/// The maximum sampling time per window.
 const MOST_SPENT: Duration = match WINDOW.checked_div(SHARE) {
     Some(share) => share,
     None => WINDOW,
 };
 
-/// Of batches that need not be here to be judged, one in so many is held and may be measured.
+/// One in this many requests that could be streamed is buffered and may be sampled.
 const PASSING_SHARE: u32 = 32;
-/// The first of them: not the very first, which is what a client waits for that sends one only.
+/// The position of the first buffered request. It is not zero, which would delay a client that sends only one request.
 const FIRST_HELD: u32 = 8;
-/// What holding such a batch costs beside passing it, in a pipe: its bytes are copied twice (`benches/README.md`).
+/// The extra cost of buffering a request compared with splicing it: its bytes are copied twice (`benches/README.md`).
 const HOLDING_NS_PER_KIB: u64 = 300;
 
 /// The number of extra samples that a worker can save up. It earns one per [`WINDOW`].
@@ -52,7 +52,7 @@ thread_local! {
     static PASSING: Cell<u32> = const { Cell::new(0) };
 }
 
-/// A request of so many bytes that could pass before it is whole is to be measured: it must be held.
+/// Returns whether a request that could be streamed must be buffered to be sampled.
 pub(super) fn holds<'a>(
     decode: Decode,
     request_bytes: u32,
@@ -115,7 +115,7 @@ impl Allowance {
     }
 }
 
-/// How much of the window has gone into samples.
+/// The sampling time and count of the current window.
 struct Sampler {
     since: Instant,
     spent: Duration,
@@ -142,7 +142,7 @@ impl Sampler {
         self.spent < MOST_SPENT && self.samples < MOST_SAMPLES
     }
 
-    /// As [`Sampler::may_sample`]; and then it is paid for.
+    /// Like [`Sampler::may_sample`], and charges the cost of buffering the request.
     fn may_hold(&mut self, request_bytes: u32, now: Instant) -> bool {
         let may_hold = self.may_sample(now);
         if may_hold {
@@ -154,7 +154,7 @@ impl Sampler {
     }
 }
 
-/// Counts the sizes inside a batch that passed: always, never, or as often as its share of time allows.
+/// Measures the records of a forwarded batch: always, never, or as often as the time budget allows.
 pub(super) fn sample(
     measured: &mut Measured,
     batch: &[u8],
@@ -201,7 +201,7 @@ pub(super) fn sample(
         metrics.inspection("sampled", codec);
         metrics.inspection_seconds(codec).observe(took);
     }
-    // Should the broker refuse it, its text says what was seen.
+    // If the broker refuses the batch, the explanation uses these sizes.
     if let Some(Size::Exact(bytes)) = inspection.uncompressed {
         measured.uncompressed_bytes = Some(bytes);
     }
@@ -232,7 +232,7 @@ mod tests {
                 .take_while(|_| sampler.may_hold(bytes, at))
                 .count()
         };
-        // 307.2 µs for each MiB, 19.2 for each 64 KiB, of 5 ms.
+        // Of the 5 ms, each request of 1 MiB takes 307.2 µs and each of 64 KiB takes 19.2 µs.
         assert_eq!(held(&mut sampler, 1 << 20, now), 17);
         let next = now + WINDOW + Duration::from_millis(1);
         assert_eq!(held(&mut sampler, 64 << 10, next), 261);

@@ -1,7 +1,7 @@
-//! What was forwarded, remembered until the broker has answered: to explain its refusals, and to count what it stored.
+//! Tracks forwarded batches until the broker has answered, to explain its refusals and to count what it stored.
 //!
-//! Invariant: a size that nobody stored is no measure for a limit, and is counted nowhere. What is counted is added up by
-//! topic and codec first: the counters are shared by all workers.
+//! Invariant: a batch that the broker refused for its size is not counted, because it says nothing about a suitable
+//! limit. All workers share the counters, so batches are summed by topic and codec first.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,43 +15,43 @@ use smallvec::SmallVec;
 
 use super::{Measured, TopicHandle};
 
-/// A partition that was forwarded.
+/// A forwarded batch.
 #[derive(Debug)]
 pub(crate) struct Sent {
-    /// Its topic.
+    /// The batch's topic.
     pub topic: Arc<TopicHandle>,
-    /// `index`
+    /// The partition index.
     pub partition: i32,
-    /// Its wire bytes.
+    /// The size on the wire.
     pub wire_bytes: u64,
-    /// Its codec.
+    /// The compression codec.
     pub codec: Option<Codec>,
-    /// Its records, as declared.
+    /// The declared number of records.
     pub records: i32,
-    /// 61 + records after decompression, where it was measured.
+    /// The uncompressed size including the 61-byte header, if it is known.
     pub uncompressed: Option<Size>,
-    /// Objects that were written for its tickets, and were not there before.
+    /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
-    /// Those of its records, where they were measured.
+    /// The sizes of the records, if they were sampled.
     sizes: Option<Box<Sizes>>,
-    /// And 61 + all of them.
+    /// The uncompressed size for the histogram, if it was sampled.
     uncompressed_bytes: Option<u64>,
     /// The size of its largest record, if the verdict had to walk all of them.
     largest_record_bytes: Option<u64>,
-    /// The broker refused it for its size.
+    /// The broker refused the batch for its size.
     is_refused: Cell<bool>,
 }
 
 impl Sent {
-    /// About the memory it takes. Topics that exist are no more than the cluster has, and others hold them too; one
-    /// that was invented may be held by this alone.
+    /// Returns the approximate memory in use. Existing topics are shared and bounded by the cluster, so they are not
+    /// counted. The handle of an invented topic may be kept alive by this batch alone.
     fn remembered_bytes(&self) -> usize {
         let is_known = self.topic.known.is_some();
         let topic = (!is_known).then(|| self.topic.remembered_bytes());
         total([size_of::<Self>(), topic.unwrap_or_default()])
     }
 
-    /// The broker refused it for its size.
+    /// Records that the broker refused the batch for its size.
     pub(crate) fn refused_by_broker(&self) {
         self.is_refused.set(true);
     }
@@ -90,18 +90,18 @@ impl Measured {
     }
 }
 
-/// The partitions of one request that were forwarded. Their sizes are counted when this is dropped, which is when the
-/// broker has answered, unless it refused them.
+/// The forwarded batches of one request. Dropping this after the broker's response counts the sizes of those that the
+/// broker did not refuse.
 #[derive(Debug, Default)]
 pub(crate) struct SentBatches(SmallVec<[Sent; 1]>);
 
 impl SentBatches {
-    /// None yet, and room for so many.
+    /// Creates an empty list with capacity for this many partitions.
     pub(super) fn with_capacity(partitions: usize) -> Self {
         Self(SmallVec::with_capacity(partitions))
     }
 
-    /// Of a request for one partition.
+    /// Creates the list for a single-partition request.
     pub(super) fn of(sent: Sent) -> Self {
         Self(SmallVec::from_buf([sent]))
     }
@@ -110,17 +110,17 @@ impl SentBatches {
         self.0.push(sent);
     }
 
-    /// All of them.
+    /// Returns the batches.
     pub(crate) fn all(&self) -> &[Sent] {
         &self.0
     }
 
-    /// About the memory they take.
+    /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         self.0.iter().map(Sent::remembered_bytes).sum()
     }
 
-    /// Remembers at most so many of topics that the control plane does not know. The others are counted now.
+    /// Keeps at most `max` batches of topics that the control plane does not know. The others are counted immediately.
     pub(crate) fn forget_unknown(&mut self, most: usize) {
         let is_unknown = |sent: &Sent| sent.topic.known.is_none();
         if !self.0.iter().any(is_unknown) {
@@ -144,7 +144,7 @@ impl Drop for SentBatches {
     }
 }
 
-/// Batches that the broker stored, added up while they are of one topic and codec.
+/// Sums consecutive stored batches of one topic and codec, and updates the metrics when dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Stored {
     of: Option<(Arc<TopicHandle>, Codec)>,
@@ -154,7 +154,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Takes over the counting of a request's batches.
+    /// Counts a request's batches and empties its list.
     pub(crate) fn take(&mut self, sent: &mut SentBatches) {
         sent.0.iter().for_each(|sent| self.add(sent));
         sent.0.clear();
@@ -208,7 +208,7 @@ impl Drop for Stored {
     }
 }
 
-/// Batches that go on within every limit, added up while they are of one topic.
+/// Counts consecutive forwarded batches of one topic, and updates the metrics when dropped.
 #[derive(Debug, Default)]
 pub(super) struct Forwarded {
     topic: Option<Arc<TopicHandle>>,

@@ -1,0 +1,181 @@
+//! Decides which entries of a config request are forwarded and which are refused.
+//!
+//! [`decide`] either asks for a lookup, after which it is called again, or counts and reports its refusals once.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sizegate_policy::{ClientRules, Manner};
+use sizegate_protocol::count::Count as _;
+use sizegate_protocol::error_code::POLICY_VIOLATION;
+use sizegate_protocol::text::printable;
+use sizegate_protocol::vocabulary::Action;
+use sizegate_protocol::wire::config_requests::Layout;
+use sizegate_protocol::wire::config_response::RefusedResource;
+
+use super::lookup::{ConfigLookup, LookupResult};
+use super::request::ConfigRequest;
+use super::review::{Objection, Objections, Review};
+use crate::{ClientInfo, Shared};
+
+const TOPIC_ALREADY_EXISTS: i16 = 36;
+
+/// The delays before further lookups. A slow broker takes longer to report a change, so a refusal that depends on the
+/// cluster's settings is confirmed first.
+const RETRY_DELAYS: [Duration; 1] = [Duration::from_millis(400)];
+
+/// The maximum number of refusals per request that get their own text, log line and record. The rest are only counted.
+const MAX_REPORTED: usize = 100;
+
+/// The error message for the refusals of a request beyond [`MAX_REPORTED`].
+const BRIEF_MESSAGE: &str =
+    "sizegate refused it as it did the first topics of this request: see their error messages.";
+
+/// The decision on a request.
+#[derive(Debug, Default)]
+pub(crate) struct Decision {
+    /// The indexes of the entries to forward.
+    pub kept: Vec<usize>,
+    /// The entries that sizegate answers itself.
+    pub refused: Vec<RefusedResource>,
+}
+
+/// The result of [`decide`].
+#[derive(Debug)]
+pub(crate) enum DecideStep {
+    /// The cluster must be read first.
+    LookUp(ConfigLookup),
+    /// The request is decided, and its refusals have been counted and reported.
+    Decided(Decision),
+}
+
+/// Decides on a parsed request, and counts and reports its refusals. `facts` is the result of the latest lookup.
+pub(crate) fn decide(
+    shared: &Shared,
+    client: &ClientInfo,
+    layout: &Layout,
+    frame: &[u8],
+    facts: Option<&LookupResult>,
+) -> DecideStep {
+    let policy = shared.policy.load_full();
+    let rules = if policy.asks_for_clients() {
+        client.rules(&policy)
+    } else {
+        ClientRules::default()
+    };
+    let review = Review {
+        shared,
+        policy: &policy,
+        client: &rules,
+        facts,
+        request: ConfigRequest::parse(layout, frame),
+    };
+    if let Some(lookup) = review.first_lookup() {
+        return DecideStep::LookUp(lookup);
+    }
+    let (mut found, is_governed) = review.find();
+    let uses_lookup = |found: &Objection| found.uses_lookup && found.rejects();
+    if let Some(facts) = facts.filter(|facts| facts.cluster.is_some())
+        && found.values().any(uses_lookup)
+        && let Some(delay) = RETRY_DELAYS.get(facts.lookups.saturating_sub(1))
+    {
+        return DecideStep::LookUp(ConfigLookup {
+            delay: *delay,
+            ..review.new_lookup(facts.lookups)
+        });
+    }
+    review.extend_to_duplicates(&mut found);
+    let (decision, has_observed) = commit(&review, found, client, layout, frame);
+    if is_governed {
+        shared
+            .metrics
+            .config_request(match (decision.refused.len(), decision.kept.len()) {
+                (0, _) if has_observed => "observed",
+                (0, _) => "forwarded",
+                (_, 0) => "refused",
+                _ => "partial",
+            });
+    }
+    DecideStep::Decided(decision)
+}
+
+/// Reports the objections and splits the request into kept and refused entries. Also returns whether an objection
+/// was only observed.
+fn commit(
+    review: &Review<'_>,
+    mut found: Objections,
+    client: &ClientInfo,
+    layout: &Layout,
+    frame: &[u8],
+) -> (Decision, bool) {
+    let mut decision = Decision::default();
+    let (mut reported, mut has_observed) = (0, false);
+    let mut answered: BTreeSet<(i8, Vec<u8>)> = BTreeSet::new();
+    for (index, resource) in layout.resources.iter().enumerate() {
+        let Some(found) = found.remove(&index) else {
+            decision.kept.push(index);
+            continue;
+        };
+        let is_observed = found.action == Action::Observe;
+        let change = review.request.change(index);
+        let exists = !is_observed
+            && change.is_some_and(|change| {
+                change.manner == Manner::Create && review.topic(&change.name).is_some()
+            });
+        if !exists {
+            count(review.shared, &found);
+            reported.increment();
+            if reported <= MAX_REPORTED {
+                let error_code = if is_observed { 0 } else { POLICY_VIOLATION };
+                review
+                    .shared
+                    .report(&found.refusal, error_code, false, None, client);
+            }
+        }
+        if is_observed {
+            has_observed = true;
+            decision.kept.push(index);
+            continue;
+        }
+        let name = frame
+            .get(resource.name.clone())
+            .unwrap_or_default()
+            .to_vec();
+        if answered.insert((resource.resource_type, name.clone())) {
+            let (error_code, message) = match exists {
+                // Answer as the broker would: the topic exists, so its configs do not matter.
+                true => (
+                    TOPIC_ALREADY_EXISTS,
+                    format!("Topic '{}' already exists.", printable(&name)),
+                ),
+                false if reported > MAX_REPORTED => (POLICY_VIOLATION, BRIEF_MESSAGE.to_owned()),
+                false => (POLICY_VIOLATION, found.refusal.text),
+            };
+            decision.refused.push(RefusedResource {
+                resource_type: resource.resource_type,
+                name,
+                error_code,
+                message,
+            });
+        }
+    }
+    if reported > MAX_REPORTED {
+        tracing::warn!(
+            client = %client.address,
+            more = reported.saturating_sub(MAX_REPORTED),
+            "a request set the configs of more topics against their rules than are told one by one"
+        );
+    }
+    (decision, has_observed)
+}
+
+fn count(shared: &Shared, found: &Objection) {
+    let topic = &found.refusal.place.topic;
+    let known = shared.cluster.topic(topic);
+    let label = known
+        .as_ref()
+        .map_or(sizegate_telemetry::OTHER, |known| &known.name);
+    let limit = &found.refusal.violation.limit;
+    let metrics = shared.metrics.topic_with_refusals(label);
+    metrics.violation(limit.gate, limit.source, found.action);
+}
