@@ -28,12 +28,12 @@ use tokio::sync::oneshot;
 mod tests;
 
 /// The share of the budget that is reserved for small frames: an eighth.
-const RESERVE: usize = 8;
+const RESERVE_DIVISOR: usize = 8;
 /// A frame of at most this share of the budget is small: 8 MiB of 512 MiB.
-const SMALL: usize = 64;
+const SMALL_FRAME_DIVISOR: usize = 64;
 
 /// The share of the budget that unread responses may take: a half.
-const RESPONSES: usize = 2;
+const RESPONSE_DIVISOR: usize = 2;
 
 /// The process-wide memory budget.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ struct State {
     /// The lanes for small and large frames. A frame uses the first lane that accepts its size.
     lanes: [Lane; 2],
     /// The sequence number of the next waiter.
-    next_ticket: u64,
+    next_sequence: u64,
 }
 
 /// The admission queue for frames up to one size.
@@ -67,16 +67,16 @@ struct Lane {
     /// The size of the largest frame in this lane.
     frame_bytes: usize,
     /// Frames are admitted as long as the total of all lanes stays within this.
-    room_bytes: usize,
+    max_used_bytes: usize,
     /// The number of admitted frames that have not been released.
     admitted: usize,
     /// The waiters by sequence number. A map lets a cancelled waiter leave without a linear search.
-    queue: BTreeMap<u64, Turn>,
+    queue: BTreeMap<u64, Waiter>,
 }
 
 /// A frame that waits for admission.
 #[derive(Debug)]
-struct Turn {
+struct Waiter {
     bytes: usize,
     admit: oneshot::Sender<Lease>,
 }
@@ -97,8 +97,8 @@ impl Budget {
     /// Creates a budget of `limit` bytes. `waits` counts the frames that have to wait.
     pub fn new(limit: usize, waits: IntCounter) -> Arc<Self> {
         let lanes = [
-            Lane::new(limit / SMALL, limit),
-            Lane::new(usize::MAX, limit.saturating_sub(limit / RESERVE)),
+            Lane::new(limit / SMALL_FRAME_DIVISOR, limit),
+            Lane::new(usize::MAX, limit.saturating_sub(limit / RESERVE_DIVISOR)),
         ];
         Arc::new(Self {
             limit,
@@ -106,7 +106,7 @@ impl Budget {
                 used: 0,
                 responses: 0,
                 lanes,
-                next_ticket: 0,
+                next_sequence: 0,
             }),
             used: AtomicUsize::new(0),
             excess: AtomicUsize::new(0),
@@ -161,7 +161,7 @@ impl Budget {
     }
 
     fn set_responses(&self, state: &mut State, bytes: usize) {
-        let share = self.limit / RESPONSES;
+        let share = self.limit / RESPONSE_DIVISOR;
         state.used.decrease_by(state.responses.min(share));
         state.used.increase_by(bytes.min(share));
         state.responses = bytes;
@@ -188,21 +188,21 @@ impl Budget {
         self.waits.inc();
         let (admit, lease) = oneshot::channel();
         let mut state = self.lock();
-        let ticket = state.next_ticket;
-        state.next_ticket = ticket.wrapping_add(1);
+        let sequence = state.next_sequence;
+        state.next_sequence = sequence.wrapping_add(1);
         lane_for(&mut state.lanes, bytes)
             .queue
-            .insert(ticket, Turn { bytes, admit });
+            .insert(sequence, Waiter { bytes, admit });
         // Memory may have been released since the caller's `try_admit`.
-        self.let_in(state);
+        self.admit_waiters(state);
         Admission {
             budget: Arc::clone(self),
             lease,
-            place: Some((bytes, ticket)),
+            queued: Some((bytes, sequence)),
         }
     }
 
-    fn give_back(self: &Arc<Self>, bytes: usize, purpose: Purpose) {
+    fn release(self: &Arc<Self>, bytes: usize, purpose: Purpose) {
         let mut state = self.lock();
         if purpose == Purpose::Response {
             let responses = state.responses.saturating_sub(bytes);
@@ -213,20 +213,20 @@ impl Budget {
         if purpose == Purpose::Frame {
             lane_for(&mut state.lanes, bytes).admitted.decrement();
         }
-        self.let_in(state);
+        self.admit_waiters(state);
     }
 
     /// Admits the frames at the front of each queue for as long as they fit.
-    fn let_in(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+    fn admit_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
         let State { used, lanes, .. } = &mut *state;
         for lane in lanes {
-            while let Some((ticket, turn)) = lane.queue.pop_first() {
-                if !lane.take(turn.bytes, used) {
-                    lane.queue.insert(ticket, turn);
+            while let Some((sequence, waiter)) = lane.queue.pop_first() {
+                if !lane.take(waiter.bytes, used) {
+                    lane.queue.insert(sequence, waiter);
                     break;
                 }
-                admitted.push((turn.admit, Lease::new(self, turn.bytes, Purpose::Frame)));
+                admitted.push((waiter.admit, Lease::new(self, waiter.bytes, Purpose::Frame)));
             }
         }
         self.publish(&state);
@@ -255,10 +255,10 @@ fn lane_for([narrower @ .., widest]: &mut [Lane; 2], bytes: usize) -> &mut Lane 
 }
 
 impl Lane {
-    const fn new(frame_bytes: usize, room_bytes: usize) -> Self {
+    const fn new(frame_bytes: usize, max_used_bytes: usize) -> Self {
         Self {
             frame_bytes,
-            room_bytes,
+            max_used_bytes,
             admitted: 0,
             queue: BTreeMap::new(),
         }
@@ -266,7 +266,7 @@ impl Lane {
 
     /// Admits a frame and adds it to `used`, if it fits or would be the only frame of this lane.
     fn take(&mut self, bytes: usize, used: &mut usize) -> bool {
-        let fits = used.saturating_add(bytes) <= self.room_bytes || self.admitted == 0;
+        let fits = used.saturating_add(bytes) <= self.max_used_bytes || self.admitted == 0;
         if fits {
             used.increase_by(bytes);
             self.admitted.increment();
@@ -319,7 +319,7 @@ impl Lease {
 
 impl Drop for Part {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes, self.purpose);
+        self.budget.release(self.bytes, self.purpose);
     }
 }
 
@@ -329,7 +329,7 @@ pub struct Admission {
     budget: Arc<Budget>,
     lease: oneshot::Receiver<Lease>,
     /// The frame's size and sequence number; `None` once it has been admitted.
-    place: Option<(usize, u64)>,
+    queued: Option<(usize, u64)>,
 }
 
 impl Future for Admission {
@@ -338,25 +338,25 @@ impl Future for Admission {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Lease> {
         // The sender is dropped unused only after this future has been dropped.
         let lease = std::task::ready!(Pin::new(&mut self.lease).poll(cx));
-        self.place = None;
+        self.queued = None;
         Poll::Ready(lease.unwrap_or_default())
     }
 }
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let Some((bytes, ticket)) = self.place else {
+        let Some((bytes, sequence)) = self.queued else {
             return;
         };
         self.lease.close();
         let mut state = self.budget.lock();
         if lane_for(&mut state.lanes, bytes)
             .queue
-            .remove(&ticket)
+            .remove(&sequence)
             .is_some()
         {
             // The next frame may fit although this one did not.
-            self.budget.let_in(state);
+            self.budget.admit_waiters(state);
         }
     }
 }

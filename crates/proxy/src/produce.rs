@@ -1,18 +1,35 @@
 //! Handles Produce: evaluates each batch against its limits, and forwards, offloads or refuses it.
+//!
+//! `handler` takes a request through these stages:
+//!
+//! 1. `fast_path` accepts the request from its batch headers if it can. The request then skips to stage 5.
+//! 2. `evaluate` compares each batch with its limits, and may ask for a step of stage 3 or 4.
+//! 3. `lookups` asks the cluster about topics and limits.
+//! 4. `offload` moves large values to the object store.
+//! 5. `commit` decides what is forwarded and what is refused, and counts and reports it.
+//! 6. `response` merges the refusals into the broker's response.
+//!
+//! While a step runs (`steps`), the request waits in its connection's `queue`; afterwards it returns to stage 2. The
+//! stages share `evaluator`, `state` and `inspect`. A request above `frame_bytes` bypasses them (`oversized`), and
+//! `dry_run` evaluates a stored batch without a connection.
 
+mod commit;
 mod dry_run;
-mod explain;
-mod forwarded;
+mod evaluate;
+mod evaluator;
+mod fast_path;
 mod handler;
+mod inspect;
 mod lookups;
 mod offload;
 mod oversized;
-mod pending;
 mod queue;
-pub(crate) mod verdict;
+mod response;
+mod state;
+mod steps;
 
 pub use self::dry_run::{Fate, SharedConfirmed, Trial, Tried};
-pub(crate) use self::forwarded::ForwardedProduce;
+pub(crate) use self::fast_path::HeaderVerdict;
 pub(crate) use self::handler::{ProduceHandler, StreamedProduce};
 pub(crate) use self::oversized::OversizedFrame;
-pub(crate) use self::verdict::{Foresight, Stored};
+pub(crate) use self::response::{ForwardedProduce, StoredTally};

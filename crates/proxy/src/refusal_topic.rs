@@ -14,7 +14,7 @@ use sizegate_telemetry::log::{RefusalJson, RefusalRecords};
 use sizegate_telemetry::{BrokerRefusal, Metrics, RefusalRecord};
 
 /// The size of the write buffer, which holds about 2,000 refusals.
-const ROOM_BYTES: u32 = 4 << 20;
+const BUFFER_BYTES: u32 = 4 << 20;
 
 /// The bytes of a key's hash that are shown: just enough to find the record.
 const HASH_BYTES: usize = 8;
@@ -35,19 +35,19 @@ impl RefusalTopic {
     pub fn new(topic: &str, instance: String, cluster: &Cluster, metrics: &Arc<Metrics>) -> Self {
         Self {
             topic: topic.into(),
-            producer: cluster.producer(ROOM_BYTES),
+            producer: cluster.producer(BUFFER_BYTES),
             records: Arc::new(RefusalRecords::new(instance)),
             metrics: Arc::clone(metrics),
         }
     }
 
-    pub(crate) fn tell(&self, refusal: &RefusalRecord) {
+    pub(crate) fn write_refusal(&self, refusal: &RefusalRecord) {
         if let Some(json) = self.records.refusal(refusal) {
             self.write(json);
         }
     }
 
-    pub(crate) fn tell_broker(&self, refusal: &BrokerRefusal) {
+    pub(crate) fn write_broker_refusal(&self, refusal: &BrokerRefusal) {
         if let Some(json) = self.records.broker_refusal(refusal) {
             self.write(json);
         }
@@ -92,8 +92,8 @@ impl RefusalTopic {
 }
 
 /// Formats a record's key for a refusal, as the configuration specifies.
-pub(crate) fn shown(how: RecordKey, key: &[u8]) -> Option<String> {
-    match how {
+pub(crate) fn format_key(format: RecordKey, key: &[u8]) -> Option<String> {
+    match format {
         RecordKey::None => None,
         RecordKey::Hash => {
             let hash = Sha256::digest(key);
@@ -122,19 +122,22 @@ mod tests {
     #[test]
     fn a_key_is_shown_as_the_configuration_asks() {
         let key = b"customer-4711";
-        assert_eq!(shown(RecordKey::None, key), None);
+        assert_eq!(format_key(RecordKey::None, key), None);
         // printf %s customer-4711 | sha256sum
         assert_eq!(
-            shown(RecordKey::Hash, key).unwrap(),
+            format_key(RecordKey::Hash, key).unwrap(),
             "sha256:85d0c1e318151f3b"
         );
-        assert_eq!(shown(RecordKey::Prefix, key).unwrap(), "customer…");
-        assert_eq!(shown(RecordKey::Prefix, b"short").unwrap(), "short");
-        assert_eq!(shown(RecordKey::Full, key).unwrap(), "customer-4711");
+        assert_eq!(format_key(RecordKey::Prefix, key).unwrap(), "customer…");
+        assert_eq!(format_key(RecordKey::Prefix, b"short").unwrap(), "short");
+        assert_eq!(format_key(RecordKey::Full, key).unwrap(), "customer-4711");
         assert_eq!(
-            shown(RecordKey::Full, b"a\nb\xff").unwrap(),
+            format_key(RecordKey::Full, b"a\nb\xff").unwrap(),
             "a\u{fffd}b\u{fffd}"
         );
-        assert_eq!(shown(RecordKey::Full, &[b'k'; 60_000]).unwrap().len(), 256);
+        assert_eq!(
+            format_key(RecordKey::Full, &[b'k'; 60_000]).unwrap().len(),
+            256
+        );
     }
 }

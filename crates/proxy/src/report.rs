@@ -10,14 +10,13 @@ use sizegate_protocol::error_code::INVALID_RECORD;
 use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
 use sizegate_protocol::wire::fetch::PartitionRequest;
 use sizegate_telemetry::{
-    BrokerRefusal, FetchSetting, Lingering, OVERSIZED_NOTE, OversizedFetch, RefusalRecord, Stuck,
-    stuck_note,
+    FetchSetting, Lingering, OVERSIZED_NOTE, OversizedFetch, RefusalRecord, Stuck, stuck_note,
 };
 use sizegate_ticket::MARK_HEADER;
 
-use crate::produce::verdict::Sent;
+use crate::client::ClientInfo;
+use crate::shared::Shared;
 use crate::topics::TopicHandle;
-use crate::{ClientInfo, Shared};
 
 impl Shared {
     /// Builds the refusal for a measured batch.
@@ -89,11 +88,11 @@ impl Shared {
             ..record(refusal, error_code, is_loop, client)
         };
         self.refusal_log.log_refusal(&record);
-        self.keep(record);
+        self.publish(record);
     }
 
     /// Like [`Shared::report`], for a further gate that an observed batch violates.
-    pub(crate) fn report_beside(
+    pub(crate) fn report_additional(
         &self,
         refusal: &Refusal,
         record_key: Option<String>,
@@ -104,7 +103,7 @@ impl Shared {
             ..record(refusal, 0, false, client)
         };
         self.refusal_log.log_beside(&record);
-        self.keep(record);
+        self.publish(record);
     }
 
     /// Lists a batch that was refused because one of its records has the ticket header and is not a valid ticket. It is
@@ -118,7 +117,7 @@ impl Shared {
         client: &ClientInfo,
     ) {
         let header = BatchHeader::read(batch).ok();
-        self.keep(RefusalRecord {
+        self.publish(RefusalRecord {
             id: self.next_refusal_id(),
             at: SystemTime::now(),
             text: text.to_owned(),
@@ -147,9 +146,9 @@ impl Shared {
         });
     }
 
-    fn keep(&self, record: RefusalRecord) {
+    fn publish(&self, record: RefusalRecord) {
         if let Some(topic) = &self.refusal_topic {
-            topic.tell(&record);
+            topic.write_refusal(&record);
         }
         self.refusals.record(Arc::new(record));
     }
@@ -199,43 +198,6 @@ fn record(refusal: &Refusal, error_code: i16, is_loop: bool, client: &ClientInfo
 }
 
 impl Shared {
-    /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text that the client got.
-    pub(crate) fn report_broker_refusal(
-        &self,
-        sent: &Sent,
-        error_code: i16,
-        said: Option<&String>,
-        client: &ClientInfo,
-    ) {
-        let limit = sent.topic.own();
-        let refusal = BrokerRefusal {
-            id: self.next_refusal_id(),
-            at: SystemTime::now(),
-            text: said.cloned().unwrap_or_default(),
-            topic: sent.topic.name.to_string(),
-            partition: sent.partition,
-            // INVALID_RECORD has many causes, so it does not identify a gate.
-            gate: (error_code != INVALID_RECORD).then_some(Gate::Batch),
-            size_bytes: sent.wire_bytes,
-            limit_bytes: limit.map(|limit| limit.value),
-            source: limit.map(|limit| limit.source),
-            error_code,
-            client_id: client.client_id.clone().unwrap_or_default(),
-            software: client.software_text(),
-            address: client.address.to_string(),
-            principal: client.principal.as_deref().map(str::to_owned),
-            batch_bytes: sent.wire_bytes,
-            codec: sent.codec,
-            records: sent.records.max(0).unsigned_abs(),
-        };
-        if let Some(topic) = &self.refusal_topic {
-            topic.tell_broker(&refusal);
-        }
-        self.refusals.record_broker(refusal);
-    }
-}
-
-impl Shared {
     /// Reports a record that lingered needlessly in its producer.
     pub(crate) fn report_linger(&self, suspect: Suspect<Arc<TopicHandle>>, client: &ClientInfo) {
         let Suspect {
@@ -252,9 +214,7 @@ impl Shared {
             wire_bytes,
         ));
     }
-}
 
-impl Shared {
     /// Reports a batch that is larger than its consumer's fetch limit.
     pub(crate) fn report_oversized(
         &self,

@@ -19,14 +19,15 @@ use sizegate_telemetry::TopicMetrics;
 use uuid::Uuid;
 
 use crate::claims::{ClaimTopic, Redemption, verifies_produced};
-use crate::{ClientInfo, Shared};
+use crate::client::ClientInfo;
+use crate::shared::Shared;
 
 /// The maximum number of cached topics, by name and by id. Above it, each new topic evicts another.
-const REMEMBERED: usize = 4096;
+const MAX_TOPICS: usize = 4096;
 
 /// The maximum number of names unknown to the control plane that stay cached between requests. Any client can invent
 /// names; one that uses more has them resolved again for each request.
-const REMEMBERED_UNKNOWN: usize = 256;
+const MAX_UNKNOWN_TOPICS: usize = 256;
 
 /// The approximate overhead of one map entry, including the key and the allocator's bookkeeping.
 const ENTRY_BYTES: usize = 160;
@@ -51,7 +52,7 @@ pub(crate) struct TopicHandle {
     /// The id of the connection's broker, if it is a specific one.
     node_id: Option<i32>,
     /// The topic's limit at this broker is known or has been requested.
-    was_asked: AtomicBool,
+    was_looked_up: AtomicBool,
     /// Produced records with the ticket header must be verified.
     pub verifies_tickets: bool,
     redemption: Redemption,
@@ -129,20 +130,20 @@ impl TopicHandle {
 
     /// Returns whether the topic's own limit applies and must be looked up, because the topic or its limit at this
     /// broker is unknown. An unknown limit is reported only once, because sizegate may lack the permission to read it.
-    pub(crate) fn wants_looking_up(&self) -> bool {
-        self.may_want_looking_up() && (self.known.is_none() || !self.was_asked.swap(true, Relaxed))
+    pub(crate) fn take_lookup_request(&self) -> bool {
+        self.needs_lookup() && (self.known.is_none() || !self.was_looked_up.swap(true, Relaxed))
     }
 
-    /// Like [`TopicHandle::wants_looking_up`], without setting the flag.
-    fn may_want_looking_up(&self) -> bool {
-        self.policy.inherits && (self.known.is_none() || !self.was_asked.load(Relaxed))
+    /// Like [`TopicHandle::take_lookup_request`], without setting the flag.
+    fn needs_lookup(&self) -> bool {
+        self.policy.inherits && (self.known.is_none() || !self.was_looked_up.load(Relaxed))
     }
 
     /// Returns whether a batch's header can be enough for its verdict: the topic needs no lookup, codec check,
     /// offloading or ticket verification.
-    pub(crate) fn may_go_by_heads(&self) -> bool {
+    pub(crate) fn allows_fast_path(&self) -> bool {
         self.known.is_some()
-            && !self.may_want_looking_up()
+            && !self.needs_lookup()
             && self.policy.codecs.is_none()
             && self.policy.offload.is_none()
             && !self.verifies_tickets
@@ -150,25 +151,25 @@ impl TopicHandle {
 
     /// Returns whether everything that the handle was resolved from is still current: the topic (which may have been
     /// deleted, recreated or only just discovered), its family members, the broker and the counters.
-    fn holds(&self, shared: &Shared) -> bool {
+    fn is_current(&self, shared: &Shared) -> bool {
         let is_known = match &self.known {
             Some(known) => !known.is_retired(),
             None => shared.cluster.topic(&self.name).is_none(),
         };
-        let is_there = match (&self.node, self.node_id) {
+        let is_node_current = match (&self.node, self.node_id) {
             (Some(node), _) => !node.is_retired(),
             (None, Some(id)) => shared.cluster.node(id).is_none(),
             (None, None) => true,
         };
         is_known
-            && is_there
+            && is_node_current
             && self.metrics.epoch() == self.metrics_epoch
             && (self.without_tickets_at).is_none_or(|at| at == shared.ticket_generation())
-            && (self.members.is_empty() || self.holds_members(shared))
+            && (self.members.is_empty() || self.are_members_current(shared))
     }
 
-    /// Like [`TopicHandle::holds`], for the family members.
-    fn holds_members(&self, shared: &Shared) -> bool {
+    /// Like [`TopicHandle::is_current`], for the family members.
+    fn are_members_current(&self, shared: &Shared) -> bool {
         let mut members = self.members.iter().zip(&self.policy.members);
         members.all(|(known, bound)| match known {
             Some(known) => !known.is_retired(),
@@ -309,7 +310,7 @@ impl TopicCache {
 
     /// Removes the unknown topics if a request or response has named too many of them.
     pub(crate) fn release(&mut self) {
-        if self.unknown > REMEMBERED_UNKNOWN {
+        if self.unknown > MAX_UNKNOWN_TOPICS {
             let bytes = &mut self.bytes;
             self.by_name.retain(|name, handle| {
                 let is_known = handle.known.is_some();
@@ -322,35 +323,35 @@ impl TopicCache {
         }
     }
 
-    fn keep_by_name(&mut self, name: &[u8], handle: &Arc<TopicHandle>) {
-        if self.by_name.len() >= REMEMBERED
+    fn insert_by_name(&mut self, name: &[u8], handle: &Arc<TopicHandle>) {
+        if self.by_name.len() >= MAX_TOPICS
             && !self.by_name.contains_key(name)
-            && let Some(neighbour) = neighbour(&self.by_name, name)
+            && let Some(eviction_victim) = eviction_victim(&self.by_name, name)
         {
-            let forgotten = self.by_name.remove_entry(&neighbour);
-            self.forgot(forgotten);
+            let evicted = self.by_name.remove_entry(&eviction_victim);
+            self.record_removal(evicted);
         }
         self.bytes.increase_by(entry_bytes(name, handle));
         self.unknown
             .increase_by(usize::from(handle.known.is_none()));
         let old = self.by_name.insert(name.into(), Arc::clone(handle));
-        self.forgot(old.map(|old| (name, old)));
+        self.record_removal(old.map(|old| (name, old)));
     }
 
-    fn keep_by_id(&mut self, id: [u8; 16], handle: &Arc<TopicHandle>) {
-        if self.by_id.len() >= REMEMBERED
+    fn insert_by_id(&mut self, id: [u8; 16], handle: &Arc<TopicHandle>) {
+        if self.by_id.len() >= MAX_TOPICS
             && !self.by_id.contains_key(&id)
-            && let Some(neighbour) = neighbour(&self.by_id, &id)
+            && let Some(eviction_victim) = eviction_victim(&self.by_id, &id)
         {
-            let forgotten = self.by_id.remove_entry(&neighbour);
-            self.forgot(forgotten);
+            let evicted = self.by_id.remove_entry(&eviction_victim);
+            self.record_removal(evicted);
         }
         self.bytes.increase_by(entry_bytes(&id, handle));
         let old = self.by_id.insert(id, Arc::clone(handle));
-        self.forgot(old.map(|old| (id, old)));
+        self.record_removal(old.map(|old| (id, old)));
     }
 
-    fn forgot(&mut self, entry: Option<(impl AsRef<[u8]>, Arc<TopicHandle>)>) {
+    fn record_removal(&mut self, entry: Option<(impl AsRef<[u8]>, Arc<TopicHandle>)>) {
         if let Some((key, handle)) = entry {
             let bytes = entry_bytes(key.as_ref(), &handle);
             self.bytes = self.bytes.saturating_sub(bytes);
@@ -364,11 +365,11 @@ impl TopicCache {
     pub(crate) fn resolve(&mut self, shared: &Shared, key: TopicKey<'_>) -> Resolved {
         match key {
             TopicKey::Name(name) => match self.by_name.get(name) {
-                Some(handle) if handle.holds(shared) => Resolved::Topic(Arc::clone(handle)),
+                Some(handle) if handle.is_current(shared) => Resolved::Topic(Arc::clone(handle)),
                 _ => self.resolve_name(shared, name),
             },
             TopicKey::Id(id) => match self.by_id.get(&id) {
-                Some(handle) if handle.holds(shared) => Resolved::Topic(Arc::clone(handle)),
+                Some(handle) if handle.is_current(shared) => Resolved::Topic(Arc::clone(handle)),
                 _ => self.resolve_id(shared, id),
             },
         }
@@ -379,7 +380,7 @@ impl TopicCache {
             return Resolved::Impossible;
         };
         let handle = self.handle(shared, text, shared.cluster.topic(text));
-        self.keep_by_name(name, &handle);
+        self.insert_by_name(name, &handle);
         Resolved::Topic(handle)
     }
 
@@ -390,7 +391,7 @@ impl TopicCache {
             return Resolved::UnknownId(uuid);
         };
         let handle = self.handle(shared, &Arc::clone(&known.name), Some(known));
-        self.keep_by_id(id, &handle);
+        self.insert_by_id(id, &handle);
         Resolved::Topic(handle)
     }
 
@@ -431,7 +432,7 @@ impl TopicCache {
             known,
             node,
             node_id: self.node_id,
-            was_asked: AtomicBool::new(is_read),
+            was_looked_up: AtomicBool::new(is_read),
         })
     }
 }
@@ -442,11 +443,11 @@ fn entry_bytes(key: &[u8], handle: &TopicHandle) -> usize {
 
 /// Chooses the entry to evict for a new key: its predecessor, or else the last entry. A client with more topics than
 /// the cache holds cycles through them, so evicting the oldest would evict each topic just before its next use.
-fn neighbour<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
+fn eviction_victim<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
     topics: &BTreeMap<K, Arc<TopicHandle>>,
-    newcomer: &Q,
+    new_key: &Q,
 ) -> Option<K> {
-    let before = topics.range((Bound::Unbounded, Bound::Excluded(newcomer)));
+    let before = topics.range((Bound::Unbounded, Bound::Excluded(new_key)));
     let (key, _) = before
         .into_iter()
         .next_back()
@@ -481,7 +482,7 @@ mod tests {
     fn of_more_topics_than_are_remembered_most_are_still_remembered_in_the_next_round() {
         let shared = shared();
         let mut cache = TopicCache::default();
-        let names: Vec<String> = (0..REMEMBERED + 400).map(|n| format!("t{n:05}")).collect();
+        let names: Vec<String> = (0..MAX_TOPICS + 400).map(|n| format!("t{n:05}")).collect();
         let round = |cache: &mut TopicCache| -> Vec<Arc<TopicHandle>> {
             names
                 .iter()
@@ -495,11 +496,11 @@ mod tests {
             .filter(|(first, again)| Arc::ptr_eq(first, again))
             .count();
         assert!(
-            kept > REMEMBERED * 3 / 4,
+            kept > MAX_TOPICS * 3 / 4,
             "{kept} of {} were kept",
             names.len()
         );
-        assert_eq!(cache.by_name.len(), REMEMBERED);
+        assert_eq!(cache.by_name.len(), MAX_TOPICS);
     }
 
     #[test]
@@ -510,22 +511,22 @@ mod tests {
             let topics = cache.by_name.iter();
             topics.map(|(name, handle)| entry_bytes(name, handle)).sum()
         };
-        for n in 0..REMEMBERED + 10 {
+        for n in 0..MAX_TOPICS + 10 {
             resolve(&mut cache, &shared, &format!("t{n}"));
         }
         // Replace a cached entry, as happens after a topic is created.
         let handle = resolve(&mut cache, &shared, "t1");
-        cache.keep_by_name(b"t1", &handle);
-        assert_eq!((cache.bytes, cache.unknown), (sum(&cache), REMEMBERED));
+        cache.insert_by_name(b"t1", &handle);
+        assert_eq!((cache.bytes, cache.unknown), (sum(&cache), MAX_TOPICS));
         // The estimate is realistic: a handle has a name, a rule's limits, and entries in two trees.
-        assert!(cache.bytes / REMEMBERED > 400 && cache.bytes / REMEMBERED < 1200);
+        assert!(cache.bytes / MAX_TOPICS > 400 && cache.bytes / MAX_TOPICS < 1200);
         cache.release();
         assert_eq!((cache.bytes, cache.unknown, cache.by_name.len()), (0, 0, 0));
-        for n in 0..REMEMBERED_UNKNOWN {
+        for n in 0..MAX_UNKNOWN_TOPICS {
             resolve(&mut cache, &shared, &format!("t{n}"));
         }
         cache.release();
-        assert_eq!(cache.by_name.len(), REMEMBERED_UNKNOWN);
+        assert_eq!(cache.by_name.len(), MAX_UNKNOWN_TOPICS);
         cache.forget();
         assert_eq!(cache.remembered_bytes(), 0);
     }

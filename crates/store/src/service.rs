@@ -85,7 +85,7 @@ impl Handle {
             return receiver;
         }
         let respond = async move {
-            // The session may be gone by now.
+            // The connection may have closed.
             let _ = response.send(work.await);
         };
         self.tasks.spawn_on(respond, &self.runtime);

@@ -49,7 +49,7 @@ const DISTRUST_PERIOD: Duration = Duration::from_secs(60);
 /// The result of a successful listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicListing {
-    /// It is trusted for one lease.
+    /// The listing is trusted for one lease.
     Trusted,
     /// The store is empty, and no rule suggests that it is new.
     Empty,

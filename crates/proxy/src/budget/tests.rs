@@ -25,14 +25,14 @@ fn a_large_frame_waits_for_another_and_a_small_one_passes_both() {
     assert!(budget.has_waiters());
     assert!(poll(&mut second).is_pending());
     let small = budget
-        .try_admit(LIMIT / SMALL)
+        .try_admit(LIMIT / SMALL_FRAME_DIVISOR)
         .expect("large frames leave an eighth");
     drop(first);
     assert!(!budget.has_waiters());
     let Poll::Ready(second) = poll(&mut second) else {
         panic!("nobody is before it")
     };
-    assert_eq!(budget.held_bytes(), LIMIT / 2 + LIMIT / SMALL);
+    assert_eq!(budget.held_bytes(), LIMIT / 2 + LIMIT / SMALL_FRAME_DIVISOR);
     drop((small, second));
     assert_eq!(budget.held_bytes(), 0);
 }
@@ -76,7 +76,7 @@ fn an_admission_that_nobody_collects_gives_its_bytes_back() {
 #[test]
 fn a_hundred_thousand_waiters_leave_one_by_one() {
     const WAITERS: usize = 100_000;
-    let (told, ended) = std::sync::mpsc::channel();
+    let (done, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let budget = budget();
         let held = budget.try_admit(LIMIT).unwrap();
@@ -97,7 +97,7 @@ fn a_hundred_thousand_waiters_leave_one_by_one() {
         }
         assert!(!budget.has_waiters());
         assert_eq!(budget.held_bytes(), 0);
-        told.send(()).unwrap();
+        done.send(()).unwrap();
     });
     let guard = Duration::from_secs(120);
     ended.recv_timeout(guard).expect("everybody has left");
@@ -139,7 +139,7 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let bytes = || prop_oneof![1usize..LIMIT / SMALL, 1usize..=LIMIT];
+    let bytes = || prop_oneof![1usize..LIMIT / SMALL_FRAME_DIVISOR, 1usize..=LIMIT];
     let step = prop_oneof![
         bytes().prop_map(Step::Try),
         bytes().prop_map(Step::Wait),
@@ -178,7 +178,7 @@ proptest! {
                 Step::Collect(_) | Step::Drop(_) | Step::GiveUp(_) => {}
             }
             // At most one frame per lane exceeds the budget.
-            prop_assert!(budget.held_bytes() <= LIMIT + charged + LIMIT + LIMIT / SMALL);
+            prop_assert!(budget.held_bytes() <= LIMIT + charged + LIMIT + LIMIT / SMALL_FRAME_DIVISOR);
         }
         // Once every lease is released, every waiter is served.
         while !waiting.is_empty() {
@@ -216,7 +216,7 @@ fn threads_never_hold_more_than_one_frame_of_each_kind_over_the_budget_and_all_a
                 runtime.block_on(async {
                     for round in 0..2000usize {
                         let bytes = match (thread + round) % 3 {
-                            0 => 1 + round % (LIMIT / SMALL),
+                            0 => 1 + round % (LIMIT / SMALL_FRAME_DIVISOR),
                             1 => LIMIT / 2 + round,
                             _ => LIMIT,
                         };
@@ -254,5 +254,8 @@ fn threads_never_hold_more_than_one_frame_of_each_kind_over_the_budget_and_all_a
     assert!(!budget.has_waiters());
     assert!(served.load(Ordering::SeqCst) > THREADS * 1500);
     let peak = peak.load(Ordering::SeqCst);
-    assert!(peak <= LIMIT + LIMIT + LIMIT / SMALL, "{peak}");
+    assert!(
+        peak <= LIMIT + LIMIT + LIMIT / SMALL_FRAME_DIVISOR,
+        "{peak}"
+    );
 }

@@ -16,7 +16,8 @@ use sizegate_protocol::wire::config_response::RefusedResource;
 use super::lookup::{ConfigLookup, LookupResult};
 use super::request::ConfigRequest;
 use super::review::{Objection, Objections, Review};
-use crate::{ClientInfo, Shared};
+use crate::client::ClientInfo;
+use crate::shared::Shared;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 

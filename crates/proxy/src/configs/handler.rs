@@ -7,6 +7,7 @@ use std::task::{self, Poll, ready};
 
 use bytes::Bytes;
 use sizegate_protocol::count::total;
+use sizegate_protocol::error_code::POLICY_VIOLATION;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::config_requests::streams::heartbeat_refusal;
 use sizegate_protocol::wire::config_requests::{ConfigApi, Layout};
@@ -15,8 +16,7 @@ use sizegate_protocol::wire::{Malformed, api, config_response};
 
 use super::decide::{DecideStep, Decision, decide};
 use super::lookup::{LookupResult, look_up};
-use sizegate_protocol::error_code::POLICY_VIOLATION;
-use crate::family_lock::{ForwardedGuard, FamilyGuard};
+use crate::family_lock::{FamilyGuard, ForwardedGuard};
 use crate::pipeline::{Close, Context, Flow, Outbox, READ_BUFFER_BYTES, Request};
 
 /// Handles one connection's config requests, one at a time.

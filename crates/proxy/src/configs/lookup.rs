@@ -12,7 +12,7 @@ use sizegate_policy::Policy;
 use sizegate_policy::findings::{ClusterFacts, Commands};
 
 use crate::family_lock::FamilyGuard;
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The timeout for reading the cluster. After it, the request is decided without the cluster's settings.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);

@@ -20,7 +20,7 @@ use sizegate_protocol::vocabulary::Action;
 
 use super::lookup::{ConfigLookup, LookupResult};
 use super::request::ConfigRequest;
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The delay before the first lookup. Brokers report a change up to tens of milliseconds after acknowledging it, and
 /// the lookup must see every change that was acknowledged before this request arrived.
@@ -53,8 +53,8 @@ pub(super) struct Review<'a> {
 pub(super) type Objections = HashMap<usize, Objection>;
 
 /// Records an objection to an entry. The first one counts, except that a rejection replaces an observation.
-fn add_objection(found: &mut Objections, index: usize, objection: Objection) {
-    match found.entry(index) {
+fn add_objection(objections: &mut Objections, index: usize, objection: Objection) {
+    match objections.entry(index) {
         Entry::Occupied(mut known) if objection.rejects() && !known.get().rejects() => {
             known.insert(objection);
         }
@@ -133,7 +133,7 @@ impl<'a> Review<'a> {
     /// Checks the rules, the families and ticket retention, in that order. Also returns whether any of them applies to
     /// the request.
     pub(super) fn find(&self) -> (Objections, bool) {
-        let mut found = Objections::new();
+        let mut objections = Objections::new();
         let mut is_governed = false;
         for (index, change) in self.request.entries() {
             let known = self.known(change);
@@ -148,13 +148,13 @@ impl<'a> Review<'a> {
                     .unwrap_or_default();
                 let action = self.action(rule.action);
                 if let Some(breach) = self.breach(change, &breaches, rule, action) {
-                    add_objection(&mut found, index, breach);
+                    add_objection(&mut objections, index, breach);
                 }
             }
         }
-        is_governed |= self.check_families(&mut found);
-        is_governed |= self.check_retention(&mut found);
-        (found, is_governed)
+        is_governed |= self.check_families(&mut objections);
+        is_governed |= self.check_retention(&mut objections);
+        (objections, is_governed)
     }
 
     fn action(&self, action: Action) -> Action {
@@ -179,13 +179,13 @@ impl<'a> Review<'a> {
         let refusal = topic_config::refusal(id, enforcement(action), change, breaches, rule)?;
         Some(Objection {
             refusal,
-            uses_lookup: breaches.iter().entries(|breach| breach.is_inherited),
+            uses_lookup: breaches.iter().all(|breach| breach.is_inherited),
             action,
         })
     }
 
     /// Adds objections to changes that would open a gap in a family. Returns whether any family is affected.
-    fn check_families(&self, found: &mut Objections) -> bool {
+    fn check_families(&self, objections: &mut Objections) -> bool {
         let Some(facts) = self.facts.filter(|_| self.policy.names_families()) else {
             return false;
         };
@@ -193,7 +193,7 @@ impl<'a> Review<'a> {
         let mut step_entries = Vec::new();
         let mut steps = Vec::new();
         for (index, change) in self.request.entries() {
-            let is_refused = found.get(&index).is_some_and(Objection::rejects);
+            let is_refused = objections.get(&index).is_some_and(Objection::rejects);
             // Refused entries change nothing. Brokers also refuse duplicate entries, and do not create an existing
             // topic.
             let is_step = !change.is_broker && !is_refused && facts.is_in_family(&change.name);
@@ -211,16 +211,16 @@ impl<'a> Review<'a> {
         let known = |topic: &str| self.topic(topic).map(findings::governed::in_force);
         let verdict = opening::judge(&facts.policy, &steps, &known);
         let headroom = families.headroom_bytes();
-        let refused = verdict.refused.iter().map(|found| (found, Action::Reject));
-        let warned = verdict.warned.iter().map(|found| (found, Action::Observe));
+        let refused = verdict.refused.iter().map(|gap| (gap, Action::Reject));
+        let warned = verdict.warned.iter().map(|gap| (gap, Action::Observe));
         for ((step_index, opened), action) in refused.chain(warned) {
             let (Some((index, change)), Some(step)) =
                 (step_entries.get(*step_index), steps.get(*step_index))
             else {
                 continue;
             };
-            let of_rule = self.policy.rule_for_client(&change.name, self.client);
-            let action = match of_rule {
+            let topic_rule = self.policy.rule_for_client(&change.name, self.client);
+            let action = match topic_rule {
                 _ if action == Action::Observe => action,
                 Some(rule) => self.action(rule.action),
                 None => self.action(action),
@@ -229,7 +229,7 @@ impl<'a> Review<'a> {
             let refusal = opening::refusal(id, enforcement(action), change, step, opened, headroom);
             if let Some(refusal) = refusal {
                 add_objection(
-                    found,
+                    objections,
                     *index,
                     Objection {
                         refusal,
@@ -254,7 +254,7 @@ impl<'a> Review<'a> {
 
     /// Adds objections to changes that would keep tickets longer than their objects. Returns whether any entry sets the
     /// retention of a topic with tickets.
-    fn check_retention(&self, found: &mut Objections) -> bool {
+    fn check_retention(&self, objections: &mut Objections) -> bool {
         let mut is_affected = false;
         for (index, change) in self.request.entries() {
             let Some((rule, kept)) = self.tickets_of(index, change) else {
@@ -263,7 +263,7 @@ impl<'a> Review<'a> {
             is_affected = true;
             let topic = self.topic(&change.name);
             // Skip a change to an unknown topic and the creation of an existing one.
-            if found.get(&index).is_some_and(Objection::rejects)
+            if objections.get(&index).is_some_and(Objection::rejects)
                 || (change.manner == Manner::Create) == topic.is_some()
             {
                 continue;
@@ -280,7 +280,7 @@ impl<'a> Review<'a> {
                 lifetime::refusal(id, enforcement(action), change, ops, &need, &rule.name);
             if let Some(refusal) = refusal {
                 add_objection(
-                    found,
+                    objections,
                     index,
                     Objection {
                         refusal,
@@ -300,21 +300,21 @@ impl<'a> Review<'a> {
 
     /// Applies an objection to every entry for the same resource, so that all of them pass or none does. Brokers refuse
     /// a resource that is named twice, but old ones use the last entry.
-    pub(super) fn extend_to_duplicates(&self, found: &mut Objections) {
+    pub(super) fn extend_to_duplicates(&self, objections: &mut Objections) {
         let mut by_name: HashMap<(bool, &str), Vec<usize>> = HashMap::new();
         for (index, change) in self.request.entries() {
             let key = (change.is_broker, &*change.name);
             by_name.entry(key).or_default().push(index);
         }
         for entries in by_name.into_values().filter(|entries| entries.len() > 1) {
-            let objections = entries.iter().filter_map(|index| found.get(index));
-            let Some(worst) = objections.min_by_key(|objection| !objection.rejects()) else {
+            let existing = entries.iter().filter_map(|index| objections.get(index));
+            let Some(worst) = existing.min_by_key(|objection| !objection.rejects()) else {
                 continue;
             };
             let (refusal, action) = (worst.refusal.clone(), worst.action);
             for index in entries {
                 add_objection(
-                    found,
+                    objections,
                     index,
                     Objection {
                         refusal: refusal.clone(),

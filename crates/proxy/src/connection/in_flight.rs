@@ -17,7 +17,7 @@ use crate::configs::ForwardedConfigs;
 use crate::fetch::ForwardedFetch;
 use crate::handshake::sasl::SaslIdentity;
 use crate::pipeline::{Orphans, Probe};
-use crate::produce::{ForwardedProduce, Stored};
+use crate::produce::{ForwardedProduce, StoredTally};
 
 /// The number of requests in flight at which the client is no longer read. A broker handles one request at a time, so more
 /// than a few do not help. The limit keeps a flood of tiny requests from growing the queue.
@@ -201,7 +201,7 @@ impl InFlight {
     }
 
     /// Removes that request after a response without errors, and adds its batches to `stored`.
-    pub(super) fn pop_stored(&mut self, stored: &mut Stored) {
+    pub(super) fn pop_stored(&mut self, stored: &mut StoredTally) {
         if let Some(Expected {
             awaited: Awaited::Produce(forwarded),
             ..

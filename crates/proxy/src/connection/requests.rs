@@ -27,7 +27,7 @@ use super::timers::{HEAD_TIMEOUT, MAX_BUFFERING_TIME, STALL_BYTES, STALL_TIMEOUT
 use crate::budget::{Account, Lease};
 use crate::handshake::login;
 use crate::pipeline::{Close, Flow, Login, READ_BUFFER_BYTES, Request};
-use crate::produce::{Foresight, OversizedFrame, StreamedProduce};
+use crate::produce::{HeaderVerdict, OversizedFrame, StreamedProduce};
 
 /// The amount of unsent responses at which the client is no longer read.
 const MAX_BACKLOG_BYTES: usize = 64 * 1024;
@@ -383,13 +383,13 @@ impl Requests {
                 match (link.handlers.produce).early_verdict(&self.input.bytes, &head, &mut link.ctx)
                 {
                     None => early,
-                    Some(Foresight::Later(bytes)) => EarlyVerdict::NeedsBytes(bytes),
-                    Some(Foresight::Hold) => EarlyVerdict::Impossible,
-                    Some(Foresight::Measure) => {
+                    Some(HeaderVerdict::NeedsBytes(bytes)) => EarlyVerdict::NeedsBytes(bytes),
+                    Some(HeaderVerdict::Buffer) => EarlyVerdict::Impossible,
+                    Some(HeaderVerdict::Sample) => {
                         self.input.should_peek = self.input.was_peek;
                         EarlyVerdict::Impossible
                     }
-                    Some(Foresight::Passes(verdict)) => {
+                    Some(HeaderVerdict::Accept(verdict)) => {
                         let (started, lease) = self.state.finish_frame(link.ctx.now);
                         let request = StreamedProduce {
                             head,
@@ -499,7 +499,7 @@ impl Requests {
             return Ok(());
         };
         let chunk = self.input.take(oversized.left());
-        if oversized.passes {
+        if oversized.is_forwarded {
             link.out.to_broker.push(chunk.clone());
         }
         if let Err(malformed) = oversized.read(&chunk) {

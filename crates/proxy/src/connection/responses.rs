@@ -22,7 +22,7 @@ use super::{buffers, splice};
 use crate::fetch::{FetchHandler, ResponseStream, Rewrite};
 use crate::handshake::metadata::{self, MetadataTap};
 use crate::pipeline::{Close, MIN_RESPONSE_SPLICE_BYTES, READ_BUFFER_BYTES, RESPONSE_HEAD_BYTES};
-use crate::produce::Stored;
+use crate::produce::StoredTally;
 
 /// The largest response that is buffered. A Produce response for 100,000 partitions has 4 MB.
 const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
@@ -289,7 +289,7 @@ impl Responses {
         let Some(since) = in_flight.next_unrefused().map(|next| next.since) else {
             return false;
         };
-        let (mut count, mut bytes, mut stored) = (0u32, 0usize, Stored::default());
+        let (mut count, mut bytes, mut stored) = (0u32, 0usize, StoredTally::default());
         // Requests from the same read have the same latency, so they are recorded together.
         while let Some(next) = in_flight.next_unrefused()
             && next.since == since

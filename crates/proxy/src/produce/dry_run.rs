@@ -15,25 +15,28 @@ use sizegate_protocol::vocabulary::{Action, Gate};
 use sizegate_protocol::wire::Writer;
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
 
+use super::evaluator::Evaluator;
+use super::inspect::inspect_deferred;
 use super::lookups::confirm;
-use super::offload::upload::{plan_one, rebuilt};
-use super::verdict::{
-    ClusterQuestion, Confirmed, Gathered, Judge, OffloadedParts, Outcome, Stage, Step, ToOffload,
-    Work, inspect_long,
+use super::offload::{plan_batch, replace_records};
+use super::state::{
+    ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step,
+    ToOffload, Work,
 };
+use crate::client::ClientInfo;
 use crate::pipeline::Context;
-use crate::{ClientInfo, Shared};
+use crate::shared::Shared;
 
 /// The first version with error messages and the last that is not flexible. It identifies topics by name.
 const PRODUCE_VERSION: i16 = 8;
 const PRODUCE_KEY: i16 = 0;
 /// The maximum number of steps for one batch. A batch that needs more is left to the broker.
-const MOST_QUESTIONS: usize = 16;
+const MAX_STEPS: usize = 16;
 /// The transactional flag in a batch's attributes.
 const TRANSACTIONAL: u8 = 0x10;
 /// The maximum uncompressed size of a batch whose offload is planned. A dry run has no offload memory to derive it
 /// from.
-const MOST_PLANNED_BYTES: u64 = 256 << 20;
+const MAX_PLANNED_BYTES: u64 = 256 << 20;
 
 /// The predicted verdict on a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,16 +82,16 @@ impl Tried {
 
 /// A cache of confirmed topics, shared by dry runs that must apply the same limits.
 #[derive(Debug, Clone, Default)]
-pub struct SharedConfirmed(Arc<Mutex<BTreeMap<Arc<str>, Confirmed>>>);
+pub struct SharedConfirmed(Arc<Mutex<BTreeMap<Arc<str>, Confirmation>>>);
 
 impl SharedConfirmed {
-    fn get(&self, topic: &str) -> Option<Confirmed> {
+    fn get(&self, topic: &str) -> Option<Confirmation> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(topic).copied()
     }
 
     /// Stores an answer and returns the one in force: the first one wins.
-    fn keep(&self, topic: &Arc<str>, confirmed: Confirmed) -> Confirmed {
+    fn keep(&self, topic: &Arc<str>, confirmed: Confirmation) -> Confirmation {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *known.entry(Arc::clone(topic)).or_insert(confirmed)
     }
@@ -96,7 +99,7 @@ impl SharedConfirmed {
 
 /// Evaluates batches as a connection would.
 pub struct Trial {
-    judge: Judge,
+    evaluator: Evaluator,
     ctx: Context,
     confirmed: SharedConfirmed,
     decoders: Decoders,
@@ -106,7 +109,7 @@ impl Trial {
     /// Creates a dry run for an anonymous client.
     pub fn new(shared: Arc<Shared>, confirmed: SharedConfirmed) -> Self {
         Self {
-            judge: Judge::new(Arc::clone(&shared), None),
+            evaluator: Evaluator::new(Arc::clone(&shared), None),
             ctx: Context::new(
                 shared,
                 ClientInfo {
@@ -132,90 +135,101 @@ impl Trial {
         stored: &[u8],
         measured: Option<Measures>,
     ) -> Tried {
-        self.judge.measures = measured;
+        self.evaluator.measures = measured;
         let mut frame = frame(topic, partition, stored);
-        let mut asked = Gathered::default();
-        (asked.ids, asked.names, asked.frame) = (true, true, true);
-        for _ in 0..MOST_QUESTIONS {
+        let mut inputs = EvaluationInputs::default();
+        (
+            inputs.has_resolved_ids,
+            inputs.has_resolved_names,
+            inputs.has_read_frame_limit,
+        ) = (true, true, true);
+        for _ in 0..MAX_STEPS {
             let policy = self.ctx.shared.policy.load_full();
             let evaluated =
-                self.judge
-                    .evaluate(&frame, PRODUCE_VERSION, &policy, &asked, &mut self.ctx);
+                self.evaluator
+                    .evaluate(&frame, PRODUCE_VERSION, &policy, &inputs, &mut self.ctx);
             match evaluated {
-                Ok(Step::Do(Work::Decode(long))) => asked.inspect(inspect_long(&frame, &long)),
-                Ok(Step::Ask(ClusterQuestion::Topics(to_confirm))) => {
+                Ok(Step::Run(Work::Decode(deferred))) => {
+                    inputs.add_inspected(inspect_deferred(&frame, &deferred))
+                }
+                Ok(Step::Query(ClusterQuery::Topics(to_confirm))) => {
                     for wanted in to_confirm {
                         let confirmed = match self.confirmed.get(&wanted.topic) {
                             Some(known) => known,
                             None => {
-                                let said = confirm(&self.ctx.shared, &wanted, None).await;
-                                self.confirmed.keep(&wanted.topic, said)
+                                let answer = confirm(&self.ctx.shared, &wanted, None).await;
+                                self.confirmed.keep(&wanted.topic, answer)
                             }
                         };
-                        asked.confirm(wanted.topic, confirmed);
+                        inputs.confirm(wanted.topic, confirmed);
                     }
-                    asked.limits = true;
+                    inputs.has_confirmed = true;
                 }
                 // Stored records were verified when they were produced.
-                Ok(Step::Do(Work::Verify(_))) => asked.verified = Some(Box::default()),
-                Ok(Step::Do(Work::Plan(to_offload))) => {
-                    frame = self.plan(&frame, to_offload, &mut asked);
+                Ok(Step::Run(Work::Verify(_))) => inputs.verified = Some(Box::default()),
+                Ok(Step::Run(Work::Plan(to_offload))) => {
+                    frame = self.plan(&frame, to_offload, &mut inputs);
                 }
                 // The batch is within all limits once it has placeholders for its tickets.
-                Ok(Step::Do(Work::Upload(_)) | Step::Done) => return self.tried(&asked),
+                Ok(Step::Run(Work::Upload(_)) | Step::Done) => return self.tried(&inputs),
                 // A single batch of a topic that is identified by name needs no other lookup.
-                Ok(Step::Ask(_)) | Err(_) => break,
+                Ok(Step::Query(_)) | Err(_) => break,
             }
         }
         Tried::of(Fate::LeftToBroker)
     }
 
     /// Plans the offload, and returns the frame with placeholders for any tickets.
-    fn plan(&mut self, frame: &Bytes, wanted: Vec<ToOffload>, asked: &mut Gathered) -> Bytes {
-        let mut progress = OffloadedParts::default();
-        let mut chains = BTreeMap::new();
-        let place = self.ctx.shared.claims.as_ref();
-        let namespace = place.and_then(|claims| claims.namespace(&self.ctx.shared.cluster));
+    fn plan(
+        &mut self,
+        frame: &Bytes,
+        wanted: Vec<ToOffload>,
+        inputs: &mut EvaluationInputs,
+    ) -> Bytes {
+        let mut offload = RequestOffload::default();
+        let mut replacements = BTreeMap::new();
+        let claims = self.ctx.shared.claims.as_ref();
+        let namespace = claims.and_then(|claims| claims.namespace(&self.ctx.shared.cluster));
         for wanted in wanted {
             let Some(namespace) = &namespace else { break };
             let entry = wanted.partition_entry;
-            let stage = plan_one(
+            let state = plan_batch(
                 frame,
                 wanted,
                 namespace,
-                MOST_PLANNED_BYTES,
+                MAX_PLANNED_BYTES,
                 &mut self.decoders,
             );
-            if let Stage::Planned(ready) = &stage {
-                chains.insert(entry, ready.stand_in.clone());
+            if let OffloadState::Planned(planned) = &state {
+                replacements.insert(entry, planned.placeholders.clone());
             }
-            progress.stages.insert(entry, stage);
+            offload.states.insert(entry, state);
         }
-        let made = (!chains.is_empty())
-            .then(|| rebuilt(frame, PRODUCE_VERSION, &chains))
+        let rewritten = (!replacements.is_empty())
+            .then(|| replace_records(frame, PRODUCE_VERSION, &replacements))
             .flatten();
-        asked.offload = Some(Box::new(progress));
-        asked.forget_inspected();
-        if made.is_some() {
+        inputs.offload = Some(Box::new(offload));
+        inputs.forget_inspected();
+        if rewritten.is_some() {
             // The measurements describe the original records.
-            self.judge.measures = None;
+            self.evaluator.measures = None;
         }
-        made.unwrap_or_else(|| frame.clone())
+        rewritten.unwrap_or_else(|| frame.clone())
     }
 
-    fn tried(&self, asked: &Gathered) -> Tried {
-        let Some(evaluated) = self.judge.evaluated.first() else {
+    fn tried(&self, inputs: &EvaluationInputs) -> Tried {
+        let Some(evaluated) = self.evaluator.evaluated.first() else {
             return Tried::of(Fate::LeftToBroker);
         };
         match &evaluated.outcome {
             Outcome::Within(measured) => {
-                let stages = asked.offload.as_ref().map(|offload| &offload.stages);
-                let stage = stages.and_then(|stages| stages.get(&evaluated.partition_entry));
+                let states = inputs.offload.as_ref().map(|offload| &offload.states);
+                let state = states.and_then(|states| states.get(&evaluated.partition_entry));
                 let mut tried = Tried::of(Fate::Forwarded);
-                if let Some(Stage::Planned(ready)) = stage {
+                if let Some(OffloadState::Planned(planned)) = state {
                     tried.fate = Fate::Offloaded;
-                    tried.offloaded_records = ready.plan.claims.len() as u64;
-                    tried.offloaded_bytes = ready.plan.value_bytes();
+                    tried.offloaded_records = planned.plan.claims.len() as u64;
+                    tried.offloaded_bytes = planned.plan.value_bytes();
                 }
                 tried.near = measured.near_gates().collect();
                 tried
@@ -236,12 +250,12 @@ impl Trial {
                 }
             }
             // The batch has an invalid ticket, or cannot be offloaded.
-            Outcome::Undone(..) => Tried::of(Fate::Refused),
+            Outcome::OffloadError(..) => Tried::of(Fate::Refused),
             Outcome::Pass
-            | Outcome::Invalid
-            | Outcome::SpoilsRequest
+            | Outcome::InvalidPartition
+            | Outcome::InvalidRequest
             | Outcome::NoRecords(_)
-            | Outcome::Response(..) => Tried::of(Fate::LeftToBroker),
+            | Outcome::Error(..) => Tried::of(Fate::LeftToBroker),
         }
     }
 }

@@ -15,15 +15,15 @@ use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
 use sizegate_protocol::wire::{Malformed, Reason, api};
 
-use super::explain::Explainer;
-use super::forwarded::ForwardedProduce;
-use super::offload::permissions::{self, Permissions};
-use super::oversized::OversizedFrame;
-use super::pending::Pending;
+use super::commit::{Forward, Verdict};
+use super::evaluator::Evaluator;
+use super::fast_path::{AcceptedRequest, HeaderVerdict};
+use super::offload::{Permissions, confirm_stored};
+use super::oversized::{OversizedFrame, refuse_oversized};
 use super::queue::Queue;
-use super::verdict::{
-    Foresight, Forward, Gathered, Judge, Passing, RefusedPartition, Step, Verdict, by_topic,
-};
+use super::response::{Explainer, ForwardedProduce, RefusedPartition, by_topic};
+use super::state::{EvaluationInputs, PendingProduce, Step};
+use super::steps::start_step;
 use crate::pipeline::{Close, Context, Denials, Flow, Orphans, Outbox, READ_BUFFER_BYTES, Request};
 
 /// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
@@ -35,7 +35,7 @@ const MAX_COPIED_BYTES: usize = READ_BUFFER_BYTES / 8;
 
 /// Handles one connection's Produce requests.
 pub(crate) struct ProduceHandler {
-    judge: Judge,
+    evaluator: Evaluator,
     queue: Queue,
     permissions: Permissions,
     /// The number of requests committed since the last read. Their latency is recorded together.
@@ -53,13 +53,13 @@ pub(crate) struct StreamedProduce {
     pub head: FrameHead,
     /// The time at which the first bytes were read.
     pub started: Instant,
-    pub verdict: Box<Passing>,
+    pub verdict: Box<AcceptedRequest>,
 }
 
 impl ProduceHandler {
     pub(crate) fn new(ctx: &Context) -> Self {
         Self {
-            judge: Judge::new(Arc::clone(&ctx.shared), ctx.node_id),
+            evaluator: Evaluator::new(Arc::clone(&ctx.shared), ctx.node_id),
             queue: Queue::default(),
             permissions: Permissions::default(),
             untimed_requests: 0,
@@ -85,7 +85,9 @@ impl ProduceHandler {
         let expect = |head: &FrameHead, sent| {
             out.expect(head, now, Some(ForwardedProduce::whole(sent)));
         };
-        let (count, bytes) = self.judge.commit_same_shape(input, ctx, arrival, expect)?;
+        let (count, bytes) = self
+            .evaluator
+            .commit_same_shape(input, ctx, arrival, expect)?;
         self.untimed_requests.increase_by(count);
         Some(bytes)
     }
@@ -97,10 +99,10 @@ impl ProduceHandler {
         prefix: &[u8],
         head: &FrameHead,
         ctx: &mut Context,
-    ) -> Option<Foresight> {
+    ) -> Option<HeaderVerdict> {
         self.queue.is_empty().then(|| {
             let policy = ctx.shared.policy.load_full();
-            self.judge.foresee(prefix, head, &policy, ctx)
+            self.evaluator.early_verdict(prefix, head, &policy, ctx)
         })
     }
 
@@ -114,7 +116,9 @@ impl ProduceHandler {
         ctx.count_unnamed_software();
         let arrival = self.arrival(request.started, ctx, out);
         self.is_unacknowledged = !request.verdict.wants_response;
-        let sent = (self.judge).commit_passing(*request.verdict, &ctx.client, &arrival);
+        let sent = self
+            .evaluator
+            .commit_streamed(*request.verdict, &ctx.client, &arrival);
         if !self.is_unacknowledged {
             out.expect(&request.head, ctx.now, Some(ForwardedProduce::whole(sent)));
         }
@@ -129,13 +133,13 @@ impl ProduceHandler {
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Flow {
-        let mut pending = Pending {
+        let mut pending = PendingProduce {
             head: request.head,
             frame: request.frame,
             arrival: self.arrival(request.started, ctx, out),
             lease: request.lease,
             policy: None,
-            asked: Gathered::default(),
+            inputs: EvaluationInputs::default(),
             original: None,
         };
         match self.evaluate(&mut pending, ctx) {
@@ -158,10 +162,10 @@ impl ProduceHandler {
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Flow {
-        let (head, is_forwarded) = (request.head, request.passes);
-        let contents = request.into_found();
+        let (head, is_forwarded) = (request.head, request.is_forwarded);
+        let contents = request.into_contents();
         ctx.client.learn_client_id(contents.client_id.as_deref());
-        match explainer(ctx).refuse_oversized(&head, is_forwarded, contents) {
+        match refuse_oversized(&ctx.shared, &ctx.client, &head, is_forwarded, contents) {
             Some(_) if is_forwarded => {
                 out.expect(&head, ctx.now, Some(ForwardedProduce::default()))
             }
@@ -221,11 +225,17 @@ impl ProduceHandler {
     }
 
     /// Returns a request's next step. A request that has to wait keeps the rules of its first evaluation.
-    fn evaluate(&mut self, pending: &mut Pending, ctx: &mut Context) -> Result<Step, Malformed> {
+    fn evaluate(
+        &mut self,
+        pending: &mut PendingProduce,
+        ctx: &mut Context,
+    ) -> Result<Step, Malformed> {
         let current = ctx.shared.policy.load();
         let policy = pending.policy.as_ref().unwrap_or(&current);
         let (frame, version) = (&pending.frame, pending.head.api_version);
-        let step = (self.judge).evaluate(frame, version, policy, &pending.asked, ctx)?;
+        let step = self
+            .evaluator
+            .evaluate(frame, version, policy, &pending.inputs, ctx)?;
         let waits = !matches!(step, Step::Done) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));
@@ -237,14 +247,14 @@ impl ProduceHandler {
         &mut self,
         index: usize,
         step: Step,
-        pending: Pending,
+        pending: PendingProduce,
         ctx: &Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) {
         match step {
             Step::Done => self.queue.insert_ready(index, pending),
-            Step::Ask(_) | Step::Do(_) => {
-                let running = self.permissions.start_step(step, pending, ctx, out);
+            Step::Query(_) | Step::Run(_) => {
+                let running = start_step(&mut self.permissions, step, pending, ctx, out);
                 self.queue.insert_running(index, running);
             }
         }
@@ -253,27 +263,27 @@ impl ProduceHandler {
     /// Commits the request that was evaluated last. It must have no step left and no request ahead of it.
     fn commit(
         &mut self,
-        pending: Pending,
+        pending: PendingProduce,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Flow {
-        let Pending {
+        let PendingProduce {
             head,
             frame,
             arrival,
             lease,
             policy,
-            asked,
+            inputs,
             ..
         } = pending;
         ctx.count_unnamed_software();
-        let verdict = self.judge.commit(&frame, &asked, ctx, &arrival);
+        let verdict = self.evaluator.commit(&frame, &inputs, ctx, &arrival);
         let mut close = self.apply(&head, frame, arrival.ended, verdict, ctx, out);
         out.hold(lease);
-        if self.judge.failed.has_overflowed() {
+        if self.evaluator.failed.has_overflowed() {
             let too_many = Malformed::new("partitions", Reason::TooLong);
             close = Some(Close::MalformedRequest(too_many));
-        } else if self.judge.failed.is_retry_overdue() {
+        } else if self.evaluator.failed.is_retry_overdue() {
             close = Some(Close::RetryOverdue);
         }
         self.release(ctx);
@@ -306,10 +316,10 @@ impl ProduceHandler {
             refused,
         } = verdict;
         sent.forget_unknown(MAX_UNKNOWN_SENT);
-        self.is_unacknowledged = self.judge.layout().acks == 0;
+        self.is_unacknowledged = self.evaluator.layout().acks == 0;
         match &forward {
             Forward::Whole => out.send(frame),
-            Forward::Spliced(kept) => out.send_pieces(&frame, self.judge.layout().splice(kept)),
+            Forward::Spliced(kept) => out.send_pieces(&frame, self.evaluator.layout().splice(kept)),
             Forward::Nothing => {}
         }
         if self.is_unacknowledged {
@@ -317,7 +327,7 @@ impl ProduceHandler {
             if !refused.is_empty() {
                 return Some(Close::RefusedWithoutResponse);
             }
-            permissions::confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
+            confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
         } else if matches!(forward, Forward::Nothing) {
             out.reply(head, since, refusal_response(head, refused));
         } else {
@@ -328,7 +338,7 @@ impl ProduceHandler {
 
     /// Frees the scratch memory of an unusually large request.
     fn release(&mut self, ctx: &mut Context) {
-        self.judge.release();
+        self.evaluator.release();
         ctx.topics.release();
     }
 
@@ -374,7 +384,7 @@ impl ProduceHandler {
     /// Reports a record that lingered in the producer. The response time is needed to be certain of that.
     pub(crate) fn on_acknowledged(&mut self, since: Instant, throttle_ms: i32, ctx: &Context) {
         let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
-        if let Some(suspect) = self.judge.linger.answered(since, ctx.now, throttled) {
+        if let Some(suspect) = self.evaluator.linger.answered(since, ctx.now, throttled) {
             ctx.shared.report_linger(suspect, &ctx.client);
         }
     }
@@ -406,12 +416,12 @@ impl ProduceHandler {
 
     /// Estimates the memory that is kept between requests.
     pub(crate) fn remembered_bytes(&self) -> usize {
-        self.judge.failed.remembered_bytes()
+        self.evaluator.failed.remembered_bytes()
     }
 }
 
 /// Charges the budget for a frame that arrived in one read and is about to be queued.
-fn charge_while_queued(pending: &mut Pending, ctx: &Context) {
+fn charge_while_queued(pending: &mut PendingProduce, ctx: &Context) {
     if !pending.lease.is_empty() {
         return;
     }
@@ -433,7 +443,7 @@ fn refusal_response(head: &FrameHead, refused: Vec<RefusedPartition>) -> Bytes {
 fn explainer(ctx: &Context) -> Explainer<'_> {
     Explainer {
         shared: &ctx.shared,
-        who: &ctx.client,
+        client: &ctx.client,
         node_id: ctx.node_id,
     }
 }

@@ -1,4 +1,19 @@
-//! Offloads large values.
+//! Stage 4: moves large values to the object store and replaces them with tickets.
+//!
+//! A request is verified, planned and uploaded in three separate steps, and evaluated again after each.
+//!
+//! Invariants: the store has acknowledged an object before its ticket is put into a frame. A task that computes or
+//! uploads owns both the bytes and their memory reservation, so both are freed together even if the connection closes.
 
-pub(crate) mod permissions;
-pub(crate) mod upload;
+mod deadline;
+mod permissions;
+mod plan;
+mod rewrite;
+mod upload;
+mod verify;
+
+pub(crate) use self::permissions::{Permissions, confirm_stored};
+pub(crate) use self::plan::{plan, plan_batch};
+pub(crate) use self::rewrite::replace_records;
+pub(crate) use self::upload::upload;
+pub(crate) use self::verify::verify;

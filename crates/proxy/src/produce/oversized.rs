@@ -1,28 +1,39 @@
 //! Refuses a Produce request above the `frame_bytes` limit without buffering it. Only its topics and partitions are
 //! kept, because the response must name them.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
+use sizegate_policy::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
 use sizegate_protocol::count::Count as _;
+use sizegate_protocol::error_code::MESSAGE_TOO_LARGE;
+use sizegate_protocol::text::printable;
+use sizegate_protocol::vocabulary::{Action, Gate, Source};
 use sizegate_protocol::wire::api::{FrameHead, HEAD_BYTES};
-use sizegate_protocol::wire::produce::FIRST_FLEXIBLE_VERSION;
+use sizegate_protocol::wire::produce::{FIRST_FLEXIBLE_VERSION, TopicKey};
+use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_protocol::wire::walk::Visitor;
-use sizegate_protocol::wire::{Malformed, Reason, Walker, Writer, walk};
+use sizegate_protocol::wire::{Malformed, Reason, Walker, Writer, produce, walk};
+use uuid::Uuid;
+
+use super::response::RefusedPartition;
+use crate::client::ClientInfo;
+use crate::shared::Shared;
 
 /// The maximum memory for topics and partitions, which is enough for 40,000 partitions.
-const MOST_REMEMBERED_BYTES: usize = 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 1024 * 1024;
 
 /// An oversized request that is being read.
 pub(crate) struct OversizedFrame {
     /// The request's header.
     pub head: FrameHead,
     /// The limit is only observed, so the request is forwarded.
-    pub passes: bool,
+    pub is_forwarded: bool,
     left: usize,
     /// The bytes of the header that remain to be skipped.
     head_left: usize,
     walker: Walker,
-    found: OversizedContents,
+    contents: OversizedContents,
 }
 
 /// The parts of an oversized request that its response needs.
@@ -41,15 +52,15 @@ pub(crate) struct OversizedContents {
 
 impl OversizedFrame {
     /// Starts reading the request that begins with `head`.
-    pub(crate) fn new(head: FrameHead, passes: bool) -> Self {
+    pub(crate) fn new(head: FrameHead, is_forwarded: bool) -> Self {
         let body = head.frame_bytes().saturating_sub(HEAD_BYTES);
         Self {
             head,
-            passes,
+            is_forwarded,
             left: head.frame_bytes(),
             head_left: HEAD_BYTES,
             walker: Walker::new(&walk::PRODUCE_REQUEST, head.api_version, body as u64),
-            found: OversizedContents {
+            contents: OversizedContents {
                 flexible: head.api_version >= FIRST_FLEXIBLE_VERSION,
                 ..OversizedContents::default()
             },
@@ -63,7 +74,7 @@ impl OversizedFrame {
 
     /// Returns the memory used for the topics and partitions so far.
     pub(crate) const fn remembered_bytes(&self) -> usize {
-        self.found.remembered_bytes
+        self.contents.remembered_bytes
     }
 
     /// Reads the next bytes of the frame, at most [`OversizedFrame::left`] of them.
@@ -72,8 +83,8 @@ impl OversizedFrame {
         let skipped = self.head_left.min(chunk.len());
         self.head_left.decrease_by(skipped);
         self.walker
-            .advance(chunk.get(skipped..).unwrap_or_default(), &mut self.found)?;
-        if self.found.remembered_bytes > MOST_REMEMBERED_BYTES {
+            .advance(chunk.get(skipped..).unwrap_or_default(), &mut self.contents)?;
+        if self.contents.remembered_bytes > MAX_RETAINED_BYTES {
             return Err(Malformed::new("partition_data", Reason::TooLong));
         }
         if self.left == 0 && !self.walker.is_at_tail() {
@@ -83,8 +94,8 @@ impl OversizedFrame {
     }
 
     /// Returns the contents, once the whole frame has been read.
-    pub(crate) fn into_found(self) -> OversizedContents {
-        self.found
+    pub(crate) fn into_contents(self) -> OversizedContents {
+        self.contents
     }
 }
 
@@ -97,7 +108,7 @@ impl Visitor for OversizedContents {
                 let index = bytes.first_chunk().map_or(0, |b| i32::from_be_bytes(*b));
                 self.remembered_bytes
                     .increase_by(size_of::<(Arc<[u8]>, i32)>());
-                if self.remembered_bytes <= MOST_REMEMBERED_BYTES {
+                if self.remembered_bytes <= MAX_RETAINED_BYTES {
                     self.partitions.push((Arc::clone(&self.topic_key), index));
                 }
             }
@@ -116,5 +127,94 @@ impl Visitor for OversizedContents {
             }
             _ => {}
         }
+    }
+}
+
+/// Refuses every partition of a request above the frame limit, or only reports it if it was forwarded. Returns
+/// `None` if the client expects no response.
+pub(crate) fn refuse_oversized(
+    shared: &Shared,
+    client: &ClientInfo,
+    head: &FrameHead,
+    is_forwarded: bool,
+    contents: OversizedContents,
+) -> Option<Vec<RefusedPartition>> {
+    let (request_bytes, version) = (head.request_bytes, head.api_version);
+    let (action, enforcement, error_code, reason) = if is_forwarded {
+        (Action::Observe, Enforcement::Observed, 0, "observed")
+    } else {
+        (
+            Action::Reject,
+            Enforcement::Refused,
+            MESSAGE_TOO_LARGE,
+            "answered",
+        )
+    };
+    shared.metrics.frames_refused(reason);
+    let mut seen = HashSet::new();
+    let mut refused = Vec::with_capacity(contents.partitions.len());
+    for (topic_key, partition) in contents.partitions {
+        // A partition named twice gets one response.
+        if !seen.insert((Arc::clone(&topic_key), partition)) {
+            continue;
+        }
+        let limit = Limit {
+            gate: Gate::Frame,
+            value: u64::from(shared.frame_bytes),
+            source: Source::Rule,
+            name: None,
+            headroom_bytes: 0,
+            member_limit: None,
+        };
+        let violation = Violation {
+            limit,
+            size: Size::Exact(u64::from(request_bytes)),
+            record: None,
+            unreadable: None,
+        };
+        let topic = topic_name(shared, &topic_key, version);
+        let known = shared.cluster.topic(&topic);
+        let metrics = shared.metrics.topic_with_refusals(
+            known
+                .as_ref()
+                .map_or(sizegate_telemetry::OTHER, |known| &known.name),
+        );
+        metrics.violation(Gate::Frame, Source::Rule, action);
+        let place = TopicPartition {
+            topic: topic.into(),
+            partition,
+        };
+        let refusal = Refusal::new(
+            shared.next_refusal_id(),
+            enforcement,
+            place,
+            violation,
+            None,
+            None,
+            (client.library(), client.framework()),
+        );
+        shared.report(&refusal, error_code, false, None, client);
+        let mut result = PartitionResult::refused(partition, error_code, refusal.text, Vec::new());
+        client.fit(&mut result);
+        refused.push(RefusedPartition {
+            topic_key: topic_key.to_vec(),
+            result,
+        });
+    }
+    (contents.acks != 0).then_some(refused)
+}
+
+/// Returns a topic's name for display.
+fn topic_name(shared: &Shared, encoded_key: &[u8], version: i16) -> String {
+    match produce::encoded_key(encoded_key, version) {
+        Ok(TopicKey::Name(name)) => printable(name),
+        Ok(TopicKey::Id(id)) => {
+            let id = Uuid::from_bytes(id);
+            shared
+                .cluster
+                .topic_by_id(id)
+                .map_or_else(|| id.to_string(), |topic| topic.name.to_string())
+        }
+        Err(_) => String::new(),
     }
 }

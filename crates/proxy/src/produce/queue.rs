@@ -9,8 +9,8 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use super::lookups::Gathering;
-use super::pending::Pending;
+use super::state::PendingProduce;
+use super::steps::RunningStep;
 use crate::pipeline::Orphans;
 
 /// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer
@@ -25,9 +25,9 @@ pub(super) struct Queue {
 
 enum Waiter {
     /// The request's next step is running.
-    Running(Gathering),
+    Running(RunningStep),
     /// The request waits only for earlier ones.
-    Ready(Box<Pending>),
+    Ready(Box<PendingProduce>),
 }
 
 impl Queue {
@@ -44,15 +44,15 @@ impl Queue {
     }
 
     /// Inserts a request whose next step is running.
-    pub(super) fn insert_running(&mut self, index: usize, step: Gathering) {
+    pub(super) fn insert_running(&mut self, index: usize, step: RunningStep) {
         self.requests.insert(index, Waiter::Running(step));
     }
 
     /// Inserts a request that has its verdict.
-    pub(super) fn insert_ready(&mut self, index: usize, mut pending: Pending) {
+    pub(super) fn insert_ready(&mut self, index: usize, mut pending: PendingProduce) {
         // A request that only waits for its turn must not hold memory that others need for offloading.
         pending.original = None;
-        if let Some(offload) = &mut pending.asked.offload {
+        if let Some(offload) = &mut pending.inputs.offload {
             offload.end();
         }
         self.requests
@@ -71,7 +71,7 @@ impl Queue {
         index: usize,
         can_send: bool,
         cx: &mut Context<'_>,
-    ) -> Option<Poll<Pending>> {
+    ) -> Option<Poll<PendingProduce>> {
         match self.requests.get_mut(index)? {
             Waiter::Running(step) => {
                 let polled = step.as_mut().poll(cx);
@@ -84,7 +84,7 @@ impl Queue {
             Waiter::Ready(_) => match self.requests.pop_front()? {
                 Waiter::Ready(mut pending) => {
                     // The limits were confirmed while the request was behind others, possibly long ago.
-                    pending.asked.confirm_again();
+                    pending.inputs.expire_confirmations();
                     Some(Poll::Ready(*pending))
                 }
                 Waiter::Running(_) => None,
@@ -95,7 +95,7 @@ impl Queue {
     /// Lists the new objects of the requests that have their tickets and wait for their turn.
     pub(super) fn new_objects(&self) -> Orphans {
         let ready = self.requests.iter().filter_map(|waiter| match waiter {
-            Waiter::Ready(pending) => pending.asked.offload.as_ref(),
+            Waiter::Ready(pending) => pending.inputs.offload.as_ref(),
             Waiter::Running(_) => None,
         });
         ready.flat_map(|offload| offload.new_objects()).collect()

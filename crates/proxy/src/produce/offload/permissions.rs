@@ -8,7 +8,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::{
@@ -17,23 +16,16 @@ use sizegate_protocol::error_code::{
 use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::produce_response::ProduceResponse;
 use sizegate_protocol::wire::{Malformed, produce};
-use sizegate_store::Failure;
-use sizegate_ticket::Class;
 use tokio::sync::oneshot;
 
-use crate::Shared;
 use crate::pipeline::{Context, Denials, Login, Orphans, Outbox, Probe};
-use crate::produce::forwarded::ForwardedProduce;
-use crate::produce::lookups::{Gathering, gather};
-use crate::produce::pending::Pending;
-use crate::produce::verdict::{Sent, Stage, Step, ToOffload, Work};
+use crate::produce::response::{ForwardedProduce, SentBatch};
+use crate::produce::state::{OffloadState, PendingProduce, ToOffload};
 
 /// The number of requests per topic whose values may be uploaded after one check.
 const UPLOADS_PER_CHECK: usize = 16;
 /// The maximum number of topics per connection. Above it, all are forgotten and every later upload is checked first.
 const MAX_TOPICS: usize = 256;
-/// The timeout for a check. It is below the 30 s request timeout of most clients.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One connection's record of its client's permission to write.
 #[derive(Debug, Default)]
@@ -78,7 +70,7 @@ impl Permissions {
         &mut self,
         response: &ProduceResponse,
         version: i16,
-        sent: &[Sent],
+        sent: &[SentBatch],
     ) -> Result<(), Malformed> {
         for topic in &response.topics {
             let mut error_codes = topic.partitions.iter().map(|result| result.error_code);
@@ -122,58 +114,16 @@ impl Permissions {
             Some(Permission::Granted(_)) | None => !trusts_unknown || self.has_overflowed,
         }
     }
-}
-
-const fn is_authorization_error(error_code: i16) -> bool {
-    matches!(
-        error_code,
-        TOPIC_AUTHORIZATION_FAILED
-            | CLUSTER_AUTHORIZATION_FAILED
-            | TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    )
-}
-
-impl Permissions {
-    /// Starts a request's next step, without the uploads that the client has no permission for.
-    pub(crate) fn start_step(
-        &mut self,
-        mut step: Step,
-        mut pending: Pending,
-        ctx: &Context,
-        out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Gathering {
-        if let Step::Do(Work::Upload(entries)) = &mut step {
-            self.withhold_denied(entries, &mut pending);
-        }
-        let Step::Do(Work::Plan(wanted)) = step else {
-            return gather(&ctx.shared, ctx.node_id, step, pending);
-        };
-        match self.check_write_access(&wanted, ctx, out) {
-            None => gather(
-                &ctx.shared,
-                ctx.node_id,
-                Step::Do(Work::Plan(wanted)),
-                pending,
-            ),
-            Some(check) => Box::pin(plan_after(
-                check,
-                Arc::clone(&ctx.shared),
-                ctx.node_id,
-                wanted,
-                pending,
-            )),
-        }
-    }
 
     /// Asks the broker about the topics of these batches, if any of them needs it.
-    fn check_write_access(
+    pub(crate) fn check_write_access(
         &mut self,
-        wanted: &[ToOffload],
+        candidates: &[ToOffload],
         ctx: &Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Option<oneshot::Receiver<Denials>> {
         let trusts_unknown = ctx.login == Login::NotRequired && out.in_flight() < UPLOADS_PER_CHECK;
-        let mut topics: Vec<&str> = wanted.iter().map(|batch| &*batch.topic.name).collect();
+        let mut topics: Vec<&str> = candidates.iter().map(|batch| &*batch.topic.name).collect();
         topics.sort_unstable();
         topics.dedup();
         topics.retain(|topic| self.needs_check(topic, trusts_unknown));
@@ -186,19 +136,19 @@ impl Permissions {
     }
 
     /// Removes the batches whose topic has been denied since they were planned.
-    fn withhold_denied(&self, entries: &mut Vec<usize>, pending: &mut Pending) {
-        let Some(offload) = &mut pending.asked.offload else {
+    pub(crate) fn withhold_denied(&self, entries: &mut Vec<usize>, pending: &mut PendingProduce) {
+        let Some(offload) = &mut pending.inputs.offload else {
             return;
         };
         entries.retain(|entry| {
-            let Some(Stage::Planned(ready)) = offload.stages.get(entry) else {
+            let Some(OffloadState::Planned(planned)) = offload.states.get(entry) else {
                 return true;
             };
-            let denial = self.denial(&ready.topic.name);
+            let denial = self.denial(&planned.topic.name);
             if let Some(error_code) = denial {
                 offload
-                    .stages
-                    .insert(*entry, Stage::Unauthorized(error_code));
+                    .states
+                    .insert(*entry, OffloadState::Unauthorized(error_code));
             }
             denial.is_none()
         });
@@ -220,35 +170,11 @@ pub(crate) fn confirm_stored(
     }
 }
 
-/// Waits for a check, then plans the batches that it permits.
-async fn plan_after(
-    check: oneshot::Receiver<Denials>,
-    shared: Arc<Shared>,
-    node_id: Option<i32>,
-    mut wanted: Vec<ToOffload>,
-    mut pending: Pending,
-) -> Pending {
-    let denials = tokio::time::timeout(CHECK_TIMEOUT, check).await;
-    let mut withheld = Vec::new();
-    wanted.retain(|batch| {
-        let stage = match &denials {
-            Ok(Ok(denials)) => match denials.get(&batch.topic.name) {
-                Some(error_code) => Stage::Unauthorized(*error_code),
-                None => return true,
-            },
-            Ok(Err(_)) | Err(_) => Stage::Failed(Failure::new(
-                Class::Transient,
-                "PermissionUnknown",
-                "the broker did not report the client's permissions in time",
-            )),
-        };
-        withheld.push((batch.partition_entry, stage));
-        false
-    });
-    if !wanted.is_empty() {
-        pending = gather(&shared, node_id, Step::Do(Work::Plan(wanted)), pending).await;
-    }
-    let offload = pending.asked.offload.get_or_insert_default();
-    offload.stages.extend(withheld);
-    pending
+const fn is_authorization_error(error_code: i16) -> bool {
+    matches!(
+        error_code,
+        TOPIC_AUTHORIZATION_FAILED
+            | CLUSTER_AUTHORIZATION_FAILED
+            | TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    )
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use sizegate_protocol::count::total;
 
-use super::verdict::{RefusedPartition, SentBatches};
+use super::refused::RefusedPartition;
+use super::sent::SentBatches;
 
 /// The partitions of a forwarded request.
 #[derive(Debug, Default)]
@@ -17,7 +18,7 @@ pub(crate) struct ForwardedProduce {
 
 impl ForwardedProduce {
     /// Returns the state for a request that was forwarded completely.
-    pub(super) const fn whole(sent: SentBatches) -> Self {
+    pub(crate) const fn whole(sent: SentBatches) -> Self {
         Self {
             sent,
             refused: Vec::new(),

@@ -2,19 +2,17 @@
 //! header must be a valid ticket; otherwise a producer could block the partition's consumers.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
 use sizegate_ticket::{Search, search};
 
-use super::offload::Undone;
-use super::{Gathered, Judge, Outcome, TopicHandle, records_of};
 use crate::claims::{Verified, VerifyError, whole_batches};
+use crate::produce::evaluator::{Evaluator, records_of};
+use crate::produce::state::{EvaluationInputs, OffloadError, Outcome, ToVerify, Verifications};
 
-/// Bytes of one request that are decompressed on the session's thread: about a millisecond of gzip.
+/// The bytes of one request that are decompressed on the connection's thread: about a millisecond of gzip.
 const MAX_INLINE_DECODED_BYTES: u64 = 400 * 1024;
 /// Larger records are searched on another thread even if they are not compressed.
 const MAX_INLINE_SEARCHED_BYTES: usize = 4 * 1024 * 1024;
@@ -23,25 +21,11 @@ thread_local! {
     static DECODERS: RefCell<Decoders> = RefCell::new(Decoders::new());
 }
 
-/// The records of one partition entry that have to be verified.
-#[derive(Debug)]
-pub(crate) struct ToVerify {
-    /// The entry in [`sizegate_protocol::wire::produce::Layout::partitions`].
-    pub partition_entry: usize,
-    /// The records' position in the frame.
-    pub records: Range<usize>,
-    /// Their topic.
-    pub topic: Arc<TopicHandle>,
-}
-
-/// The results of verification, by partition entry.
-pub(crate) type Verifications = BTreeMap<usize, Result<Verified, VerifyError>>;
-
-impl Judge {
+impl Evaluator {
     /// Returns the entries of the request last evaluated in which a quick search does not rule out the header.
-    pub(super) fn to_verify(&self, frame: &[u8], asked: &Gathered) -> Vec<ToVerify> {
+    pub(super) fn to_verify(&self, frame: &[u8], inputs: &EvaluationInputs) -> Vec<ToVerify> {
         // Offloading starts only after verification.
-        if asked.verified.is_some() || asked.is_offload_decided() {
+        if inputs.verified.is_some() || inputs.is_offload_decided() {
             return Vec::new();
         }
         let mut budget_bytes = MAX_INLINE_DECODED_BYTES;
@@ -80,19 +64,21 @@ impl Judge {
             evaluated.outcome = match (verification, self.ticket_topics.get(at)) {
                 (
                     Ok(Verified {
-                        first_invalid: Some((record, why)),
+                        first_invalid: Some((record, reason)),
                         ..
                     }),
                     Some((topic, _)),
-                ) => Outcome::Undone(Arc::clone(topic), Undone::Forged(*record, *why)),
+                ) => {
+                    Outcome::OffloadError(Arc::clone(topic), OffloadError::Forged(*record, *reason))
+                }
                 (Ok(_), _) => continue,
                 // A batch that is over a limit is refused with the more useful message about that limit.
                 (Err(VerifyError::TooLarge), _) if is_final_refusal(&evaluated.outcome) => continue,
-                (Err(VerifyError::TooLarge), _) => Outcome::Response(
+                (Err(VerifyError::TooLarge), _) => Outcome::Error(
                     INVALID_RECORD,
                     "sizegate: the batch is too large to be checked for the header x-claim-check: send smaller batches",
                 ),
-                (Err(VerifyError::Unavailable), _) => Outcome::Response(
+                (Err(VerifyError::Unavailable), _) => Outcome::Error(
                     NOT_ENOUGH_REPLICAS,
                     "sizegate: records with the header x-claim-check cannot be verified at the moment; retry",
                 ),

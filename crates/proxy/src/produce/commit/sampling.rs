@@ -1,7 +1,7 @@
 //! Samples batches that no limit requires to be inspected, for the size histograms.
 //!
-//! Invariant: on average, sampling takes at most one part in [`SHARE`] of a worker's time. Batches are skipped evenly
-//! over time, not by size, except for those that could be streamed. At most one in [`PASSING_SHARE`] of these is
+//! Invariant: on average, sampling takes at most one part in [`TIME_DIVISOR`] of a worker's time. Batches are skipped evenly
+//! over time, not by size, except for those that could be streamed. At most one in [`STREAMED_SAMPLE_INTERVAL`] of these is
 //! buffered to be sampled, and buffering it counts as sampling time.
 //!
 //! Such a sample misses rare large records. Each worker therefore has a small allowance of extra samples for batches that
@@ -17,27 +17,27 @@ use sizegate_protocol::inspect::{DeepLimits, Effort, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::Metrics;
 
-use super::Measured;
-use super::measure::{MOST_BYTES, with_scratch};
+use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, with_scratch};
+use crate::produce::state::Measured;
 
 /// Sampling may take a worker's time divided by this.
-const SHARE: u32 = 200;
+const TIME_DIVISOR: u32 = 200;
 /// Time is accounted in windows of this length, so that an idle period does not save up for a busy one.
 const WINDOW: Duration = Duration::from_secs(1);
 /// The maximum number of samples per window. More would not improve a histogram.
-const MOST_SAMPLES: u32 = 1000;
+const MAX_SAMPLES: u32 = 1000;
 /// The maximum sampling time per window.
-const MOST_SPENT: Duration = match WINDOW.checked_div(SHARE) {
+const MAX_SAMPLING_TIME: Duration = match WINDOW.checked_div(TIME_DIVISOR) {
     Some(share) => share,
     None => WINDOW,
 };
 
 /// One in this many requests that could be streamed is buffered and may be sampled.
-const PASSING_SHARE: u32 = 32;
+const STREAMED_SAMPLE_INTERVAL: u32 = 32;
 /// The position of the first buffered request. It is not zero, which would delay a client that sends only one request.
-const FIRST_HELD: u32 = 8;
+const FIRST_BUFFERED: u32 = 8;
 /// The extra cost of buffering a request compared with splicing it: its bytes are copied twice (`benches/README.md`).
-const HOLDING_NS_PER_KIB: u64 = 300;
+const BUFFERING_NS_PER_KIB: u64 = 300;
 
 /// The number of extra samples that a worker can save up. It earns one per [`WINDOW`].
 const MAX_EXTRA_SAMPLES: u32 = 16;
@@ -49,11 +49,11 @@ const EXTRA_SAMPLE_DECODED_BYTES: u64 = 2 * 1024 * 1024;
 thread_local! {
     static EXTRA: RefCell<Allowance> = RefCell::new(Allowance::new(Instant::now()));
     static SAMPLER: RefCell<Sampler> = RefCell::new(Sampler::new());
-    static PASSING: Cell<u32> = const { Cell::new(0) };
+    static STREAMED_COUNT: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Returns whether a request that could be streamed must be buffered to be sampled.
-pub(super) fn holds<'a>(
+pub(crate) fn needs_buffering<'a>(
     decode: Decode,
     request_bytes: u32,
     mut batches: impl Iterator<Item = &'a Measured>,
@@ -63,9 +63,9 @@ pub(super) fn holds<'a>(
         Decode::Always => true,
         Decode::Never => false,
         Decode::WhenNeeded => {
-            let nth = PASSING.replace(PASSING.get().wrapping_add(1));
-            let is_sampled = nth % PASSING_SHARE == FIRST_HELD
-                && SAMPLER.with_borrow_mut(|sampler| sampler.may_hold(request_bytes, now));
+            let nth = STREAMED_COUNT.replace(STREAMED_COUNT.get().wrapping_add(1));
+            let is_sampled = nth % STREAMED_SAMPLE_INTERVAL == FIRST_BUFFERED
+                && SAMPLER.with_borrow_mut(|sampler| sampler.may_buffer(request_bytes, now));
             is_sampled
                 || (EXTRA.with_borrow_mut(|extra| extra.has_any(now))
                     && batches.any(may_hide_largest_record))
@@ -139,18 +139,18 @@ impl Sampler {
                 samples: 0,
             };
         }
-        self.spent < MOST_SPENT && self.samples < MOST_SAMPLES
+        self.spent < MAX_SAMPLING_TIME && self.samples < MAX_SAMPLES
     }
 
     /// Like [`Sampler::may_sample`], and charges the cost of buffering the request.
-    fn may_hold(&mut self, request_bytes: u32, now: Instant) -> bool {
-        let may_hold = self.may_sample(now);
-        if may_hold {
+    fn may_buffer(&mut self, request_bytes: u32, now: Instant) -> bool {
+        let may_buffer = self.may_sample(now);
+        if may_buffer {
             let kib = u64::from(request_bytes >> 10);
-            let costs = Duration::from_nanos(kib.saturating_mul(HOLDING_NS_PER_KIB));
-            self.spent = self.spent.saturating_add(costs);
+            let cost = Duration::from_nanos(kib.saturating_mul(BUFFERING_NS_PER_KIB));
+            self.spent = self.spent.saturating_add(cost);
         }
-        may_hold
+        may_buffer
     }
 }
 
@@ -162,7 +162,7 @@ pub(super) fn sample(
     metrics: &Metrics,
     now: Instant,
 ) {
-    let (may_sample, most) = match decode {
+    let (may_sample, max) = match decode {
         Decode::Always => (true, u64::MAX),
         Decode::WhenNeeded
             if may_hide_largest_record(measured)
@@ -172,7 +172,7 @@ pub(super) fn sample(
         }
         Decode::WhenNeeded => (
             SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(now)),
-            MOST_BYTES,
+            MAX_SAMPLE_DECODED_BYTES,
         ),
         Decode::Never => return,
     };
@@ -183,23 +183,23 @@ pub(super) fn sample(
     else {
         return;
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let inspection = with_scratch(|scratch| {
-        let effort = Effort::MEASURES.decode_at_most(most);
+        let effort = Effort::MEASURES.decode_at_most(max);
         let inspection = inspect(&measured.header, batch, &DeepLimits::NONE, effort, scratch);
         if inspection.records.is_some() {
             measured.sizes = Some(Box::new(*scratch.sizes()));
         }
         inspection
     });
-    let took = begun.elapsed();
+    let elapsed = started.elapsed();
     SAMPLER.with_borrow_mut(|sampler| {
-        sampler.spent = sampler.spent.saturating_add(took);
+        sampler.spent = sampler.spent.saturating_add(elapsed);
         sampler.samples.increment();
     });
     if codec != Codec::None {
         metrics.inspection("sampled", codec);
-        metrics.inspection_seconds(codec).observe(took);
+        metrics.inspection_seconds(codec).observe(elapsed);
     }
     // If the broker refuses the batch, the explanation uses these sizes.
     if let Some(Size::Exact(bytes)) = inspection.uncompressed {
@@ -229,7 +229,7 @@ mod tests {
         let now = sampler.since;
         let held = |sampler: &mut Sampler, bytes, at| {
             (0..10_000)
-                .take_while(|_| sampler.may_hold(bytes, at))
+                .take_while(|_| sampler.may_buffer(bytes, at))
                 .count()
         };
         // Of the 5 ms, each request of 1 MiB takes 307.2 µs and each of 64 KiB takes 19.2 µs.

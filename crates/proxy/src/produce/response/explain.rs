@@ -1,135 +1,41 @@
 //! Adds an explanation to the broker's own refusal of a batch that sizegate forwarded.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::time::SystemTime;
 
-use sizegate_policy::{
-    Enforcement, Library, Limit, Refusal, Size, TopicPartition, Violation, batch_of,
-};
+use sizegate_policy::{Library, Size, batch_of};
 use sizegate_protocol::error_code::{
     DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
     is_retriable,
 };
 use sizegate_protocol::text::{grouped, printable};
-use sizegate_protocol::vocabulary::{Action, Codec, CompressionType, Gate, Source};
-use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::produce::TopicKey;
-use sizegate_protocol::wire::produce_response::{PartitionResult, ProduceResponse};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
+use sizegate_protocol::wire::produce_response::ProduceResponse;
 use sizegate_protocol::wire::{Malformed, produce};
-use uuid::Uuid;
+use sizegate_telemetry::BrokerRefusal;
 
-use crate::produce::oversized::OversizedContents;
-use crate::produce::verdict::{RefusedPartition, Sent};
+use super::sent::SentBatch;
+use crate::client::ClientInfo;
+use crate::shared::Shared;
 use crate::topics::TopicHandle;
-use crate::{ClientInfo, Shared};
 
 /// The connection whose responses are explained.
 pub(crate) struct Explainer<'a> {
     pub shared: &'a Shared,
-    pub who: &'a ClientInfo,
+    pub client: &'a ClientInfo,
     /// The broker's id, if the connection is to a specific one.
     pub node_id: Option<i32>,
 }
 
 impl Explainer<'_> {
-    /// Refuses every partition of a request above the frame limit, or only reports it if it was forwarded. Returns
-    /// `None` if the client expects no response.
-    pub(crate) fn refuse_oversized(
-        &self,
-        head: &FrameHead,
-        passes: bool,
-        found: OversizedContents,
-    ) -> Option<Vec<RefusedPartition>> {
-        let (request_bytes, version) = (head.request_bytes, head.api_version);
-        let (action, enforcement, error_code, reason) = if passes {
-            (Action::Observe, Enforcement::Observed, 0, "observed")
-        } else {
-            (
-                Action::Reject,
-                Enforcement::Refused,
-                MESSAGE_TOO_LARGE,
-                "answered",
-            )
-        };
-        self.shared.metrics.frames_refused(reason);
-        let mut seen = HashSet::new();
-        let mut refused = Vec::with_capacity(found.partitions.len());
-        for (topic_key, partition) in found.partitions {
-            // A partition named twice gets one response.
-            if !seen.insert((Arc::clone(&topic_key), partition)) {
-                continue;
-            }
-            let limit = Limit {
-                gate: Gate::Frame,
-                value: u64::from(self.shared.frame_bytes),
-                source: Source::Rule,
-                name: None,
-                headroom_bytes: 0,
-                member_limit: None,
-            };
-            let violation = Violation {
-                limit,
-                size: Size::Exact(u64::from(request_bytes)),
-                record: None,
-                unreadable: None,
-            };
-            let topic = self.topic_name(&topic_key, version);
-            let known = self.shared.cluster.topic(&topic);
-            let metrics = self.shared.metrics.topic_with_refusals(
-                known
-                    .as_ref()
-                    .map_or(sizegate_telemetry::OTHER, |known| &known.name),
-            );
-            metrics.violation(Gate::Frame, Source::Rule, action);
-            let place = TopicPartition {
-                topic: topic.into(),
-                partition,
-            };
-            let refusal = Refusal::new(
-                self.shared.next_refusal_id(),
-                enforcement,
-                place,
-                violation,
-                None,
-                None,
-                (self.who.library(), self.who.framework()),
-            );
-            self.shared
-                .report(&refusal, error_code, false, None, self.who);
-            let mut result =
-                PartitionResult::refused(partition, error_code, refusal.text, Vec::new());
-            self.who.fit(&mut result);
-            refused.push(RefusedPartition {
-                topic_key: topic_key.to_vec(),
-                result,
-            });
-        }
-        (found.acks != 0).then_some(refused)
-    }
-
-    /// Returns a topic's name for display.
-    fn topic_name(&self, encoded_key: &[u8], version: i16) -> String {
-        match produce::encoded_key(encoded_key, version) {
-            Ok(TopicKey::Name(name)) => printable(name),
-            Ok(TopicKey::Id(id)) => {
-                let id = Uuid::from_bytes(id);
-                self.shared
-                    .cluster
-                    .topic_by_id(id)
-                    .map_or_else(|| id.to_string(), |topic| topic.name.to_string())
-            }
-            Err(_) => String::new(),
-        }
-    }
-
     /// Adds the measured sizes, the most likely limit and a remedy to each refusal for size.
     pub(crate) fn explain_broker_refusals(
         &self,
         response: &mut ProduceResponse,
         version: i16,
-        sent: &[Sent],
+        sent: &[SentBatch],
     ) -> Result<(), Malformed> {
-        let mut by_partition: HashMap<i32, Vec<&Sent>> = HashMap::new();
+        let mut by_partition: HashMap<i32, Vec<&SentBatch>> = HashMap::new();
         for sent in sent {
             by_partition.entry(sent.partition).or_default().push(sent);
         }
@@ -161,32 +67,61 @@ impl Explainer<'_> {
                     let cluster = &self.shared.cluster;
                     cluster.read_limits_soon(&sent.topic.name, self.node_id);
                 }
-                let own = result.error_message.as_deref().map(printable);
-                let ours = match own {
+                let broker_message = result.error_message.as_deref().map(printable);
+                let explanation = match broker_message {
                     None => self.explanation(result.error_code, sent),
                     Some(_) => None,
                 };
-                let said = ours.as_ref().or(own.as_ref());
-                self.shared
-                    .report_broker_refusal(sent, result.error_code, said, self.who);
-                if let Some(text) = ours {
+                let message = explanation.as_ref().or(broker_message.as_ref());
+                self.report_broker_refusal(sent, result.error_code, message);
+                if let Some(text) = explanation {
                     self.shared.refusal_log.log_broker_refusal(
                         &sent.topic.name,
                         result.error_code,
-                        self.who.address,
-                        self.who.client_id_text(),
+                        self.client.address,
+                        self.client.client_id_text(),
                         &text,
                     );
                     result.error_message = Some(text.into_bytes());
-                    self.who.fit(result);
+                    self.client.fit(result);
                 }
             }
         }
         Ok(())
     }
 
+    /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text that the client got.
+    fn report_broker_refusal(&self, sent: &SentBatch, error_code: i16, message: Option<&String>) {
+        let (shared, client) = (self.shared, self.client);
+        let limit = sent.topic.own();
+        let refusal = BrokerRefusal {
+            id: shared.next_refusal_id(),
+            at: SystemTime::now(),
+            text: message.cloned().unwrap_or_default(),
+            topic: sent.topic.name.to_string(),
+            partition: sent.partition,
+            // INVALID_RECORD has many causes, so it does not identify a gate.
+            gate: (error_code != INVALID_RECORD).then_some(Gate::Batch),
+            size_bytes: sent.wire_bytes,
+            limit_bytes: limit.map(|limit| limit.value),
+            source: limit.map(|limit| limit.source),
+            error_code,
+            client_id: client.client_id.clone().unwrap_or_default(),
+            software: client.software_text(),
+            address: client.address.to_string(),
+            principal: client.principal.as_deref().map(str::to_owned),
+            batch_bytes: sent.wire_bytes,
+            codec: sent.codec,
+            records: sent.records.max(0).unsigned_abs(),
+        };
+        if let Some(topic) = &shared.refusal_topic {
+            topic.write_broker_refusal(&refusal);
+        }
+        shared.refusals.record_broker(refusal);
+    }
+
     /// Counts the objects of tickets that the broker refused and the client will not resend.
-    fn count_orphans(&self, error_code: i16, sent: &Sent) {
+    fn count_orphans(&self, error_code: i16, sent: &SentBatch) {
         let is_stored_or_sent_again =
             error_code == DUPLICATE_SEQUENCE_NUMBER || is_retriable(error_code);
         if sent.objects > 0 && !is_stored_or_sent_again {
@@ -196,11 +131,11 @@ impl Explainer<'_> {
     }
 
     /// Returns the explanation, or `None` if the error may not be about size: INVALID_RECORD (87) has many causes.
-    fn explanation(&self, error_code: i16, sent: &Sent) -> Option<String> {
-        let (cause, remedy) = cause(error_code, sent, self.who.library(), &|| {
+    fn explanation(&self, error_code: i16, sent: &SentBatch) -> Option<String> {
+        let (cause, remedy) = cause(error_code, sent, self.client.library(), &|| {
             self.no_limit(&sent.topic)
         })?;
-        let Sent {
+        let SentBatch {
             topic,
             partition,
             wire_bytes,
@@ -241,13 +176,13 @@ impl Explainer<'_> {
         const MOST_LIKELY_OVER: &str = "most likely over the topic's max.message.bytes";
         if !topic.policy.inherits {
             let policy = self.shared.policy.load();
-            let rule = policy.rule_for_client(&topic.name, &self.who.rules(&policy));
-            let whose = match rule.filter(|rule| rule.limits.batch_bytes.is_some()) {
+            let rule = policy.rule_for_client(&topic.name, &self.client.rules(&policy));
+            let source = match rule.filter(|rule| rule.limits.batch_bytes.is_some()) {
                 Some(rule) => format!("rule \"{}\"", rule.name),
                 None => "the default".to_owned(),
             };
             return format!(
-                "{whose} leaves batches to the broker (batch_bytes: none), and this one is {MOST_LIKELY_OVER}"
+                "{source} leaves batches to the broker (batch_bytes: none), and this one is {MOST_LIKELY_OVER}"
             );
         }
         if self.shared.cluster.status().missing_rights.is_some() {
@@ -263,7 +198,7 @@ impl Explainer<'_> {
 /// explains why no limit is known.
 fn cause(
     error_code: i16,
-    sent: &Sent,
+    sent: &SentBatch,
     library: Option<Library>,
     no_limit: &dyn Fn() -> String,
 ) -> Option<(String, String)> {
@@ -319,7 +254,7 @@ fn cause(
 
 /// Returns advice to send less, followed by `alternative`. For a batch of several records, it is unknown whether a
 /// single one is at fault.
-fn less(sent: &Sent, library: Option<Library>, or: Option<&str>) -> String {
+fn less(sent: &SentBatch, library: Option<Library>, or: Option<&str>) -> String {
     let less = match sent.records {
         ..=1 => "Send less in one record".to_owned(),
         _ => format!(
@@ -335,7 +270,7 @@ fn less(sent: &Sent, library: Option<Library>, or: Option<&str>) -> String {
 
 /// Attributes INVALID_RECORD (87) to `max.decompressed.message.bytes` if the batch could hold a record that large. The
 /// broker checks the body of each record of a compressed batch.
-fn too_large_decompressed(sent: &Sent, limit: u64) -> Option<String> {
+fn too_large_decompressed(sent: &SentBatch, limit: u64) -> Option<String> {
     /// The default of `max.decompressed.message.bytes`, which no record can exceed.
     const DEFAULT: u64 = 2_147_483_639;
     let ratio = match sent.codec? {
@@ -345,11 +280,11 @@ fn too_large_decompressed(sent: &Sent, limit: u64) -> Option<String> {
         Codec::Lz4 => 255,
         Codec::Zstd => 32_768,
     };
-    let at_most = match sent.uncompressed {
+    let max_bytes = match sent.uncompressed {
         Some(Size::Exact(bytes)) => bytes,
         Some(Size::AtLeast(_)) | None => sent.wire_bytes.saturating_mul(ratio),
     };
-    (limit < DEFAULT && at_most > limit).then(|| {
+    (limit < DEFAULT && max_bytes > limit).then(|| {
         format!(
             "most likely one record is larger after decompression than max.decompressed.message.bytes ({})",
             grouped(limit)
@@ -358,7 +293,7 @@ fn too_large_decompressed(sent: &Sent, limit: u64) -> Option<String> {
 }
 
 /// Describes a refusal by a topic that recompresses batches and checks their stored size.
-fn stored_too_large(codec: Codec, sent: &Sent, limit: Option<u64>) -> String {
+fn stored_too_large(codec: Codec, sent: &SentBatch, limit: Option<u64>) -> String {
     let limit = match limit {
         Some(limit) => format!("max.message.bytes of {}", grouped(limit)),
         None => "max.message.bytes".to_owned(),

@@ -7,17 +7,17 @@
 use sizegate_policy::{Limit, Size, Violation};
 use sizegate_protocol::vocabulary::{Gate, Source};
 
-use super::commit::request_bytes;
-use super::{Judge, Outcome};
+use crate::produce::evaluator::{Evaluator, request_bytes};
+use crate::produce::state::Outcome;
 
-impl Judge {
+impl Evaluator {
     /// Returns whether any broker would close the connection on a request of this size.
     pub(super) fn may_be_too_large(&self, frame: &[u8]) -> bool {
         request_bytes(frame) > self.shared.cluster.least_frame_limit()
     }
 
     /// Refuses the batches that the other gates let through, if the request is still too large for the broker.
-    pub(super) fn over_frame(&mut self, request_bytes: u64, limit_bytes: u64) {
+    pub(crate) fn apply_frame_limit(&mut self, request_bytes: u64, limit_bytes: u64) {
         let refused = self
             .evaluated
             .iter()
@@ -26,8 +26,8 @@ impl Judge {
             .filter_map(|evaluated| self.layout.partitions.get(evaluated.partition_entry))
             .map(|partition| partition.records.as_ref().map_or(0, ExactSizeIterator::len) as u64)
             .sum();
-        let left = request_bytes.saturating_sub(refused_bytes);
-        if left <= limit_bytes {
+        let remaining_bytes = request_bytes.saturating_sub(refused_bytes);
+        if remaining_bytes <= limit_bytes {
             return;
         }
         let mut reason = None;
@@ -37,7 +37,7 @@ impl Judge {
                 evaluated.outcome = outcome;
                 continue;
             };
-            let over = Outcome::Over(measured, violation(left, limit_bytes));
+            let over = Outcome::Over(measured, violation(remaining_bytes, limit_bytes));
             if over.is_refused() {
                 reason = Some("answered");
             } else {

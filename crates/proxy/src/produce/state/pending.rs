@@ -8,11 +8,11 @@ use sizegate_policy::{Arrival, Policy};
 use sizegate_protocol::wire::api::FrameHead;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::verdict::Gathered;
+use super::inputs::EvaluationInputs;
 use crate::budget::Lease;
 
 /// A buffered request that has not been committed.
-pub(crate) struct Pending {
+pub(crate) struct PendingProduce {
     pub head: FrameHead,
     pub frame: Bytes,
     pub arrival: Arrival,
@@ -22,7 +22,7 @@ pub(crate) struct Pending {
     /// has to wait.
     pub policy: Option<Arc<Policy>>,
     /// The results of the steps taken so far.
-    pub asked: Gathered,
+    pub inputs: EvaluationInputs,
     /// The request as the client sent it, while `frame` holds a rewritten version.
     pub original: Option<Original>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Pending {
 /// A request as the client sent it.
 pub(crate) struct Original {
     pub frame: Bytes,
-    pub held: Arc<FrameMemory>,
+    pub memory: Arc<FrameMemory>,
     pub deadline: Instant,
     pub acks: i16,
 }
@@ -38,5 +38,5 @@ pub(crate) struct Original {
 /// The memory reserved for an original frame and for its rewritten versions. Every user of either holds a reference.
 pub(crate) struct FrameMemory {
     pub _frame: Lease,
-    pub _room: OwnedSemaphorePermit,
+    pub _offload: OwnedSemaphorePermit,
 }

@@ -3,54 +3,41 @@
 //!
 //! Invariant: only a layout is cached, never a verdict, so a reload or a changed limit has nothing to invalidate. Each
 //! batch is evaluated by its header, as for an early verdict. The first that is not certain to pass is left to
-//! [`Judge::evaluate`].
+//! [`Evaluator::evaluate`].
 
 use sizegate_policy::Arrival;
 use sizegate_protocol::count::Count as _;
-use sizegate_protocol::inspect::Proof;
 use sizegate_protocol::wire::api::FrameHead;
 
-use super::evaluate::FIRST_BATCH_VERSION;
-use super::{Judge, Outcome, SentBatches};
 use crate::pipeline::Context;
+use crate::produce::commit::may_linger;
+use crate::produce::evaluator::Evaluator;
+use crate::produce::response::SentBatches;
 
-impl Judge {
-    /// Caches the shape of the request last evaluated if its header was enough. Otherwise the next request's header
-    /// probably will not be enough either.
-    pub(super) fn keep_shape(&mut self, frame: &[u8]) {
-        if self.layout.version >= FIRST_BATCH_VERSION
-            && let [only] = self.evaluated.as_slice()
-            && let Outcome::Within(measured) = &only.outcome
-            && measured.topic.may_go_by_heads()
-            && measured.proof.is_none_or(|proof| proof == Proof::Header)
-        {
-            self.layout.keep_shape(frame);
-        }
-    }
-
+impl Evaluator {
     /// Commits the leading frames that have the cached shape and pass unchanged, and calls `expect` for each that gets
     /// a response. Returns their number and total size.
     pub(crate) fn commit_same_shape(
         &mut self,
-        here: &[u8],
+        input: &[u8],
         ctx: &mut Context,
         mut arrival: Arrival,
         mut expect: impl FnMut(&FrameHead, SentBatches),
     ) -> Option<(u32, usize)> {
-        let mut next = Some(self.layout.read_same_shape(here)?);
-        self.begin(here, &ctx.shared.policy.load(), ctx);
-        let topic = self.foresee_topic(here, 0, &mut ctx.topics)?;
+        let mut next = Some(self.layout.read_same_shape(input)?);
+        self.begin(input, &ctx.shared.policy.load(), ctx);
+        let topic = self.fast_path_topic(input, 0, &mut ctx.topics)?;
         let client = &ctx.client;
         let learned = topic.learned();
-        let longest_bytes = self.shared.cluster.least_frame_limit();
-        let longest_bytes = longest_bytes.min(self.shared.frame_bytes.into());
-        let may_linger = client.may_linger();
+        let max_request_bytes = self.shared.cluster.least_frame_limit();
+        let max_request_bytes = max_request_bytes.min(self.shared.frame_bytes.into());
+        let may_linger = may_linger(client);
         let (mut count, mut bytes) = (0u32, 0usize);
         while let Some(request) = next
             && let request_bytes = request.head.request_bytes.into()
-            && request_bytes <= longest_bytes
+            && request_bytes <= max_request_bytes
             && let Some(mut measured) =
-                self.foresee_batch(&topic, learned, request.records, request.records.len())
+                self.accept_batch(&topic, learned, request.records, request.records.len())
         {
             if may_linger {
                 self.linger.request(&arrival);
@@ -67,7 +54,7 @@ impl Judge {
             bytes.increase_by(request.head.frame_bytes());
             next = self
                 .layout
-                .read_same_shape(here.get(bytes..).unwrap_or_default());
+                .read_same_shape(input.get(bytes..).unwrap_or_default());
         }
         topic.metrics.forwarded.inc_by(count.into());
         (count > 0).then_some((count, bytes))

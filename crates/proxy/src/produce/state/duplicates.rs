@@ -5,28 +5,28 @@
 use sizegate_protocol::wire::Malformed;
 use sizegate_protocol::wire::produce::{Layout, TopicKey};
 
-use super::Evaluated;
+use super::outcome::Evaluated;
 
 /// The duplicates in the request last evaluated.
 #[derive(Debug, Default)]
-pub(super) struct Repeated {
+pub(crate) struct Duplicates {
     /// For each topic entry, the first entry of the same topic.
     first: Vec<usize>,
     has_topics: bool,
     /// The topic entry, partition index and position of each batch that may be a duplicate.
-    places: Vec<(usize, i32, usize)>,
+    positions: Vec<(usize, i32, usize)>,
     /// The positions of batches that a later one supersedes.
-    followed: Vec<usize>,
+    superseded: Vec<usize>,
 }
 
-impl Repeated {
+impl Duplicates {
     /// Returns whether any topic has several entries.
-    pub(super) fn has_topics(&self) -> bool {
+    pub(crate) fn has_topics(&self) -> bool {
         self.has_topics
     }
 
     /// Finds the topics with several entries.
-    pub(super) fn find(&mut self, frame: &[u8], layout: &Layout) -> Result<(), Malformed> {
+    pub(crate) fn find(&mut self, frame: &[u8], layout: &Layout) -> Result<(), Malformed> {
         self.has_topics = false;
         self.first.clear();
         self.first.extend(0..layout.topics.len());
@@ -34,7 +34,7 @@ impl Repeated {
             return Ok(());
         }
         let keys = layout.topics.iter().enumerate();
-        let keys = keys.map(|(at, topic)| Ok((layout.topic_key(frame, topic)?, at)));
+        let keys = keys.map(|(position, topic)| Ok((layout.topic_key(frame, topic)?, position)));
         let mut keys = keys.collect::<Result<Vec<(TopicKey<'_>, usize)>, Malformed>>()?;
         keys.sort_unstable();
         for same in keys.chunk_by(|(a, _), (b, _)| a == b) {
@@ -52,7 +52,7 @@ impl Repeated {
     }
 
     /// Returns whether no topic or partition is named twice.
-    pub(super) fn has_none(&mut self, frame: &[u8], layout: &Layout) -> Result<bool, Malformed> {
+    pub(crate) fn is_unique(&mut self, frame: &[u8], layout: &Layout) -> Result<bool, Malformed> {
         if layout.partitions.len() < 2 {
             return Ok(true);
         }
@@ -60,46 +60,47 @@ impl Repeated {
         if self.has_topics {
             return Ok(false);
         }
-        self.places.clear();
-        for (at, topic) in layout.topics.iter().enumerate() {
+        self.positions.clear();
+        for (position, topic) in layout.topics.iter().enumerate() {
             let entries = layout.partitions.get(topic.partitions.clone());
             let indexes = entries.unwrap_or_default().iter();
-            let places = indexes.map(|entry| (at, entry.index, 0));
-            self.places.extend(places);
+            let positions = indexes.map(|entry| (position, entry.index, 0));
+            self.positions.extend(positions);
         }
-        self.places.sort_unstable();
-        Ok(self.places.is_sorted_by(|a, b| a < b))
+        self.positions.sort_unstable();
+        Ok(self.positions.is_sorted_by(|a, b| a < b))
     }
 
     /// Keeps only the last batch of a repeated partition, as the broker does. A batch that fails the broker's first
     /// checks is kept too, because it determines the response.
-    pub(super) fn keep_last(&mut self, layout: &Layout, evaluated: &mut Vec<Evaluated>) {
-        self.places.clear();
+    pub(crate) fn keep_last(&mut self, layout: &Layout, evaluated: &mut Vec<Evaluated>) {
+        self.positions.clear();
         let batches = evaluated.iter().enumerate();
-        let batches = batches.filter(|(_, batch)| !batch.outcome.always_counts());
-        self.places.extend(batches.filter_map(|(at, batch)| {
-            let partition = layout.partitions.get(batch.partition_entry)?;
-            let topic = self.first.get(batch.topic_entry)?;
-            Some((*topic, partition.index, at))
-        }));
-        self.places.sort_unstable();
-        self.followed.clear();
-        let pairs = self.places.windows(2);
-        self.followed.extend(pairs.filter_map(|pair| match pair {
-            [(topic, index, at), (next_topic, next_index, _)] => {
-                ((topic, index) == (next_topic, next_index)).then_some(*at)
+        let batches = batches.filter(|(_, batch)| !batch.outcome.decides_response());
+        self.positions
+            .extend(batches.filter_map(|(position, batch)| {
+                let partition = layout.partitions.get(batch.partition_entry)?;
+                let topic = self.first.get(batch.topic_entry)?;
+                Some((*topic, partition.index, position))
+            }));
+        self.positions.sort_unstable();
+        self.superseded.clear();
+        let pairs = self.positions.windows(2);
+        self.superseded.extend(pairs.filter_map(|pair| match pair {
+            [(topic, index, position), (next_topic, next_index, _)] => {
+                ((topic, index) == (next_topic, next_index)).then_some(*position)
             }
             _ => None,
         }));
-        if self.followed.is_empty() {
+        if self.superseded.is_empty() {
             return;
         }
-        self.followed.sort_unstable();
-        let (mut followed, mut places) = (self.followed.iter().peekable(), 0..);
+        self.superseded.sort_unstable();
+        let (mut superseded, mut positions) = (self.superseded.iter().peekable(), 0..);
         evaluated.retain(|_| {
-            let at = places.next();
-            followed
-                .next_if(|followed| Some(**followed) == at)
+            let position = positions.next();
+            superseded
+                .next_if(|superseded| Some(**superseded) == position)
                 .is_none()
         });
     }
@@ -112,7 +113,7 @@ mod tests {
     use sizegate_protocol::wire::Writer;
 
     use super::*;
-    use crate::produce::verdict::outcome::Outcome;
+    use crate::produce::state::Outcome;
 
     const VERSION: i16 = 9;
 
@@ -151,7 +152,7 @@ mod tests {
                 .wrapping_add(1);
             (state >> 33) % below
         };
-        let mut repeated = Repeated::default();
+        let mut duplicates = Duplicates::default();
         for _ in 0..2_000 {
             let topics: Vec<(String, Vec<i32>)> = (0..1 + random(5))
                 .map(|_| {
@@ -169,7 +170,7 @@ mod tests {
                     let partition_entry = evaluated.len();
                     let outcome = if random(6) == 0 {
                         expected.push(partition_entry);
-                        Outcome::Invalid
+                        Outcome::InvalidPartition
                     } else {
                         last.insert((name, partition), partition_entry);
                         Outcome::Pass
@@ -183,13 +184,13 @@ mod tests {
             }
             expected.extend(last.into_values());
             expected.sort_unstable();
-            repeated.find(&frame, &layout).unwrap();
-            repeated.keep_last(&layout, &mut evaluated);
+            duplicates.find(&frame, &layout).unwrap();
+            duplicates.keep_last(&layout, &mut evaluated);
             let kept: Vec<usize> = evaluated.iter().map(|kept| kept.partition_entry).collect();
             assert_eq!(kept, expected, "{topics:?}");
             let names: std::collections::BTreeSet<_> =
                 topics.iter().map(|(name, _)| name).collect();
-            assert_eq!(repeated.has_topics(), names.len() < topics.len());
+            assert_eq!(duplicates.has_topics(), names.len() < topics.len());
         }
     }
 }

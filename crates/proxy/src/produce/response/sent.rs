@@ -13,11 +13,12 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::SizeBounds;
 use smallvec::SmallVec;
 
-use super::{Measured, TopicHandle};
+use crate::produce::state::Measured;
+use crate::topics::TopicHandle;
 
 /// A forwarded batch.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub(crate) struct SentBatch {
     /// The batch's topic.
     pub topic: Arc<TopicHandle>,
     /// The partition index.
@@ -42,7 +43,7 @@ pub(crate) struct Sent {
     is_refused: Cell<bool>,
 }
 
-impl Sent {
+impl SentBatch {
     /// Returns the approximate memory in use. Existing topics are shared and bounded by the cluster, so they are not
     /// counted. The handle of an invented topic may be kept alive by this batch alone.
     fn remembered_bytes(&self) -> usize {
@@ -58,7 +59,7 @@ impl Sent {
 }
 
 impl Measured {
-    pub(super) fn sent(self, partition: i32) -> Sent {
+    pub(crate) fn sent(self, partition: i32) -> SentBatch {
         let Measured {
             topic,
             facts,
@@ -74,7 +75,7 @@ impl Measured {
             largest,
             ..
         } = facts;
-        Sent {
+        SentBatch {
             topic,
             partition,
             wire_bytes,
@@ -93,43 +94,43 @@ impl Measured {
 /// The forwarded batches of one request. Dropping this after the broker's response counts the sizes of those that the
 /// broker did not refuse.
 #[derive(Debug, Default)]
-pub(crate) struct SentBatches(SmallVec<[Sent; 1]>);
+pub(crate) struct SentBatches(SmallVec<[SentBatch; 1]>);
 
 impl SentBatches {
     /// Creates an empty list with capacity for this many partitions.
-    pub(super) fn with_capacity(partitions: usize) -> Self {
+    pub(crate) fn with_capacity(partitions: usize) -> Self {
         Self(SmallVec::with_capacity(partitions))
     }
 
     /// Creates the list for a single-partition request.
-    pub(super) fn of(sent: Sent) -> Self {
+    pub(crate) fn of(sent: SentBatch) -> Self {
         Self(SmallVec::from_buf([sent]))
     }
 
-    pub(super) fn push(&mut self, sent: Sent) {
+    pub(crate) fn push(&mut self, sent: SentBatch) {
         self.0.push(sent);
     }
 
     /// Returns the batches.
-    pub(crate) fn all(&self) -> &[Sent] {
+    pub(crate) fn all(&self) -> &[SentBatch] {
         &self.0
     }
 
     /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
-        self.0.iter().map(Sent::remembered_bytes).sum()
+        self.0.iter().map(SentBatch::remembered_bytes).sum()
     }
 
     /// Keeps at most `max` batches of topics that the control plane does not know. The others are counted immediately.
-    pub(crate) fn forget_unknown(&mut self, most: usize) {
-        let is_unknown = |sent: &Sent| sent.topic.known.is_none();
+    pub(crate) fn forget_unknown(&mut self, max: usize) {
+        let is_unknown = |sent: &SentBatch| sent.topic.known.is_none();
         if !self.0.iter().any(is_unknown) {
             return;
         }
         let mut unknown = 0usize;
         let (kept, others) = std::mem::take(&mut self.0).into_iter().partition(|sent| {
             unknown.increase_by(usize::from(is_unknown(sent)));
-            !is_unknown(sent) || unknown <= most
+            !is_unknown(sent) || unknown <= max
         });
         self.0 = kept;
         drop(Self(others));
@@ -139,37 +140,37 @@ impl SentBatches {
 impl Drop for SentBatches {
     fn drop(&mut self) {
         if !self.0.is_empty() {
-            Stored::default().take(self);
+            StoredTally::default().take(self);
         }
     }
 }
 
 /// Sums consecutive stored batches of one topic and codec, and updates the metrics when dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Stored {
-    of: Option<(Arc<TopicHandle>, Codec)>,
+pub(crate) struct StoredTally {
+    key: Option<(Arc<TopicHandle>, Codec)>,
     wire_bytes: SizesTally,
     records: u64,
     unmeasured: SizeBounds,
 }
 
-impl Stored {
+impl StoredTally {
     /// Counts a request's batches and empties its list.
     pub(crate) fn take(&mut self, sent: &mut SentBatches) {
         sent.0.iter().for_each(|sent| self.add(sent));
         sent.0.clear();
     }
 
-    fn add(&mut self, sent: &Sent) {
+    fn add(&mut self, sent: &SentBatch) {
         let Some(codec) = sent.codec.filter(|_| !sent.is_refused.get()) else {
             return;
         };
-        if let Some((topic, of_codec)) = &self.of
-            && !(Arc::ptr_eq(topic, &sent.topic) && *of_codec == codec)
+        if let Some((topic, key_codec)) = &self.key
+            && !(Arc::ptr_eq(topic, &sent.topic) && *key_codec == codec)
         {
             *self = Self::default();
         }
-        self.of
+        self.key
             .get_or_insert_with(|| (Arc::clone(&sent.topic), codec));
         self.wire_bytes.add(sent.wire_bytes);
         let records = sent.records.max(0).unsigned_abs();
@@ -194,9 +195,9 @@ impl Stored {
     }
 }
 
-impl Drop for Stored {
+impl Drop for StoredTally {
     fn drop(&mut self) {
-        let Some((topic, codec)) = &self.of else {
+        let Some((topic, codec)) = &self.key else {
             return;
         };
         let (metrics, sizes) = (&topic.metrics, &self.wire_bytes);
@@ -210,14 +211,18 @@ impl Drop for Stored {
 
 /// Counts consecutive forwarded batches of one topic, and updates the metrics when dropped.
 #[derive(Debug, Default)]
-pub(super) struct Forwarded {
+pub(crate) struct ForwardedTally {
     topic: Option<Arc<TopicHandle>>,
     count: u64,
 }
 
-impl Forwarded {
-    pub(super) fn add(&mut self, topic: &Arc<TopicHandle>) {
-        if !self.topic.as_ref().is_some_and(|of| Arc::ptr_eq(of, topic)) {
+impl ForwardedTally {
+    pub(crate) fn add(&mut self, topic: &Arc<TopicHandle>) {
+        if !self
+            .topic
+            .as_ref()
+            .is_some_and(|key| Arc::ptr_eq(key, topic))
+        {
             *self = Self {
                 topic: Some(Arc::clone(topic)),
                 count: 0,
@@ -227,7 +232,7 @@ impl Forwarded {
     }
 }
 
-impl Drop for Forwarded {
+impl Drop for ForwardedTally {
     fn drop(&mut self) {
         if let Some(topic) = &self.topic {
             topic.metrics.forwarded.inc_by(self.count);

@@ -7,7 +7,7 @@
 //!
 //! Invariant: a request that passes here would also pass complete, by the same comparisons. A request that needs more
 //! than its headers (a lookup, a decode, a sample or an offload) or exceeds a limit, even an observed one, is buffered
-//! and goes through [`Judge::evaluate`].
+//! and goes through [`Evaluator::evaluate`].
 
 use std::sync::Arc;
 
@@ -19,35 +19,37 @@ use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce::Ahead;
 use smallvec::SmallVec;
 
-use super::evaluate::{FIRST_BATCH_VERSION, is_judged_by_size};
-use super::sent::Forwarded;
-use super::{Judge, Measured, SentBatches, TopicHandle, sampling};
-use crate::ClientInfo;
+use crate::client::ClientInfo;
 use crate::pipeline::Context;
-use crate::topics::{Resolved, TopicCache};
+use crate::produce::commit::{may_linger, needs_buffering};
+use crate::produce::evaluate::{FIRST_BATCH_VERSION, is_checked_for_size};
+use crate::produce::evaluator::Evaluator;
+use crate::produce::response::{ForwardedTally, SentBatches};
+use crate::produce::state::Measured;
+use crate::topics::{Resolved, TopicCache, TopicHandle};
 
 /// The verdict on the beginning of a request.
-pub(crate) enum Foresight {
+pub(crate) enum HeaderVerdict {
     /// Undecided until this many bytes of the frame have arrived.
-    Later(usize),
+    NeedsBytes(usize),
     /// The request must be buffered to be evaluated.
-    Hold,
+    Buffer,
     /// The request would pass, but must be buffered to be sampled.
-    Measure,
+    Sample,
     /// The whole request passes.
-    Passes(Box<Passing>),
+    Accept(Box<AcceptedRequest>),
 }
 
 /// A request that has passed early. It is counted when its last byte arrives, so a truncated request is never counted.
 #[derive(Debug)]
-pub(crate) struct Passing {
+pub(crate) struct AcceptedRequest {
     /// The client expects a response.
     pub wants_response: bool,
     request_bytes: u64,
     parts: SmallVec<[(Measured, i32); 1]>,
 }
 
-impl Passing {
+impl AcceptedRequest {
     /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         self.parts
@@ -56,35 +58,35 @@ impl Passing {
     }
 }
 
-impl Judge {
+impl Evaluator {
     /// Evaluates the part of a Produce request that has arrived.
-    pub(crate) fn foresee(
+    pub(crate) fn early_verdict(
         &mut self,
-        here: &[u8],
+        input: &[u8],
         head: &FrameHead,
         policy: &Arc<Policy>,
         ctx: &mut Context,
-    ) -> Foresight {
+    ) -> HeaderVerdict {
         let version = head.api_version;
         if version < FIRST_BATCH_VERSION
             || u64::from(head.request_bytes) > self.shared.cluster.least_frame_limit()
         {
-            return Foresight::Hold;
+            return HeaderVerdict::Buffer;
         }
-        match self.layout.read_ahead(here, head.frame_bytes(), version) {
+        match self.layout.read_ahead(input, head.frame_bytes(), version) {
             Ahead::Known => {}
-            Ahead::Later(bytes) => return Foresight::Later(bytes),
-            Ahead::Never => return Foresight::Hold,
+            Ahead::Later(bytes) => return HeaderVerdict::NeedsBytes(bytes),
+            Ahead::Never => return HeaderVerdict::Buffer,
         }
-        self.begin(here, policy, ctx);
-        let Some(parts) = self.foresee_parts(here, &mut ctx.topics) else {
-            return Foresight::Hold;
+        self.begin(input, policy, ctx);
+        let Some(parts) = self.accept_partitions(input, &mut ctx.topics) else {
+            return HeaderVerdict::Buffer;
         };
         let batches = parts.iter().map(|(measured, _)| measured);
-        if sampling::holds(policy.decode(), head.request_bytes, batches, ctx.now) {
-            return Foresight::Measure;
+        if needs_buffering(policy.decode(), head.request_bytes, batches, ctx.now) {
+            return HeaderVerdict::Sample;
         }
-        Foresight::Passes(Box::new(Passing {
+        HeaderVerdict::Accept(Box::new(AcceptedRequest {
             wants_response: self.layout.acks != 0,
             request_bytes: head.request_bytes.into(),
             parts,
@@ -92,25 +94,25 @@ impl Judge {
     }
 
     /// Returns every partition's batch and index, if all of them are certain to pass.
-    fn foresee_parts(
+    fn accept_partitions(
         &mut self,
-        here: &[u8],
+        input: &[u8],
         topics: &mut TopicCache,
     ) -> Option<SmallVec<[(Measured, i32); 1]>> {
         if !matches!(self.layout.acks, -1..=1)
-            || !self.repeated.has_none(here, &self.layout).ok()?
+            || !self.duplicates.is_unique(input, &self.layout).ok()?
         {
             return None;
         }
         let mut parts = SmallVec::with_capacity(self.layout.partitions.len());
         for topic_entry in 0..self.layout.topics.len() {
-            let topic = self.foresee_topic(here, topic_entry, topics)?;
+            let topic = self.fast_path_topic(input, topic_entry, topics)?;
             let learned = topic.learned();
             let entries = self.layout.topics.get(topic_entry)?.partitions.clone();
             for entry in self.layout.partitions.get(entries)? {
                 let records = entry.records.clone()?;
-                let batch = here.get(records.start..)?;
-                let mut measured = self.foresee_batch(&topic, learned, batch, records.len())?;
+                let batch = input.get(records.start..)?;
+                let mut measured = self.accept_batch(&topic, learned, batch, records.len())?;
                 if measured.facts.codec == Some(Codec::None) {
                     measured.uncompressed_bytes = Some(measured.facts.wire_bytes);
                 }
@@ -121,35 +123,35 @@ impl Judge {
     }
 
     /// Resolves a topic of the request, if headers can be enough to decide on its batches.
-    pub(super) fn foresee_topic(
+    pub(super) fn fast_path_topic(
         &self,
-        here: &[u8],
+        input: &[u8],
         topic_entry: usize,
         topics: &mut TopicCache,
     ) -> Option<Arc<TopicHandle>> {
         let topic = self.layout.topics.get(topic_entry)?;
-        let key = self.layout.topic_key(here, topic).ok()?;
+        let key = self.layout.topic_key(input, topic).ok()?;
         let Resolved::Topic(handle) = topics.resolve(&self.shared, key) else {
             return None;
         };
-        handle.may_go_by_heads().then_some(handle)
+        handle.allows_fast_path().then_some(handle)
     }
 
     /// Measures a partition's records if they are one batch that is certain to pass. Only the batch header has to be
     /// present.
     #[inline]
-    pub(super) fn foresee_batch(
+    pub(super) fn accept_batch(
         &self,
         topic: &Arc<TopicHandle>,
         learned: Option<Learned>,
-        here: &[u8],
+        input: &[u8],
         records_bytes: usize,
     ) -> Option<Measured> {
-        let header = BatchHeader::read(here.first_chunk::<BATCH_HEADER_BYTES>()?).ok()?;
+        let header = BatchHeader::read(input.first_chunk::<BATCH_HEADER_BYTES>()?).ok()?;
         let policy = &topic.policy;
         let codec = header.codec()?;
         if header.wire_bytes() != records_bytes as u64
-            || !is_judged_by_size(&self.layout, &header)
+            || !is_checked_for_size(&self.layout, &header)
             || self.failed.has_producer(header.producer_id)
         {
             return None;
@@ -170,19 +172,19 @@ impl Judge {
         Some(measured)
     }
 
-    /// Counts a request whose last byte has arrived, as [`Judge::commit`] does for a buffered one.
-    pub(crate) fn commit_passing(
+    /// Counts a request whose last byte has arrived, as [`Evaluator::commit`] does for a buffered one.
+    pub(crate) fn commit_streamed(
         &mut self,
-        passing: Passing,
+        passing: AcceptedRequest,
         client: &ClientInfo,
         arrival: &Arrival,
     ) -> SentBatches {
-        let may_linger = client.may_linger();
+        let may_linger = may_linger(client);
         if may_linger {
             self.linger.request(arrival);
         }
         let mut sent = SentBatches::with_capacity(passing.parts.len());
-        let mut forwarded = Forwarded::default();
+        let mut forwarded = ForwardedTally::default();
         for (measured, partition) in passing.parts {
             if may_linger {
                 self.watch_linger(&measured, client);

@@ -1,0 +1,13 @@
+//! Stage 5: decides what is forwarded and what is refused, and counts and reports it.
+//!
+//! A request may be evaluated several times, but it is committed exactly once, in arrival order.
+
+mod counting;
+mod ordering;
+mod refuse;
+mod sampling;
+mod verdict;
+
+pub(crate) use self::counting::may_linger;
+pub(crate) use self::sampling::needs_buffering;
+pub(crate) use self::verdict::{Forward, Verdict};

@@ -1,0 +1,82 @@
+//! Keeps an idempotent producer's batches in order after sizegate itself has answered one with a retriable error.
+//!
+//! A broker that has no state for a producer accepts any sequence number. If later batches were forwarded, the broker
+//! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Later
+//! batches therefore get the same error until the failed batch is sent again or the producer's epoch increases.
+//!
+//! State per connection is enough: on a new connection, a client starts with its oldest unacknowledged batch. The
+//! retry may also have gone to another broker, while that was the leader. A connection is therefore closed if a later
+//! batch arrives long after the failure.
+
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::error_code::is_retriable;
+use sizegate_protocol::wire::produce::TopicKey;
+
+use crate::produce::evaluator::{Evaluator, records_of};
+use crate::produce::state::{Key, Outcome};
+use crate::topics::{Resolved, TopicCache};
+
+const BEHIND_FAILED_BATCH: &str =
+    "sizegate: an earlier batch of this producer and partition must be retried first";
+
+impl Evaluator {
+    /// Replaces the outcome of each batch that would overtake a failed one. Requests must pass here in their order.
+    #[cold]
+    pub(super) fn hold_back_later_batches(&mut self, frame: &[u8], topics: &mut TopicCache) {
+        let mut evaluated = std::mem::take(&mut self.evaluated);
+        for evaluated in &mut evaluated {
+            let entry = (evaluated.topic_entry, evaluated.partition_entry);
+            let Some((batch, keys)) = self.idempotent_batch(frame, topics, entry) else {
+                continue;
+            };
+            let mut errors = keys.iter().filter_map(|key| self.failed.check(key, &batch));
+            if let Some(error_code) = errors.next() {
+                evaluated.outcome = Outcome::Error(error_code, BEHIND_FAILED_BATCH);
+            }
+        }
+        self.evaluated = evaluated;
+    }
+
+    /// Records that the batch of a topic entry and partition entry is answered with this error.
+    pub(super) fn record_failure(
+        &mut self,
+        frame: &[u8],
+        topics: &mut TopicCache,
+        entry: (usize, usize),
+        error_code: i16,
+    ) {
+        if is_retriable(error_code)
+            && let Some((batch, keys)) = self.idempotent_batch(frame, topics, entry)
+            && let Some(key) = keys.into_iter().next_back()
+        {
+            self.failed.insert(key, &batch, error_code);
+        }
+    }
+
+    /// Returns a batch's header and its keys: by topic id if the request uses ids, then by name if that is known.
+    fn idempotent_batch(
+        &self,
+        frame: &[u8],
+        cache: &mut TopicCache,
+        (topic_entry, partition_entry): (usize, usize),
+    ) -> Option<(BatchHeader, Vec<Key>)> {
+        let records = frame.get(records_of(&self.layout, partition_entry)?)?;
+        let batch = BatchHeader::read(records).ok()?;
+        if batch.magic != 2 || batch.producer_id < 0 || batch.base_sequence < 0 {
+            return None;
+        }
+        let partition = self.layout.partitions.get(partition_entry)?.index;
+        let topic = self.layout.topics.get(topic_entry)?;
+        let topic = self.layout.topic_key(frame, topic).ok()?;
+        let mut topics = Vec::new();
+        if let TopicKey::Id(_) = topic {
+            topics.push(topic.into());
+        }
+        if let Resolved::Topic(handle) = cache.resolve(&self.shared, topic) {
+            topics.push(TopicKey::Name(handle.name.as_bytes()).into());
+        }
+        let keys = topics.into_iter();
+        let keys = keys.map(|topic| (batch.producer_id, partition, topic));
+        Some((batch, keys.collect()))
+    }
+}

@@ -1,0 +1,312 @@
+//! Builds and reports the refusal of a batch, or the observation of one that is forwarded anyway.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use sizegate_policy::{
+    CodecRule, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size, TopicPartition,
+    Violation, setting_for,
+};
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
+use sizegate_protocol::inspect::{DeepLimits, Effort, Inspection, inspect, key_of};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
+use sizegate_protocol::wire::produce_response::PartitionResult;
+use sizegate_store::Failure;
+use sizegate_ticket::{Class, MARK_HEADER};
+
+use crate::client::ClientInfo;
+use crate::produce::evaluator::Evaluator;
+use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, with_scratch};
+use crate::produce::state::{Measured, OffloadError};
+use crate::refusal_topic::format_key;
+use crate::topics::TopicHandle;
+
+/// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
+const MAX_FLAGGED_RECORDS: i32 = 65_536;
+
+/// The maximum bytes decompressed for a refusal message. Decoding as many bytes as arrived shows whether compression
+/// saved anything, and incompressible data decodes as fast as a copy.
+const MAX_REFUSAL_DECODED_BYTES: u64 = 4 * 1024 * 1024;
+
+impl Evaluator {
+    pub(super) fn refuse(
+        &mut self,
+        measured: &Measured,
+        violation: Violation,
+        (partition, batch): (i32, &[u8]),
+        client: &ClientInfo,
+        now: Instant,
+    ) -> PartitionResult {
+        let Measured { topic, header, .. } = measured;
+        // No client resends a batch after POLICY_VIOLATION.
+        let is_policy = violation.limit.gate == Gate::Codec;
+        let is_loop = topic.policy.error_code == ErrorCode::Auto
+            && !is_policy
+            && self.is_loop(topic, header, partition, client, now);
+        let error_code = sizegate_policy::error_code(
+            topic.policy.error_code,
+            violation.limit.gate,
+            violation.unreadable.is_some(),
+            is_loop,
+        );
+        let flagged = flagged_records(error_code, is_loop, header, &violation, client);
+        let metrics = topic.refusal_metrics(&self.shared);
+        metrics.refused.inc();
+        if is_loop {
+            metrics.loops.inc();
+        }
+        metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
+        let key = self.key_of_record(measured, &violation, batch);
+        let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
+        self.shared
+            .report(&refusal, error_code, is_loop, key, client);
+        PartitionResult::refused(partition, error_code, refusal.text, flagged)
+    }
+
+    pub(super) fn observe(
+        &self,
+        measured: &Measured,
+        violation: Violation,
+        also: Vec<Violation>,
+        (partition, batch): (i32, &[u8]),
+        client: &ClientInfo,
+    ) {
+        let topic = &measured.topic;
+        let metrics = topic.refusal_metrics(&self.shared);
+        metrics.observed.inc();
+        let would_offload = |violation: &Violation| {
+            let is_fixable =
+                violation.unreadable.is_none() && violation.limit.gate.is_mended_by_a_ticket();
+            topic.policy.offload.is_some() && is_fixable
+        };
+        let also = also.into_iter().map(|violation| (violation, true));
+        for (violation, is_additional) in std::iter::once((violation, false)).chain(also) {
+            let enforcement = match (would_offload(&violation), is_additional) {
+                (false, false) => Enforcement::Observed,
+                (false, true) => Enforcement::AlsoObserved,
+                (true, false) => Enforcement::WouldOffload,
+                (true, true) => Enforcement::AlsoWouldOffload,
+            };
+            let limit = &violation.limit;
+            metrics.violation(limit.gate, limit.source, Action::Observe);
+            let key = self.key_of_record(measured, &violation, batch);
+            let refusal = self.refusal(measured, violation, partition, enforcement, client);
+            if is_additional {
+                self.shared.report_additional(&refusal, key, client);
+            } else {
+                self.shared.report(&refusal, 0, false, key, client);
+            }
+        }
+    }
+
+    /// Reports a batch that could not be offloaded and returns its error. Returns `None` if the client expects no
+    /// response, in which case the batch is dropped.
+    pub(super) fn offload_error(
+        &self,
+        topic: &TopicHandle,
+        offload_error: OffloadError,
+        (partition, batch): (i32, &[u8]),
+        client: &ClientInfo,
+    ) -> Option<PartitionResult> {
+        topic.refusal_metrics(&self.shared).refused.inc();
+        let log = &self.shared.offload_log;
+        match offload_error {
+            OffloadError::Forged(record, reason) => {
+                self.shared.metrics.claims().topic(&topic.name).forged.inc();
+                let problem = format!(
+                    "record {record} has the header {MARK_HEADER} but is not a valid ticket of this topic"
+                );
+                let failure = Failure::new(Class::Config, reason.label(), &problem);
+                log.log_failure(&topic.name, "refused", failure.told());
+                let text =
+                    format!("sizegate: {problem} ({reason}): remove the header (source=claim)");
+                let at = (partition, record);
+                self.shared
+                    .report_invalid_ticket(topic, at, batch, &text, client);
+                let flagged = vec![i32::try_from(record).unwrap_or(0)];
+                Some(PartitionResult::refused(
+                    partition,
+                    INVALID_RECORD,
+                    text,
+                    flagged,
+                ))
+            }
+            OffloadError::Failed(failure) => {
+                let failure = failure.unwrap_or_else(|| {
+                    Failure::new(Class::Transient, "Changed", "the limits changed meanwhile")
+                });
+                if self.layout.acks == 0 {
+                    log.log_failure(
+                        &topic.name,
+                        "dropped: acks=0 has no response",
+                        failure.told(),
+                    );
+                    return None;
+                }
+                log.log_failure(&topic.name, "refused with code 19", failure.told());
+                let text = format!(
+                    "sizegate: too large to be stored as it is, and the object store did not take its values in time \
+                     ({}); send it again",
+                    failure.code
+                );
+                Some(PartitionResult::refused(
+                    partition,
+                    NOT_ENOUGH_REPLICAS,
+                    text,
+                    Vec::new(),
+                ))
+            }
+        }
+    }
+
+    /// Builds the refusal of a measured batch for any gate.
+    fn refusal(
+        &self,
+        measured: &Measured,
+        violation: Violation,
+        partition: i32,
+        enforcement: Enforcement,
+        client: &ClientInfo,
+    ) -> Refusal {
+        let Measured { topic, facts, .. } = measured;
+        let rule = match &topic.policy.codecs {
+            Some(rule) if violation.limit.gate == Gate::Codec => rule,
+            _ => {
+                let shared = &self.shared;
+                return shared.refusal(topic, *facts, violation, partition, enforcement, client);
+            }
+        };
+        let place = TopicPartition {
+            topic: Arc::clone(&topic.name),
+            partition,
+        };
+        let remedy = topic
+            .policy
+            .remedy
+            .as_deref()
+            .map_or_else(|| codec_remedy(rule, client), str::to_owned);
+        let refused = RefusedCodec {
+            id: self.shared.next_refusal_id(),
+            enforcement,
+            place,
+            facts: *facts,
+            gain: measured.gain,
+            remedy: &remedy,
+        };
+        rule.refusal(violation, refused)
+    }
+
+    /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.
+    fn key_of_record(
+        &self,
+        measured: &Measured,
+        violation: &Violation,
+        batch: &[u8],
+    ) -> Option<String> {
+        let format = self.shared.record_key;
+        if format == RecordKey::None {
+            return None;
+        }
+        let header = &measured.header;
+        let index = match violation.record {
+            Some(record) => record.index,
+            None if header.records_count == 1 => 0,
+            None => return None,
+        };
+        let key = with_scratch(|scratch| key_of(header, batch, index, scratch))?;
+        format_key(format, &key)
+    }
+
+    fn is_loop(
+        &mut self,
+        topic: &TopicHandle,
+        header: &BatchHeader,
+        partition: i32,
+        client: &ClientInfo,
+        now: Instant,
+    ) -> bool {
+        let key = ResendKey {
+            topic: topic.name.to_string(),
+            partition,
+            identity: (
+                header.producer_id,
+                header.producer_epoch,
+                header.base_sequence,
+                header.crc,
+            ),
+        };
+        let is_old_java = header.records_count > 1
+            && client
+                .software
+                .as_ref()
+                .is_some_and(|s| LoopDetector::is_old_java(&s.name, &s.version));
+        self.loops.is_loop(key, now, is_old_java)
+    }
+}
+
+/// Measures the contents of a refused batch for the error message, as far as that is cheap.
+pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
+    if measured.header.magic < 2 {
+        return;
+    }
+    // Allow a little more than the wire size, so that a barely compressed batch is measured to its end.
+    let wire_bytes = measured.facts.wire_bytes;
+    let enough = wire_bytes.saturating_add(wire_bytes / 4);
+    let effort = Effort::MEASURES
+        .decode_at_most(enough.clamp(MAX_SAMPLE_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES));
+    let Inspection {
+        uncompressed,
+        largest,
+        seen,
+        ..
+    } = with_scratch(|scratch| {
+        inspect(&measured.header, batch, &DeepLimits::NONE, effort, scratch)
+    });
+    measured.facts.uncompressed = match (measured.facts.uncompressed, uncompressed) {
+        (Some(known @ Size::Exact(_)), _) | (Some(known), None) => Some(known),
+        (Some(Size::AtLeast(known)), Some(Size::AtLeast(new))) => {
+            Some(Size::AtLeast(known.max(new)))
+        }
+        (_, new) => new,
+    };
+    measured.facts.largest = measured.facts.largest.or(largest);
+    measured.facts.seen = measured.facts.seen.or(seen);
+}
+
+/// Returns advice that names the compression setting as the client's library does.
+fn codec_remedy(rule: &CodecRule, client: &ClientInfo) -> String {
+    let name = client.software.as_ref().map(|software| &*software.name);
+    let setting = setting_for(name.unwrap_or_default(), rule.proposed());
+    match name {
+        Some(_) => format!("Set {setting} in the producer."),
+        None => format!("Set {setting} (or what the client library calls it) in the producer."),
+    }
+}
+
+/// Returns the indexes for `record_errors`. Only INVALID_RECORD (87) gets any: with MESSAGE_TOO_LARGE (10) or
+/// POLICY_VIOLATION (44), they make librdkafka lose the error code.
+fn flagged_records(
+    error_code: i16,
+    is_loop: bool,
+    header: &BatchHeader,
+    violation: &Violation,
+    client: &ClientInfo,
+) -> Vec<i32> {
+    if error_code != INVALID_RECORD {
+        return Vec::new();
+    }
+    match violation.record {
+        Some(record) if !is_loop => vec![i32::try_from(record.index).unwrap_or(0)],
+        _ if header.records_count == 1 => vec![0],
+        _ if is_loop
+            && client
+                .software
+                .as_ref()
+                .is_some_and(|s| LoopDetector::is_java(&s.name)) =>
+        {
+            (0..header.records_count.min(MAX_FLAGGED_RECORDS)).collect()
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,213 @@
+//! Turns the final evaluation of a request into its [`Verdict`].
+
+use std::collections::HashMap;
+
+use sizegate_policy::Arrival;
+use sizegate_protocol::error_code::INVALID_RECORD;
+use sizegate_protocol::inspect::Proof;
+use sizegate_protocol::vocabulary::Action;
+use sizegate_protocol::wire::produce_response::PartitionResult;
+
+use super::counting::may_linger;
+use super::refuse::measure_for_message;
+use crate::pipeline::Context;
+use crate::produce::evaluate::FIRST_BATCH_VERSION;
+use crate::produce::evaluator::{Evaluator, request_bytes};
+use crate::produce::response::{ForwardedTally, RefusedPartition, SentBatches};
+use crate::produce::state::{Evaluated, EvaluationInputs, OffloadState, Outcome};
+
+/// The final decision on a Produce request.
+#[derive(Debug, Default)]
+pub(crate) struct Verdict {
+    /// The part of the request to forward.
+    pub forward: Forward,
+    /// The forwarded batches that were measured.
+    pub sent: SentBatches,
+    /// The partitions that sizegate answers itself.
+    pub refused: Vec<RefusedPartition>,
+}
+
+/// The part of a request that is forwarded to the broker.
+#[derive(Debug, Default)]
+pub(crate) enum Forward {
+    /// The unchanged frame.
+    #[default]
+    Whole,
+    /// These entries of the frame, in the form that [`Layout::splice`] takes.
+    Spliced(Vec<(usize, Vec<usize>)>),
+    /// Nothing, because sizegate answers every partition itself.
+    Nothing,
+}
+
+impl Evaluator {
+    /// Counts and reports the result of [`Evaluator::evaluate`], and decides what is forwarded and what is refused.
+    pub(crate) fn commit(
+        &mut self,
+        frame: &[u8],
+        inputs: &EvaluationInputs,
+        ctx: &mut Context,
+        arrival: &Arrival,
+    ) -> Verdict {
+        let (client, topics) = (&ctx.client, &mut ctx.topics);
+        if let Some(limit_bytes) = inputs.frame_limit {
+            self.apply_frame_limit(request_bytes(frame), limit_bytes);
+        }
+        if !self.failed.is_empty() {
+            self.hold_back_later_batches(frame, topics);
+        }
+        self.keep_shape(frame);
+        let now = arrival.ended;
+        let mut verdict = Verdict {
+            sent: SentBatches::with_capacity(self.evaluated.len()),
+            ..Verdict::default()
+        };
+        let mut forwarded = ForwardedTally::default();
+        let may_linger = may_linger(client);
+        if may_linger {
+            self.linger.request(arrival);
+        }
+        let mut evaluated = std::mem::take(&mut self.evaluated);
+        let is_whole = evaluated.len() == self.layout.partitions.len()
+            && !evaluated
+                .iter()
+                .any(|evaluated| evaluated.outcome.is_refused())
+            && !self.duplicates.has_topics();
+        let mut kept: Vec<(usize, usize)> = Vec::new();
+        for Evaluated {
+            topic_entry,
+            partition_entry,
+            outcome,
+        } in evaluated.drain(..)
+        {
+            let Some(entry) = self.layout.partitions.get(partition_entry) else {
+                continue;
+            };
+            let partition = entry.index;
+            let batch = entry
+                .records
+                .clone()
+                .and_then(|range| frame.get(range))
+                .unwrap_or_default();
+            if let Some(measured) = outcome.measured().filter(|_| may_linger) {
+                self.watch_linger(measured, client);
+            }
+            let result = match outcome {
+                Outcome::Pass | Outcome::InvalidPartition | Outcome::InvalidRequest => None,
+                Outcome::Within(mut measured) => {
+                    self.count(&mut measured, batch, now);
+                    self.count_near(&measured, request_bytes(frame));
+                    let mut created = 0;
+                    match &inputs.offload {
+                        None => forwarded.add(&measured.topic),
+                        Some(offload) => {
+                            let state = offload.states.get(&partition_entry);
+                            self.count_forwarded(&measured.topic, state, client);
+                            created = state.map_or(0, OffloadState::created);
+                        }
+                    }
+                    let mut sent = measured.sent(partition);
+                    sent.objects = created;
+                    verdict.sent.push(sent);
+                    None
+                }
+                Outcome::Over(mut measured, violation) => match measured.topic.policy.action {
+                    Action::Observe => {
+                        self.count(&mut measured, batch, now);
+                        measure_for_message(&mut measured, batch);
+                        let also = std::mem::take(&mut measured.also);
+                        self.observe(&measured, violation, also, (partition, batch), client);
+                        verdict.sent.push(measured.sent(partition));
+                        None
+                    }
+                    Action::Reject | Action::Offload | Action::Redeem => {
+                        measure_for_message(&mut measured, batch);
+                        Some(self.refuse(&measured, violation, (partition, batch), client, now))
+                    }
+                },
+                Outcome::OffloadError(topic, offload_error) => {
+                    let Some(result) =
+                        self.offload_error(&topic, offload_error, (partition, batch), client)
+                    else {
+                        continue;
+                    };
+                    Some(result)
+                }
+                Outcome::NoRecords(_) => Some(PartitionResult::refused(
+                    partition,
+                    INVALID_RECORD,
+                    "sizegate: the request holds no records for this partition".to_owned(),
+                    Vec::new(),
+                )),
+                Outcome::Error(code, text) => Some(PartitionResult::refused(
+                    partition,
+                    code,
+                    text.to_owned(),
+                    Vec::new(),
+                )),
+            };
+            match result {
+                Some(mut result) => {
+                    self.count_orphans(inputs, partition_entry);
+                    self.record_failure(
+                        frame,
+                        topics,
+                        (topic_entry, partition_entry),
+                        result.error_code,
+                    );
+                    client.fit(&mut result);
+                    verdict.refused.push(RefusedPartition {
+                        topic_key: self.encoded_key(frame, topic_entry),
+                        result,
+                    });
+                }
+                None if !is_whole => kept.push((topic_entry, partition_entry)),
+                None => {}
+            }
+        }
+        self.evaluated = evaluated;
+        verdict.forward = match (is_whole, kept.is_empty()) {
+            (true, _) => Forward::Whole,
+            (false, true) => Forward::Nothing,
+            (false, false) => Forward::Spliced(self.grouped(frame, &kept)),
+        };
+        verdict
+    }
+
+    fn encoded_key(&self, frame: &[u8], topic_entry: usize) -> Vec<u8> {
+        let topic = self.layout.topics.get(topic_entry);
+        topic
+            .and_then(|topic| frame.get(topic.key.clone()))
+            .unwrap_or_default()
+            .to_vec()
+    }
+
+    /// Caches the shape of the request last evaluated if its header was enough. Otherwise the next request's header
+    /// probably will not be enough either.
+    fn keep_shape(&mut self, frame: &[u8]) {
+        if self.layout.version >= FIRST_BATCH_VERSION
+            && let [only] = self.evaluated.as_slice()
+            && let Outcome::Within(measured) = &only.outcome
+            && measured.topic.allows_fast_path()
+            && measured.proof.is_none_or(|proof| proof == Proof::Header)
+        {
+            self.layout.keep_shape(frame);
+        }
+    }
+
+    /// Groups the kept partitions under one entry per topic, in the order in which the topics first appear.
+    fn grouped(&self, frame: &[u8], kept: &[(usize, usize)]) -> Vec<(usize, Vec<usize>)> {
+        let mut order: Vec<(usize, Vec<usize>)> = Vec::new();
+        let mut positions: HashMap<Option<&[u8]>, usize> = HashMap::new();
+        for &(topic_entry, partition_entry) in kept {
+            let topic = self.layout.topics.get(topic_entry);
+            let key = topic.and_then(|topic| frame.get(topic.key.clone()));
+            let next = order.len();
+            let position = *positions.entry(key).or_insert(next);
+            match order.get_mut(position) {
+                Some((_, partitions)) => partitions.push(partition_entry),
+                None => order.push((topic_entry, vec![partition_entry])),
+            }
+        }
+        order
+    }
+}

@@ -1,0 +1,15 @@
+//! Stage 2: compares each batch of a buffered request with its limits.
+//!
+//! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode or an offload, it
+//! returns that as a step, and runs again once the step is done.
+
+mod batch;
+mod codec;
+mod confirm;
+mod frame;
+mod inspector;
+mod offload;
+mod request;
+mod ticket_header;
+
+pub(crate) use self::batch::{FIRST_BATCH_VERSION, is_checked_for_size};

@@ -1,0 +1,373 @@
+//! Evaluates one partition's batch: first the `batch` gate, from the header alone, and then the limits inside the
+//! batch.
+//!
+//! A batch is refused for its size only if the broker would get as far as checking its size. A batch that fails one of
+//! the broker's earlier checks is forwarded, so that the client gets the broker's own error. A transactional batch over
+//! a learned limit is forwarded too, because the broker first checks whether its transaction has begun.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use sizegate_config::Decode;
+use sizegate_policy::{Learned, Violation};
+use sizegate_protocol::batch::{
+    BATCH_HEADER_BYTES, BatchHeader, Prefix, as_one_batch, largest_message, prefix,
+};
+use sizegate_protocol::inspect::{DeepLimits, Judgement, Measures};
+use sizegate_protocol::vocabulary::{Action, Codec};
+use sizegate_protocol::wire::produce::Layout;
+use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
+
+use super::codec::{evaluate_codec, observe_codec};
+use super::inspector::Inspector;
+use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
+use crate::produce::state::{EvaluationInputs, Measured, Outcome};
+use crate::topics::TopicHandle;
+
+/// Before this version, the broker checks the codec before it checks sizes.
+const FIRST_ZSTD_VERSION: i16 = 7;
+
+/// The transactional flag in the attributes of a magic-2 batch.
+const TRANSACTIONAL: u8 = 0x10;
+
+/// From this version on, Produce carries exactly one magic-2 batch per partition.
+pub(crate) const FIRST_BATCH_VERSION: i16 = 3;
+
+/// Evaluates the batches of one request.
+pub(super) struct BatchEvaluator<'a> {
+    frame: &'a [u8],
+    layout: &'a Layout,
+    inspector: Inspector<'a>,
+    /// The learned limit of the current topic, whose partitions are consecutive.
+    learned: Option<(Arc<TopicHandle>, Option<Learned>)>,
+    /// Learned limits are ignored.
+    by_rules_only: bool,
+    /// The sizes of the request's only batch, if the caller has measured it.
+    measures: Option<&'a Measures>,
+}
+
+impl<'a> BatchEvaluator<'a> {
+    /// Starts the evaluation of one request with the results of its earlier steps.
+    pub(super) fn new(
+        frame: &'a [u8],
+        layout: &'a Layout,
+        decode: Decode,
+        inputs: &'a EvaluationInputs,
+    ) -> Self {
+        Self {
+            frame,
+            layout,
+            inspector: Inspector::new(decode, inputs),
+            learned: None,
+            by_rules_only: false,
+            measures: None,
+        }
+    }
+
+    /// Supplies the measured sizes of the request's only batch.
+    pub(super) const fn with_measures(mut self, measures: Option<&'a Measures>) -> Self {
+        self.measures = measures;
+        self
+    }
+
+    /// Ignores learned limits from here on, because the broker will apply them itself or refuse the whole request.
+    pub(super) fn use_rules_only(&mut self) {
+        self.by_rules_only = true;
+    }
+
+    /// Returns the batches that need a background decode.
+    pub(super) fn into_deferred(self) -> Vec<DeferredDecode> {
+        self.inspector.into_deferred()
+    }
+
+    /// Returns the key under which the `codec` gate's decode of a partition entry is stored.
+    const fn codec_key(&self, partition_entry: usize) -> usize {
+        partition_entry.saturating_add(self.layout.partitions.len())
+    }
+
+    /// Evaluates the batch of one partition entry.
+    pub(super) fn evaluate(
+        &mut self,
+        topic: &Arc<TopicHandle>,
+        partition_entry: usize,
+        records: Range<usize>,
+    ) -> Outcome {
+        let bytes = self.frame.get(records.clone()).unwrap_or_default();
+        if self.layout.version < FIRST_BATCH_VERSION {
+            return self.evaluate_message_set(topic, partition_entry, records, bytes);
+        }
+        let Ok(header) = BatchHeader::read(bytes) else {
+            return self.leave_to_broker(records);
+        };
+        let wire_bytes = usize::try_from(header.wire_bytes()).unwrap_or(usize::MAX);
+        let is_alone = bytes.get(wire_bytes..).is_some_and(is_ignored);
+        if !is_alone || !is_checked_for_size(self.layout, &header) {
+            return self.leave_to_broker(records);
+        }
+        let topic_limit = self.learned(topic);
+        // The broker checks that the transaction has begun before it checks sizes, and only the broker knows that.
+        let learned = topic_limit.filter(|_| !self.by_rules_only && !header.is_transactional());
+        let policy = &topic.policy;
+        let limit = policy.batch_limit_bytes(learned);
+        // The usual case. Build the result in place, because `Measured` has hundreds of bytes.
+        if limit.is_none_or(|limit| header.wire_bytes() <= limit)
+            && policy.codecs.is_none()
+            && self.limits_inside(topic).is_none()
+        {
+            return Outcome::Within(Measured::new(topic, header, topic_limit));
+        }
+        let measured = Measured::new(topic, header, topic_limit);
+        match topic.policy.judge_batch(&measured.facts, learned) {
+            Some(violation) => {
+                self.over_batch(measured, violation, partition_entry, records, bytes)
+            }
+            None => self.evaluate_contents(measured, partition_entry, records, bytes),
+        }
+    }
+
+    fn learned(&mut self, topic: &Arc<TopicHandle>) -> Option<Learned> {
+        match &self.learned {
+            Some((cached, learned)) if Arc::ptr_eq(cached, topic) => *learned,
+            _ => {
+                let learned = self.inspector.inputs.learned(topic);
+                self.learned = Some((Arc::clone(topic), learned));
+                learned
+            }
+        }
+    }
+
+    /// Evaluates what the header alone does not decide: the limits inside the batch, then the codec.
+    #[inline]
+    fn evaluate_contents(
+        &mut self,
+        measured: Measured,
+        partition_entry: usize,
+        records: Range<usize>,
+        bytes: &[u8],
+    ) -> Outcome {
+        if measured.topic.policy.codecs.is_none() {
+            return self.evaluate_inside(measured, partition_entry, records, bytes);
+        }
+        match self.evaluate_inside(measured, partition_entry, records.clone(), bytes) {
+            Outcome::Within(measured) => {
+                let key = self.codec_key(partition_entry);
+                evaluate_codec(&mut self.inspector, measured, key, records, bytes)
+            }
+            Outcome::Over(mut measured, violation) => {
+                let key = self.codec_key(partition_entry);
+                observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
+                Outcome::Over(measured, violation)
+            }
+            outcome @ (Outcome::Pass
+            | Outcome::InvalidPartition
+            | Outcome::InvalidRequest
+            | Outcome::NoRecords(_)
+            | Outcome::OffloadError(..)
+            | Outcome::Error(..)) => outcome,
+        }
+    }
+
+    /// Predicts how the broker treats records that sizegate does not evaluate. The broker first examines the first
+    /// batch of every partition (`RequestUtils.hasTransactionalRecords`), and then the records of the partitions that
+    /// exist (`ProduceRequest.validateRecords`).
+    pub(super) fn leave_to_broker(&self, records: Range<usize>) -> Outcome {
+        let bytes = self.frame.get(records).unwrap_or_default();
+        let version = self.layout.version;
+        if version < FIRST_BATCH_VERSION {
+            return Outcome::Pass;
+        }
+        let (magic, whole) = match prefix(bytes) {
+            Prefix::Cut => return Outcome::InvalidPartition,
+            Prefix::Broken(_) | Prefix::Overflowing => return Outcome::InvalidRequest,
+            Prefix::Whole { magic, bytes } => (magic, bytes),
+        };
+        if magic != 2 {
+            return Outcome::InvalidPartition;
+        }
+        let low = bytes.get(ATTRIBUTES_LOW_AT).copied().unwrap_or_default();
+        if low & TRANSACTIONAL != 0 && !self.layout.is_transactional {
+            return Outcome::InvalidRequest;
+        }
+        match (version, Codec::from_attributes(low.into())) {
+            (..FIRST_ZSTD_VERSION, None) => return Outcome::InvalidRequest,
+            (..FIRST_ZSTD_VERSION, Some(Codec::Zstd)) => return Outcome::InvalidPartition,
+            _ => {}
+        }
+        match prefix(bytes.get(whole..).unwrap_or_default()) {
+            Prefix::Cut => Outcome::Pass,
+            Prefix::Broken(_) | Prefix::Whole { .. } => Outcome::InvalidPartition,
+            Prefix::Overflowing => Outcome::InvalidRequest,
+        }
+    }
+
+    /// Evaluates the message set of a Produce request before version 3. Kafka 4 closes the connection on it, and older
+    /// brokers check each message against their own limit, so it is forwarded unless a rule forbids it. A refusal has
+    /// only an error code, because these versions have no error message.
+    fn evaluate_message_set(
+        &mut self,
+        topic: &Arc<TopicHandle>,
+        partition_entry: usize,
+        records: Range<usize>,
+        bytes: &[u8],
+    ) -> Outcome {
+        let Ok((largest, count)) = largest_message(bytes) else {
+            return Outcome::Pass;
+        };
+        // Check both the largest message and the single batch that the broker converts the set into.
+        let stored_bytes = as_one_batch(bytes).map_or(0, |batch| batch.batch_bytes());
+        let mut header =
+            BatchHeader::of_message(largest.wire_bytes(), largest.crc, largest.attributes, count);
+        let is_over = |bytes: u64| {
+            let limit = topic.policy.batch_limit_bytes(None);
+            limit.is_some_and(|limit| bytes > limit)
+        };
+        if is_over(stored_bytes) && stored_bytes > largest.wire_bytes() {
+            header = BatchHeader::of_message(stored_bytes, largest.crc, largest.attributes, count);
+        }
+        let mut measured = Measured::new(topic, header, self.learned(topic));
+        if measured.facts.codec != Some(Codec::None) {
+            // A wrapper message does not state how many records it holds.
+            measured.facts.records = 0;
+        }
+        match topic.policy.judge_batch(&measured.facts, None) {
+            Some(violation) => {
+                self.over_batch(measured, violation, partition_entry, records, bytes)
+            }
+            None => self.evaluate_contents(measured, partition_entry, records, bytes),
+        }
+    }
+
+    /// Handles a batch that exceeds the `batch` gate. An observed batch is inspected anyway: an operator who enforces
+    /// the rule later needs to know every gate that would refuse it.
+    fn over_batch(
+        &mut self,
+        mut measured: Measured,
+        violation: Violation,
+        partition_entry: usize,
+        records: Range<usize>,
+        bytes: &[u8],
+    ) -> Outcome {
+        let policy = &measured.topic.policy;
+        if policy.action == Action::Observe && !policy.inside.is_none() {
+            let records = records.clone();
+            let (contents, _) =
+                self.inspect_contents(&measured, partition_entry, records, bytes, true);
+            measured.record_other_violations(&contents.overs, &violation);
+        }
+        let key = self.codec_key(partition_entry);
+        observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
+        Outcome::Over(measured, violation)
+    }
+
+    /// Checks the limits inside the batch, using the cheapest sufficient proof.
+    #[inline]
+    fn evaluate_inside(
+        &mut self,
+        mut measured: Measured,
+        partition_entry: usize,
+        records: Range<usize>,
+        bytes: &[u8],
+    ) -> Outcome {
+        let topic = Arc::clone(&measured.topic);
+        if self.limits_inside(&topic).is_none() {
+            return Outcome::Within(measured);
+        }
+        let (contents, was_decoded) =
+            self.inspect_contents(&measured, partition_entry, records, bytes, false);
+        let inspection = contents.inspection;
+        measured.inspected(&inspection);
+        let violation = match inspection.finding {
+            Judgement::Within => return Outcome::Within(measured),
+            // The broker will refuse the batch for its checksum.
+            Judgement::BadCrc => None,
+            Judgement::Over(over) => topic
+                .policy
+                .violation(&over)
+                .or_else(|| topic.policy.above_threshold(&over)),
+            Judgement::Undecodable(reason) => topic.policy.unreadable(reason.label()),
+            // A background decode has failed or has not reached the end either.
+            Judgement::Unfinished if was_decoded || self.inspector.is_decode_exhausted() => {
+                topic.policy.unreadable("too_much_to_decode")
+            }
+            Judgement::Unfinished => None,
+        };
+        match violation {
+            Some(violation) => {
+                measured.record_other_violations(&contents.overs, &violation);
+                Outcome::Over(measured, violation)
+            }
+            None => Outcome::Pass,
+        }
+    }
+
+    /// Returns the limits inside a batch. Until the offload is planned, the offload threshold counts as a limit.
+    fn limits_inside(&self, topic: &TopicHandle) -> DeepLimits {
+        if self.inspector.inputs.is_offload_decided() {
+            topic.policy.inside
+        } else {
+            topic.policy.inside_before_offload()
+        }
+    }
+
+    /// Inspects a batch as far as the decode budget allows, and schedules a background decode for the rest. Also
+    /// returns whether the result is final.
+    fn inspect_contents(
+        &mut self,
+        measured: &Measured,
+        partition_entry: usize,
+        records: Range<usize>,
+        bytes: &[u8],
+        is_over: bool,
+    ) -> (Contents, bool) {
+        if let Some(contents) = self.inspector.deferred_result(partition_entry) {
+            return (contents.clone(), true);
+        }
+        let policy = &measured.topic.policy;
+        let scope = InspectScope {
+            near_share: Some(policy.near_limit),
+            all_gates: policy.action == Action::Observe,
+            is_over,
+        };
+        let header = measured.header;
+        let limits = DeepLimits {
+            is_rewritten: header.magic == 2 && measured.topic.is_rewritten(header.codec()),
+            ..self.limits_inside(&measured.topic)
+        };
+        let by_measures = |measures: &Measures| measures.within(&header, &limits, scope.effort());
+        if let Some(inspection) = self.measures.and_then(by_measures) {
+            let overs = Vec::new();
+            return (Contents { inspection, overs }, true);
+        }
+        let contents = self.inspector.inspect_now(&header, bytes, &limits, scope);
+        let is_cut =
+            contents.inspection.is_cut || contents.inspection.finding == Judgement::Unfinished;
+        if is_cut && !self.inspector.is_decode_exhausted() && self.inspector.decode != Decode::Never
+        {
+            self.inspector.decode_later(DeferredDecode {
+                key: partition_entry,
+                records,
+                header,
+                limits,
+                scope,
+            });
+        }
+        (contents, false)
+    }
+}
+
+/// Returns whether the broker would check this batch's size, provided that no further batch follows it. That requires
+/// one complete magic-2 batch with base offset 0 that passes the earlier checks
+/// (`RequestUtils.hasTransactionalRecords`, `ProduceRequest.validateRecords`, `LogValidator`).
+pub(crate) fn is_checked_for_size(layout: &Layout, header: &BatchHeader) -> bool {
+    header.magic == 2
+        && header.base_offset == 0
+        && header.wire_bytes() >= BATCH_HEADER_BYTES as u64
+        // Before version 7, the broker first refuses zstd and unknown codecs.
+        && (layout.version >= FIRST_ZSTD_VERSION || header.codec().is_some_and(|codec| codec != Codec::Zstd))
+        && (!header.is_transactional() || layout.is_transactional)
+}
+
+/// Returns whether the broker ignores the bytes after a batch, which it does if they look like a truncated batch.
+fn is_ignored(trailing: &[u8]) -> bool {
+    matches!(prefix(trailing), Prefix::Cut)
+}

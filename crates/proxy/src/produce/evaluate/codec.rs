@@ -1,0 +1,156 @@
+//! The `codec` gate: refuses a large batch whose codec its rule does not allow.
+//!
+//! The gate applies to batches that are within every size limit or only observed. Nothing here runs unless the rule has
+//! `codecs`.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use sizegate_policy::{CodecRule, Size, Violation};
+use sizegate_protocol::batch::BATCH_HEADER_BYTES;
+use sizegate_protocol::inspect::{DeepLimits, Judgement};
+use sizegate_protocol::vocabulary::{Action, Codec};
+
+use super::inspector::Inspector;
+use crate::produce::inspect::{DeferredDecode, InspectScope, with_scratch};
+use crate::produce::state::{Measured, Outcome};
+
+/// A batch counts as incompressible if a sample of it shrinks by less than this.
+const MIN_GAIN_PERCENT: u64 = 5;
+
+/// The gate's result for one batch.
+enum CodecVerdict {
+    Within,
+    /// The broker will refuse the batch for another reason, or it must be decoded first.
+    Undecided,
+    Over(Violation),
+}
+
+/// Applies the gate to a batch that is within every size limit.
+pub(super) fn evaluate_codec(
+    inspector: &mut Inspector<'_>,
+    mut measured: Measured,
+    decode_key: usize,
+    records: Range<usize>,
+    bytes: &[u8],
+) -> Outcome {
+    match check_codec(inspector, &mut measured, decode_key, records, bytes) {
+        CodecVerdict::Within => Outcome::Within(measured),
+        CodecVerdict::Undecided => Outcome::Pass,
+        CodecVerdict::Over(violation) => Outcome::Over(measured, violation),
+    }
+}
+
+/// Applies the gate to a batch that exceeds an observed limit. An operator who enforces the rule later needs to
+/// know every gate that would refuse the batch.
+pub(super) fn observe_codec(
+    inspector: &mut Inspector<'_>,
+    measured: &mut Measured,
+    decode_key: usize,
+    records: Range<usize>,
+    bytes: &[u8],
+) {
+    if measured.topic.policy.action != Action::Observe {
+        return;
+    }
+    let proof = measured.proof;
+    if let CodecVerdict::Over(violation) =
+        check_codec(inspector, measured, decode_key, records, bytes)
+    {
+        measured.also.push(violation);
+    }
+    // Keep the proof of the first violation.
+    measured.proof = proof.or(measured.proof);
+}
+
+fn check_codec(
+    inspector: &mut Inspector<'_>,
+    measured: &mut Measured,
+    decode_key: usize,
+    records: Range<usize>,
+    bytes: &[u8],
+) -> CodecVerdict {
+    let topic = Arc::clone(&measured.topic);
+    let Some(rule) = &topic.policy.codecs else {
+        return CodecVerdict::Within;
+    };
+    let is_small = |size| matches!(size, Some(Size::Exact(bytes)) if bytes <= rule.above_bytes);
+    if rule.allows(measured.facts.codec) || is_small(measured.facts.uncompressed) {
+        return CodecVerdict::Within;
+    }
+    let limits = limits(rule);
+    let known = inspector
+        .deferred_result(decode_key)
+        .map(|contents| contents.inspection);
+    let was_decoded = known.is_some() || inspector.is_decode_exhausted();
+    let header = measured.header;
+    let inspection = known.unwrap_or_else(|| {
+        inspector
+            .inspect_now(&header, bytes, &limits, InspectScope::VERDICT)
+            .inspection
+    });
+    measured.proof = Some(inspection.proof);
+    let known = measured.facts.uncompressed;
+    let violation = match inspection.finding {
+        Judgement::Within => return CodecVerdict::Within,
+        // The broker will refuse the batch for its checksum.
+        Judgement::BadCrc => return CodecVerdict::Undecided,
+        Judgement::Over(over) => {
+            let size = known.unwrap_or(over.size);
+            measured.facts.uncompressed = Some(size);
+            rule.violation(size).or_else(|| rule.violation(over.size))
+        }
+        Judgement::Undecodable(reason) => Some(rule.unreadable(reason.label())),
+        // The other gates have decoded the whole batch, so its size is known.
+        Judgement::Unfinished if matches!(known, Some(Size::Exact(_))) => {
+            known.and_then(|size| rule.violation(size))
+        }
+        Judgement::Unfinished if was_decoded => Some(rule.unreadable("too_much_to_decode")),
+        Judgement::Unfinished => {
+            inspector.decode_later(DeferredDecode {
+                key: decode_key,
+                records,
+                header,
+                limits,
+                scope: InspectScope::VERDICT,
+            });
+            return CodecVerdict::Undecided;
+        }
+    };
+    let Some(violation) = violation else {
+        return CodecVerdict::Within;
+    };
+    measured.gain = gain(rule, measured, bytes);
+    let is_incompressible = violation.unreadable.is_none()
+        && measured
+            .gain
+            .is_some_and(|(_, percent)| percent < MIN_GAIN_PERCENT);
+    if rule.unless_incompressible && is_incompressible {
+        return CodecVerdict::Within;
+    }
+    CodecVerdict::Over(violation)
+}
+
+fn limits(rule: &CodecRule) -> DeepLimits {
+    DeepLimits {
+        uncompressed_bytes: Some(rule.above_bytes),
+        ..DeepLimits::NONE
+    }
+}
+
+/// Returns the fastest allowed codec and the percentage that it would save.
+fn gain(rule: &CodecRule, measured: &Measured, bytes: &[u8]) -> Option<(Codec, u64)> {
+    let allowed = rule.fastest()?;
+    let codec = measured.facts.codec?;
+    // A legacy message set is sampled as it is. Compressed wrapper messages are not opened.
+    let (payload, codec) = match measured.header.magic {
+        2 => {
+            let end = usize::try_from(measured.facts.wire_bytes).ok()?;
+            (bytes.get(BATCH_HEADER_BYTES..end)?, codec)
+        }
+        _ if codec == Codec::None => (bytes, codec),
+        _ => return None,
+    };
+    let percent = with_scratch(|scratch| scratch.gain_percent(payload, codec, allowed))?;
+    Some((allowed, percent))
+}

@@ -1,0 +1,226 @@
+//! Plans which values of a request to offload, and puts placeholders for their tickets into its frame.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sizegate_config::StoreFailure;
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::wire::produce::Layout;
+use sizegate_store::Failure;
+use sizegate_ticket::{Class, Issuer, Namespace, OpenBatch, Planned, offload, plan_offload};
+
+use super::deadline::deadline;
+use super::rewrite::{adopt_frame, replace_records};
+use crate::claims::Claims;
+use crate::produce::state::{
+    FrameMemory, OffloadState, Original, PendingProduce, PlannedBatch, RequestOffload, ToOffload,
+};
+use crate::shared::Shared;
+
+/// Tickets are signed for the cluster id only if a broker has confirmed it this recently.
+const MAX_CLUSTER_ID_AGE: Duration = Duration::from_secs(1);
+
+/// Plans the offload, and replaces the request's frame with one that has placeholders for the tickets.
+pub(crate) async fn plan(
+    shared: &Shared,
+    pending: &mut PendingProduce,
+    candidates: Vec<ToOffload>,
+) {
+    let mut layout = Layout::default();
+    // The frame has been parsed before, so this cannot fail.
+    let _ = layout.read(&pending.frame, pending.head.api_version);
+    let deadline = deadline(pending.arrival.ended, layout.timeout_ms);
+    let acks = layout.acks;
+    let failure_modes = candidates
+        .iter()
+        .map(|batch| (batch.partition_entry, on_failure(batch)));
+    let failure_modes: Vec<(usize, StoreFailure)> = failure_modes.collect();
+    // After the cluster has been replaced, a producer can reconnect and send without asking for metadata.
+    let confirming = shared.cluster.confirm_cluster_id(None, MAX_CLUSTER_ID_AGE);
+    let _ = tokio::time::timeout_at(deadline.into(), confirming).await;
+    let plans = match claims_and_namespace(shared) {
+        Some((claims, namespace)) => {
+            reserve_and_plan(shared, claims, namespace, pending, candidates, deadline).await
+        }
+        None => Err(Failure::new(
+            Class::Transient,
+            "NoClusterId",
+            "no broker has told the cluster's id yet",
+        )),
+    };
+    let mut offload_state = RequestOffload::default();
+    match plans {
+        Ok((states, frame, memory)) => {
+            offload_state.states = states;
+            if let Some(frame) = frame {
+                let original = std::mem::replace(&mut pending.frame, frame);
+                pending.original = Some(Original {
+                    frame: original,
+                    memory,
+                    deadline,
+                    acks,
+                });
+                adopt_frame(shared, pending);
+            } else {
+                pending.lease = shared.budget.charge(pending.frame.len());
+            }
+        }
+        Err(failure) => {
+            for (entry, on_failure) in failure_modes {
+                let state = OffloadState::failed(failure.clone(), on_failure, acks);
+                offload_state.states.insert(entry, state);
+            }
+        }
+    }
+    pending.inputs.offload = Some(Box::new(offload_state));
+    pending.inputs.forget_inspected();
+}
+
+fn claims_and_namespace(shared: &Shared) -> Option<(&Claims, Arc<Namespace>)> {
+    let claims = shared.claims.as_ref()?;
+    Some((claims, claims.namespace(&shared.cluster)?))
+}
+
+fn on_failure(candidate: &ToOffload) -> StoreFailure {
+    let offload = candidate.topic.policy.offload.as_ref();
+    offload.map_or(StoreFailure::Refuse, |offload| offload.on_store_failure)
+}
+
+type Plans = (
+    BTreeMap<usize, OffloadState>,
+    Option<Bytes>,
+    Arc<FrameMemory>,
+);
+
+/// Reserves offload memory and plans each batch. The frame's lease moves into the result; after a failure, the request
+/// keeps one.
+async fn reserve_and_plan(
+    shared: &Shared,
+    claims: &Claims,
+    namespace: Arc<Namespace>,
+    pending: &mut PendingProduce,
+    candidates: Vec<ToOffload>,
+    deadline: Instant,
+) -> Result<Plans, Failure> {
+    // The pool must hold a decompressed batch as well as its objects and the rewritten frames.
+    let max_bytes = claims.lane_bytes() / 2;
+    let frame = pending.frame.clone();
+    let lease = std::mem::take(&mut pending.lease);
+    let ranges: Vec<Range<usize>> = candidates
+        .iter()
+        .map(|batch| batch.records.clone())
+        .collect();
+    let sized = shared.run_blocking(move || {
+        let bytes = estimate_memory(&frame, &ranges, max_bytes);
+        drop(frame);
+        (bytes, lease)
+    });
+    let Some((bytes, lease)) = sized.await else {
+        pending.lease = shared.budget.charge(pending.frame.len());
+        return Err(Failure::stopped("the process ends"));
+    };
+    let Some(permit) = claims.room(bytes, deadline).await else {
+        pending.lease = lease;
+        return Err(Failure::new(
+            Class::Transient,
+            "NoMemory",
+            "no memory for it came back in time",
+        ));
+    };
+    let memory = Arc::new(FrameMemory {
+        _frame: lease,
+        _offload: permit,
+    });
+    let (frame, version) = (pending.frame.clone(), pending.head.api_version);
+    let task_memory = Arc::clone(&memory);
+    let work = move || {
+        let mut states = BTreeMap::new();
+        let mut replacements = BTreeMap::new();
+        let mut decoders = Decoders::new();
+        for candidate in candidates {
+            let entry = candidate.partition_entry;
+            let state = plan_batch(&frame, candidate, &namespace, max_bytes, &mut decoders);
+            if let OffloadState::Planned(planned) = &state {
+                replacements.insert(entry, planned.placeholders.clone());
+            }
+            states.insert(entry, state);
+        }
+        let has_replacements = !replacements.is_empty();
+        let rewritten = has_replacements
+            .then(|| replace_records(&frame, version, &replacements))
+            .flatten();
+        drop((frame, task_memory));
+        (states, rewritten)
+    };
+    let Some((states, rewritten)) = shared.run_blocking(work).await else {
+        pending.lease = shared.budget.charge(pending.frame.len());
+        return Err(Failure::stopped("the process ends"));
+    };
+    Ok((states, rewritten, memory))
+}
+
+/// Estimates the memory for offloading these batches: each decompressed, compressed again as objects, and the rewritten
+/// frame.
+fn estimate_memory(frame: &[u8], batches: &[Range<usize>], max_bytes: u64) -> u64 {
+    let mut decoders = Decoders::new();
+    let frames = frame.len() as u64;
+    batches.iter().fold(frames, |sum, range| {
+        let batch = frame.get(range.clone()).unwrap_or_default();
+        let decoded_bytes = OpenBatch::made_bytes(batch, max_bytes, &mut decoders).unwrap_or(0);
+        sum.saturating_add(decoded_bytes.saturating_mul(2))
+    })
+}
+
+/// Plans one batch, which may have up to `max_bytes` after decompression.
+pub(crate) fn plan_batch(
+    frame: &Bytes,
+    candidate: ToOffload,
+    namespace: &Arc<Namespace>,
+    max_bytes: u64,
+    decoders: &mut Decoders,
+) -> OffloadState {
+    let ToOffload {
+        records,
+        topic,
+        fit,
+        ..
+    } = candidate;
+    let (Some(offloading), Some(batch)) = (&topic.policy.offload, frame.get(records)) else {
+        return OffloadState::Unchanged;
+    };
+    // An uncompressed batch needs no extra memory, because its records are slices of the frame.
+    let is_plain = BatchHeader::read(batch).is_ok_and(|header| header.codec() == Some(Codec::None));
+    let max_bytes = if is_plain { u64::MAX } else { max_bytes };
+    let Ok(batch) = OpenBatch::open(&frame.slice_ref(batch), max_bytes, decoders) else {
+        return OffloadState::Unchanged;
+    };
+    let issuer = Arc::new(Issuer {
+        topic: Arc::clone(&topic.name),
+        namespace: Arc::clone(namespace),
+        keys: Arc::clone(&offloading.claims.keys),
+        layout: offloading.claims.layout,
+    });
+    let plan = match plan_offload(&batch, offloading.above_bytes, &fit, &issuer) {
+        Planned::Nothing => return OffloadState::Unchanged,
+        Planned::Forged {
+            record,
+            why: reason,
+        } => return OffloadState::Forged(record, reason),
+        Planned::Offload(plan) => plan,
+    };
+    match offload(&batch, &plan, &plan.stand_ins(&issuer)) {
+        Ok(placeholders) => OffloadState::Planned(Box::new(PlannedBatch {
+            topic,
+            batch,
+            plan,
+            issuer,
+            placeholders,
+        })),
+        Err(_) => OffloadState::Unchanged,
+    }
+}

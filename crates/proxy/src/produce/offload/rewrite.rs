@@ -1,0 +1,41 @@
+//! Replaces the records of some partitions in a Produce request.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use sizegate_protocol::wire::api::PREFIX_BYTES;
+use sizegate_protocol::wire::produce::Layout;
+use sizegate_protocol::wire::splice::Piece;
+
+use crate::produce::state::PendingProduce;
+use crate::shared::Shared;
+
+/// Returns a contiguous copy of the request in which the records of these entries are replaced.
+pub(crate) fn replace_records(
+    frame: &Bytes,
+    version: i16,
+    replacements: &BTreeMap<usize, Vec<Bytes>>,
+) -> Option<Bytes> {
+    let mut layout = Layout::default();
+    layout.read(frame, version).ok()?;
+    let all = layout.topics.iter().enumerate();
+    let all: Vec<(usize, Vec<usize>)> = all
+        .map(|(index, topic)| (index, topic.partitions.clone().collect()))
+        .collect();
+    let pieces = layout.splice_with(&all, |entry| replacements.get(&entry).map(Vec::as_slice));
+    let mut rewritten = BytesMut::new();
+    for piece in &pieces {
+        rewritten.extend_from_slice(match piece {
+            Piece::Original(range) => frame.get(range.clone())?,
+            Piece::Made(bytes) => bytes,
+        });
+    }
+    Some(rewritten.freeze())
+}
+
+/// Updates the request's size and memory lease after its frame has been replaced.
+pub(super) fn adopt_frame(shared: &Shared, pending: &mut PendingProduce) {
+    let bytes = pending.frame.len().saturating_sub(PREFIX_BYTES);
+    pending.head.request_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    pending.lease = shared.budget.charge(pending.frame.len());
+}

@@ -1,0 +1,24 @@
+//! Verifies the produced records that have the ticket header.
+
+use sizegate_ticket::MAX_SEARCHED_BYTES;
+
+use super::deadline::deadline;
+use crate::produce::state::{PendingProduce, ToVerify, Verifications};
+use crate::shared::Shared;
+
+/// Verifies the records with the ticket header in these batches.
+pub(crate) async fn verify(shared: &Shared, pending: &mut PendingProduce, batches: Vec<ToVerify>) {
+    let deadline = deadline(pending.arrival.ended, 0);
+    let mut budget_bytes = MAX_SEARCHED_BYTES;
+    let mut verifications = Verifications::new();
+    for batch in batches {
+        let (Some(claims), Some(tickets)) = (&shared.claims, &batch.topic.policy.tickets) else {
+            continue;
+        };
+        let records = pending.frame.slice(batch.records);
+        let topic_and_keys = (&batch.topic.name, &tickets.claims.keys);
+        let verifying = claims.verify(shared, records, topic_and_keys, &mut budget_bytes, deadline);
+        verifications.insert(batch.partition_entry, verifying.await);
+    }
+    pending.inputs.verified = Some(Box::new(verifications));
+}

@@ -1,0 +1,12 @@
+//! Stage 6: merges sizegate's refusals into the broker's response, explains the broker's own refusals, and counts the
+//! batches that were stored.
+
+mod explain;
+mod forwarded;
+mod refused;
+mod sent;
+
+pub(crate) use self::explain::Explainer;
+pub(crate) use self::forwarded::ForwardedProduce;
+pub(crate) use self::refused::{RefusedPartition, by_topic};
+pub(crate) use self::sent::{ForwardedTally, SentBatch, SentBatches, StoredTally};

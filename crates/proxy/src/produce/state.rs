@@ -1,0 +1,17 @@
+//! The data that passes between the stages of the Produce pipeline. Nothing here does I/O.
+
+mod duplicates;
+mod failed_batches;
+mod inputs;
+mod offload;
+mod outcome;
+mod pending;
+mod step;
+
+pub(crate) use self::duplicates::Duplicates;
+pub(crate) use self::failed_batches::{FailedBatches, Key};
+pub(crate) use self::inputs::{Confirmation, EvaluationInputs, MAX_LIMIT_AGE, Verifications};
+pub(crate) use self::offload::{OffloadError, OffloadState, PlannedBatch, RequestOffload};
+pub(crate) use self::outcome::{Evaluated, Measured, Outcome};
+pub(crate) use self::pending::{FrameMemory, Original, PendingProduce};
+pub(crate) use self::step::{ClusterQuery, Step, ToConfirm, ToOffload, ToVerify, Work};

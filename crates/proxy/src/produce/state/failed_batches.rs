@@ -1,0 +1,121 @@
+//! Remembers the batches that sizegate answered with a retriable error, until their producer resends them.
+//! `commit/ordering.rs` explains why later batches must wait for them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use sizegate_protocol::batch::BatchHeader;
+
+use crate::topics::OwnedKey;
+
+/// A connection with more failed batches than this is closed.
+const MAX_FAILED_BATCHES: usize = 16_384;
+/// The approximate memory of one entry.
+const ENTRY_BYTES: usize = 128;
+/// Batches that were in flight behind a failed one arrive well within this time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A producer id, a partition and its topic.
+pub(crate) type Key = (i64, i32, OwnedKey);
+
+/// The oldest failed batch of each producer and partition.
+#[derive(Debug, Default)]
+pub(crate) struct FailedBatches {
+    batches: BTreeMap<Key, Failed>,
+    has_overflowed: bool,
+    is_retry_overdue: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Failed {
+    epoch: i16,
+    sequence: i32,
+    error_code: i16,
+    at: Instant,
+}
+
+impl FailedBatches {
+    /// Returns whether every failed batch has been retried.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// Returns whether a producer has a failed batch, in which case its requests must not take a fast path.
+    #[inline]
+    pub(crate) fn has_producer(&self, producer_id: i64) -> bool {
+        !self.batches.is_empty() && self.find_producer(producer_id)
+    }
+
+    #[cold]
+    fn find_producer(&self, producer_id: i64) -> bool {
+        let first = (producer_id, i32::MIN, OwnedKey::FIRST);
+        let next = self.batches.range(first..).next();
+        next.is_some_and(|((id, ..), _)| *id == producer_id)
+    }
+
+    /// Returns whether a failed batch could not be recorded, so that the connection must be closed.
+    pub(crate) const fn has_overflowed(&self) -> bool {
+        self.has_overflowed
+    }
+
+    /// Returns whether a batch was held back for a retry that is overdue, so that the connection must be closed.
+    pub(crate) const fn is_retry_overdue(&self) -> bool {
+        self.is_retry_overdue
+    }
+
+    /// Returns the approximate memory in use.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        self.batches.len().saturating_mul(ENTRY_BYTES)
+    }
+
+    /// Returns the error for a batch that would overtake a failed one, and forgets a failed batch that is resolved.
+    pub(crate) fn check(&mut self, key: &Key, batch: &BatchHeader) -> Option<i16> {
+        let failed = *self.batches.get(key)?;
+        let is_same_epoch = batch.producer_epoch == failed.epoch;
+        if batch.producer_epoch > failed.epoch
+            || (is_same_epoch && batch.base_sequence == failed.sequence)
+        {
+            self.batches.remove(key);
+            return None;
+        }
+        let would_overtake = is_same_epoch && is_later(batch.base_sequence, failed.sequence);
+        self.is_retry_overdue |= would_overtake && failed.at.elapsed() > RETRY_TIMEOUT;
+        would_overtake.then_some(failed.error_code)
+    }
+
+    pub(crate) fn insert(&mut self, key: Key, batch: &BatchHeader, error_code: i16) {
+        let failed = Failed {
+            epoch: batch.producer_epoch,
+            sequence: batch.base_sequence,
+            error_code,
+            at: Instant::now(),
+        };
+        let is_full = self.batches.len() >= MAX_FAILED_BATCHES;
+        match self.batches.get_mut(&key) {
+            Some(known) => {
+                if known.epoch == failed.epoch && is_later(known.sequence, failed.sequence) {
+                    *known = failed;
+                }
+            }
+            None if is_full => self.has_overflowed = true,
+            None => drop(self.batches.insert(key, failed)),
+        }
+    }
+}
+
+/// Compares sequence numbers, which wrap from `i32::MAX` to 0.
+const fn is_later(sequence: i32, other: i32) -> bool {
+    let distance = sequence.wrapping_sub(other) & i32::MAX;
+    distance > 0 && distance <= i32::MAX / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sequence_numbers_are_ordered_across_the_wrap() {
+        assert!(is_later(1, 0) && is_later(0, i32::MAX) && is_later(5, i32::MAX - 5));
+        assert!(!is_later(0, 0) && !is_later(0, 1) && !is_later(i32::MAX, 0));
+    }
+}

@@ -1,0 +1,130 @@
+//! The results of a request's steps, which its next evaluation uses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sizegate_policy::Learned;
+
+use super::offload::RequestOffload;
+use crate::claims::{Verified, VerifyError};
+use crate::produce::inspect::Inspected;
+use crate::topics::TopicHandle;
+
+/// A learned limit of at most this age may refuse a batch without being read again. No broker changes a limit and
+/// reports it faster, and a client that resends a refused batch without a pause causes at most 200 reads per second.
+pub(crate) const MAX_LIMIT_AGE: Duration = Duration::from_millis(5);
+
+/// The results of verification, by partition entry.
+pub(crate) type Verifications = BTreeMap<usize, Result<Verified, VerifyError>>;
+
+/// The results of a request's steps so far, which ensure that no step is repeated. One is created and dropped for every
+/// request, so it is small and allocates nothing until a step has run.
+#[derive(Debug, Default)]
+pub(crate) struct EvaluationInputs {
+    /// Unknown topic ids have been looked up.
+    pub has_resolved_ids: bool,
+    /// Unknown topic names have been looked up.
+    pub has_resolved_names: bool,
+    /// Topics and learned limits have been confirmed.
+    pub has_confirmed: bool,
+    confirmations: Option<Box<Confirmations>>,
+    /// The broker's request size limit has been looked up.
+    pub has_read_frame_limit: bool,
+    /// The broker's request size limit, if it could be read.
+    pub frame_limit: Option<u64>,
+    /// The number of background decodes so far.
+    pub decodes: u8,
+    pub inspected: Inspected,
+    /// The result of verifying the records with the ticket header, once that is done.
+    pub verified: Option<Box<Verifications>>,
+    /// The state of the offload, once it has been planned.
+    pub offload: Option<Box<RequestOffload>>,
+}
+
+/// The broker's answers about the topics that were confirmed.
+#[derive(Debug, Default)]
+struct Confirmations {
+    /// Topics that could not be confirmed, because the cluster did not answer or hides them.
+    unavailable: BTreeSet<Arc<str>>,
+    /// Topics that the broker does not have.
+    absent: BTreeSet<Arc<str>>,
+    /// The limits that this connection's broker applies, freshly read.
+    confirmed: BTreeMap<Arc<str>, Learned>,
+}
+
+/// The broker's answer about one topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Confirmation {
+    /// The broker did not answer, or hides the topic.
+    Unavailable,
+    /// The topic does not exist.
+    Absent,
+    /// The topic exists and has this limit; `None` if the limit cannot be read.
+    Exists(Option<Learned>),
+}
+
+impl EvaluationInputs {
+    /// Discards confirmations that have become too old to justify a refusal. They are repeated if they still matter.
+    pub(crate) fn expire_confirmations(&mut self) {
+        self.has_confirmed = false;
+        self.confirmations = None;
+    }
+
+    /// Returns whether the offload has been planned, after which the offload threshold is not checked again.
+    pub(crate) fn is_offload_decided(&self) -> bool {
+        self.offload.is_some()
+    }
+
+    /// Discards the results of background decodes, because the frame has been rewritten.
+    pub(crate) fn forget_inspected(&mut self) {
+        self.decodes = 0;
+        self.inspected.clear();
+    }
+
+    /// Returns whether the topic could not be confirmed.
+    pub(crate) fn is_unavailable(&self, topic: &str) -> bool {
+        let confirmations = self.confirmations.as_ref();
+        confirmations.is_some_and(|confirmations| confirmations.unavailable.contains(topic))
+    }
+
+    /// Returns whether the broker does not have the topic.
+    pub(crate) fn is_absent(&self, topic: &str) -> bool {
+        let confirmations = self.confirmations.as_ref();
+        confirmations.is_some_and(|confirmations| confirmations.absent.contains(topic))
+    }
+
+    /// Records the broker's answer about a topic.
+    pub(crate) fn confirm(&mut self, topic: Arc<str>, confirmed: Confirmation) {
+        let confirmations = self.confirmations.get_or_insert_default();
+        match confirmed {
+            Confirmation::Unavailable => drop(confirmations.unavailable.insert(topic)),
+            Confirmation::Absent => drop(confirmations.absent.insert(topic)),
+            Confirmation::Exists(Some(limit)) => drop(confirmations.confirmed.insert(topic, limit)),
+            Confirmation::Exists(None) => {}
+        }
+    }
+
+    /// Adds the results of a background decode. Another may follow if a learned limit turns out not to apply.
+    pub(crate) fn add_inspected(&mut self, inspected: Inspected) {
+        self.decodes = self.decodes.saturating_add(1);
+        self.inspected.extend(inspected);
+        self.inspected.sort_by_key(|(entry, _)| *entry);
+    }
+
+    /// Returns the learned limit to apply: the confirmed one after a confirmation, and the cached one before.
+    pub(crate) fn learned(&self, topic: &TopicHandle) -> Option<Learned> {
+        if !self.has_confirmed {
+            return topic.learned();
+        }
+        let confirmations = self.confirmations.as_ref();
+        let confirmed = |name: &str| {
+            confirmations.and_then(|confirmations| confirmations.confirmed.get(name).copied())
+        };
+        let policy = &topic.policy;
+        policy.tightest(confirmed(&topic.name), |index| {
+            let member = policy.members.get(index)?;
+            confirmed(&member.topic).map(|learned| learned.value)
+        })
+    }
+}

@@ -1,0 +1,205 @@
+//! The result of evaluating one partition.
+//!
+//! Matches on [`Outcome`] use no wildcard, so that the compiler points to every place that a new variant affects.
+
+use std::sync::Arc;
+
+use sizegate_policy::{BatchFacts, Learned, Size, Violation};
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::inspect::{Inspection, NearGates, Over, Proof, Sizes};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate};
+
+use super::offload::OffloadError;
+use crate::topics::TopicHandle;
+
+/// One partition entry and its outcome.
+#[derive(Debug)]
+pub(crate) struct Evaluated {
+    /// The index in the layout's `topics`.
+    pub topic_entry: usize,
+    /// The index in the layout's `partitions`.
+    pub partition_entry: usize,
+    pub outcome: Outcome,
+}
+
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// The batch is forwarded unmeasured, and the broker decides.
+    Pass,
+    /// The broker will refuse the partition, whatever other batches the request has for it.
+    InvalidPartition,
+    /// The broker will refuse the whole request before it checks sizes, for example for a transactional batch without a
+    /// transactional id.
+    InvalidRequest,
+    /// The batch is within all limits.
+    Within(Measured),
+    /// The batch exceeds a limit.
+    Over(Measured, Violation),
+    /// The records are null, on which the broker would neither answer nor close the connection.
+    NoRecords(Arc<TopicHandle>),
+    /// The batch has an invalid ticket, or its offload failed.
+    OffloadError(Arc<TopicHandle>, OffloadError),
+    /// sizegate answers with this error code and text, for a reason other than size.
+    Error(i16, &'static str),
+}
+
+/// A batch that was measured.
+#[derive(Debug)]
+pub(crate) struct Measured {
+    pub topic: Arc<TopicHandle>,
+    pub header: BatchHeader,
+    pub facts: BatchFacts,
+    /// The wire size is near the limit of the `batch` gate.
+    pub is_near: bool,
+    /// The proof that decided the limits inside the batch, if there are any.
+    pub proof: Option<Proof>,
+    /// The gates inside the batch at which it is near the limit.
+    pub near: NearGates,
+    /// The sizes of the records, if they were sampled for the histograms.
+    pub sizes: Option<Box<Sizes>>,
+    /// The uncompressed size including the 61-byte header, if it was sampled.
+    pub uncompressed_bytes: Option<u64>,
+    /// Further violations of a batch that exceeds a limit, as far as they were checked.
+    pub also: Vec<Violation>,
+    /// An allowed codec and the percentage that it saved on a sample, if the `codec` gate tried it.
+    pub gain: Option<(Codec, u64)>,
+}
+
+impl Outcome {
+    /// Returns whether sizegate answers this partition itself.
+    pub(crate) fn is_refused(&self) -> bool {
+        match self {
+            Self::Pass | Self::InvalidPartition | Self::InvalidRequest | Self::Within(_) => false,
+            Self::Over(measured, _) => match measured.topic.policy.action {
+                Action::Observe => false,
+                // The batch is too large even with tickets, or tickets cannot fix it.
+                Action::Reject | Action::Offload | Action::Redeem => true,
+            },
+            Self::NoRecords(_) | Self::Error(..) | Self::OffloadError(..) => true,
+        }
+    }
+
+    /// Returns the batch and its violation, if it exceeds a limit.
+    pub(crate) const fn violation(&self) -> Option<(&Measured, &Violation)> {
+        match self {
+            Self::Over(measured, violation) => Some((measured, violation)),
+            Self::Pass
+            | Self::InvalidPartition
+            | Self::InvalidRequest
+            | Self::Within(_)
+            | Self::NoRecords(_)
+            | Self::OffloadError(..)
+            | Self::Error(..) => None,
+        }
+    }
+
+    /// Returns the measurements of a batch that was evaluated by size.
+    pub(crate) const fn measured(&self) -> Option<&Measured> {
+        match self {
+            Self::Within(measured) | Self::Over(measured, _) => Some(measured),
+            Self::Pass
+            | Self::InvalidPartition
+            | Self::InvalidRequest
+            | Self::NoRecords(_)
+            | Self::OffloadError(..)
+            | Self::Error(..) => None,
+        }
+    }
+
+    /// Returns whether the broker will refuse the whole request because of this batch.
+    pub(crate) const fn invalidates_request(&self) -> bool {
+        match self {
+            Self::InvalidRequest => true,
+            Self::Pass
+            | Self::InvalidPartition
+            | Self::Within(_)
+            | Self::Over(..)
+            | Self::NoRecords(_)
+            | Self::OffloadError(..)
+            | Self::Error(..) => false,
+        }
+    }
+
+    /// Returns whether this batch determines the broker's response even if it is not the partition's last.
+    pub(crate) const fn decides_response(&self) -> bool {
+        match self {
+            Self::InvalidPartition | Self::InvalidRequest => true,
+            Self::Pass
+            | Self::Within(_)
+            | Self::Over(..)
+            | Self::NoRecords(_)
+            | Self::OffloadError(..)
+            | Self::Error(..) => false,
+        }
+    }
+}
+
+impl Measured {
+    #[inline]
+    pub(crate) fn new(
+        topic: &Arc<TopicHandle>,
+        header: BatchHeader,
+        learned: Option<Learned>,
+    ) -> Self {
+        let policy = &topic.policy;
+        let limit = policy.batch_limit_bytes(learned);
+        Self {
+            topic: Arc::clone(topic),
+            header,
+            facts: facts(&header),
+            is_near: limit.is_some_and(|limit| policy.is_near(header.wire_bytes(), limit)),
+            proof: None,
+            near: NearGates::NONE,
+            sizes: None,
+            uncompressed_bytes: None,
+            also: Vec::new(),
+            gain: None,
+        }
+    }
+
+    /// Records the result of an inspection.
+    pub(crate) fn inspected(&mut self, inspection: &Inspection) {
+        self.proof = Some(inspection.proof);
+        self.facts.uncompressed = inspection.uncompressed.or(self.facts.uncompressed);
+        self.facts.largest = inspection.largest;
+        self.facts.seen = inspection.seen;
+        self.near = inspection.near;
+    }
+
+    /// Records the violations at gates other than that of `first`.
+    pub(crate) fn record_other_violations(&mut self, overs: &[Over], first: &Violation) {
+        for over in overs {
+            let is_noted = |noted: &Violation| noted.limit.gate == over.gate;
+            if is_noted(first) || self.also.iter().any(is_noted) {
+                continue;
+            }
+            self.also.extend(self.topic.policy.violation(over));
+        }
+        self.also.sort_by_key(|violation| violation.limit.gate);
+    }
+
+    /// Returns the gates at which the batch is near its limit.
+    pub(crate) fn near_gates(&self) -> impl Iterator<Item = Gate> + '_ {
+        let policy = &self.topic.policy;
+        // The offload threshold is not a limit.
+        let is_limit = |gate: &Gate| *gate != Gate::Value || policy.inside.value_bytes.is_some();
+        self.is_near
+            .then_some(Gate::Batch)
+            .into_iter()
+            .chain(self.near.gates().filter(is_limit))
+    }
+}
+
+/// Returns the facts that the header alone provides.
+fn facts(header: &BatchHeader) -> BatchFacts {
+    let codec = header.codec();
+    let wire_bytes = header.wire_bytes();
+    BatchFacts {
+        wire_bytes,
+        uncompressed: (codec == Some(Codec::None)).then_some(Size::Exact(wire_bytes)),
+        codec,
+        records: header.records_count,
+        largest: None,
+        seen: None,
+    }
+}
