@@ -1,11 +1,14 @@
 //! Keeps the paths of earlier releases.
 #![allow(missing_docs)]
+
+mod fetch_reader;
+
 pub use sizegate_cluster as cluster;
 pub use sizegate_config::{families, patterns};
 pub use sizegate_net as net;
 pub use sizegate_policy as policy;
 pub use sizegate_policy::{explain, findings};
-pub use sizegate_protocol::{batch, codec, error_code, inspect, text, vocabulary, wire};
+pub use sizegate_protocol::{batch, codec, error_code, inspect, text, vocabulary};
 pub use sizegate_proxy as proxy;
 pub use sizegate_telemetry as telemetry;
 
@@ -23,5 +26,15 @@ pub mod config {
         env: &Env,
     ) -> Result<Config, ConfigErrors> {
         sizegate_config::load(path, overrides, env, sizegate_store::has_option)
+    }
+}
+
+pub mod wire {
+    pub use sizegate_protocol::wire::*;
+
+    pub mod fetch {
+        pub use sizegate_protocol::wire::fetch::*;
+
+        pub use crate::compat::fetch_reader::{RequestReader, RequestVisitor};
     }
 }

@@ -8,7 +8,6 @@
 mod fallback;
 mod ticket_free;
 mod topic;
-pub(crate) mod upkeep;
 mod verify;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,8 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
 pub(crate) use self::ticket_free::{BatchId, TicketFreeBatches};
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
-pub(crate) use self::verify::{Verified, VerifyError, whole_batches};
-use crate::Shared;
+pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
 
 /// The offload pool is `memory.budget` divided by this.
 const OFFLOAD_BUDGET_DIVISOR: usize = 2;
@@ -187,38 +185,5 @@ impl Claims {
         if let Some(service) = service {
             service.finish();
         }
-    }
-}
-
-impl Shared {
-    /// Returns whether the store shows, or has shown, that a topic holds tickets.
-    pub fn holds_tickets(&self, topic: &str) -> bool {
-        self.claims.as_ref().is_some_and(|claims| {
-            let namespace = claims.namespace(&self.cluster);
-            namespace
-                .is_some_and(|namespace| claims.handle.ticket_topics().contains(&namespace, topic))
-        })
-    }
-
-    /// Records a topic in which a valid ticket was found.
-    pub(crate) fn learn_ticket_topic(&self, topic: &str) {
-        if let Some(claims) = &self.claims
-            && let Some(namespace) = claims.namespace(&self.cluster)
-        {
-            claims.handle.ticket_topics().learn(&namespace, topic);
-        }
-    }
-
-    /// Returns a number that changes whenever [`Shared::holds_tickets`] may give another answer.
-    pub(crate) fn ticket_generation(&self) -> u64 {
-        let claims = self.claims.as_ref();
-        claims.map_or(0, |claims| claims.handle.ticket_topics().generation())
-    }
-
-    /// Returns whether a topic could hold tickets at `now` without this process knowing. Call it before
-    /// [`Shared::holds_tickets`].
-    pub(crate) fn are_ticket_topics_in_doubt(&self, now: Instant) -> bool {
-        let claims = self.claims.as_ref();
-        claims.is_some_and(|claims| !claims.handle.ticket_topics().is_complete(now))
     }
 }

@@ -17,6 +17,7 @@
 
 mod build;
 mod claim_margins;
+mod claim_upkeep;
 mod control_plane;
 mod families;
 mod family_gaps;

@@ -1,5 +1,7 @@
 //! The process-wide state that all connections share.
 
+mod tickets;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;

@@ -119,7 +119,12 @@ impl TopicHandle {
     /// Returns what is needed to redeem the topic's tickets, unless they are never redeemed for this client.
     pub(crate) fn claim_topic(&self, shared: &Shared) -> Option<Arc<ClaimTopic>> {
         let topic = (&self.name, self.known.as_deref());
-        ClaimTopic::new(topic, &self.policy, self.redemption, shared)
+        ClaimTopic::new(
+            topic,
+            &self.policy,
+            self.redemption,
+            shared.metrics.claims(),
+        )
     }
 
     /// Returns the family member with this name, if its limits apply to this topic.
@@ -201,13 +206,6 @@ pub(crate) enum OwnedKey {
 impl OwnedKey {
     /// The key that sorts before all others.
     pub(crate) const FIRST: Self = Self::Id([0; 16]);
-
-    pub(crate) fn borrowed(&self) -> TopicKey<'_> {
-        match self {
-            Self::Id(id) => TopicKey::Id(*id),
-            Self::Name(name) => TopicKey::Name(name),
-        }
-    }
 }
 
 impl From<TopicKey<'_>> for OwnedKey {

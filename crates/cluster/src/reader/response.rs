@@ -7,7 +7,7 @@ use sizegate_protocol::batch::{BatchHeader, Prefix, prefix};
 use sizegate_protocol::wire::fetch_response::Layout;
 use sizegate_protocol::wire::{Malformed, Reader, Reason};
 
-use super::StoredBatch;
+use super::batch::StoredBatch;
 
 /// The latest version that identifies topics by name rather than by id (Kafka 2.7).
 pub(crate) const FETCH_VERSION: i16 = 12;

@@ -8,22 +8,10 @@
 
 use super::produce::TopicKey;
 use super::record_batch::{LEAST_LENGTH, LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
-use super::walk::{FETCH_REQUEST, Visitor, Walker};
-use super::{HEAD_BYTES, Malformed};
+use super::walk::{Visitor, Walker};
 
 /// The Fetch versions whose responses can be read. Brokers dropped older versions in Kafka 4.
 pub const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
-
-/// Is told what a consumer asks for, in this order.
-pub trait RequestVisitor {
-    /// The request's `client_id`.
-    fn client_id(&mut self, client_id: Option<&[u8]>);
-    /// All of it together: at most `max_bytes`. `starts_anew`: whatever was asked before no longer counts
-    /// (KIP-227: not an incremental request).
-    fn begins(&mut self, max_bytes: i32, starts_anew: bool);
-    /// From one partition.
-    fn partition(&mut self, topic: TopicKey<'_>, ask: PartitionRequest);
-}
 
 /// The requested position and size limit of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,99 +58,6 @@ impl CurrentTopic {
 
     fn key(&self) -> TopicKey<'_> {
         self.id.map_or(TopicKey::Name(&self.name), TopicKey::Id)
-    }
-}
-
-/// A request in progress.
-#[derive(Debug)]
-pub struct RequestReader {
-    walker: Walker,
-    /// Bytes of the frame's head still to come.
-    head_left: usize,
-    version: i16,
-    topic: CurrentTopic,
-    max_bytes: i32,
-    ask: PartitionRequest,
-}
-
-impl RequestReader {
-    /// A request whose frame has so many bytes, length prefix included.
-    pub fn new(version: i16, frame_bytes: usize) -> Self {
-        let body_bytes = frame_bytes.saturating_sub(HEAD_BYTES);
-        Self {
-            walker: Walker::new(&FETCH_REQUEST, version, body_bytes as u64),
-            head_left: HEAD_BYTES,
-            version,
-            topic: CurrentTopic::default(),
-            max_bytes: 0,
-            ask: PartitionRequest {
-                partition: 0,
-                offset: 0,
-                max_bytes: 0,
-            },
-        }
-    }
-
-    /// The next bytes of the frame.
-    ///
-    /// # Errors
-    /// It is no Fetch request; the broker will say so.
-    pub fn read(&mut self, chunk: &[u8], asked: &mut dyn RequestVisitor) -> Result<(), Malformed> {
-        let skipped = self.head_left.min(chunk.len());
-        self.head_left = self.head_left.saturating_sub(skipped);
-        let body = chunk.get(skipped..).unwrap_or_default();
-        let Self {
-            walker,
-            version,
-            topic,
-            max_bytes,
-            ask,
-            ..
-        } = self;
-        let mut fields = RequestFields {
-            version: *version,
-            topic,
-            max_bytes,
-            ask,
-            asked,
-        };
-        walker.advance(body, &mut fields).map(|_| ())
-    }
-}
-
-struct RequestFields<'a> {
-    version: i16,
-    topic: &'a mut CurrentTopic,
-    max_bytes: &'a mut i32,
-    ask: &'a mut PartitionRequest,
-    asked: &'a mut dyn RequestVisitor,
-}
-
-impl Visitor for RequestFields<'_> {
-    fn fixed(&mut self, field: &'static str, bytes: &[u8]) {
-        match field {
-            "max_bytes" => *self.max_bytes = int32(bytes),
-            // The last field before the topics, where there are no sessions.
-            "isolation_level" if self.version < 7 => self.asked.begins(*self.max_bytes, true),
-            // 0 begins a session, −1 ends it; both name everything.
-            "session_epoch" => self.asked.begins(*self.max_bytes, int32(bytes) <= 0),
-            "topic_id" => self.topic.set_id(bytes),
-            "partition" => self.ask.partition = int32(bytes),
-            "fetch_offset" => self.ask.offset = int64(bytes),
-            "partition_max_bytes" => {
-                self.ask.max_bytes = int32(bytes);
-                self.asked.partition(self.topic.key(), *self.ask);
-            }
-            _ => {}
-        }
-    }
-
-    fn text(&mut self, field: &'static str, bytes: Option<&[u8]>) {
-        match field {
-            "client_id" => self.asked.client_id(bytes),
-            "topic" => self.topic.set_name(bytes),
-            _ => {}
-        }
     }
 }
 
@@ -362,10 +257,4 @@ fn int32(bytes: &[u8]) -> i32 {
     bytes
         .first_chunk()
         .map_or(0, |bytes| i32::from_be_bytes(*bytes))
-}
-
-fn int64(bytes: &[u8]) -> i64 {
-    bytes
-        .first_chunk()
-        .map_or(0, |bytes| i64::from_be_bytes(*bytes))
 }

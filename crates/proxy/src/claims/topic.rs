@@ -6,8 +6,6 @@ use sizegate_policy::{ClaimRules, TicketRule, TopicPolicy};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
 use uuid::Uuid;
 
-use crate::Shared;
-
 /// The condition under which a topic's Fetch responses are inspected for tickets, for one client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Redemption {
@@ -67,7 +65,7 @@ impl ClaimTopic {
         (name, known): (&Arc<str>, Option<&sizegate_cluster::Topic>),
         policy: &TopicPolicy,
         redemption: Redemption,
-        shared: &Shared,
+        metrics: &Arc<ClaimMetrics>,
     ) -> Option<Arc<Self>> {
         let tickets = policy.tickets.as_ref();
         let tickets = tickets.filter(|_| redemption != Redemption::Never)?;
@@ -76,7 +74,7 @@ impl ClaimTopic {
             rules: Arc::clone(&tickets.claims),
             expects_tickets: redemption == Redemption::Always,
             id: known.map_or_else(Uuid::nil, |known| known.id),
-            metrics: Arc::clone(shared.metrics.claims()),
+            metrics: Arc::clone(metrics),
             counts: OnceLock::new(),
         }))
     }

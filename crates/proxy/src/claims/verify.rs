@@ -1,15 +1,9 @@
-//! Verifies the records that have the ticket header in the batches of one partition, on a blocking thread.
-
-use std::sync::Arc;
-use std::time::Instant;
+//! Finds the batches of a partition that may contain tickets, and describes the result of verifying them.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{Prefix, prefix};
 use sizegate_protocol::codec::Decoders;
-use sizegate_ticket::{Keys, OpenBatch, Refuted, Search, search, tickets};
-
-use super::Claims;
-use crate::Shared;
+use sizegate_ticket::{Refuted, Search, search};
 
 /// The result of verifying a partition's batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,51 +35,8 @@ pub(crate) fn whole_batches(mut records: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-impl Claims {
-    /// Verifies `records` for a topic, and subtracts the bytes that it searches from `budget_bytes`.
-    pub(crate) async fn verify(
-        &self,
-        shared: &Shared,
-        records: Bytes,
-        (topic, keys): (&Arc<str>, &Arc<Keys>),
-        budget_bytes: &mut u64,
-        deadline: Instant,
-    ) -> Result<Verified, VerifyError> {
-        let mut budget = *budget_bytes;
-        let searching =
-            shared.run_blocking(move || (marked_batches(&records, &mut budget), budget));
-        let (marked_batches, budget) = searching.await.ok_or(VerifyError::Unavailable)?;
-        *budget_bytes = budget;
-        let mut verified = Verified::default();
-        for (batch, decoded_bytes) in marked_batches? {
-            if decoded_bytes > self.max_opened_bytes() {
-                return Err(VerifyError::TooLarge);
-            }
-            let namespace = self.namespace(&shared.cluster);
-            let namespace = namespace.ok_or(VerifyError::Unavailable)?;
-            let room = self.room(decoded_bytes, deadline).await;
-            let room = room.ok_or(VerifyError::Unavailable)?;
-            let (topic, keys) = (Arc::clone(topic), Arc::clone(keys));
-            let checking = shared.run_blocking(move || {
-                // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
-                if let Ok(batch) = OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()) {
-                    for marked in tickets(&batch, &topic, &namespace, &keys) {
-                        verified.has_valid |= marked.ticket.is_ok();
-                        let invalid = marked.ticket.err().map(|why| (marked.record, why));
-                        verified.first_invalid = verified.first_invalid.or(invalid);
-                    }
-                }
-                drop(room);
-                verified
-            });
-            verified = checking.await.ok_or(VerifyError::Unavailable)?;
-        }
-        Ok(verified)
-    }
-}
-
 /// Returns the batches in which the header's name occurs, each with its decompressed size.
-fn marked_batches(
+pub(crate) fn marked_batches(
     records: &Bytes,
     budget_bytes: &mut u64,
 ) -> Result<Vec<(Bytes, u64)>, VerifyError> {

@@ -16,20 +16,20 @@ use sizegate_protocol::wire::consumer::ConsumerRequest;
 use sizegate_protocol::wire::share_fetch::ShareRequest;
 use sizegate_protocol::wire::{Malformed, api, fetch, fetch_request, fetch_response, share_fetch};
 
-use super::claim_fetches::{ClaimFetches, FetchAsked};
-use super::observe::Fetches;
-use super::redeem::{self, Job};
+use super::observe::Consumer;
+use super::redeem::{self, Job, RedeemState, TrackedFetch};
 use super::response::{self, ResponseStream};
-use super::share::{ShareAsked, ShareSession};
+use super::session::FetchSession;
+use super::share::{ShareSession, TrackedShareFetch};
 use crate::pipeline::{Close, Context, Flow, Outbox, Request};
 
 /// Handles one connection's Fetch and ShareFetch requests, and observes the requests that position a consumer.
 #[derive(Default)]
 pub(crate) struct FetchHandler {
     /// `None` until the client consumes.
-    fetches: Option<Box<Fetches>>,
+    consumer: Option<Box<Consumer>>,
     /// `None` without a claim check.
-    claims: Option<Box<ClaimFetches>>,
+    redeem: Option<Box<RedeemState>>,
     /// `None` without a claim check or a share session.
     share: Option<Box<ShareSession>>,
 }
@@ -37,8 +37,8 @@ pub(crate) struct FetchHandler {
 /// The state of a forwarded request whose response may contain tickets.
 #[derive(Debug)]
 pub(crate) enum ForwardedFetch {
-    Fetch(Box<FetchAsked>),
-    Share(Box<ShareAsked>),
+    Fetch(Box<TrackedFetch>),
+    Share(Box<TrackedShareFetch>),
 }
 
 /// A buffered response on its way to the client.
@@ -69,43 +69,40 @@ impl FetchHandler {
         let version = head.api_version;
         let client_id = api::frame_client_id(&frame);
         ctx.client.learn_client_id(client_id);
-        let parsed = fetch_request::Layout::read(&frame, version);
+        // Followers and sizegate's own commands need the stored records.
+        let is_own = || client_id == Some(api::STORED_RECORDS_CLIENT_ID.as_bytes());
         // With a claim check, any topic may hold tickets, whatever the rules say.
         let has_claim_check = ctx.shared.claims.is_some();
-        let layout = match &parsed {
-            Ok(layout) => Some(layout),
-            Err(malformed) if has_claim_check => {
-                return Flow::Stop(Close::MalformedRequest(*malformed));
-            }
-            Err(_) => None,
-        };
-        if fetch::VERSIONS.contains(&version) {
-            let fetches = self.fetches.get_or_insert_default();
-            match &parsed {
-                Ok(layout) => fetches.hear(&frame, layout),
-                Err(malformed) => {
-                    tracing::debug!(client = %ctx.client.address, %malformed, "Fetch not understood");
-                    fetches.on_unreadable_request();
-                }
-            }
-        }
         let mut state = None;
-        // Followers and sizegate's own commands need the stored records.
-        if let Some(layout) = layout
-            && has_claim_check
-            && layout.replica_id < 0
-            && client_id != Some(api::STORED_RECORDS_CLIENT_ID.as_bytes())
-        {
-            match self.track(layout, &mut frame, version, ctx) {
-                Ok(Some(asked)) => state = Some(ForwardedFetch::Fetch(asked)),
-                Ok(None) => {
-                    let (id, error_code) = (head.correlation_id, FETCH_SESSION_ID_NOT_FOUND);
-                    let response = fetch_response::error_response(version, id, error_code);
-                    out.reply(&head, ctx.now, response.into());
-                    return Flow::Continue;
-                }
-                Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
+        match fetch_request::Layout::read(&frame, version) {
+            Err(malformed) if has_claim_check => {
+                return Flow::Stop(Close::MalformedRequest(malformed));
             }
+            Ok(layout) if has_claim_check && layout.replica_id < 0 && !is_own() => {
+                match self.track(&layout, &mut frame, version, ctx) {
+                    Ok(Some(tracked)) => state = Some(ForwardedFetch::Fetch(tracked)),
+                    Ok(None) => {
+                        // The consumer reacts by opening a new session with a full request.
+                        let (id, error_code) = (head.correlation_id, FETCH_SESSION_ID_NOT_FOUND);
+                        let response = fetch_response::error_response(version, id, error_code);
+                        out.reply(&head, ctx.now, response.into());
+                        return Flow::Continue;
+                    }
+                    Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
+                }
+            }
+            parsed if fetch::VERSIONS.contains(&version) => {
+                let consumer = self.consumer.get_or_insert_default();
+                consumer.observer.on_fetch_request();
+                match parsed {
+                    Ok(layout) => consumer.session.observe(&layout, &frame),
+                    Err(malformed) => {
+                        tracing::debug!(client = %ctx.client.address, %malformed, "Fetch not understood");
+                        consumer.session = FetchSession::default();
+                    }
+                }
+            }
+            _ => {}
         }
         out.expect(&head, ctx.now, state);
         out.send(frame);
@@ -121,19 +118,24 @@ impl FetchHandler {
         frame: &mut Bytes,
         version: i16,
         ctx: &mut Context,
-    ) -> Result<Option<Box<FetchAsked>>, Malformed> {
+    ) -> Result<Option<Box<TrackedFetch>>, Malformed> {
+        let consumer = self.consumer.get_or_insert_default();
+        if fetch::VERSIONS.contains(&version) {
+            consumer.observer.on_fetch_request();
+        }
         ctx.refresh_topics();
-        let (shared, topics) = (&ctx.shared, &mut ctx.topics);
-        let claims = self.claims.get_or_insert_default();
-        let Some(mut asked) = claims.track(layout, frame, version, shared, topics)? else {
+        let Some(partitions) = consumer.session.track(layout, frame)? else {
             return Ok(None);
         };
-        if asked.is_inspected(shared, topics, ctx.now)? {
+        let (shared, topics) = (&ctx.shared, &mut ctx.topics);
+        let redeem = self.redeem.get_or_insert_default();
+        let mut tracked = redeem.on_request(layout, version, partitions, shared, topics);
+        if tracked.is_inspected(shared, topics, ctx.now)? {
             let mut lowered = BytesMut::from(&frame[..]);
-            asked.lower(layout, &mut lowered, shared.budget.is_short_for_responses());
+            tracked.lower_limits(layout, &mut lowered, shared.budget.is_short_for_responses());
             *frame = lowered.freeze();
         }
-        Ok(Some(asked))
+        Ok(Some(tracked))
     }
 
     /// Forwards a ShareFetch request without the topics that hold tickets.
@@ -150,8 +152,8 @@ impl FetchHandler {
         ctx.refresh_topics();
         let tracked = ShareRequest::read(&frame, head.api_version).and_then(|request| {
             let session = self.share.get_or_insert_default();
-            let asked = session.track(&request, &ctx.shared, &mut ctx.topics)?;
-            Ok(asked.map(|asked| (request, asked)))
+            let tracked = session.track(&request, &ctx.shared, &mut ctx.topics)?;
+            Ok(tracked.map(|tracked| (request, tracked)))
         });
         match tracked {
             Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
@@ -160,9 +162,13 @@ impl FetchHandler {
                     share_fetch::error_response(head.correlation_id, SHARE_SESSION_NOT_FOUND);
                 out.reply(&head, ctx.now, error.into());
             }
-            Ok(Some((request, asked))) => {
-                let reduced = request.without(&frame, |id| asked.is_refused(id));
-                out.expect(&head, ctx.now, Some(ForwardedFetch::Share(Box::new(asked))));
+            Ok(Some((request, tracked))) => {
+                let reduced = request.without(&frame, |id| tracked.is_refused(id));
+                out.expect(
+                    &head,
+                    ctx.now,
+                    Some(ForwardedFetch::Share(Box::new(tracked))),
+                );
                 out.send(reduced.map_or(frame, Bytes::from));
                 out.hold(lease);
             }
@@ -174,23 +180,23 @@ impl FetchHandler {
     pub(crate) fn begin_position_request(&mut self, head: &FrameHead) {
         let request = ConsumerRequest::new(head.api_key, head.api_version, head.frame_bytes());
         if let Some(request) = request {
-            self.fetches.get_or_insert_default().begin_position(request);
+            self.consumer
+                .get_or_insert_default()
+                .observer
+                .begin_position_request(request);
         }
     }
 
     /// Returns whether the streamed request is being observed, so that it cannot be spliced.
     pub(crate) fn observes_request(&self) -> bool {
-        let fetches = self.fetches.as_ref();
-        fetches.is_some_and(|fetches| fetches.reads_request())
+        let consumer = self.consumer.as_ref();
+        consumer.is_some_and(|consumer| consumer.observer.reads_request())
     }
 
     /// Observes the next bytes of a streamed request.
     pub(crate) fn observe_request(&mut self, chunk: &[u8], is_last: bool, ctx: &mut Context) {
-        if let Some(fetches) = &mut self.fetches {
-            fetches.read_request(chunk, &ctx.shared, &mut ctx.client);
-            if is_last {
-                fetches.end_request();
-            }
+        if let Some(consumer) = &mut self.consumer {
+            (consumer.observer).read_position_request(chunk, is_last, &ctx.shared, &mut ctx.client);
         }
     }
 
@@ -202,8 +208,8 @@ impl FetchHandler {
         frame_bytes: usize,
         can_splice: bool,
     ) -> ResponseStream {
-        let fetches = self.fetches.get_or_insert_default();
-        ResponseStream::new(kind, version, frame_bytes, can_splice, fetches)
+        let consumer = self.consumer.get_or_insert_default();
+        ResponseStream::new(kind, version, frame_bytes, can_splice, consumer)
     }
 
     /// Observes the next bytes of a streamed response, and passes the bytes for the client to `emit`.
@@ -218,7 +224,7 @@ impl FetchHandler {
         stream.read(
             chunk,
             is_last,
-            self.fetches.get_or_insert_default(),
+            self.consumer.get_or_insert_default(),
             ctx,
             emit,
         )
@@ -226,8 +232,8 @@ impl FetchHandler {
 
     /// Returns how many of the next bytes of a streamed response may be spliced without being read.
     pub(crate) fn opaque_bytes(&self, stream: &ResponseStream) -> usize {
-        let fetches = self.fetches.as_ref();
-        fetches.map_or(0, |fetches| stream.opaque_bytes(fetches))
+        let consumer = self.consumer.as_ref();
+        consumer.map_or(0, |consumer| stream.opaque_bytes(consumer))
     }
 
     /// Accounts for bytes of a streamed response that were spliced.
@@ -238,7 +244,7 @@ impl FetchHandler {
         is_last: bool,
         ctx: &mut Context,
     ) -> Result<(), Malformed> {
-        stream.skip(bytes, is_last, self.fetches.get_or_insert_default(), ctx)
+        stream.skip(bytes, is_last, self.consumer.get_or_insert_default(), ctx)
     }
 
     /// Observes a response that arrived in one piece, and rewrites the broker addresses at its end.
@@ -250,38 +256,42 @@ impl FetchHandler {
         ctx: &mut Context,
         emit: impl FnMut(Bytes),
     ) -> Result<(), Malformed> {
-        let fetches = self.fetches.get_or_insert_default();
-        response::rewrite_whole(frame, kind, version, fetches, ctx, emit)
+        let consumer = self.consumer.get_or_insert_default();
+        response::rewrite_whole(frame, kind, version, consumer, ctx, emit)
     }
 
     /// Observes a redeemed Fetch response as if it had streamed through.
     pub(crate) fn on_rewritten(&mut self, pieces: &[Bytes], version: i16, ctx: &mut Context) {
-        response::observe_pieces(pieces, version, self.fetches.get_or_insert_default(), ctx);
+        response::observe_pieces(pieces, version, self.consumer.get_or_insert_default(), ctx);
     }
 
     /// Finishes the observation of a response.
     pub(crate) fn end_response(&mut self, kind: TailKind, version: i16, ctx: &mut Context) {
         match kind {
             TailKind::Fetch if !fetch::VERSIONS.contains(&version) => return,
-            TailKind::Fetch => self.fetches.get_or_insert_default().end_response(),
-            TailKind::ShareFetch => self.fetches.get_or_insert_default().served(),
+            TailKind::Fetch => self
+                .consumer
+                .get_or_insert_default()
+                .observer
+                .end_fetch_response(),
+            TailKind::ShareFetch => self.consumer.get_or_insert_default().observer.flush_sizes(),
         }
         ctx.topics.release();
     }
 
     /// Saves the consumer's positions for its next connection.
     pub(crate) fn on_disconnect(&mut self, ctx: &Context) {
-        if let Some(fetches) = &mut self.fetches {
-            fetches.leave(&ctx.shared, Instant::now());
+        if let Some(consumer) = &mut self.consumer {
+            consumer
+                .observer
+                .on_disconnect(&mut consumer.session, &ctx.shared, Instant::now());
         }
     }
 
     /// Estimates the memory that the tracked partitions use.
     pub(crate) fn remembered_bytes(&self) -> usize {
-        let (fetches, claims) = (self.fetches.as_ref(), self.claims.as_ref());
         total([
-            fetches.map_or(0, |fetches| fetches.remembered_bytes()),
-            claims.map_or(0, |claims| claims.remembered_bytes()),
+            (self.consumer.as_ref()).map_or(0, |consumer| consumer.session.remembered_bytes()),
             (self.share.as_ref()).map_or(0, |share| share.remembered_bytes()),
         ])
     }
@@ -293,8 +303,8 @@ impl ForwardedFetch {
     pub(crate) fn needs_rewrite(&mut self, ctx: &mut Context) -> Result<bool, Malformed> {
         ctx.refresh_topics();
         match self {
-            Self::Fetch(asked) => asked.is_inspected(&ctx.shared, &mut ctx.topics, ctx.now),
-            Self::Share(asked) => Ok(asked.is_rewritten(&ctx.shared, &mut ctx.topics, ctx.now)),
+            Self::Fetch(tracked) => tracked.is_inspected(&ctx.shared, &mut ctx.topics, ctx.now),
+            Self::Share(tracked) => Ok(tracked.is_rewritten(&ctx.shared, &mut ctx.topics, ctx.now)),
         }
     }
 
@@ -306,10 +316,10 @@ impl ForwardedFetch {
         ctx: &mut Context,
     ) -> Result<Rewrite, Malformed> {
         let (shared, topics, now) = (&ctx.shared, &mut ctx.topics, ctx.now);
-        let asked = match self {
-            Self::Fetch(asked) => asked,
-            Self::Share(asked) => {
-                let rewriting = asked.rewrite(frame, shared, topics, now)?;
+        let tracked = match self {
+            Self::Fetch(tracked) => tracked,
+            Self::Share(tracked) => {
+                let rewriting = tracked.rewrite(frame, shared, topics, now)?;
                 return Ok(Rewrite::Pending(Box::pin(async {
                     Ok(vec![rewriting.await])
                 })));
@@ -317,9 +327,9 @@ impl ForwardedFetch {
         };
         let layout = fetch_response::Layout::read(&frame, version)?;
         let (candidates, ordinary) =
-            redeem::candidates(&frame, &layout, &asked, (shared, topics, now));
+            redeem::candidates(&frame, &layout, &tracked, (shared, topics, now));
         if candidates.is_empty() {
-            asked.turns().record(std::iter::empty());
+            tracked.clear_queue();
             let pieces = layout.splice(&frame, |_| None, &shared.advertised)?;
             return Ok(Rewrite::Ready(pieces));
         }
@@ -327,7 +337,7 @@ impl ForwardedFetch {
             shared: Arc::clone(shared),
             frame,
             layout,
-            asked,
+            request: tracked,
             candidates,
             ordinary,
             rules: topics.rules(),
@@ -337,8 +347,8 @@ impl ForwardedFetch {
     /// Estimates the memory that this state uses.
     pub(crate) fn remembered_bytes(&self) -> usize {
         match self {
-            Self::Fetch(asked) => asked.remembered_bytes(),
-            Self::Share(asked) => asked.remembered_bytes(),
+            Self::Fetch(tracked) => tracked.remembered_bytes(),
+            Self::Share(tracked) => tracked.remembered_bytes(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Replaces the tickets in a Fetch response with their original values, as far as these fit and arrive in time.
 //!
-//! The steps are:
+//! `request` decides whether a response is inspected at all. If it is, the steps are:
 //!
 //! 1. `candidates` finds the batches that may contain tickets.
 //! 2. `scan` opens them and verifies the tickets.
@@ -19,6 +19,8 @@
 mod build;
 mod candidates;
 mod choose;
+mod queue;
+mod request;
 mod resolve;
 mod scan;
 mod transactions;
@@ -36,9 +38,10 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::candidates::{CandidatePartition, candidates};
-use super::claim_fetches::FetchAsked;
-use crate::Shared;
+pub(super) use self::request::RedeemState;
+pub(crate) use self::request::TrackedFetch;
 use crate::claims::{ClaimTopic, Redemption};
+use crate::shared::Shared;
 use crate::topics::OwnedKey;
 
 /// The maximum wait for values. It is well below the shortest default request timeout of any client, which is 10 s.
@@ -64,7 +67,7 @@ pub(crate) struct Job {
     /// The parsed form of `frame`.
     pub layout: Layout,
     /// The request that the response answers.
-    pub asked: Box<FetchAsked>,
+    pub request: Box<TrackedFetch>,
     /// The partitions that may contain tickets.
     pub candidates: Vec<CandidatePartition>,
     /// The partition entries that have records and whose topics are not known to hold tickets.
@@ -106,8 +109,8 @@ pub(crate) async fn redeem(mut job: Job) -> Result<Vec<Bytes>, Malformed> {
             build::delivers_records(partition),
         )
     });
-    job.asked.turns().record(with_tickets);
-    job.asked.turns().pinned = chosen.iter().find_map(resolve::pin_next_value);
+    job.request.queue().record(with_tickets);
+    job.request.queue().pinned = chosen.iter().find_map(resolve::pin_next_value);
     if let Some(claims) = job.shared.claims.as_ref().filter(|_| !chosen.is_empty()) {
         claims.handle().values().trim();
     }
@@ -149,7 +152,7 @@ async fn resolve_topic_ids(job: &mut Job) {
                 (&topic.name, Some(&topic)),
                 &policy,
                 redemption,
-                &job.shared,
+                job.shared.metrics.claims(),
             )
         });
         let is_other = |partition: &CandidatePartition| {

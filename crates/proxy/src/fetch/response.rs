@@ -11,7 +11,7 @@ use sizegate_protocol::wire::api::PREFIX_BYTES;
 use sizegate_protocol::wire::walk::{self, Walker};
 use sizegate_protocol::wire::{Malformed, Reason, fetch};
 
-use super::observe::{Fetches, Next};
+use super::observe::{Consumer, ResponseChunk};
 use crate::pipeline::{Context, MAX_ADDRESS_BYTES, RESPONSE_HEAD_BYTES};
 
 /// The first version of Fetch whose response may contain broker addresses.
@@ -45,10 +45,10 @@ impl ResponseStream {
         version: i16,
         frame_bytes: usize,
         can_splice: bool,
-        fetches: &mut Fetches,
+        consumer: &mut Consumer,
     ) -> Self {
         Self {
-            walker: Some(begin(kind, version, frame_bytes, can_splice, fetches)),
+            walker: Some(begin(kind, version, frame_bytes, can_splice, consumer)),
             head_bytes: RESPONSE_HEAD_BYTES,
             tail: Self::has_tail(kind, version).then(|| (kind, Vec::new())),
         }
@@ -63,19 +63,19 @@ impl ResponseStream {
         &mut self,
         mut chunk: Bytes,
         is_last: bool,
-        fetches: &mut Fetches,
+        consumer: &mut Consumer,
         ctx: &mut Context,
         mut emit: impl FnMut(Bytes),
     ) -> Result<(), Malformed> {
         let head_bytes = std::mem::take(&mut self.head_bytes);
-        let body = Next::Here(chunk.get(head_bytes..).unwrap_or_default());
+        let body = ResponseChunk::Read(chunk.get(head_bytes..).unwrap_or_default());
         let (Some(walker), Some((kind, tail))) = (&mut self.walker, &mut self.tail) else {
             self.walker
-                .take_if(|walker| advance(walker, body, fetches, ctx).is_err());
+                .take_if(|walker| advance(walker, body, consumer, ctx).is_err());
             emit(chunk);
             return Ok(());
         };
-        let walked = advance(walker, body, fetches, ctx)?;
+        let walked = advance(walker, body, consumer, ctx)?;
         emit(chunk.split_to(total([head_bytes, walked])));
         tail.extend_from_slice(&chunk);
         if tail.len() > MAX_ADDRESS_BYTES {
@@ -90,9 +90,9 @@ impl ResponseStream {
         Ok(())
     }
 
-    pub(super) fn opaque_bytes(&self, fetches: &Fetches) -> usize {
+    pub(super) fn opaque_bytes(&self, consumer: &Consumer) -> usize {
         self.walker.as_ref().map_or(usize::MAX, |walker| {
-            usize::try_from(fetches.opaque_bytes(walker)).unwrap_or(usize::MAX)
+            usize::try_from(consumer.observer.opaque_bytes(walker)).unwrap_or(usize::MAX)
         })
     }
 
@@ -100,10 +100,11 @@ impl ResponseStream {
         &mut self,
         bytes: usize,
         is_last: bool,
-        fetches: &mut Fetches,
+        consumer: &mut Consumer,
         ctx: &mut Context,
     ) -> Result<(), Malformed> {
-        let mut skip = |walker: &mut Walker| advance(walker, Next::Passed(bytes), fetches, ctx);
+        let mut skip =
+            |walker: &mut Walker| advance(walker, ResponseChunk::Spliced(bytes), consumer, ctx);
         match (&mut self.walker, &self.tail) {
             (Some(walker), Some(_)) => {
                 skip(walker)?;
@@ -123,13 +124,13 @@ pub(super) fn rewrite_whole(
     frame: Bytes,
     kind: TailKind,
     version: i16,
-    fetches: &mut Fetches,
+    consumer: &mut Consumer,
     ctx: &mut Context,
     mut emit: impl FnMut(Bytes),
 ) -> Result<(), Malformed> {
-    let mut walker = begin(kind, version, frame.len(), false, fetches);
-    let body = Next::Here(frame.get(RESPONSE_HEAD_BYTES..).unwrap_or_default());
-    let walked = advance(&mut walker, body, fetches, ctx)?;
+    let mut walker = begin(kind, version, frame.len(), false, consumer);
+    let body = ResponseChunk::Read(frame.get(RESPONSE_HEAD_BYTES..).unwrap_or_default());
+    let walked = advance(&mut walker, body, consumer, ctx)?;
     if !walker.is_at_tail() {
         return Err(TRUNCATED);
     }
@@ -152,17 +153,17 @@ pub(super) fn rewrite_whole(
 pub(super) fn observe_pieces(
     pieces: &[Bytes],
     version: i16,
-    fetches: &mut Fetches,
+    consumer: &mut Consumer,
     ctx: &mut Context,
 ) {
     let frame_bytes = pieces.iter().map(Bytes::len).sum();
-    let mut walker = begin(TailKind::Fetch, version, frame_bytes, false, fetches);
+    let mut walker = begin(TailKind::Fetch, version, frame_bytes, false, consumer);
     let mut head_bytes = RESPONSE_HEAD_BYTES;
     for piece in pieces {
         let skipped = head_bytes.min(piece.len());
         head_bytes.decrease_by(skipped);
-        let body = Next::Here(piece.get(skipped..).unwrap_or_default());
-        if advance(&mut walker, body, fetches, ctx).is_err() || walker.is_at_tail() {
+        let body = ResponseChunk::Read(piece.get(skipped..).unwrap_or_default());
+        if advance(&mut walker, body, consumer, ctx).is_err() || walker.is_at_tail() {
             break;
         }
     }
@@ -174,9 +175,9 @@ fn begin(
     version: i16,
     frame_bytes: usize,
     can_splice: bool,
-    fetches: &mut Fetches,
+    consumer: &mut Consumer,
 ) -> Walker {
-    fetches.begin_response(can_splice);
+    consumer.observer.begin_response(can_splice);
     let schema = match kind {
         TailKind::Fetch => &walk::FETCH_RESPONSE,
         TailKind::ShareFetch => &walk::SHARE_FETCH_RESPONSE,
@@ -188,13 +189,14 @@ fn begin(
 /// Walks the next bytes, and returns how many of them precede the tail.
 fn advance(
     walker: &mut Walker,
-    next: Next<'_>,
-    fetches: &mut Fetches,
+    chunk: ResponseChunk<'_>,
+    consumer: &mut Consumer,
     ctx: &mut Context,
 ) -> Result<usize, Malformed> {
-    fetches.read_response(
+    consumer.observer.read_response(
+        &mut consumer.session,
         walker,
-        next,
+        chunk,
         &mut ctx.topics,
         (&ctx.shared, &ctx.client, ctx.now),
     )

@@ -19,8 +19,8 @@ use sizegate_protocol::wire::{Malformed, Reason};
 use sizegate_ticket::MAX_SEARCHED_BYTES;
 use uuid::Uuid;
 
-use crate::Shared;
 use crate::claims::{ClaimTopic, Redemption};
+use crate::shared::Shared;
 use crate::topics::{Resolved, TopicCache};
 
 const HOLDS_TICKETS: ShareRefusal<'static> = ShareRefusal {
@@ -64,7 +64,7 @@ struct SessionTopic {
 
 /// A forwarded ShareFetch request, as needed to handle its response.
 #[derive(Debug, Default)]
-pub(crate) struct ShareAsked {
+pub(crate) struct TrackedShareFetch {
     forwarded: Vec<TopicId>,
     refused: Vec<(ShareTopic, ShareRefusal<'static>)>,
 }
@@ -86,14 +86,14 @@ impl ShareSession {
         request: &ShareRequest,
         shared: &Arc<Shared>,
         topics: &mut TopicCache,
-    ) -> Result<Option<ShareAsked>, Malformed> {
+    ) -> Result<Option<TrackedShareFetch>, Malformed> {
         if matches!(request.epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             self.topics.clear();
             self.is_open = request.epoch == INITIAL_EPOCH;
         }
         // The closing request only acknowledges records.
         if request.epoch == FINAL_EPOCH {
-            return Ok(Some(ShareAsked::default()));
+            return Ok(Some(TrackedShareFetch::default()));
         }
         let mut known = self.topics.iter();
         self.is_open &= known.all(|(id, topic)| {
@@ -115,24 +115,26 @@ impl ShareSession {
         if total([sizes.sum(), self.topics.len()]) > MOST_ENTRIES {
             return Err(Malformed::new("topics", Reason::TooLong));
         }
-        let asked = self.asked();
+        let tracked = self.tracked();
         self.forget(&request.forgotten);
         self.look_up_unknown(shared);
-        Ok(Some(asked))
+        Ok(Some(tracked))
     }
 
-    fn asked(&self) -> ShareAsked {
-        let mut asked = ShareAsked::default();
+    fn tracked(&self) -> TrackedShareFetch {
+        let mut tracked = TrackedShareFetch::default();
         for (&id, topic) in &self.topics {
             match topic.refusal {
-                None => asked.forwarded.push(id),
+                None => tracked.forwarded.push(id),
                 Some(refusal) => {
                     let partitions = topic.partitions.iter().copied().collect();
-                    asked.refused.push((ShareTopic { id, partitions }, refusal));
+                    tracked
+                        .refused
+                        .push((ShareTopic { id, partitions }, refusal));
                 }
             }
         }
-        asked
+        tracked
     }
 
     fn forget(&mut self, forgotten: &[ShareTopic]) {
@@ -182,7 +184,7 @@ fn refusal(id: TopicId, shared: &Shared, topics: &mut TopicCache) -> Option<Shar
     }
 }
 
-impl ShareAsked {
+impl TrackedShareFetch {
     /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         let refused = self.refused.iter();
@@ -261,16 +263,13 @@ async fn may_hold_tickets(
     topic: &ClaimTopic,
     partitions: impl Iterator<Item = Bytes>,
 ) -> bool {
-    let Some(claims) = &shared.claims else {
-        return false;
-    };
     let now = Instant::now();
     let deadline = now.checked_add(VERIFY_TIMEOUT).unwrap_or(now);
     let mut budget_bytes = MAX_SEARCHED_BYTES;
     for records in partitions {
         let signer = (&topic.name, &topic.rules.keys);
-        match claims
-            .verify(shared, records, signer, &mut budget_bytes, deadline)
+        match shared
+            .verify_tickets(records, signer, &mut budget_bytes, deadline)
             .await
         {
             Ok(verified) if verified.has_valid => {

@@ -62,7 +62,7 @@ impl Listeners {
     /// Accepts connections until shutdown, with one task per socket on the current runtime. Also starts the claim
     /// check's background tasks.
     pub fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
-        crate::claims::upkeep::start(shared);
+        super::claim_upkeep::start(shared);
         let bound = Arc::new(bound);
         let next = Arc::new(AtomicUsize::new(0));
         for (socket, route) in self.sockets {

@@ -19,8 +19,8 @@ use sizegate_ticket::{Class, Delivery, deliver, encoded_header};
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::scan::ScannedBatch;
 use super::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
-use crate::Shared;
 use crate::claims::{ClaimTopic, RecordId};
+use crate::shared::Shared;
 
 /// The maximum number of bytes that are checksummed on the connection's thread. That takes about 50 µs, which is
 /// roughly the cost of handing the work to another thread.

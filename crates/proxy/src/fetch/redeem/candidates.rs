@@ -15,11 +15,11 @@ use sizegate_protocol::wire::record_batch::{LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTE
 use sizegate_ticket::{MAX_SEARCHED_BYTES, Search, search};
 use tokio::time::Instant;
 
+use super::request::TrackedFetch;
 use super::transactions::Transactions;
 use super::{Deadlines, Job};
-use crate::Shared;
 use crate::claims::{BatchId, ClaimTopic, TicketFreeBatches};
-use crate::fetch::claim_fetches::FetchAsked;
+use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 
 /// A partition that may contain tickets.
@@ -78,7 +78,7 @@ impl CandidatePartition {
 pub(crate) fn candidates(
     frame: &Bytes,
     layout: &Layout,
-    asked: &FetchAsked,
+    request: &TrackedFetch,
     (shared, topics, now): (&Shared, &mut TopicCache, std::time::Instant),
 ) -> (Vec<CandidatePartition>, Vec<usize>) {
     let (mut found, mut ordinary) = (Vec::new(), Vec::new());
@@ -107,26 +107,27 @@ pub(crate) fn candidates(
                 continue;
             }
         }
-        let key = OwnedKey::from(key);
-        let of_topic = asked.asked.topic(&key);
+        let owned_key = OwnedKey::from(key);
         for (entry, partition, records) in entries {
             let aborted = layout.aborted.get(partition.aborted.clone());
-            let aborted = aborted.filter(|_| asked.is_committed).unwrap_or_default();
-            let key = (key.clone(), partition.index);
-            let of_partition = of_topic.and_then(|topic| topic.get(&partition.index));
+            let aborted = aborted
+                .filter(|_| request.is_read_committed)
+                .unwrap_or_default();
+            let requested = request.partitions.partition(key, partition.index);
+            let key = (owned_key.clone(), partition.index);
             let candidate = CandidatePartition {
                 entry,
                 batches: batches(frame, records, aborted, (&key, claims.ticket_free())),
                 key,
                 topic: topic.clone(),
-                offset: of_partition.map_or(i64::MIN, |asked| asked.offset),
-                max_bytes: of_partition.map_or(i32::MAX, |asked| asked.max_bytes),
+                offset: requested.map_or(i64::MIN, |state| state.offset),
+                max_bytes: requested.map_or(i32::MAX, |state| state.max_bytes),
             };
             found.extend(candidate.may_have_tickets().then_some(candidate));
         }
     }
-    let turns = asked.turns();
-    found.sort_by_cached_key(|candidate| turns.rank(&candidate.key));
+    let queue = request.queue();
+    found.sort_by_cached_key(|candidate| queue.rank(&candidate.key));
     (found, ordinary)
 }
 

@@ -102,7 +102,7 @@ pub(super) fn choose(job: &Job, opened: Vec<OpenedPartition>) -> Vec<ChosenParti
         return Vec::new();
     };
     let values = claims.handle().values();
-    let max_bytes = u64::try_from(job.asked.max_bytes).unwrap_or(0);
+    let max_bytes = u64::try_from(job.request.max_bytes).unwrap_or(0);
     let mut capacity = Capacity {
         values,
         fallbacks: claims.fallbacks(),

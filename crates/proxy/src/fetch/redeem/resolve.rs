@@ -16,8 +16,8 @@ use sizegate_ticket::{Class, OpenBatch, fallen};
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::scan::{ScannedBatch, TicketStatus};
 use super::{Deadlines, Job};
-use crate::Shared;
 use crate::claims::{ClaimTopic, FallbackWrite, RecordId};
+use crate::shared::Shared;
 
 /// The index of a partition, and of a ticket in that partition.
 type TicketIndex = (usize, usize);

@@ -22,9 +22,9 @@ use tokio::time::Instant;
 
 use super::candidates::{CandidateBatch, CandidatePartition, TicketSign};
 use super::{Job, MAX_RESPONSE_BYTES};
-use crate::claims::ClaimTopic;
+use crate::claims::{ClaimTopic, Claims};
+use crate::shared::Shared;
 use crate::topics::OwnedKey;
-use crate::{Claims, Shared};
 
 /// The maximum number of bytes of a response that are opened on the connection's thread.
 const MAX_INLINE_BYTES: u64 = 128 * 1024;

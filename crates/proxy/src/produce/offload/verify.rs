@@ -12,12 +12,12 @@ pub(crate) async fn verify(shared: &Shared, pending: &mut PendingProduce, batche
     let mut budget_bytes = MAX_SEARCHED_BYTES;
     let mut verifications = Verifications::new();
     for batch in batches {
-        let (Some(claims), Some(tickets)) = (&shared.claims, &batch.topic.policy.tickets) else {
+        let (Some(_), Some(tickets)) = (&shared.claims, &batch.topic.policy.tickets) else {
             continue;
         };
         let records = pending.frame.slice(batch.records);
         let topic_and_keys = (&batch.topic.name, &tickets.claims.keys);
-        let verifying = claims.verify(shared, records, topic_and_keys, &mut budget_bytes, deadline);
+        let verifying = shared.verify_tickets(records, topic_and_keys, &mut budget_bytes, deadline);
         verifications.insert(batch.partition_entry, verifying.await);
     }
     pending.inputs.verified = Some(Box::new(verifications));

@@ -12,7 +12,7 @@ use sizegate_protocol::text::rfc3339;
 use sizegate_store::{Handle, TopicListing};
 use sizegate_ticket::{Namespace, UsedKey};
 
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The interval of the tasks that are not urgent.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -24,7 +24,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(8);
 const MAX_NAMED_TOPICS: usize = 10;
 
 /// Starts the tasks if a claim check is configured. They end with the store's thread.
-pub(crate) fn start(shared: &Arc<Shared>) {
+pub(super) fn start(shared: &Arc<Shared>) {
     let Some(claims) = &shared.claims else {
         return;
     };

@@ -1,0 +1,173 @@
+//! Decides whether the response to a Fetch must be inspected for tickets, and lowers the request's limits if so.
+//!
+//! Every topic of the fetch session counts, because a topic can receive its first ticket while a Fetch is waiting at
+//! the broker. The decision is therefore made again when the response arrives.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use sizegate_protocol::count::total;
+use sizegate_protocol::wire::fetch_request::Layout;
+use sizegate_protocol::wire::{Malformed, Reason};
+
+use super::queue::PartitionQueue;
+use crate::claims::Redemption;
+use crate::fetch::session::PartitionTable;
+use crate::shared::Shared;
+use crate::topics::{OwnedKey, Resolved, TopicCache};
+
+/// The maximum requested of a partition that is returning tickets, since a kilobyte of tickets can stand for megabytes.
+/// The broker still returns a larger batch if it is the first in the response (KIP-74).
+const MAX_PARTITION_BYTES: i32 = 64 * 1024;
+/// The maximum requested for a response that is held in memory to be inspected.
+const MAX_REQUESTED_BYTES: i32 = 8 * 1024 * 1024;
+/// The maximum requested for an inspected response while the memory budget is short.
+const LOW_MEMORY_REQUESTED_BYTES: i32 = 1024 * 1024;
+
+/// The strictest [`Redemption`] among some topics, and the state that it was computed from.
+#[derive(Debug, Clone, Copy, Default)]
+struct Classification {
+    redemption: Redemption,
+    /// The revision of the session's topics and the generations of the topic cache and of the ticket topics; `None` if
+    /// the result must be computed again.
+    valid_for: Option<(u64, u64, u64)>,
+}
+
+impl Classification {
+    fn update(
+        &mut self,
+        partitions: &PartitionTable,
+        shared: &Shared,
+        topics: &mut TopicCache,
+    ) -> Redemption {
+        let generations = Some((
+            partitions.topics_revision(),
+            topics.generation(),
+            shared.ticket_generation(),
+        ));
+        if self.valid_for == generations {
+            return self.redemption;
+        }
+        *self = Self {
+            redemption: Redemption::Never,
+            valid_for: generations,
+        };
+        for key in partitions.topics() {
+            let redemption = match topics.resolve(shared, key) {
+                Resolved::Topic(handle) => handle.redemption(),
+                Resolved::Impossible => Redemption::Never,
+                Resolved::UnknownId(_) => {
+                    self.valid_for = None;
+                    Redemption::Always
+                }
+            };
+            self.redemption = self.redemption.max(redemption);
+        }
+        self.redemption
+    }
+}
+
+/// A forwarded Fetch request, as needed to handle its response.
+#[derive(Debug)]
+pub(crate) struct TrackedFetch {
+    /// The client's own `max_bytes`.
+    pub(super) max_bytes: i32,
+    /// Whether the isolation level is `read_committed`.
+    pub(super) is_read_committed: bool,
+    /// The fetch session as of this request.
+    pub(super) partitions: Arc<PartitionTable>,
+    version: i16,
+    classification: Classification,
+    queue: Arc<Mutex<PartitionQueue>>,
+}
+
+impl TrackedFetch {
+    /// Returns whether a response that arrives at `now` must be inspected for tickets.
+    ///
+    /// # Errors
+    /// Fails if the response must be inspected and its version is too old to be parsed.
+    pub(crate) fn is_inspected(
+        &mut self,
+        shared: &Shared,
+        topics: &mut TopicCache,
+        now: Instant,
+    ) -> Result<bool, Malformed> {
+        let is_in_doubt = shared.are_ticket_topics_in_doubt(now);
+        let is_readable = sizegate_protocol::wire::fetch::VERSIONS.contains(&self.version);
+        match self.classification.update(&self.partitions, shared, topics) {
+            Redemption::Never => Ok(false),
+            Redemption::WhenInDoubt => Ok(is_in_doubt && is_readable),
+            Redemption::Always if is_readable => Ok(true),
+            Redemption::Always => Err(Malformed::new("api_version", Reason::UnsupportedVersion)),
+        }
+    }
+
+    /// Returns the connection's queue of partitions with tickets.
+    pub(super) fn queue(&self) -> MutexGuard<'_, PartitionQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the response had no tickets.
+    pub(crate) fn clear_queue(&self) {
+        self.queue().record(std::iter::empty());
+    }
+
+    /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
+    pub(crate) fn lower_limits(&self, layout: &Layout, frame: &mut [u8], is_memory_short: bool) {
+        let response_bytes = match is_memory_short {
+            true => LOW_MEMORY_REQUESTED_BYTES,
+            false => MAX_REQUESTED_BYTES,
+        };
+        layout.lower_max_bytes(frame, response_bytes);
+        let queue = self.queue();
+        if queue.is_empty() {
+            return layout.lower_min_bytes(frame, response_bytes);
+        }
+        // The broker counts the bytes of tickets, whereas the client's minimum refers to the values.
+        layout.lower_min_bytes(frame, 1);
+        for entry in &layout.topics {
+            let Ok(key) = layout.topic_key(frame, entry).map(OwnedKey::from) else {
+                continue;
+            };
+            for partition in layout.partitions_of(entry) {
+                if queue.contains(&(key.clone(), partition.index)) {
+                    partition.lower_max_bytes(frame, MAX_PARTITION_BYTES);
+                }
+            }
+        }
+    }
+
+    /// Returns the approximate memory in use. A snapshot that several requests share is counted for each.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        total([size_of::<Self>(), self.partitions.remembered_bytes()])
+    }
+}
+
+/// The redemption state that one connection keeps between requests.
+#[derive(Debug, Default)]
+pub(in crate::fetch) struct RedeemState {
+    classification: Classification,
+    queue: Arc<Mutex<PartitionQueue>>,
+}
+
+impl RedeemState {
+    /// Returns what is needed to handle the response to a request. `partitions` is the session after that request.
+    pub(in crate::fetch) fn on_request(
+        &mut self,
+        layout: &Layout,
+        version: i16,
+        partitions: Arc<PartitionTable>,
+        shared: &Shared,
+        topics: &mut TopicCache,
+    ) -> Box<TrackedFetch> {
+        self.classification.update(&partitions, shared, topics);
+        Box::new(TrackedFetch {
+            max_bytes: layout.max_bytes,
+            is_read_committed: layout.isolation_level == 1,
+            partitions,
+            version,
+            classification: self.classification,
+            queue: Arc::clone(&self.queue),
+        })
+    }
+}

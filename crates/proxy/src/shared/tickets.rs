@@ -1,0 +1,86 @@
+//! Answers the questions about tickets that need both the claim check and the cluster.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use sizegate_protocol::codec::Decoders;
+use sizegate_ticket::{Keys, OpenBatch, tickets};
+
+use super::Shared;
+use crate::claims::{Verified, VerifyError, marked_batches};
+
+impl Shared {
+    /// Returns whether the store shows, or has shown, that a topic holds tickets.
+    pub fn holds_tickets(&self, topic: &str) -> bool {
+        self.claims.as_ref().is_some_and(|claims| {
+            let namespace = claims.namespace(&self.cluster);
+            namespace.is_some_and(|namespace| {
+                claims.handle().ticket_topics().contains(&namespace, topic)
+            })
+        })
+    }
+
+    /// Records a topic in which a valid ticket was found.
+    pub(crate) fn learn_ticket_topic(&self, topic: &str) {
+        if let Some(claims) = &self.claims
+            && let Some(namespace) = claims.namespace(&self.cluster)
+        {
+            claims.handle().ticket_topics().learn(&namespace, topic);
+        }
+    }
+
+    /// Returns a number that changes whenever [`Shared::holds_tickets`] may give another answer.
+    pub(crate) fn ticket_generation(&self) -> u64 {
+        let claims = self.claims.as_ref();
+        claims.map_or(0, |claims| claims.handle().ticket_topics().generation())
+    }
+
+    /// Returns whether a topic could hold tickets at `now` without this process knowing. Call it before
+    /// [`Shared::holds_tickets`].
+    pub(crate) fn are_ticket_topics_in_doubt(&self, now: Instant) -> bool {
+        let claims = self.claims.as_ref();
+        claims.is_some_and(|claims| !claims.handle().ticket_topics().is_complete(now))
+    }
+
+    /// Verifies the records with the ticket header in one partition's batches, on a blocking thread. Subtracts the bytes
+    /// that it searches from `budget_bytes`.
+    pub(crate) async fn verify_tickets(
+        &self,
+        records: Bytes,
+        (topic, keys): (&Arc<str>, &Arc<Keys>),
+        budget_bytes: &mut u64,
+        deadline: Instant,
+    ) -> Result<Verified, VerifyError> {
+        let claims = self.claims.as_ref().ok_or(VerifyError::Unavailable)?;
+        let mut budget = *budget_bytes;
+        let searching = self.run_blocking(move || (marked_batches(&records, &mut budget), budget));
+        let (marked_batches, budget) = searching.await.ok_or(VerifyError::Unavailable)?;
+        *budget_bytes = budget;
+        let mut verified = Verified::default();
+        for (batch, decoded_bytes) in marked_batches? {
+            if decoded_bytes > claims.max_opened_bytes() {
+                return Err(VerifyError::TooLarge);
+            }
+            let namespace = claims.namespace(&self.cluster);
+            let namespace = namespace.ok_or(VerifyError::Unavailable)?;
+            let room = claims.room(decoded_bytes, deadline).await;
+            let room = room.ok_or(VerifyError::Unavailable)?;
+            let (topic, keys) = (Arc::clone(topic), Arc::clone(keys));
+            let checking = self.run_blocking(move || {
+                // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
+                if let Ok(batch) = OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()) {
+                    for marked in tickets(&batch, &topic, &namespace, &keys) {
+                        verified.has_valid |= marked.ticket.is_ok();
+                        let invalid = marked.ticket.err().map(|why| (marked.record, why));
+                        verified.first_invalid = verified.first_invalid.or(invalid);
+                    }
+                }
+                drop(room);
+                verified
+            });
+            verified = checking.await.ok_or(VerifyError::Unavailable)?;
+        }
+        Ok(verified)
+    }
+}
