@@ -13,7 +13,10 @@ WORKDIR /src
 ARG COMMIT=unknown
 COPY Cargo.toml Cargo.lock build.rs README.md ./
 COPY src src
-# What the manifest names beside src must be there, and is not built.
+COPY crates crates
+# Cargo requires every workspace member and declared target to exist. These are not compiled.
+COPY tests/e2e tests/e2e
+COPY tests/support tests/support
 COPY benches/*.rs benches/
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \

@@ -1,7 +1,7 @@
 # Everything a person or CI does with this repository. The work is in scripts/; each says what it needs.
 # Downloads and what is made of them are in .cache/, fetched once.
 
-.PHONY: help demo up ladder down test test-fast update-surface stress soak compatibility lint lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-fast update-surface stress soak compatibility lint lint-scripts lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
@@ -44,8 +44,11 @@ lint: ## formatting and clippy
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
-lint-shell: ## ShellCheck on the scripts
-	@scripts/lint-shell.sh
+lint-scripts: ## Lint the scripts and test programs, and type-check the page
+	@scripts/lint-scripts.sh
+
+lint-shell: ## Lint only the shell scripts
+	@scripts/lint-scripts.sh shell
 
 dependencies: ## licences, bans and sources of all dependencies, and those that nothing uses
 	@scripts/dependencies.sh

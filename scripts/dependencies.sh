@@ -24,5 +24,5 @@ tool() {
 
 deny=$(tool cargo-deny 0.19.0)
 machete=$(tool cargo-machete 0.9.1)
-"$deny" --locked check licenses bans sources
+"$deny" --locked --workspace check licenses bans sources
 "$machete" .

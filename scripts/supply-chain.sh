@@ -16,11 +16,12 @@ for tool in cargo-deny cargo-cyclonedx; do
   }
 done
 
-cargo-deny "${offline[@]}" --locked check
+cargo-deny "${offline[@]}" --locked --workspace check
 # It writes beside the manifest.
 cargo-cyclonedx cyclonedx --format json --spec-version 1.5 --override-filename sizegate.cdx
 mkdir -p target/sbom
 # Where it was made is nobody's business.
 sed "s|path+file://$PWD|path+file:///sizegate|g" sizegate.cdx.json >target/sbom/sizegate.cdx.json
-rm sizegate.cdx.json
+# It writes one file for each member of the workspace.
+rm -f {.,crates/*,tests/*}/sizegate.cdx.json
 echo "the SBOM is target/sbom/sizegate.cdx.json"

@@ -2,6 +2,7 @@
 # Builds and runs the workspace's test binaries side by side, for test.sh and test-fast.sh. Cargo runs them one at a time,
 # but most tests wait rather than compute. Source this file from the repository's root.
 
+# shellcheck disable=SC2034 # Used by the scripts that source this file.
 cores=$(getconf _NPROCESSORS_ONLN)
 
 # build_tests [CARGO ARGUMENTS]   builds sizegate and every test, and prints "PACKAGE_DIRECTORY<tab>BINARY" for each test binary.

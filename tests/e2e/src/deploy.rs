@@ -182,6 +182,7 @@ fn the_image_is_built_from_all_that_the_manifest_names() {
             assert!(context.contains(&pattern), ".dockerignore hides {pattern}");
         }
         let to = dir.join(to);
+        fs::create_dir_all(to.parent().unwrap()).unwrap();
         if copy.ends_with('/') {
             fs::create_dir_all(&to).unwrap();
         }

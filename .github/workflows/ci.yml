@@ -1,0 +1,59 @@
+# Runs .ci/run on every pull request. Runs on main fill the caches that pull requests restore.
+name: ci
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # As root on Debian, the scripts install the system packages that they need. The speed gate's baseline also
+    # assumes this Rust version and C library. --init reaps the processes that tests leave to exit on their own.
+    container:
+      image: rust:1.95-bookworm
+      options: --init --shm-size 1g
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # `make compat` reads the sources of the previous release from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Install the toolchains
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install -y --no-install-recommends default-jdk-headless maven python3-venv zstd
+          rustup component add clippy rustfmt
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/clients/go/go.mod
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      # The scripts take pinned builds of ShellCheck, cargo-deny and cargo-machete from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.event_name == 'push' }}
+      - name: Cache brokers, clients and tools
+        uses: actions/cache@v4
+        with:
+          path: .cache
+          key: tools-${{ runner.arch }}-${{ hashFiles('scripts/**', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/*.txt') }}
+          restore-keys: tools-${{ runner.arch }}-
+      - run: .ci/run
