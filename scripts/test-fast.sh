@@ -15,7 +15,7 @@ binaries=$(build_tests "${settings[@]}")
 [ -n "$binaries" ] || { echo "cargo reported no test binaries" >&2 && exit 1; }
 
 # A test that needs another toolchain must fail here, even on a machine that has it. The support crate checks
-# SIZEGATE_TEST_RUST_ONLY, and these stubs catch the tests that start a tool by name.
+# RUST_ONLY_TESTS, and these stubs catch the tests that start a tool by name.
 stubs=$(mktemp -d)
 trap 'rm -rf "$stubs"' EXIT
 for tool in cc gcc go java javac kcat mvn node npm openssl prometheus promtool python python3 rsyslogd; do
@@ -24,13 +24,27 @@ for tool in cc gcc go java javac kcat mvn node npm openssl prometheus promtool p
   chmod +x "$stubs/$tool"
 done
 
-export SIZEGATE_TEST_RUST_ONLY=1
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 8))}
-runs=()
-while IFS=$'\t' read -r package binary; do
-  PATH=$stubs:$PATH run_tests "$package" "$binary" --quiet --skip external:: "$@" &
+export RUST_ONLY_TESTS=1
+
+# run_all THREADS [FILTER...]   runs the test binaries that standard input lists, one after another.
+run_all() {
+  local package binary status=0
+  while IFS=$'\t' read -r package binary; do
+    PATH=$stubs:$PATH RUST_TEST_THREADS=${RUST_TEST_THREADS:-$1} \
+      run_tests "$package" "$binary" --quiet --skip external:: "${@:2}" || status=1
+  done
+  return $status
+}
+
+# The tests of crates without I/O only compute, so they share one thread per core. With more threads they would starve
+# the other tests, which mostly wait for timeouts and therefore all run at once.
+pure='/crates/(config|policy|protocol|telemetry|ticket)'$'\t'
+grep -E "$pure" <<<"$binaries" | run_all "$cores" "$@" &
+runs=($!)
+while read -r line; do
+  run_all $((cores * 8)) "$@" <<<"$line" &
   runs+=($!)
-done <<<"$binaries"
+done < <(grep -vE "$pure" <<<"$binaries")
 
 status=0
 reported "doc tests" cargo test --locked --quiet --workspace --doc "${settings[@]}" -- "$@" || status=1

@@ -23,6 +23,7 @@ fi
 scripts/setup-tests.sh &
 setup=$!
 trap 'kill $setup 2>/dev/null || true' EXIT
+# shellcheck disable=SC2119 # The arguments select what runs; everything is built.
 binaries=$(build_tests)
 wait $setup
 trap - EXIT
@@ -37,13 +38,12 @@ if [ $# -gt 0 ]; then
   exec cargo test --locked --no-fail-fast "$@" </dev/null
 fi
 
-# The end-to-end tests take longest. All other test binaries run beside them, one after another.
+# The end-to-end tests take longest. All other test binaries run at the same time, one after another.
 e2e=$(grep -F "/tests/e2e"$'\t' <<<"$binaries")
 (
-  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 2))}
   status=0
   while IFS=$'\t' read -r package binary; do
-    run_tests "$package" "$binary" || status=1
+    run_tests "$package" "$binary" --test-threads "${RUST_TEST_THREADS:-$((cores * 2))}" || status=1
   done < <(grep -vxF "$e2e" <<<"$binaries")
   reported "doc tests" cargo test --locked --workspace --no-fail-fast --doc || status=1
   exit $status
@@ -51,7 +51,7 @@ e2e=$(grep -F "/tests/e2e"$'\t' <<<"$binaries")
 others=$!
 
 status=0
-(cd tests/e2e && RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 7 / 2))} "${e2e#*$'\t'}" </dev/null) || status=1
+(cd tests/e2e && "${e2e#*$'\t'}" --test-threads "${RUST_TEST_THREADS:-$((cores * 3))}" </dev/null) || status=1
 wait $others || status=1
 if [ $status -eq 0 ]; then echo "All tests passed."; else echo "Some tests failed; search the output for FAILED." >&2; fi
 exit $status

@@ -1,5 +1,4 @@
-//! `sizegate align` against real brokers: it plans, raises, never lowers, stops at the ceiling, reads back, and says
-//! which right is missing. And what a principal without rights sees of `check`, `explain` and the proxy itself.
+//! Reads a cluster, as `sizegate align` does, while one of its topics is being deleted.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_cluster::Wanted;

@@ -1,4 +1,4 @@
-//! The `sizegate` command as a user meets it: output, exit codes, help.
+//! The definition of the command line: its consistency, the examples in its help, and shell completions.
 
 use std::process::Command;
 

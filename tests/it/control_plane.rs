@@ -1,4 +1,4 @@
-//! A control plane for tests, without the rest of the proxy.
+//! Builds a control plane that does not poll, as the commands use it.
 
 use sizegate_cluster::Cluster;
 use sizegate_config::{Config, ENV_PREFIX, Overrides};

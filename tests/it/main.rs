@@ -17,7 +17,6 @@ mod admin;
 mod align;
 mod cli;
 mod control_plane;
-mod explain;
 mod external;
 mod fetch;
 mod readme;

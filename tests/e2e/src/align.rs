@@ -1,5 +1,4 @@
-//! `sizegate align` against real brokers: it plans, raises, never lowers, stops at the ceiling, reads back, and says
-//! which right is missing. And what a principal without rights sees of `check`, `explain` and the proxy itself.
+//! `sizegate align` fails when there is nothing to align.
 
 use sizegate_test_support::command;
 

@@ -1,5 +1,4 @@
-//! `sizegate check --cluster` against real brokers: every rule finds its misfit, says why and what mends it, and the
-//! commands it gives mend it.
+//! The errors and exit codes of `sizegate check --cluster` when it cannot check a cluster.
 
 use sizegate_test_support::command;
 

@@ -1,5 +1,4 @@
-//! `sizegate claim …` as a user types it, against a real broker and a real S3 server, looked at from the other side by
-//! another S3 client.
+//! `sizegate claim …` as a user types it, in the cases that need no real broker.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

@@ -1,6 +1,4 @@
-//! `deploy/prometheus` and `deploy/grafana` against a real Prometheus that scraped a real run: every alert fires
-//! when it should, every rule evaluates, and every query of every dashboard returns data. What is empty while all is
-//! well is asked while it is not.
+//! Checks of the dashboards in `deploy/grafana` that need no Prometheus.
 
 use std::path::PathBuf;
 

@@ -24,7 +24,6 @@ mod clients_live;
 mod cluster_security;
 mod codecs;
 mod connect_dead_letters;
-mod control_plane;
 mod dashboards;
 mod deploy;
 mod differential;

@@ -1,5 +1,4 @@
-//! Gate `config` in front of real brokers: what a rule forbids is not set, by whichever request, and what would open a
-//! gap in a family neither; everything else goes on as it came.
+//! The `config` gate in front of a scripted broker.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -1,5 +1,4 @@
-//! `sizegate probe`: who refuses what, through the proxy and past it, as independent arithmetic says; with and without
-//! rights, and nothing left behind.
+//! `sizegate probe` against a scripted broker.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

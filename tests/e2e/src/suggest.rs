@@ -190,7 +190,10 @@ fn what_cannot_be_read_is_said_with_what_to_do() {
     for (from, words) in [
         ("/no/such/file", "No such file"),
         ("http://127.0.0.1:1", "refused"),
-        ("https://127.0.0.1:9644", "only http:// addresses"),
+        (
+            "ftp://127.0.0.1:9644",
+            "only http:// and https:// addresses",
+        ),
         (empty.as_str(), "no topic has a size measured"),
     ] {
         let output = sizegate(&["suggest", "--from", from]);

@@ -1,4 +1,4 @@
-//! The test support itself, against real brokers: what every other integration test relies on.
+//! Tests of the test support that need no broker.
 
 use sizegate_test_support::batch::batch_of_bytes;
 

@@ -130,7 +130,11 @@ impl Broker {
                 max_message_bytes: *max_message_bytes,
             })
             .collect();
-        let listener = std::net::TcpListener::bind(("127.0.0.1", ports::free_ports(1))).unwrap();
+        // A child process that is being started can briefly hold the socket with which `free_ports` tested the port.
+        let port = ports::free_ports(1);
+        let listener = super::eventually(Duration::from_secs(60), "the port is free", || {
+            std::net::TcpListener::bind(("127.0.0.1", port)).ok()
+        });
         listener.set_nonblocking(true).unwrap();
         let cluster = Cluster {
             address: listener.local_addr().unwrap(),

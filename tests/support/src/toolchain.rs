@@ -1,7 +1,7 @@
 //! Keeps the tests that need more than Rust in modules named `external`, which `make test-fast` skips.
 
 /// The variable that `make test-fast` sets.
-const RUST_ONLY: &str = "SIZEGATE_TEST_RUST_ONLY";
+const RUST_ONLY: &str = "RUST_ONLY_TESTS";
 
 /// Declares that the running test uses `tool`, which is not part of Rust: a JVM, a browser, Python and so on.
 ///

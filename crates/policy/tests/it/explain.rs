@@ -1,15 +1,14 @@
-//! `sizegate explain`: twenty cases of "why was this refused, why did it pass" from public reports, answered from its
-//! output alone; several of them beside a real broker and a real Java client; and the same over HTTP.
+//! Explanations of why a record is refused or accepted, including twenty cases from public reports.
 
 use std::sync::Arc;
 
 use sizegate_config::{Config, Overrides};
 use sizegate_policy::Policy;
-use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Party, Question, explain};
+use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Party, Question, State, explain};
 use sizegate_policy::findings::{
     BrokerFacts, ClusterFacts, Comparison, Setting, SettingSource, Synonym, TopicFacts,
 };
-use sizegate_protocol::vocabulary::{CompressionType, Gate};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
 use sizegate_test_support::command;
 
 const MIB: u64 = 1 << 20;
@@ -103,6 +102,463 @@ fn with(question: Question, change: impl FnOnce(&mut Question)) -> Question {
     let mut question = question;
     change(&mut question);
     question
+}
+
+struct Case {
+    /// The report, and who had it.
+    report: &'static str,
+    yaml: &'static str,
+    topics: Vec<TopicFacts>,
+    question: Question,
+    refused_by: Option<Party>,
+    /// In the verdict.
+    verdict: &'static [&'static str],
+    /// State of each step of the triage: client, topic, broker, compression, side topics.
+    triage: [State; 5],
+    /// Somewhere in what a person reads.
+    words: &'static [&'static str],
+}
+
+fn cases() -> Vec<Case> {
+    use Party::{Broker, Client, Sizegate as Us};
+    use State::{Change, Fine, Look};
+    let none = || vec![topic("orders")];
+    vec![
+        Case {
+            report: "\"The message is 2097243 bytes when serialized which is larger than 1048576\": the producer alone",
+            yaml: "",
+            topics: vec![own("orders", 10 * MIB)],
+            question: with(ask(2_097_155), |q| q.max_request_size = None),
+            refused_by: Some(Client),
+            verdict: &[
+                "The client refuses it first",
+                "2,097,243 bytes for max.request.size, which allows 1,048,576",
+                "Nothing reaches sizegate",
+                "Nobody after it would",
+            ],
+            triage: [Change, Fine, Fine, Fine, Look],
+            words: &[
+                "The message is 2097243 bytes when serialized which is larger than 1048576",
+                "max.request.size=2097243",
+            ],
+        },
+        Case {
+            report: "confluent-kafka-dotnet 1092: 1.88 MB, gzip, all defaults: the client judges before compression",
+            yaml: "",
+            topics: none(),
+            question: with(ask(1_880_000), |q| q.compressed_bytes = Some(513_774)),
+            refused_by: Some(Client),
+            verdict: &["The client refuses it first", "Nobody after it would"],
+            triage: [Change, Fine, Fine, Fine, Look],
+            words: &[
+                "max.request.size is compared before compression",
+                "librdkafka: message.max.bytes",
+            ],
+        },
+        Case {
+            report: "the same with a larger client limit: it passes, because the broker judges the compressed batch",
+            yaml: "",
+            topics: none(),
+            question: with(ask(1_880_000), |q| {
+                q.compressed_bytes = Some(513_774);
+                q.max_request_size = Some(8 * MIB);
+            }),
+            refused_by: None,
+            verdict: &["Nobody refuses it"],
+            triage: [Look, Fine, Fine, Fine, Look],
+            words: &["513,774 bytes compressed, 1,880,074 uncompressed"],
+        },
+        Case {
+            report: "confluent-kafka-dotnet 1232: topic limit 2 MiB, 2.052 MB, \"Broker: Message size too large\"",
+            yaml: "",
+            topics: vec![own("orders", 2 * MIB)],
+            question: with(ask(2_151_677), |q| q.max_request_size = Some(8 * MIB)),
+            refused_by: Some(Us),
+            verdict: &[
+                "sizegate refuses it first",
+                "2,151,751 bytes for gate batch, which allows 2,097,152 (topic)",
+                "After it would refuse: broker (max.message.bytes)",
+            ],
+            triage: [Fine, Change, Fine, Look, Look],
+            words: &[
+                "--entity-name orders --add-config max.message.bytes=2151751",
+                "from a ratio of 1.0 : 1 on",
+            ],
+        },
+        Case {
+            report: "message.max.bytes lowered on the broker, \"but my topic takes 8 MB\": the override wins",
+            yaml: "",
+            topics: vec![own("orders", 8_000_000)],
+            question: with(ask(5_000_000), |q| q.max_request_size = Some(8_000_000)),
+            refused_by: None,
+            verdict: &[
+                "Nobody refuses it",
+                "Consumers need memory for 5,000,074 bytes",
+            ],
+            triage: [Look, Fine, Fine, Fine, Look],
+            words: &[
+                "message.max.bytes (Kafka's default) = 1,048,588, overridden",
+                "max.message.bytes (the topic's own) = 8,000,000, in force",
+            ],
+        },
+        Case {
+            report: "broker message.max.bytes raised, topic created earlier with an override of its own: still refused",
+            yaml: "",
+            topics: vec![TopicFacts {
+                max_message_bytes: Setting::new(vec![
+                    Synonym {
+                        value: 1_000_012,
+                        source: SettingSource::Topic,
+                    },
+                    Synonym {
+                        value: 10 * MIB,
+                        source: SettingSource::Static,
+                    },
+                ]),
+                ..topic("orders")
+            }],
+            question: ask(1_000_000),
+            refused_by: Some(Us),
+            verdict: &["which allows 1,000,012 (topic)"],
+            triage: [Fine, Change, Fine, Look, Look],
+            words: &[
+                "message.max.bytes (server.properties) = 10,485,760, overridden",
+                "does not count here: the topic's own max.message.bytes stands over it",
+            ],
+        },
+        Case {
+            report: "1,048,500 bytes of value: legal at the broker, refused by a default Java producer (+87 of estimate)",
+            yaml: "",
+            topics: none(),
+            question: ask(1_048_500),
+            refused_by: Some(Client),
+            verdict: &[
+                "1,048,587 bytes for max.request.size",
+                "Nobody after it would",
+            ],
+            triage: [Change, Fine, Fine, Fine, Look],
+            words: &["max.request.size=1048587"],
+        },
+        Case {
+            report: "franz-go 1129: 120 MB that zstd makes 7 MB: refused before compression",
+            yaml: "",
+            topics: vec![own("orders", 100_000_000)],
+            question: with(ask(120_000_000), |q| {
+                q.compressed_bytes = Some(7_000_000);
+                q.max_request_size = Some(100_000_000);
+                q.client = Some("franz-go".to_owned());
+            }),
+            refused_by: Some(Client),
+            verdict: &["The client refuses it first", "Nobody after it would"],
+            triage: [Change, Fine, Fine, Fine, Look],
+            words: &[
+                "MESSAGE_TOO_LARGE: The request included a message",
+                "ProducerBatchMaxBytes=120000078",
+            ],
+        },
+        Case {
+            report: "sarama 2797: records of 6.5 kB refused with \"Message was too large\": the batch is",
+            yaml: "",
+            topics: vec![own("orders", 65_536)],
+            question: with(ask(6_546), |q| q.records = Some(15)),
+            refused_by: Some(Us),
+            verdict: &[
+                "the batch of 15 records is 98,",
+                "No record is too large (6,555 bytes each); the batch of 15 is: lower the producer's batch.size",
+            ],
+            triage: [Fine, Look, Fine, Look, Look],
+            words: &[
+                "a batch of 15 98,",
+                "so the producer is what to change: lower the producer's batch.size",
+            ],
+        },
+        Case {
+            report: "sarama 1045: headers count: the value alone would fit",
+            yaml: "rules: [{name: orders, topics: [orders], limits: {headers_bytes: 16KiB}}]",
+            topics: none(),
+            question: with(ask(1_000), |q| q.headers_bytes = Some(20_000)),
+            refused_by: Some(Us),
+            verdict: &["20,000 bytes for gate headers, which allows 16,384 (rule orders)"],
+            triage: [Fine, Change, Fine, Fine, Look],
+            words: &["headers_bytes of rule \"orders\" = 16,384"],
+        },
+        Case {
+            report: "spring-kafka 1994: the fifth stack trace makes the dead letter too large for a default topic",
+            yaml: "",
+            topics: vec![topic("orders"), topic("orders-dlt")],
+            question: with(ask(1_000_000), |q| {
+                q.topic = "orders-dlt".to_owned();
+                q.key_bytes = Some(12);
+                q.headers_bytes = Some(5 * 9_831);
+                q.max_request_size = Some(8 * MIB);
+            }),
+            refused_by: Some(Us),
+            verdict: &["for gate batch, which allows 1,048,588 (broker)"],
+            triage: [Fine, Change, Fine, Look, Look],
+            words: &[
+                "orders-dlt is a retry or dead-letter topic of orders",
+                "--entity-name orders-dlt --add-config max.message.bytes=1049",
+            ],
+        },
+        Case {
+            report: "the fourth passes",
+            yaml: "",
+            topics: vec![topic("orders"), topic("orders-dlt")],
+            question: with(ask(1_000_000), |q| {
+                q.topic = "orders-dlt".to_owned();
+                q.key_bytes = Some(12);
+                q.headers_bytes = Some(4 * 9_831);
+                q.max_request_size = Some(8 * MIB);
+            }),
+            refused_by: None,
+            verdict: &["Nobody refuses it"],
+            triage: [Look, Fine, Fine, Fine, Look],
+            words: &[
+                "written by another producer with a max.request.size and a compression of its own",
+            ],
+        },
+        Case {
+            report: "kafkaflow-retry-extensions 73: compressed on the main topic, uncompressed to the retry topic",
+            yaml: "",
+            topics: vec![topic("orders"), topic("orders-retry")],
+            question: with(ask(1_880_000), |q| {
+                q.topic = "orders-retry".to_owned();
+                q.max_request_size = Some(8 * MIB);
+            }),
+            refused_by: Some(Us),
+            verdict: &["1,880,074 bytes for gate batch, which allows 1,048,588"],
+            triage: [Fine, Change, Fine, Look, Look],
+            words: &[
+                "the setting does not reach this producer",
+                "orders-retry is a retry or dead-letter topic of orders",
+            ],
+        },
+        Case {
+            report: "main topic and dead-letter topic at 10 MB, the dead-letter producer at its default: it was the client",
+            yaml: "",
+            topics: vec![own("orders", 10_000_000), own("orders-dlt", 10_000_000)],
+            question: with(ask(2_000_000), |q| {
+                q.topic = "orders-dlt".to_owned();
+                q.max_request_size = Some(1_000_000);
+            }),
+            refused_by: Some(Client),
+            verdict: &[
+                "The client refuses it first",
+                "Nothing reaches sizegate or the broker",
+                "Nobody after it would",
+            ],
+            triage: [Change, Fine, Fine, Fine, Look],
+            words: &["A dead-letter or Streams producer has a setting of its own"],
+        },
+        Case {
+            report: "main topic at 10 MB, dead-letter topic unset: the record passes, its dead letter would not",
+            yaml: "",
+            topics: vec![own("orders", 10_000_000), topic("orders-dlt")],
+            question: with(ask(2_000_000), |q| q.max_request_size = Some(10_000_000)),
+            refused_by: None,
+            verdict: &["Nobody refuses it"],
+            triage: [Look, Fine, Fine, Fine, Change],
+            words: &[
+                "Its dead letter, 2,065,610 bytes with headroom, would not fit orders-dlt (1,048,588)",
+                "Whoever writes orders-dlt refuses it by itself if its max.request.size is below 2,065,624 (1,048,576 here",
+                "sizegate align",
+                "--detected --apply",
+            ],
+        },
+        Case {
+            report: "compressed, it and its dead letter fit: but dead letters are usually written uncompressed",
+            yaml: "",
+            topics: vec![topic("orders"), topic("orders-dlt")],
+            question: with(ask(1_880_000), |q| {
+                q.max_request_size = Some(8 * MIB);
+                q.compressed_bytes = Some(474_705);
+            }),
+            refused_by: None,
+            verdict: &["Nobody refuses it"],
+            triage: [Look, Fine, Fine, Fine, Look],
+            words: &[
+                "As it travels, 540,241 bytes with headroom, it fits orders-dlt, which takes 1,048,588",
+                "that is 1,945,610 bytes with headroom, and does not fit",
+            ],
+        },
+        Case {
+            report: "aligned, and the writer of the dead letter at its default: it would refuse by itself",
+            yaml: "families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
+            topics: vec![topic("orders"), own("orders-dlt", 1_114_124)],
+            question: with(ask(1_048_300), |q| q.max_request_size = Some(8 * MIB)),
+            refused_by: Some(Us),
+            verdict: &["for gate estimate, which allows 983,040 (family orders-dlt)"],
+            triage: [Fine, Change, Fine, Fine, Look],
+            words: &[
+                "max.request.size of the producer that writes the family's member orders-dlt, less headroom (983,040)",
+                "set it to 1113923 or more in that producer, and then writer_max_request_size: 1113923 in the family",
+            ],
+        },
+        Case {
+            report: "a rule keeps the dead-letter topic small: it is named, and align has nothing to do with it",
+            yaml: "rules: [{name: dead, topics: [orders-dlt], limits: {record_bytes: 100KiB}}]\n\
+                   families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
+            topics: vec![topic("orders"), own("orders-dlt", 1_114_124)],
+            question: ask(50_000),
+            refused_by: Some(Us),
+            verdict: &["for gate record, which allows 36,864 (family orders-dlt)"],
+            triage: [Fine, Change, Fine, Fine, Change],
+            words: &[
+                "record_bytes of rule \"dead\" for the family's member orders-dlt, less headroom (36,864)",
+                "rule \"dead\" gives record_bytes of 102,400: with headroom it needs record_bytes: 115547 there",
+                "Rule \"dead\" gives orders-dlt record_bytes of 102,400, and this needs 115,547 there",
+            ],
+        },
+        Case {
+            report: "the same with alignment: enforce: told at the first send",
+            yaml: "families: {members: [{main: orders, dead_letter: [orders-dlt], writer_max_request_size: none}]}",
+            topics: vec![own("orders", 10_000_000), topic("orders-dlt")],
+            question: with(ask(2_000_000), |q| q.max_request_size = Some(10_000_000)),
+            refused_by: Some(Us),
+            verdict: &[
+                "for gate batch, which allows 983,052 (family orders-dlt)",
+                "Nobody after it would",
+            ],
+            triage: [Fine, Change, Fine, Look, Change],
+            words: &[
+                "orders-dlt, a member of the family of orders: 1,048,588 less 65,536 of headroom = 983,052, in force",
+                "It is kept for the retry or dead-letter topic orders-dlt",
+            ],
+        },
+        Case {
+            report: "redpanda 31362, KAFKA: gzip to a topic with compression.type=uncompressed is judged as stored",
+            yaml: "",
+            topics: vec![TopicFacts {
+                compression_type: Some(Setting::of(
+                    CompressionType::Stored(Codec::None),
+                    SettingSource::Topic,
+                )),
+                ..topic("orders")
+            }],
+            question: with(ask(1_880_000), |q| {
+                q.compressed_bytes = Some(513_774);
+                q.max_request_size = Some(8 * MIB);
+            }),
+            refused_by: Some(Broker),
+            verdict: &[
+                "The broker refuses it first",
+                "1,880,074 bytes for max.message.bytes, as stored, which allows 1,048,588 (compression.type=uncompressed)",
+            ],
+            triage: [Fine, Change, Fine, Fine, Look],
+            words: &["sizegate let … pass, the broker refused it"],
+        },
+        Case {
+            report: "max.message.bytes raised, RECORD_LIST_TOO_LARGE all the same: segment.bytes",
+            yaml: "",
+            topics: vec![TopicFacts {
+                segment_bytes: Some(Setting::of(MIB, SettingSource::Topic)),
+                ..own("orders", 2 * MIB)
+            }],
+            question: with(ask(1_500_000), |q| q.max_request_size = Some(8 * MIB)),
+            refused_by: Some(Us),
+            verdict: &["which allows 1,048,576 (segment)", "broker (segment.bytes)"],
+            triage: [Fine, Change, Fine, Look, Look],
+            words: &[
+                "--add-config segment.bytes=1500074",
+                "segment.bytes (the topic's own) = 1,048,576, in force",
+            ],
+        },
+        Case {
+            report: "TimeoutException after two minutes, no word of size: socket.request.max.bytes",
+            yaml: "",
+            topics: vec![own("orders", 200_000_000)],
+            question: with(ask(60_000_000), |q| {
+                q.max_request_size = Some(200_000_000);
+                q.buffer_memory = Some(200_000_000);
+            }),
+            refused_by: Some(Us),
+            verdict: &[
+                "sizegate refuses it first",
+                "for gate frame, which allows 50,000,000 (socket.request.max.bytes)",
+                "After it would refuse: broker (socket.request.max.bytes)",
+            ],
+            triage: [Fine, Fine, Change, Fine, Look],
+            words: &[
+                "socket.request.max.bytes of 60,001,155 or more",
+                "above it the broker closes the connection without a response",
+            ],
+        },
+        Case {
+            report: "a rule's remedy: 70,000 bytes to a topic with record_bytes 64 KiB",
+            yaml: "rules: [{name: orders, topics: [orders], limits: {record_bytes: 64KiB}, remedy: 'Put the note elsewhere.'}]",
+            topics: none(),
+            question: ask(70_000),
+            refused_by: Some(Us),
+            verdict: &[
+                "70,011 bytes for gate record, which allows 65,536 (rule orders)",
+                "Nobody after it would",
+            ],
+            triage: [Fine, Change, Fine, Fine, Look],
+            words: &[
+                "Its remedy: Put the note elsewhere.",
+                "compared with sizes before compression",
+            ],
+        },
+        Case {
+            report: "mode: observe: counted, and passes",
+            yaml: "mode: observe\nrules: [{name: orders, topics: [orders], limits: {record_bytes: 64KiB}}]",
+            topics: none(),
+            question: ask(70_000),
+            refused_by: None,
+            verdict: &[
+                "Nobody refuses it",
+                "counts it as over the gate record limit and lets it pass",
+            ],
+            triage: [Look, Change, Fine, Fine, Look],
+            words: &["action observe"],
+        },
+        Case {
+            report: "consumers fall over after the limit was raised: nothing refuses, they need the memory",
+            yaml: "",
+            topics: vec![own("orders", 200_000_000)],
+            question: with(ask(40_000_000), |q| {
+                q.compressed_bytes = Some(4_000_000);
+                q.max_request_size = Some(200_000_000);
+                q.buffer_memory = Some(200_000_000);
+            }),
+            refused_by: None,
+            verdict: &[
+                "Consumers need memory for 40,000,074 bytes at once",
+                "soft since KIP-74",
+            ],
+            triage: [Look, Fine, Fine, Fine, Look],
+            words: &["max.partition.fetch.bytes"],
+        },
+    ]
+}
+
+#[test]
+fn public_reports_are_answered_from_its_output_alone() {
+    let cases = cases();
+    assert!(cases.len() >= 20);
+    for case in cases {
+        let found = response(case.yaml, case.topics, 50_000_000, &case.question);
+        let text = found.text();
+        assert_eq!(found.refused_by, case.refused_by, "{}\n{text}", case.report);
+        assert_eq!(
+            found.passes,
+            Some(case.refused_by.is_none()),
+            "{}",
+            case.report
+        );
+        for words in case.verdict {
+            assert!(
+                found.verdict.contains(words),
+                "{}: {words}\n{text}",
+                case.report
+            );
+        }
+        let states: Vec<State> = found.remedy.iter().map(|advice| advice.state).collect();
+        assert_eq!(states, case.triage, "{}\n{text}", case.report);
+        for words in case.words {
+            assert!(text.contains(words), "{}: {words}\n{text}", case.report);
+        }
+    }
 }
 
 /// A value that each service on its way encodes as base64 once more.

@@ -1,5 +1,4 @@
-//! Produce before version 3, in front of the last broker that takes it: what its messages are measured as, what is
-//! refused, and that the broker stores the rest.
+//! Measures message sets, the record format of Produce before version 3.
 
 use sizegate_protocol::inspect::{
     DeepLimits, Effort, Judgement, Proof, Scratch, inspect_message_set,

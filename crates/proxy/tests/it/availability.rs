@@ -1,3 +1,50 @@
-//! sizegate keeps serving under faults, and `/readyz` reports whether it can.
+//! Brokers that hang, vanish, have no address here or belong to another cluster.
 
-mod brokers;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+
+use kafka_protocol::messages::ApiKey;
+use sizegate_test_support::client::text;
+use sizegate_test_support::fixtures::bootstrap::{TOPICS, bootstrap, hanging, with_metadata};
+use sizegate_test_support::scripted::Broker;
+
+use crate::inside::Inside;
+
+#[test]
+fn a_bootstrap_server_that_begins_to_hang_is_abandoned_and_not_tried_first_again() {
+    let ((first, hangs), second) = (hanging(), Broker::sound(&TOPICS));
+    let servers = format!("\"{}\", \"{}\"", first.bootstrap(), second.bootstrap());
+    // Without the health check, which would move on by itself.
+    let proxy = Inside::start_with(&servers, &first, &[], "");
+    hangs.store(true, SeqCst);
+    for _ in 0..3 {
+        assert_eq!(bootstrap(proxy.address()), "scripted");
+    }
+    assert_eq!(first.received().len(), 1);
+    assert_eq!(second.received_of(ApiKey::ApiVersions).len(), 3);
+}
+
+#[test]
+fn a_new_cluster_id_is_in_force_once_a_client_has_seen_it_or_it_is_confirmed() {
+    let id = Arc::new(Mutex::new("first"));
+    let shown = Arc::clone(&id);
+    let broker =
+        with_metadata(move |response| response.cluster_id = Some(text(&shown.lock().unwrap())));
+    let proxy = Inside::start(&broker, &[], "");
+    let cluster = &proxy.shared.cluster;
+    let (topic, node) = (cluster.topic("orders").unwrap(), cluster.node(1).unwrap());
+    assert_eq!(
+        (cluster.cluster_id().as_deref(), cluster.id_change()),
+        (Some("first"), None)
+    );
+
+    *id.lock().unwrap() = "second";
+    assert_eq!(bootstrap(proxy.address()), "second");
+    assert_eq!(cluster.cluster_id().as_deref(), Some("second"));
+    assert!(topic.is_retired() && node.is_retired());
+
+    *id.lock().unwrap() = "third";
+    let confirmed =
+        proxy.workers()[0].block_on(cluster.confirm_cluster_id(Some(1), std::time::Duration::ZERO));
+    assert_eq!(confirmed.as_deref(), Some("third"));
+}

@@ -1,5 +1,4 @@
-//! Tickets and Fetch responses that lie: nothing panics, nothing grows beyond the budget, and what is not sound is never
-//! taken for an original. And originals that are many times the memory there is.
+//! Redeeming leaves batches without tickets unchanged and keeps a Fetch response within the size that clients accept.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

@@ -1,4 +1,4 @@
-//! What a running sizegate takes of the machine's memory at its peak, bombs and lies included: twice the budget at most.
+//! Memory accounting for a decode that outlives its session.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

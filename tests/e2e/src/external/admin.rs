@@ -1,4 +1,4 @@
-//! The admin server over a real socket: what it answers, to whom it says no, and how long a peer can hold it.
+//! The admin server of a running proxy accepts only local host names when it is bound to loopback.
 
 /// A web page whose name was made to point at this machine (DNS rebinding) is not answered.
 #[test]

@@ -1,10 +1,13 @@
-//! The control plane against a real Kafka that guards itself: SASL, TLS, rights.
+//! The proxy in front of a secured Kafka that denies it permission to read limits.
+
+use std::time::Duration;
 
 use sizegate_test_support::fixtures::secured::{DESCRIBE, DESCRIBE_CONFIGS, WRITE, allow, guarded};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 
-use crate::external::control_plane::PATIENCE;
+/// A guard against hanging.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 

@@ -1,5 +1,4 @@
-//! `sizegate explain`: twenty cases of "why was this refused, why did it pass" from public reports, answered from its
-//! output alone; several of them beside a real broker and a real Java client; and the same over HTTP.
+//! `sizegate explain` compared with a real broker and a real Java client, and the same explanations over HTTP.
 
 use serde_json::{Value, json};
 use sizegate_test_support::command::Ran;

@@ -1,6 +1,6 @@
 //! An hour of everything at once (`make soak`, by hand): three brokers, two proxies, producers and consumers of five client
 //! libraries; brokers and proxies are killed and stopped, limits change, topics and clients come and go. What must hold, the
-//! oracle says ([`oracle`]). `SIZEGATE_SOAK_SECONDS` says how long (3600), `SIZEGATE_SOAK_SEED` repeats what was drawn.
+//! oracle says ([`crate::soak::oracle`]). `SIZEGATE_SOAK_SECONDS` says how long (3600), `SIZEGATE_SOAK_SEED` repeats what was drawn.
 //!
 //! A producer (`role=produce`) writes a line for each record to `out`: its number, the bytes of its value, partition, when it
 //! was sent and when its fate was known (ms since 1970), offset, and `ok`, `size` (refused for its size) or another error.

@@ -3,7 +3,7 @@
 use sizegate_test_support::Sizegate;
 use sizegate_test_support::certs::Certs;
 
-use super::{Folder, MINIMAL, advised_commands, assert_has};
+use super::{Folder, MINIMAL, assert_has};
 
 pub fn listener(cert: &str, key: &str) -> String {
     format!("{MINIMAL}listener:\n  tls:\n    cert_file: {cert}\n    key_file: {key}\n")
@@ -33,18 +33,6 @@ fn an_expired_certificate_is_reported_by_check_and_at_start() {
         .start_unready();
     proxy.log_line(&["sizegate is listening"]);
     assert_has(&proxy.log(), "expired.crt` has expired");
-}
-
-#[test]
-fn a_binary_secret_is_rejected_with_a_command_that_makes_a_good_one() {
-    let folder = Folder::new();
-    folder.write("FILE", [0xff; 32]);
-    let store = folder.path("claims");
-    let yaml = format!(
-        "{MINIMAL}claim_check: {{store: 'file://{store}', keys: [{{id: k1, secret_file: FILE}}]}}"
-    );
-    folder.shell(advised_commands(&folder.rejected(&yaml))[0]);
-    folder.accepted(&yaml);
 }
 
 #[test]

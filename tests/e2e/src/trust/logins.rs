@@ -1,4 +1,4 @@
-//! Every request that makes sizegate act or answer on its own, sent by three clients, directly and through the proxy.
+//! A listener without authentication causes no additional request to the broker.
 
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Sizegate};

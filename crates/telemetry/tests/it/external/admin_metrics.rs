@@ -1,5 +1,4 @@
-//! `/metrics` as Prometheus reads it: valid, bounded whatever clients and topics are called, and without stale
-//! series.
+//! `promtool` accepts every metric family.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
-//! Batches whose values are offloaded and redeemed: spliced, never built again. Byte for byte what they were without
-//! compression; with it, record for record; and readable to Kafka's own reader on the way.
+//! Kafka's own reader accepts batches whose values were replaced by tickets.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

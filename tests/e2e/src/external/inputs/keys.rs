@@ -2,7 +2,7 @@
 
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
 use crate::inputs::keys::listener;
-use crate::inputs::{Folder, advised_commands, assert_has};
+use crate::inputs::{Folder, MINIMAL, advised_commands, assert_has};
 
 fn with_certificates() -> Folder {
     let folder = Folder::new();
@@ -150,4 +150,16 @@ fn an_unusable_ca_behind_a_byte_order_mark_is_skipped_if_the_file_has_a_good_one
             assert_has(&folder.rejected(yaml), "cluster.tls.ca_file");
         }
     }
+}
+
+#[test]
+fn a_binary_secret_is_rejected_with_a_command_that_makes_a_good_one() {
+    let folder = Folder::new();
+    folder.write("FILE", [0xff; 32]);
+    let store = folder.path("claims");
+    let yaml = format!(
+        "{MINIMAL}claim_check: {{store: 'file://{store}', keys: [{{id: k1, secret_file: FILE}}]}}"
+    );
+    folder.shell(advised_commands(&folder.rejected(&yaml))[0]);
+    folder.accepted(&yaml);
 }
