@@ -25,7 +25,7 @@ use std::ops::ControlFlow;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, walk_records};
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;
 
@@ -57,12 +57,15 @@ fn walk(c: &mut Criterion) {
     });
     let batch = make::batch(Codec::None, &content);
     let header = BatchHeader::read(&batch).unwrap();
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(1_000),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     let mut scratch = Scratch::new();
-    for (name, effort) in [("verdict", Effort::VERDICT), ("measures", Effort::MEASURES)] {
+    for (name, effort) in [
+        ("verdict", InspectOptions::VERDICT),
+        ("measures", InspectOptions::MEASURES),
+    ] {
         group.bench_function(format!("inspect for {name}"), |b| {
             b.iter(|| inspect(&header, black_box(&batch), &limits, effort, &mut scratch));
         });
@@ -109,8 +112,8 @@ fn decode(c: &mut Criterion) {
             let found = inspect(
                 &header,
                 &batch,
-                &DeepLimits::NONE,
-                Effort::MEASURES,
+                &ContentLimits::NONE,
+                InspectOptions::MEASURES,
                 &mut scratch,
             );
             assert!(found.records.is_some());
@@ -121,8 +124,8 @@ fn decode(c: &mut Criterion) {
                     inspect(
                         &header,
                         black_box(&batch),
-                        &DeepLimits::NONE,
-                        Effort::MEASURES,
+                        &ContentLimits::NONE,
+                        InspectOptions::MEASURES,
                         &mut scratch,
                     )
                 });
@@ -142,16 +145,16 @@ fn ladder(c: &mut Criterion) {
     for (name, limits) in [
         (
             "uncompressed",
-            DeepLimits {
+            ContentLimits {
                 uncompressed_bytes: Some(4 << 20),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             },
         ),
         (
             "record",
-            DeepLimits {
+            ContentLimits {
                 record_bytes: Some(10_000),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             },
         ),
     ] {
@@ -160,8 +163,14 @@ fn ladder(c: &mut Criterion) {
                 let batch = json_batch(codec, kib * 1024);
                 let header = BatchHeader::read(&batch).unwrap();
                 let mut scratch = Scratch::new();
-                let found = inspect(&header, &batch, &limits, Effort::VERDICT, &mut scratch);
-                assert_eq!(found.finding, Judgement::Within);
+                let found = inspect(
+                    &header,
+                    &batch,
+                    &limits,
+                    InspectOptions::VERDICT,
+                    &mut scratch,
+                );
+                assert_eq!(found.finding, InspectVerdict::Within);
                 let label = format!("{name} {codec} by {}", found.proof.label());
                 group.throughput(Throughput::Bytes(batch.len() as u64));
                 group.bench_function(BenchmarkId::new(label, kib), |b| {
@@ -170,7 +179,7 @@ fn ladder(c: &mut Criterion) {
                             &header,
                             black_box(&batch),
                             &limits,
-                            Effort::VERDICT,
+                            InspectOptions::VERDICT,
                             &mut scratch,
                         )
                     });

@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use sizegate_config::{Config, Overrides};
-use sizegate_policy::{BatchFacts, Learned, Policy};
-use sizegate_protocol::vocabulary::{Codec, Size, Source};
+use sizegate_policy::{BatchFacts, LearnedBatchLimit, Policy};
+use sizegate_protocol::vocabulary::{Codec, LimitSource, Size};
 
 const RULES: usize = 10_000;
 const TOPICS: usize = 100_000;
@@ -76,7 +76,7 @@ fn rules(c: &mut Criterion) {
         std::fs::write(&file, text(rules, 65_536)).unwrap();
         let policy = Policy::compile(&load(&file)).unwrap();
         let topic = policy.for_topic("team-5.orders");
-        let learned = Some(Learned::own((1_048_588, Source::Broker)));
+        let learned = Some(LearnedBatchLimit::own((1_048_588, LimitSource::Broker)));
         group.bench_function(format!("a verdict with {rules} rules"), |b| {
             b.iter(|| topic.judge_batch(black_box(&facts()), black_box(learned)))
         });
@@ -104,7 +104,7 @@ fn rules(c: &mut Criterion) {
         let compared = begun.elapsed();
         let policy = Policy::compile(&reload.config).unwrap();
         let compiled = begun.elapsed();
-        black_box(policy.among(&topics));
+        black_box(policy.with_families_among(&topics));
         let done = begun.elapsed();
         (
             done,

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use prometheus::{Histogram, HistogramOpts};
-use sizegate_protocol::vocabulary::{Codec, Gate, Limit, Source};
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource};
 use sizegate_telemetry::{
     LiveState, Metrics, RefusalRecord, Refusals, SizeHistogram, TopicMetrics,
 };
@@ -111,14 +111,14 @@ impl LiveState for Limits {
         vec![Limit {
             gate: Gate::Batch,
             value: 1_048_588,
-            source: Source::Broker,
+            source: LimitSource::Broker,
             name: None,
             headroom_bytes: 0,
             member_limit: None,
         }]
     }
 
-    fn families(&self, _: usize) -> Vec<sizegate_telemetry::FamilyFit> {
+    fn families(&self, _: usize) -> Vec<sizegate_telemetry::FamilyAlignment> {
         Vec::new()
     }
 
@@ -135,7 +135,7 @@ impl LiveState for Limits {
 fn scraped(full: bool) -> (Arc<Metrics>, Arc<dyn LiveState>) {
     let metrics = Metrics::new(1_000);
     let known: Arc<dyn LiveState> = Arc::new(Limits);
-    metrics.ask(Arc::downgrade(&known));
+    metrics.set_live_state(Arc::downgrade(&known));
     for n in 0..1_000 {
         let topic = metrics.topic(&format!("team-{}.service.events-{n}", n % 40));
         one_batch(&topic, 16_000);
@@ -179,7 +179,7 @@ fn refusals(c: &mut Criterion) {
         size_bytes: 2_000_000,
         at_least: false,
         limit_bytes: 1_048_588,
-        source: Source::Broker,
+        source: LimitSource::Broker,
         rule: None,
         member: None,
         action: sizegate_protocol::vocabulary::Action::Reject,

@@ -23,10 +23,10 @@ pub use server::serve;
 pub(crate) use server::serve_with;
 use sizegate_policy::Limit;
 use sizegate_policy::explain::{BadQuestion, Explanation, Question};
-use sizegate_protocol::vocabulary::{Action, Gate, Histograms, Source};
+use sizegate_protocol::vocabulary::{Action, Gate, Histograms, LimitSource};
 pub use sizegate_proxy::{FamilyView, FixView, GapView, MemberView, Readiness};
 use sizegate_telemetry::{
-    BatchCounts, GateCounts, LargestSizes, LastSizes, Metrics, Observed, Refusals,
+    BatchCounts, GateCounts, LargestSizes, LastSizes, Metrics, ObserverFindings, Refusals,
 };
 pub use status::{ControlPlaneView, ReloadView, StatusView};
 
@@ -43,7 +43,7 @@ pub struct AdminState {
     /// `/api/v1/refusals`.
     pub refusals: Arc<Refusals>,
     /// `/api/v1/lingering` and `/api/v1/fetch`.
-    pub observed: Arc<Observed>,
+    pub observed: Arc<ObserverFindings>,
     /// `/readyz`.
     pub ready: Arc<dyn Fn() -> Readiness + Send + Sync>,
     /// `/api/v1/status`.
@@ -121,7 +121,7 @@ pub struct LimitView {
     /// The limit in bytes or, for the `ratio` gate, the ratio.
     pub limit_bytes: u64,
     /// The origin of the limit.
-    pub source: Source,
+    pub source: LimitSource,
     /// The rule's or the family member's name.
     pub name: Option<String>,
 }

@@ -11,7 +11,7 @@ use clap::builder::Resettable;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use sizegate_cluster::Cluster;
 use sizegate_config::{ClaimCheck, Config, ConfigErrors, Overrides, OwnAddresses};
-use sizegate_net::{Connector, Own};
+use sizegate_net::{Connector, SelfConnectionGuard};
 use sizegate_policy::findings::Commands;
 use sizegate_store::Store;
 use sizegate_ticket::StoreError;
@@ -170,7 +170,7 @@ fn with_cluster<T>(
     config: &Config,
     query: impl AsyncFnOnce(&Cluster, &Commands) -> Result<T, String>,
 ) -> Result<T, String> {
-    let own = Own::new(Some(OwnAddresses::new(config)));
+    let own = SelfConnectionGuard::new(Some(OwnAddresses::new(config)));
     let connector = Connector::for_control_plane(config)
         .map_err(|error| error.to_string())?
         .with_own(own);
@@ -220,7 +220,7 @@ fn cannot_print(error: &std::io::Error) -> ExitCode {
 }
 
 /// Prints configuration errors to standard error, one per line.
-fn print_mistakes(errors: &ConfigErrors) {
+fn print_config_errors(errors: &ConfigErrors) {
     let count = errors.mistakes().len();
     let mistakes = if count == 1 { "mistake" } else { "mistakes" };
     eprintln!("{errors}\nsizegate: {count} {mistakes} in the configuration");
@@ -237,11 +237,11 @@ pub(crate) fn fail(is_json: bool, code: u8, error: &str) -> ExitCode {
 }
 
 /// Reports configuration errors like [`fail`], with the exit code [`USAGE`].
-pub(crate) fn fail_on_mistakes(is_json: bool, errors: &ConfigErrors) -> ExitCode {
+pub(crate) fn fail_on_config_errors(is_json: bool, errors: &ConfigErrors) -> ExitCode {
     if is_json {
         return fail(true, USAGE, &errors.to_string());
     }
-    print_mistakes(errors);
+    print_config_errors(errors);
     ExitCode::from(USAGE)
 }
 

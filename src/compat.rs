@@ -1,40 +1,12 @@
-//! Keeps the paths of earlier releases.
-#![allow(missing_docs)]
+//! Keeps programs that were written against earlier releases compiling. `make compat` checks this.
+//!
+//! Nothing in the workspace may use these paths, and no new item is added to them. When a released item is renamed, its old
+//! name stays in [`paths`]. Renamed structs become deprecated type aliases. Other items become plain re-exports, because an
+//! alias cannot stand in for a trait, a tuple constructor or an import of enum variants.
+//!
+//! Rust allows inherent methods only in the crate that defines the type, so the old names of methods are in each crate's
+//! `compat.rs`.
 
+mod adapters;
 mod fetch_reader;
-
-pub use sizegate_cluster as cluster;
-pub use sizegate_config::{families, patterns};
-pub use sizegate_net as net;
-pub use sizegate_policy as policy;
-pub use sizegate_policy::{explain, findings};
-pub use sizegate_protocol::{batch, codec, error_code, inspect, text, vocabulary};
-pub use sizegate_proxy as proxy;
-pub use sizegate_telemetry as telemetry;
-
-pub mod claim {
-    pub use sizegate_store::*;
-    pub use sizegate_ticket::*;
-}
-
-pub mod config {
-    pub use sizegate_config::*;
-
-    pub fn load(
-        path: Option<&std::path::Path>,
-        overrides: &Overrides,
-        env: &Env,
-    ) -> Result<Config, ConfigErrors> {
-        sizegate_config::load(path, overrides, env, sizegate_store::has_option)
-    }
-}
-
-pub mod wire {
-    pub use sizegate_protocol::wire::*;
-
-    pub mod fetch {
-        pub use sizegate_protocol::wire::fetch::*;
-
-        pub use crate::compat::fetch_reader::{RequestReader, RequestVisitor};
-    }
-}
+pub(crate) mod paths;

@@ -1,9 +1,7 @@
-//! sizegate: a Kafka proxy that enforces message size policy.
+//! The `sizegate` command: a Kafka proxy that enforces message size policy.
 //!
-//! [ARCHITECTURE.md] follows one Produce request through these modules. Data flows
-//! `proxy → wire → inspect → policy → proxy`; `cluster`, `telemetry` and `admin` stand beside it.
-//!
-//! [ARCHITECTURE.md]: https://github.com/sizegate/sizegate/blob/main/ARCHITECTURE.md
+//! This package holds the command line ([`cli`]), the process around the proxy ([`run`]) and the admin server ([`admin`]).
+//! Everything else is in the workspace's crates, which `ARCHITECTURE.md` maps.
 
 #![cfg_attr(
     test,
@@ -27,4 +25,4 @@ pub mod run;
 pub mod version;
 
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::paths::*;

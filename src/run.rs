@@ -124,6 +124,7 @@ async fn serve(
     wait_for_termination(signals.terminate, signals.interrupt).await;
     notify.stopping();
     tracing::info!(
+        target: "sizegate::run",
         sessions = server.sessions().len(),
         "going down: answering what is in flight"
     );
@@ -144,6 +145,7 @@ fn log_startup(config: &Config, admin: SocketAddr) {
         .map(ToString::to_string)
         .collect();
     tracing::info!(
+        target: "sizegate::run",
         version = VERSION,
         mode = %config.mode.label(),
         brokers = %brokers.join(","),

@@ -39,16 +39,16 @@ impl AsRef<[u8]> for ChargedBody {
 }
 
 /// The error for a response that could not be built. The cause has been logged.
-pub(super) struct Failed;
+pub(super) struct RenderError;
 
-impl Failed {
+impl RenderError {
     pub(super) fn because(error: impl std::fmt::Display) -> Self {
-        tracing::error!(%error, "an admin request could not be answered");
+        tracing::error!(target: "sizegate::admin::renderer", %error, "an admin request could not be answered");
         Self
     }
 }
 
-impl IntoResponse for Failed {
+impl IntoResponse for RenderError {
     fn into_response(self) -> Response {
         let text = "this could not be answered; the log says why\n";
         (StatusCode::INTERNAL_SERVER_ERROR, text).into_response()
@@ -66,10 +66,10 @@ impl Renderer {
     /// Waits for the build slot, builds a body, and waits until the budget has room for it.
     pub(super) async fn body(
         &self,
-        build: impl FnOnce() -> Result<Vec<u8>, Failed> + Send + 'static,
-    ) -> Result<Bytes, Failed> {
+        build: impl FnOnce() -> Result<Vec<u8>, RenderError> + Send + 'static,
+    ) -> Result<Bytes, RenderError> {
         let build_slot = Arc::clone(&self.build_slot).acquire_owned().await;
-        let build_slot = build_slot.map_err(Failed::because)?;
+        let build_slot = build_slot.map_err(RenderError::because)?;
         let (built, _build_slot) = on_builder_thread(move || (build(), build_slot)).await?;
         let mut bytes = built?;
         bytes.shrink_to_fit();
@@ -78,7 +78,7 @@ impl Renderer {
             Arc::clone(&self.budget).acquire_many_owned(size.min(BUDGET_BYTES / MIN_BODIES));
         Ok(Bytes::from_owner(ChargedBody {
             bytes,
-            _charge: charge.await.map_err(Failed::because)?,
+            _charge: charge.await.map_err(RenderError::because)?,
         }))
     }
 
@@ -87,7 +87,7 @@ impl Renderer {
         &self,
         view: impl FnOnce() -> T + Send + 'static,
     ) -> Response {
-        let body = self.body(|| serde_json::to_vec(&view()).map_err(Failed::because));
+        let body = self.body(|| serde_json::to_vec(&view()).map_err(RenderError::because));
         let body = body
             .await
             .map(|body| ([(header::CONTENT_TYPE, "application/json")], body));
@@ -109,24 +109,27 @@ impl Renderer {
 /// thread of a pool would retain the working memory of one response.
 async fn on_builder_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Failed> {
+) -> Result<T, RenderError> {
     static BUILDER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         Builder::new_current_thread()
             .max_blocking_threads(1)
             .thread_name("admin-builder")
             .build()
     });
-    let builder = BUILDER.as_ref().map_err(Failed::because)?;
-    builder.spawn_blocking(work).await.map_err(Failed::because)
+    let builder = BUILDER.as_ref().map_err(RenderError::because)?;
+    builder
+        .spawn_blocking(work)
+        .await
+        .map_err(RenderError::because)
 }
 
 /// Runs `work` off the current thread, which also accepts Kafka clients. The work continues if its caller is cancelled.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Failed> {
+) -> Result<T, RenderError> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(Failed::because)
+        .map_err(RenderError::because)
 }
 
 #[cfg(test)]

@@ -30,10 +30,10 @@ use sizegate_protocol::text::printable;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
-use self::merge::{Together, merged};
-use self::shapes::together_of;
+use self::merge::{MergeStrategy, merge_responses};
+use self::shapes::merge_strategy;
 use super::Access;
-use super::renderer::{Failed, MIN_BODIES, Renderer};
+use super::renderer::{MIN_BODIES, RenderError, Renderer};
 
 /// The query parameter that requests the data of all replicas.
 const PEERS_PARAMETER: &str = "peers=1";
@@ -248,16 +248,16 @@ fn describe(error: &io::Error) -> String {
 }
 
 /// Middleware for `?peers=1` that merges this process's response with those of its peers.
-pub(super) async fn together(
+pub(super) async fn merge_peers(
     State(replicas): State<Replicas>,
     Extension(renderer): Extension<Renderer>,
     Extension(access): Extension<Access>,
     mut request: Request,
     next: Next,
-) -> Result<Response, Failed> {
+) -> Result<Response, RenderError> {
     let uri = request.uri();
     let rest = without_peers_parameter(uri.query().unwrap_or_default());
-    let shape = together_of(uri.path()).filter(|_| request.method() == Method::GET);
+    let shape = merge_strategy(uri.path()).filter(|_| request.method() == Method::GET);
     let (Some(rest), Some(shape)) = (rest, shape) else {
         return Ok(next.run(request).await);
     };
@@ -271,14 +271,14 @@ pub(super) async fn together(
     } else {
         1
     };
-    *request.uri_mut() = Uri::try_from(&path).map_err(Failed::because)?;
+    *request.uri_mut() = Uri::try_from(&path).map_err(RenderError::because)?;
     let permit = Arc::clone(&replicas.permits)
         .acquire_many_owned(permits)
         .await;
     let fan_out = Arc::new(FanOut {
         path,
         token: access.token,
-        _permit: permit.map_err(Failed::because)?,
+        _permit: permit.map_err(RenderError::because)?,
     });
     let own = next.run(request).await;
     if own.status() != StatusCode::OK {
@@ -288,16 +288,16 @@ pub(super) async fn together(
         to_bytes(own.into_body(), usize::MAX),
         replicas.query_all(&fan_out)
     );
-    let own = own.map_err(Failed::because)?;
+    let own = own.map_err(RenderError::because)?;
     let merge = move || {
         let _fan_out = fan_out;
-        merge_responses(shape, &own, &replicas.instance, responses)
+        parse_and_merge(shape, &own, &replicas.instance, responses)
     };
     Ok(renderer.json(merge).await)
 }
 
-fn merge_responses(
-    together: &Together,
+fn parse_and_merge(
+    together: &MergeStrategy,
     own: &[u8],
     instance: &str,
     responses: Vec<PeerResponse>,
@@ -329,7 +329,7 @@ fn merge_responses(
     let bodies = bodies
         .into_iter()
         .map(|(name, body)| (name, serde_json::from_str(&body).unwrap_or_default()));
-    merged(together, (instance.to_owned(), own), bodies, statuses)
+    merge_responses(together, (instance.to_owned(), own), bodies, statuses)
 }
 
 /// Returns the query without [`PEERS_PARAMETER`], or `None` if it does not contain that parameter.

@@ -23,8 +23,8 @@ use sizegate_telemetry::RefusalQuery;
 use tokio::sync::Semaphore;
 
 use super::access::authorize;
-use super::renderer::{Failed, Renderer, blocking};
-use super::replicas::{INSTANCE, together};
+use super::renderer::{RenderError, Renderer, blocking};
+use super::replicas::{INSTANCE, merge_peers};
 use super::{AdminOptions, AdminState, StatusView, exposition, page};
 
 /// The Content Security Policy of every response except the page: nothing may be executed, loaded or framed.
@@ -88,7 +88,7 @@ pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool
         )
         .fallback(not_found)
         .with_state(state)
-        .layer(from_fn_with_state(replicas, together))
+        .layer(from_fn_with_state(replicas, merge_peers))
         .layer(Extension(Renderer::new()))
         .layer(from_fn_with_state(Arc::clone(&options.access), authorize))
         .layer(Extension(options));
@@ -209,11 +209,11 @@ async fn metrics(
     let started_at = state.metrics.started_at();
     let render = move || {
         let text = state.metrics.render_with(histograms);
-        let mut text = text.map_err(Failed::because)?;
+        let mut text = text.map_err(RenderError::because)?;
         exposition::write_process(&mut text, started_at);
         let text = format.convert(text);
         if accepts_gzip {
-            return exposition::gzipped(&text).map_err(Failed::because);
+            return exposition::gzipped(&text).map_err(RenderError::because);
         }
         Ok(text.into_bytes())
     };
@@ -380,12 +380,15 @@ async fn explain(
     State(state): State<AdminState>,
     Extension(permits): Extension<Arc<Semaphore>>,
     question: Result<Json<Question>, JsonRejection>,
-) -> Result<Response, Failed> {
+) -> Result<Response, RenderError> {
     let question = match question {
         Ok(Json(question)) => question,
         Err(rejection) => return Ok(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
     };
-    let permit = permits.acquire_owned().await.map_err(Failed::because)?;
+    let permit = permits
+        .acquire_owned()
+        .await
+        .map_err(RenderError::because)?;
     let (explained, _permit) = blocking(move || ((state.explain)(&question), permit)).await?;
     Ok(match explained {
         Ok(explanation) => Json(explanation).into_response(),

@@ -83,7 +83,7 @@ async fn accept(listener: TcpListener, router: Router, shutdown: CancellationTok
                     && let Some(oldest) = open.pop_front()
                 {
                     oldest.abort();
-                    tracing::debug!("an admin connection was closed: its place was needed");
+                    tracing::debug!(target: "sizegate::admin::server", "an admin connection was closed: its place was needed");
                 }
                 let served = serve_request(
                     stream,
@@ -96,14 +96,14 @@ async fn accept(listener: TcpListener, router: Router, shutdown: CancellationTok
                         .await
                         .is_err()
                     {
-                        tracing::debug!("an admin connection took too long and was closed");
+                        tracing::debug!(target: "sizegate::admin::server", "an admin connection took too long and was closed");
                     }
                 });
                 open.push_back(connection.abort_handle());
             }
             Err(error) => {
                 // The process has probably run out of file descriptors, so wait for connections to close.
-                tracing::warn!(%error, "the admin server cannot accept a connection");
+                tracing::warn!(target: "sizegate::admin::server", %error, "the admin server cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -151,6 +151,6 @@ async fn serve_request(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "an admin connection broke");
+        tracing::debug!(target: "sizegate::admin::server", %error, "an admin connection broke");
     }
 }

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
-use sizegate_cluster::{Alteration, CallError, Cluster, NotAltered, Wanted};
+use sizegate_cluster::{AlterFailure, CallError, Cluster, TopicConfigChange, TopicSelection};
 use sizegate_config::{Config, TopicPattern};
-use sizegate_policy::findings::align::{AlignPlan, Raise, plan};
+use sizegate_policy::findings::align::{AlignPlan, ConfigIncrease, plan};
 use sizegate_policy::findings::{AclResource, ClusterFacts, Commands, Comparison};
 use sizegate_protocol::text::{grouped, row, table};
 use sizegate_protocol::vocabulary::{MAX_MESSAGE_BYTES, SEGMENT_BYTES};
@@ -38,7 +38,7 @@ pub struct AlignArgs {
     #[arg(long)]
     pub apply: bool,
     /// Raise nothing above this
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size)]
     pub ceiling: Option<u64>,
     /// Align the families too that are known by their topics' names alone
     #[arg(long)]
@@ -69,7 +69,7 @@ struct Applied {
     plan: AlignPlan,
     /// With `--apply`, the value that was read back for each change.
     in_force: Option<Vec<Option<u64>>>,
-    unseen: Vec<sizegate_policy::findings::Unseen>,
+    unseen: Vec<sizegate_policy::findings::UnreadFact>,
     /// The cycles among the families. If there are any, nothing is planned.
     circles: Vec<String>,
 }
@@ -79,7 +79,7 @@ pub fn run(args: AlignArgs) -> ExitCode {
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => {
-            return super::fail_on_mistakes(args.output == Format::Json, &errors);
+            return super::fail_on_config_errors(args.output == Format::Json, &errors);
         }
     };
     let result = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
@@ -114,11 +114,11 @@ async fn align(
 ) -> Result<Applied, AlignError> {
     let named = named(config);
     let facts = cluster
-        .survey(Wanted::All(&named), commands)
+        .survey(TopicSelection::All(&named), commands)
         .await
         .map_err(AlignError::ClusterUnreadable)?;
     let comparison = Comparison::new(config, &facts).map_err(AlignError::Rules)?;
-    let circles = comparison.policy.families().circles();
+    let circles = comparison.policy.families().cycles();
     if !circles.is_empty() {
         return Ok(Applied {
             circles: circles.iter().map(|cycle| cycle.join(", ")).collect(),
@@ -159,11 +159,11 @@ fn named(config: &Config) -> Vec<String> {
 async fn apply(
     cluster: &Cluster,
     commands: &Commands,
-    changes: &[Raise],
+    changes: &[ConfigIncrease],
 ) -> Result<Vec<Option<u64>>, AlignError> {
-    let alterations: Vec<Alteration<'_>> = changes
+    let alterations: Vec<TopicConfigChange<'_>> = changes
         .iter()
-        .map(|change| Alteration {
+        .map(|change| TopicConfigChange {
             topic: &change.topic,
             key: change.key,
             value: change.to,
@@ -187,7 +187,7 @@ async fn apply(
     let mut values = Vec::new();
     for _ in 0..READ_BACK_ATTEMPTS {
         let facts = cluster
-            .survey(Wanted::Named(&topics), commands)
+            .survey(TopicSelection::Named(&topics), commands)
             .await
             .map_err(AlignError::ConnectionLost)?;
         values = changes.iter().map(|change| value(&facts, change)).collect();
@@ -203,7 +203,7 @@ async fn apply(
     Ok(values)
 }
 
-fn value(facts: &ClusterFacts, change: &Raise) -> Option<u64> {
+fn value(facts: &ClusterFacts, change: &ConfigIncrease) -> Option<u64> {
     let topic = facts.topic(&change.topic)?;
     let setting = match change.key {
         SEGMENT_BYTES => topic.segment_bytes.as_ref(),
@@ -213,12 +213,12 @@ fn value(facts: &ClusterFacts, change: &Raise) -> Option<u64> {
     setting.map(sizegate_policy::findings::Setting::value)
 }
 
-fn refusal(refused: &[NotAltered], commands: &Commands) -> AlignError {
+fn refusal(refused: &[AlterFailure], commands: &Commands) -> AlignError {
     let why: Vec<String> = refused
         .iter()
         .map(|failed| format!("{}: {}", failed.topic, failed.why))
         .collect();
-    let forbidden: Vec<&NotAltered> = refused
+    let forbidden: Vec<&AlterFailure> = refused
         .iter()
         .filter(|failed| failed.is_forbidden)
         .collect();

@@ -9,12 +9,14 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use sizegate_config::{
-    Advertise, Clients, Config, ConfigErrors, Family, Ignore, Limits, NamePattern, Rule,
+    Advertise, Clients, Config, ConfigErrors, FamilyConfig, Ignore, Limits, NamePattern, Rule,
     TopicPattern, size_text,
 };
 use sizegate_protocol::text::{row, table};
 
-use super::{ConfigArgs, FINE, USAGE, preflight, print, print_mistakes, shared_certificate};
+#[doc(hidden)]
+pub use self::Format as Output;
+use super::{ConfigArgs, FINE, USAGE, preflight, print, print_config_errors, shared_certificate};
 
 /// The index of the clients column in [`rule_row`].
 const CLIENTS_COLUMN: usize = 2;
@@ -45,7 +47,7 @@ pub struct CheckArgs {
     pub fail_on: FailOn,
     /// Acknowledge a finding, about one topic (a name, a glob, a /regex/) or all; `ignore` in the config does it
     /// with a reason
-    #[arg(long, value_name = "FINDING[:TOPIC]", value_parser = sizegate_config::ignore, requires = "cluster")]
+    #[arg(long, value_name = "FINDING[:TOPIC]", value_parser = sizegate_config::parse_ignore, requires = "cluster")]
     pub ignore: Vec<Ignore>,
     /// For people or for programs
     #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
@@ -104,7 +106,7 @@ pub fn run(args: CheckArgs) -> ExitCode {
             ExitCode::from(FINE)
         }
         (Err(errors), Format::Table) => {
-            print_mistakes(&errors);
+            print_config_errors(&errors);
             ExitCode::from(USAGE)
         }
         (Err(errors), Format::Json) => {
@@ -205,7 +207,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             let last = usize::from(*first).saturating_add(node_ids.len().saturating_sub(1));
             format!(
                 "{host}, ports {first}-{last}, for brokers {}",
-                sizegate_config::ranges(node_ids)
+                sizegate_config::format_ranges(node_ids)
             )
         }
         Advertise::Sni {
@@ -247,7 +249,7 @@ fn rule_row(rule: &Rule, base: &Limits) -> Vec<String> {
         &rule.clients.as_ref().map_or("all".to_owned(), clients),
         rule.action.label(),
         rule.error_code.label(),
-        &rule.limits.over(base).text(),
+        &rule.limits.with_base(base).text(),
     ])
 }
 
@@ -268,7 +270,7 @@ fn clients(clients: &Clients) -> String {
     texts.join(" ")
 }
 
-fn family_row(family: &Family, headroom: &str) -> Vec<String> {
+fn family_row(family: &FamilyConfig, headroom: &str) -> Vec<String> {
     row([
         &family.main.text(),
         &patterns(&family.retry),

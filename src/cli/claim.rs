@@ -143,7 +143,7 @@ fn with_context(
     let is_json = common.output == Format::Json;
     let config = match common.config.load() {
         Ok(config) => config,
-        Err(errors) => return super::fail_on_mistakes(is_json, &errors),
+        Err(errors) => return super::fail_on_config_errors(is_json, &errors),
     };
     let Some(claim) = &config.claim_check else {
         let error =

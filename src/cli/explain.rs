@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use sizegate_cluster::{Cluster, Wanted};
+use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::Config;
-use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Question, explain};
+use sizegate_policy::explain::{BadQuestion, ExplainInputs, Explanation, Question, explain};
 use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
 use sizegate_protocol::vocabulary::Codec;
 
 use self::files::Content;
 use super::check::Format;
-use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, fail, fail_on_mistakes, print};
+use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, fail, fail_on_config_errors, print};
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub struct ExplainArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// Bytes of the record's value; null if not given
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub value_bytes: Option<u64>,
     /// The record's value itself: its size, and with --compression what the codec makes of it
     #[arg(long, value_name = "FILE", conflicts_with = "value_bytes")]
@@ -55,22 +55,22 @@ pub struct ExplainArgs {
     #[arg(long, value_name = "CODEC", value_parser = PossibleValuesParser::new(codec_names()), conflicts_with = "compressed_bytes", requires = "value_file")]
     pub compression: Option<String>,
     /// Bytes of the record's key; null if not given
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub key_bytes: Option<u64>,
     /// Bytes of all header names and values
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub headers_bytes: Option<u64>,
     /// How many headers share these bytes; 1 if not given
     #[arg(long, value_name = "N")]
     pub headers: Option<u32>,
     /// The batch as it travels compressed, its 61-byte header included; not compressed if not given
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub compressed_bytes: Option<u64>,
     /// The producer's max.request.size, or its like in another client; the client's default if not given
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub max_request_size: Option<u64>,
     /// A Java producer's buffer.memory; its default, 33554432, if not given
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub buffer_memory: Option<u64>,
     /// The client library; java if not given
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(sizegate_policy::explain::client_names()))]
@@ -94,7 +94,7 @@ pub fn run(args: ExplainArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
     let config = match args.config.load() {
         Ok(config) => config,
-        Err(errors) => return fail_on_mistakes(is_json, &errors),
+        Err(errors) => return fail_on_config_errors(is_json, &errors),
     };
     let ops = match set::ops(&args.set) {
         Ok(ops) => ops,
@@ -143,7 +143,9 @@ pub fn run(args: ExplainArgs) -> ExitCode {
             topics.push(question.topic.as_str().into());
         }
         let relatives = relatives(&config, &topics, &question.topic);
-        let survey = cluster.survey(Wanted::Named(&relatives), commands).await;
+        let survey = cluster
+            .survey(TopicSelection::Named(&relatives), commands)
+            .await;
         survey.map_err(|error| error.to_string())
     });
     let facts = match read {
@@ -261,7 +263,7 @@ fn explained(
 ) -> Result<Explanation, String> {
     let comparison = Comparison::new(config, facts)?;
     let batch_limit_of = |topic: &str| Some(comparison.topic(topic)?.batch_limit()?.0);
-    let known = Facts {
+    let known = ExplainInputs {
         config,
         policy: &comparison.policy,
         topic: facts.topic(&question.topic),

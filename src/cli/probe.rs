@@ -23,7 +23,7 @@ use sizegate_proxy::Shared;
 
 use self::ladder::Step;
 use super::check::Format;
-use super::{ConfigArgs, FAILED, FINE, USAGE, fail, fail_on_mistakes, print};
+use super::{ConfigArgs, FAILED, FINE, USAGE, fail, fail_on_config_errors, print};
 use crate::run::with_learned;
 
 /// Arguments of `probe`.
@@ -71,7 +71,7 @@ pub fn run(args: ProbeArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
     let config = match args.config.load() {
         Ok(config) => config,
-        Err(errors) => return fail_on_mistakes(is_json, &errors),
+        Err(errors) => return fail_on_config_errors(is_json, &errors),
     };
     let through = match through(&args, &config) {
         Ok(through) => through,

@@ -7,7 +7,7 @@ use clap::Args;
 use sizegate_telemetry::log;
 
 use super::{
-    ConfigArgs, FAILED, FINE, USAGE, allocator, preflight, print_mistakes, shared_certificate,
+    ConfigArgs, FAILED, FINE, USAGE, allocator, preflight, print_config_errors, shared_certificate,
 };
 use crate::run::{RunOptions, StartError, content_of};
 
@@ -27,7 +27,7 @@ pub struct RunArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// How long requests in flight may take after SIGTERM
-    #[arg(long, value_name = "TIME", default_value = "25s", value_parser = sizegate_config::duration)]
+    #[arg(long, value_name = "TIME", default_value = "25s", value_parser = sizegate_config::parse_duration)]
     pub drain_timeout: Duration,
     /// Worker threads; as many as there are CPUs if not given
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -41,7 +41,7 @@ pub fn run(args: RunArgs) -> ExitCode {
     let config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => {
-            print_mistakes(&errors);
+            print_config_errors(&errors);
             return ExitCode::from(USAGE);
         }
     };
@@ -56,7 +56,7 @@ pub fn run(args: RunArgs) -> ExitCode {
         .into_iter()
         .chain(shared_certificate::warning(&config))
     {
-        tracing::warn!("{advice}");
+        tracing::warn!(target: "sizegate::cli::run", "{advice}");
     }
     let options = RunOptions {
         drain_timeout: args.drain_timeout,
@@ -75,7 +75,7 @@ pub fn run(args: RunArgs) -> ExitCode {
     };
     // Report it as `check` does, with the file and line.
     match preflight::check(&config) {
-        Err(errors) => print_mistakes(&errors),
+        Err(errors) => print_config_errors(&errors),
         Ok(()) => eprintln!("sizegate: {error}"),
     }
     ExitCode::from(USAGE)

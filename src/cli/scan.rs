@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use self::pool::Pool;
 use self::tally::TopicTally;
 use super::check::Format;
-use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_mistakes, print, suggest};
+use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_config_errors, print, suggest};
 use crate::run::with_learned;
 
 /// The interval between progress updates.
@@ -54,13 +54,13 @@ pub struct ScanArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     /// Only what is no older than this
-    #[arg(long, value_name = "TIME", value_parser = sizegate_config::duration, conflicts_with = "from")]
+    #[arg(long, value_name = "TIME", value_parser = sizegate_config::parse_duration, conflicts_with = "from")]
     pub last: Option<Duration>,
     /// In each partition from this offset on; from the first one that is kept if not given
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     pub from: Option<i64>,
     /// Bytes read a second at most; as fast as it goes if not given
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::size)]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size)]
     pub max_rate: Option<u64>,
     /// Measures what is inside one batch in N only, which is faster; all are judged
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
@@ -78,7 +78,7 @@ pub fn run(args: ScanArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
     let config = match args.config.load() {
         Ok(config) => config,
-        Err(errors) => return fail_on_mistakes(is_json, &errors),
+        Err(errors) => return fail_on_config_errors(is_json, &errors),
     };
     let scanned = with_learned(&config, async |shared: &Arc<Shared>| {
         let mut pacer = Pacer::new(args.max_rate);

@@ -14,9 +14,11 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 use sizegate_config::AdminToken;
-use sizegate_policy::findings::side_kind;
+use sizegate_policy::findings::internal_topic_owner;
 use sizegate_telemetry::OTHER;
 
+#[doc(hidden)]
+pub use self::RulesFormat as Output;
 pub(super) use self::exposition::{Histogram, MeasuredTopic, Unmeasured};
 use self::limits::{Target, TopicLimits};
 use self::offload::Gain;
@@ -151,7 +153,7 @@ fn suggest_all(
     // Skip topics that a framework or tool owns: a rule would block their writer, and `check --cluster` warns about it.
     let (skipped, ours): (BTreeMap<_, _>, BTreeMap<_, _>) = topics
         .into_iter()
-        .partition(|(name, _)| side_kind(name, false).is_some());
+        .partition(|(name, _)| internal_topic_owner(name, false).is_some());
     let skipped: Vec<String> = skipped.into_keys().collect();
     let found = |(name, measured): (String, MeasuredTopic)| {
         let found = TopicSuggestions {

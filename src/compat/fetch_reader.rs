@@ -1,7 +1,7 @@
-//! Provides the incremental Fetch request reader of earlier releases, as an adapter over [`Layout`].
+//! Provides the incremental Fetch request reader of earlier releases, as an adapter over [`FetchRequestLayout`].
 
 use sizegate_protocol::wire::fetch::PartitionRequest;
-use sizegate_protocol::wire::fetch_request::{INITIAL_EPOCH, Layout};
+use sizegate_protocol::wire::fetch_request::{FetchRequestLayout, INITIAL_EPOCH};
 use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_protocol::wire::{Malformed, api};
 
@@ -56,7 +56,7 @@ impl RequestReader {
 }
 
 fn visit(frame: &[u8], version: i16, visitor: &mut dyn RequestVisitor) -> Result<(), Malformed> {
-    let layout = Layout::read(frame, version)?;
+    let layout = FetchRequestLayout::read(frame, version)?;
     visitor.client_id(api::frame_client_id(frame));
     visitor.begins(layout.max_bytes, layout.session_epoch <= INITIAL_EPOCH);
     for topic in &layout.topics {

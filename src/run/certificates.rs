@@ -63,12 +63,13 @@ impl Certificates {
                 shared
                     .certificates
                     .store(Arc::new(sizegate_net::certificate_expiries(config)));
-                tracing::info!("certificates reloaded, for connections from now on");
+                tracing::info!(target: "sizegate::run::certificates", "certificates reloaded, for connections from now on");
                 for warning in sizegate_net::expired_certificates(config) {
-                    tracing::warn!("{warning}");
+                    tracing::warn!(target: "sizegate::run::certificates", "{warning}");
                 }
             }
             Err(error) => tracing::error!(
+                target: "sizegate::run::certificates",
                 %error,
                 "the changed certificates cannot be used; those read before stay in force"
             ),

@@ -47,6 +47,7 @@ pub(super) fn fit_connections(
     sizegate_net::limit_pipes(allowance.pipes);
     if allowance.connections < max_connections {
         tracing::warn!(
+            target: "sizegate::run::descriptors",
             open_files = limit,
             max_connections,
             effective_max_connections = allowance.connections,
@@ -70,11 +71,14 @@ pub(super) fn raise_limit() -> Option<usize> {
         };
         match setrlimit(Resource::Nofile, raised) {
             Ok(()) => tracing::info!(
+                target: "sizegate::run::descriptors",
                 from = before.current,
                 to = raised.current,
                 "raised the limit on open files"
             ),
-            Err(error) => tracing::warn!(%error, "the limit on open files could not be raised"),
+            Err(error) => {
+                tracing::warn!(target: "sizegate::run::descriptors", %error, "the limit on open files could not be raised")
+            }
         }
     }
     usize::try_from(getrlimit(Resource::Nofile).current?).ok()

@@ -20,7 +20,7 @@ impl Notify {
         match open(&name) {
             Ok(socket) => Self(Some(socket)),
             Err(error) => {
-                tracing::warn!(%error, socket = ?name, "NOTIFY_SOCKET names no socket: systemd is told nothing");
+                tracing::warn!(target: "sizegate::run::notify", %error, socket = ?name, "NOTIFY_SOCKET names no socket: systemd is told nothing");
                 Self::default()
             }
         }
@@ -46,7 +46,7 @@ impl Notify {
         if let Some((socket, to)) = &self.0 {
             let sent = socket.send_to_addr(state.as_bytes(), to);
             if let Err(error) = sent {
-                tracing::debug!(%error, "systemd was not told");
+                tracing::debug!(target: "sizegate::run::notify", %error, "systemd was not told");
             }
         }
     }

@@ -126,6 +126,7 @@ impl Reloader {
         });
         if let Err(mistakes) = applied {
             tracing::error!(
+                target: "sizegate::run::reload",
                 mistakes,
                 "the changed configuration has a mistake; the last good one stays in force"
             );
@@ -138,6 +139,7 @@ impl Reloader {
         topics.retain(|topic| self.shared.holds_tickets(&topic.name));
         if let Some(first) = topics.first() {
             tracing::error!(
+                target: "sizegate::run::reload",
                 count = topics.len(),
                 topic = &*first.name,
                 "claim_check was removed, but topics still hold tickets. After a restart, consumers will receive tickets \
@@ -169,9 +171,10 @@ impl Reloader {
         self.shared.cluster.reload_sasl(&reload.config);
         self.shared.set_policy(policy);
         self.config.store(Arc::new(reload.config));
-        tracing::info!(changed = reload.live.join(","), "configuration reloaded");
+        tracing::info!(target: "sizegate::run::reload", changed = reload.live.join(","), "configuration reloaded");
         if !reload.needs_restart.is_empty() {
             tracing::warn!(
+                target: "sizegate::run::reload",
                 keys = reload.needs_restart.join(","),
                 "changed in the configuration, but in force only after a restart"
             );

@@ -6,8 +6,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use sizegate_cluster::Topic;
 use sizegate_config::{Codecs, Config, TopicConfig};
 use sizegate_policy::explain;
-use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Question};
-use sizegate_policy::findings::Unseen;
+use sizegate_policy::explain::{BadQuestion, ExplainInputs, Explanation, Question};
+use sizegate_policy::findings::UnreadFact;
 use sizegate_proxy::{Shared, instance_name};
 
 use crate::admin::{
@@ -162,7 +162,7 @@ fn explain(
 ) -> Result<Explanation, BadQuestion> {
     let topic = shared.cluster.topic(&question.topic);
     let facts = topic.map(|topic| shared.cluster.known_facts(&topic));
-    let mut unseen: Vec<Unseen> = Vec::new();
+    let mut unseen: Vec<UnreadFact> = Vec::new();
     let status = shared.cluster.status();
     // If all topics are visible, an unknown topic does not exist.
     if facts.is_none() && status.is_up && status.missing_rights.is_none() {
@@ -172,19 +172,19 @@ fn explain(
     unseen.extend(
         status
             .missing_rights
-            .map(|what| Unseen { what, grant: None }),
+            .map(|what| UnreadFact { what, grant: None }),
     );
-    unseen.extend(status.error.map(|error| Unseen {
+    unseen.extend(status.error.map(|error| UnreadFact {
         what: format!("the control plane is down, so limits may have changed: {error}"),
         grant: None,
     }));
     if facts.is_none() {
-        unseen.push(Unseen {
+        unseen.push(UnreadFact {
             what: format!("the control plane knows no topic {}", question.topic),
             grant: None,
         });
     }
-    let known = Facts {
+    let known = ExplainInputs {
         config,
         policy: &shared.policy.load(),
         topic: facts.as_ref(),

@@ -14,8 +14,8 @@ use sizegate::admin::{
 use sizegate_config::HostPort;
 use sizegate_config::families::{Alignment, MemberKind, Membership};
 use sizegate_policy::explain::BadQuestion;
-use sizegate_policy::families::Holder;
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, Histograms, Source};
+use sizegate_policy::families::LimitOwner;
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, Histograms, LimitSource};
 use sizegate_telemetry::{LastSizes, Metrics, RefusalRecord, Refusals};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -35,7 +35,7 @@ fn view(topic: &str) -> TopicView {
         limits: vec![LimitView {
             gate: Gate::Batch,
             limit_bytes: 1_048_588,
-            source: Source::Broker,
+            source: LimitSource::Broker,
             name: None,
         }],
         topic_config: Some(json!({"segment_bytes": {"min": "16MiB"}, "brokers": false})),
@@ -90,7 +90,7 @@ fn family() -> FamilyView {
             gap_bytes: Some(5),
             gates: vec![GapView {
                 gate: Gate::Batch,
-                holder: Holder::Member,
+                holder: LimitOwner::Member,
                 main_bytes: Some(100),
                 member_bytes: 105,
                 headroom_bytes: 10,
@@ -118,7 +118,7 @@ fn refusal(id: &str, topic: &str, gate: Gate) -> RefusalRecord {
         size_bytes: 70_112,
         at_least: false,
         limit_bytes: 65_536,
-        source: Source::Rule,
+        source: LimitSource::Rule,
         rule: Some("orders".into()),
         member: None,
         action: Action::Reject,

@@ -1,7 +1,7 @@
 //! Reads a cluster, as `sizegate align` does, while one of its topics is being deleted.
 
 use kafka_protocol::messages::ApiKey;
-use sizegate_cluster::Wanted;
+use sizegate_cluster::TopicSelection;
 use sizegate_policy::findings::Commands;
 use sizegate_test_support::scripted;
 use sizegate_test_support::scripted::{Broker, Step};
@@ -26,7 +26,7 @@ fn a_topic_that_is_deleted_while_the_cluster_is_read_is_not_there() {
     );
     let cluster = crate::control_plane::unpolled(&broker.bootstrap(), &[]);
     let commands = Commands::default();
-    let surveyed = cluster.survey(Wanted::All(&[]), &commands);
+    let surveyed = cluster.survey(TopicSelection::All(&[]), &commands);
     let facts = crate::control_plane::runtime().block_on(surveyed).unwrap();
     let names: Vec<&str> = facts.topics.iter().map(|topic| &*topic.name).collect();
     assert_eq!(names, ["stays"]);

@@ -21,7 +21,7 @@ const SET: i8 = 0;
 
 /// A new value for one config of a topic.
 #[derive(Debug, Clone, Copy)]
-pub struct Alteration<'a> {
+pub struct TopicConfigChange<'a> {
     /// The topic.
     pub topic: &'a str,
     /// The config's name.
@@ -32,7 +32,7 @@ pub struct Alteration<'a> {
 
 /// A topic that could not be altered, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NotAltered {
+pub struct AlterFailure {
     /// The topic.
     pub topic: String,
     /// The broker's error name and message.
@@ -49,9 +49,9 @@ impl Cluster {
     /// No broker responded, or the connection failed. It is then unknown which changes were made.
     pub async fn alter_topics(
         &self,
-        changes: &[Alteration<'_>],
+        changes: &[TopicConfigChange<'_>],
         validate_only: bool,
-    ) -> Result<Vec<NotAltered>, CallError> {
+    ) -> Result<Vec<AlterFailure>, CallError> {
         let mut link = self
             .0
             .control_plane
@@ -96,7 +96,7 @@ impl Cluster {
                     let message = message
                         .map(|message| format!(": {message}"))
                         .unwrap_or_default();
-                    failed.push(NotAltered {
+                    failed.push(AlterFailure {
                         topic: (*topic).to_owned(),
                         why: format!("{error}{message}"),
                         is_forbidden: AUTHORIZATION_ERRORS.contains(&code),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_config::HostPort;
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 /// The reason why a request to a broker failed.
 #[derive(Debug, thiserror::Error)]
@@ -159,7 +159,7 @@ impl CallError {
             self,
             Self::Malformed {
                 what: Malformed {
-                    reason: Reason::TooLong,
+                    reason: MalformedReason::TooLong,
                     ..
                 },
                 ..

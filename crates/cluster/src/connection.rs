@@ -13,7 +13,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use sizegate_config::{HostPort, Sasl};
 use sizegate_net::{Connector, Stream};
-use sizegate_protocol::wire::{Malformed, Reader, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -77,8 +77,8 @@ impl Connection {
         deadline: Instant,
     ) -> Result<Self, CallError> {
         let own = connector.own();
-        let call = own.next_call();
-        let stream = timeout_at(deadline, connector.connect_even_in_a_loop(to))
+        let call = own.next_probe();
+        let stream = timeout_at(deadline, connector.connect_ignoring_loops(to))
             .await
             .unwrap_or_else(|_| Err(io::Error::other(format!("connect {to}: timed out"))))
             .map_err(CallError::Connect)?;
@@ -93,7 +93,7 @@ impl Connection {
             is_broken: false,
         };
         let versions = connection.negotiate_versions(deadline).await;
-        let is_loop = own.came_back(call);
+        let is_loop = own.has_looped_back(call);
         // A connection that just breaks proves nothing: the other proxy may have found the loop first.
         if is_loop || versions.is_ok() {
             own.set_loop(to, is_loop);
@@ -125,7 +125,7 @@ impl Connection {
             .await?;
         shape::check_shape(api, version, &body).map_err(|what| self.malformed(api, what, ""))?;
         R::Response::decode(&mut body, version).map_err(|_| {
-            let what = Malformed::new("body", Reason::InvalidValue);
+            let what = Malformed::new("body", MalformedReason::InvalidValue);
             self.malformed(api, what, "")
         })
     }
@@ -235,9 +235,9 @@ impl Connection {
         let io_error = |connection: &Self, source| CallError::Io {
             peer: connection.peer.clone(),
             api,
-            source: sizegate_net::explained_with_key(
+            source: sizegate_net::explain_tls_error_with_key(
                 source,
-                sizegate_net::Side::Broker,
+                sizegate_net::TlsPeer::Broker,
                 connection.certificate_key,
             ),
         };
@@ -258,7 +258,7 @@ impl Connection {
         }
         let length = u32::from_be_bytes(prefix);
         if length > size.max_bytes {
-            let what = Malformed::new("length", Reason::TooLong);
+            let what = Malformed::new("length", MalformedReason::TooLong);
             return Err(self.malformed(api, what, hint_at_prefix(prefix)));
         }
         // The buffer grows as bytes arrive, so a declared length alone takes no memory. Fetch responses are the
@@ -334,7 +334,7 @@ fn read_response_header(
     if r.int32("correlation_id")? != correlation_id {
         return Err(Malformed::new(
             "correlation_id",
-            Reason::UnexpectedCorrelationId,
+            MalformedReason::UnexpectedCorrelationId,
         ));
     }
     if flexible {

@@ -107,6 +107,7 @@ fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
         UNKNOWN_TOPIC_OR_PARTITION => DescribeOutcome::Gone,
         code => {
             tracing::debug!(
+                target: "sizegate::cluster::describe",
                 topic = %result.resource_name,
                 error = failure_name(code).unwrap_or_default(),
                 "a topic's configs cannot be read"

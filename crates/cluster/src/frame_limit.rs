@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::survey;
-use crate::timeouts::ASK_DEADLINE;
+use crate::timeouts::LOOKUP_TIMEOUT;
 
 /// The interval between checks for brokers whose limit is due to be read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
 async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
     let node = control_plane.registry.node(node_id)?;
     let started = Instant::now();
-    let deadline = deadline_in(ASK_DEADLINE);
+    let deadline = deadline_in(LOOKUP_TIMEOUT);
     let request = async {
         let mut link = control_plane.open(&node.address, deadline).await?;
         survey::read_socket_limit(&mut link, node_id, deadline).await
@@ -61,7 +61,7 @@ async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
 impl Cluster {
     /// Returns the smallest request size limit of any broker, or `u64::MAX` if none is known. Costs one atomic load.
     #[inline]
-    pub fn least_frame_limit(&self) -> u64 {
+    pub fn min_frame_limit(&self) -> u64 {
         self.0.control_plane.registry.least_frame_limit()
     }
 

@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Returns why no broker is usable, or `None` if one is. Needs [`Cluster::watch_health`].
-    pub fn unusable(&self) -> Option<HealthError> {
+    pub fn health_error(&self) -> Option<HealthError> {
         let control_plane = &self.0.control_plane;
         let last = control_plane.health.lock().clone();
         let result = last.unwrap_or(Err(HealthError::Unchecked));
@@ -190,9 +190,11 @@ impl ControlPlane {
         }
         let before = self.health.lock().replace(result.clone());
         match (before, result) {
-            (Some(Err(_)), Ok(())) => tracing::info!("a broker is usable again"),
+            (Some(Err(_)), Ok(())) => {
+                tracing::info!(target: "sizegate::cluster::health", "a broker is usable again")
+            }
             (Some(Ok(())), Err(reason)) | (None, Err(reason @ HealthError::NotAsAdvertised(_))) => {
-                tracing::error!("not ready: {reason}")
+                tracing::error!(target: "sizegate::cluster::health", "not ready: {reason}")
             }
             // With credentials only a refresh can tell that the brokers have changed.
             (_, Err(HealthError::OutsideNodeIds(_) | HealthError::NotAsAdvertised(_)))

@@ -59,6 +59,7 @@ impl ClusterIdentity {
         if let Some(old) = &old {
             on_change();
             tracing::error!(
+                target: "sizegate::cluster::identity",
                 previous_cluster_id = printable(old.as_bytes()),
                 cluster_id = printable(id.as_bytes()),
                 "the cluster id changed: clients now reach a different Kafka cluster. If the cluster was not rebuilt, \

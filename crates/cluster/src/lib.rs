@@ -5,7 +5,7 @@
 //! stored batches ([`TopicReader`]), writes sizegate's own records ([`Producer`]), and sends the one-off requests of
 //! commands such as `check --cluster`, `align` and `probe`.
 //!
-//! Invariants: nothing in this crate refuses a client or delays it for longer than [`ASK_DEADLINE`], and every cached
+//! Invariants: nothing in this crate refuses a client or delays it for longer than [`LOOKUP_TIMEOUT`], and every cached
 //! value carries the time at which its request was sent.
 
 #![cfg_attr(
@@ -28,6 +28,7 @@ mod alter;
 mod anonymous;
 mod atomic_instant;
 mod call_error;
+mod compat;
 mod connection;
 mod control_plane;
 mod credentials;
@@ -63,17 +64,17 @@ mod timeouts;
 mod topic;
 mod topic_configs;
 
-pub use alter::{Alteration, NotAltered};
+pub use alter::{AlterFailure, TopicConfigChange};
 pub use call_error::CallError;
 pub use handle::Cluster;
 pub use limits::{LearnedLimit, Origin, TopicLimit};
 pub use link::Link;
-pub use lookup::{LimitsUnread, Lookup, TopicName};
+pub use lookup::{LimitsError, Lookup, TopicName};
 pub use node::Node;
 pub use probe::ProbeResponse;
-pub use producer::{NewRecord, NotWritten, PendingWrite, Producer, Written};
+pub use producer::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};
 pub use reader::{Batches, Position, ReadError, StoredBatch, TopicReader};
 pub use status::Status;
-pub use survey::Wanted;
-pub use timeouts::ASK_DEADLINE;
+pub use survey::TopicSelection;
+pub use timeouts::LOOKUP_TIMEOUT;
 pub use topic::Topic;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::time::{Duration, Instant};
 
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Source};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 
 /// The origin of a config value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl TopicLimit {
     /// Returns the size of the largest batch that the broker accepts, and the source of that limit. The source is
     /// `segment` if `segment.bytes` is below `max.message.bytes`.
     #[inline]
-    pub fn batch_limit(&self) -> Option<(u64, Source)> {
+    pub fn batch_limit(&self) -> Option<(u64, LimitSource)> {
         batch_limit(self.max_message_bytes, self.segment_bytes)
     }
 
@@ -62,15 +62,15 @@ impl TopicLimit {
 pub(crate) fn batch_limit(
     max_message_bytes: Option<LearnedLimit>,
     segment_bytes: Option<LearnedLimit>,
-) -> Option<(u64, Source)> {
+) -> Option<(u64, LimitSource)> {
     let declared = max_message_bytes.map(|limit| {
         let source = match limit.origin {
-            Origin::TopicOverride => Source::Topic,
-            Origin::BrokerDefault => Source::Broker,
+            Origin::TopicOverride => LimitSource::Topic,
+            Origin::BrokerDefault => LimitSource::Broker,
         };
         (limit.bytes, source)
     });
-    let segment = segment_bytes.map(|limit| (limit.bytes, Source::Segment));
+    let segment = segment_bytes.map(|limit| (limit.bytes, LimitSource::Segment));
     match (declared, segment) {
         (Some(declared), Some(segment)) if segment.0 < declared.0 => Some(segment),
         (None, segment) => segment,
@@ -120,22 +120,22 @@ const SOURCE_SHIFT: u32 = 61;
 
 impl BatchLimitCell {
     #[inline]
-    pub(crate) fn get(&self) -> Option<(u64, Source)> {
+    pub(crate) fn get(&self) -> Option<(u64, LimitSource)> {
         let word = self.0.load(Relaxed);
         let source = match word >> SOURCE_SHIFT {
-            0b100 => Source::Topic,
-            0b101 => Source::Broker,
-            0b110 => Source::Segment,
+            0b100 => LimitSource::Topic,
+            0b101 => LimitSource::Broker,
+            0b110 => LimitSource::Segment,
             _ => return None,
         };
         Some((word & ((1 << SOURCE_SHIFT) - 1), source))
     }
 
-    pub(crate) fn set(&self, limit: Option<(u64, Source)>) {
+    pub(crate) fn set(&self, limit: Option<(u64, LimitSource)>) {
         let word = limit.map_or(0, |(bytes, source)| {
             let source: u64 = match source {
-                Source::Topic => 0b100,
-                Source::Segment => 0b110,
+                LimitSource::Topic => 0b100,
+                LimitSource::Segment => 0b110,
                 _ => 0b101,
             };
             source << SOURCE_SHIFT | bytes.min((1 << SOURCE_SHIFT) - 1)

@@ -13,7 +13,7 @@ use crate::handle::{Cluster, OutdatedTopic};
 use crate::limits::TopicLimit;
 use crate::lookup_queue::{LookupError, Query, Reply};
 use crate::registry::{LookupKey, LookupStatus};
-use crate::timeouts::ASK_DEADLINE;
+use crate::timeouts::LOOKUP_TIMEOUT;
 use crate::topic::Topic;
 
 /// The maximum number of outdated topics that are read together.
@@ -52,7 +52,7 @@ pub enum Lookup {
 
 /// The reason why a topic's limits could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum LimitsUnread {
+pub enum LimitsError {
     /// Kafka did not answer in time.
     #[error("Kafka did not answer in time")]
     Unreachable,
@@ -65,14 +65,14 @@ pub enum LimitsUnread {
 }
 
 impl Cluster {
-    /// Returns a broker's address, requesting Metadata if it is not cached. Takes at most [`ASK_DEADLINE`].
+    /// Returns a broker's address, requesting Metadata if it is not cached. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn find_node(&self, node_id: i32) -> Option<HostPort> {
         self.find(LookupKey::Node(node_id), None, None).await.ok()?;
         self.node_address(node_id)
     }
 
     /// Returns a topic, requesting its metadata and limits if it is not cached. Concurrent callers share a request, and
-    /// a negative answer is cached for 1 s. Takes at most [`ASK_DEADLINE`].
+    /// a negative answer is cached for 1 s. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn find_topic(&self, name: &str) -> Lookup {
         self.find_topic_at(TopicName::Name(name), None).await
     }
@@ -117,8 +117,8 @@ impl Cluster {
 
     /// Asks the broker `node_id` whether it has a cached topic, and with how many partitions, unless it answered within
     /// `max_age`. Other brokers may be ahead of it or behind. Concurrent callers share a request. Takes at most
-    /// [`ASK_DEADLINE`].
-    pub async fn look_again(
+    /// [`LOOKUP_TIMEOUT`].
+    pub async fn recheck_topic(
         &self,
         topic: TopicName<'_>,
         node_id: Option<i32>,
@@ -155,15 +155,15 @@ impl Cluster {
     /// `node_id` is the broker whose view counts, normally the partition's leader, because brokers may have different
     /// defaults. `None` accepts any broker's view. Use the returned value rather than a later [`Topic::batch_limit`],
     /// which comes from whichever broker was read last. Concurrent callers share a request. Takes at most
-    /// [`ASK_DEADLINE`].
+    /// [`LOOKUP_TIMEOUT`].
     pub async fn read_limits(
         &self,
         topic: &Arc<Topic>,
         node_id: Option<i32>,
         max_age: Duration,
-    ) -> Result<TopicLimit, LimitsUnread> {
+    ) -> Result<TopicLimit, LimitsError> {
         if topic.is_retired() {
-            return Err(LimitsUnread::Gone);
+            return Err(LimitsError::Gone);
         }
         if let Some(learned) = self.known_limits(topic, node_id, max_age) {
             return Ok(learned);
@@ -185,10 +185,10 @@ impl Cluster {
                 .registry
                 .limits(topic, node_id, since)
                 .or_else(|| topic.learned())
-                .ok_or(LimitsUnread::Unreachable),
-            Err(LookupError::Unreachable) => Err(LimitsUnread::Unreachable),
-            Err(LookupError::Forbidden) => Err(LimitsUnread::Forbidden),
-            Err(LookupError::Absent) => Err(LimitsUnread::Gone),
+                .ok_or(LimitsError::Unreachable),
+            Err(LookupError::Unreachable) => Err(LimitsError::Unreachable),
+            Err(LookupError::Forbidden) => Err(LimitsError::Forbidden),
+            Err(LookupError::Absent) => Err(LimitsError::Gone),
         }
     }
 
@@ -216,7 +216,7 @@ impl Cluster {
     }
 
     /// Returns the cluster's id, after asking `node_id` (`None`: any broker) unless a broker reported it within
-    /// `max_age`. Falls back to the last known id if there is no answer within [`ASK_DEADLINE`].
+    /// `max_age`. Falls back to the last known id if there is no answer within [`LOOKUP_TIMEOUT`].
     pub async fn confirm_cluster_id(
         &self,
         node_id: Option<i32>,
@@ -262,7 +262,7 @@ impl Cluster {
             self.0.queries.send(ask(reply)).await.ok()?;
             response.await.ok()
         };
-        match tokio::time::timeout(ASK_DEADLINE, exchange).await {
+        match tokio::time::timeout(LOOKUP_TIMEOUT, exchange).await {
             Ok(Some(result)) => result,
             Ok(None) | Err(_) => Err(LookupError::Unreachable),
         }

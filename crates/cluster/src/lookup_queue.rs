@@ -26,7 +26,7 @@ use crate::describe::DescribeOutcome;
 use crate::link::Link;
 use crate::registry::{LookupKey, LookupStatus};
 use crate::responses::METADATA_BY_ID;
-use crate::timeouts::ASK_DEADLINE;
+use crate::timeouts::LOOKUP_TIMEOUT;
 use crate::topic::Topic;
 
 /// The time after which an idle connection is closed, before the broker closes it (after 10 minutes by default).
@@ -215,7 +215,7 @@ impl LookupQueue {
             .query(&Subjects::from_queries(&open), &mut results)
             .await
         {
-            tracing::debug!(%error, "a question to the cluster stays open");
+            tracing::debug!(target: "sizegate::cluster::lookups", %error, "a question to the cluster stays open");
         }
         for query in open {
             match query {
@@ -281,7 +281,7 @@ impl LookupQueue {
         subjects: &Subjects,
         results: &mut LookupResults,
     ) -> Result<(), CallError> {
-        let deadline = deadline_in(ASK_DEADLINE);
+        let deadline = deadline_in(LOOKUP_TIMEOUT);
         let address = self.address();
         let existing_link = self
             .link

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest};
-use sizegate_net::{deadline_in, share};
+use sizegate_net::{deadline_in, time_per_attempt};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
@@ -130,7 +130,9 @@ async fn refresh(
     let topics = control_plane.registry.topics();
     let pages = topics.len().div_ceil(describe::TOPICS_PER_REQUEST);
     let delay = match pace {
-        Pace::Spread if pages > 1 => share(control_plane.refresh_interval, pages.saturating_mul(2)),
+        Pace::Spread if pages > 1 => {
+            time_per_attempt(control_plane.refresh_interval, pages.saturating_mul(2))
+        }
         _ => Duration::ZERO,
     };
     let mut forbidden = 0usize;

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use crate::call_error::CallError;
 use crate::handle::Cluster;
 use crate::link::Link;
-use crate::lookup::{LimitsUnread, Lookup};
+use crate::lookup::{LimitsError, Lookup};
 use crate::responses::failure_name;
 use crate::survey::RESOURCE_TOPIC;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
@@ -135,7 +135,7 @@ impl Cluster {
             let is_unknown = match self.find_topic(name).await {
                 Lookup::Found(topic) => {
                     let limits = self.read_limits(&topic, None, Duration::ZERO).await;
-                    limits == Err(LimitsUnread::Gone)
+                    limits == Err(LimitsError::Gone)
                 }
                 Lookup::Absent => true,
                 Lookup::Hidden | Lookup::Unreachable => false,

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use self::record::DELIVERY_TIMEOUT;
 pub(crate) use self::record::QueuedRecord;
-pub use self::record::{NewRecord, NotWritten, Written};
+pub use self::record::{NewRecord, RecordLocation, WriteError};
 use crate::control_plane::ControlPlane;
 
 /// A producer with its own buffer, so that one whose writes fail cannot use up another's space. Clones share the
@@ -37,12 +37,12 @@ pub struct Producer {
 
 /// A record that was accepted but not yet written.
 #[derive(Debug)]
-pub struct PendingWrite(oneshot::Receiver<Result<Written, NotWritten>>);
+pub struct PendingWrite(oneshot::Receiver<Result<RecordLocation, WriteError>>);
 
 impl PendingWrite {
     /// Waits for the outcome of the write.
-    pub async fn wait(self) -> Result<Written, NotWritten> {
-        self.0.await.unwrap_or(Err(NotWritten::Ended))
+    pub async fn wait(self) -> Result<RecordLocation, WriteError> {
+        self.0.await.unwrap_or(Err(WriteError::Ended))
     }
 }
 
@@ -59,7 +59,7 @@ impl Producer {
     ///
     /// # Errors
     /// The record was not written, or it is unknown whether it was.
-    pub async fn write(&self, record: NewRecord) -> Result<Written, NotWritten> {
+    pub async fn write(&self, record: NewRecord) -> Result<RecordLocation, WriteError> {
         self.offer(record)?.wait().await
     }
 
@@ -67,7 +67,11 @@ impl Producer {
     ///
     /// # Errors
     /// As [`Producer::write`].
-    pub async fn write_to(&self, partition: i32, record: NewRecord) -> Result<Written, NotWritten> {
+    pub async fn write_to(
+        &self,
+        partition: i32,
+        record: NewRecord,
+    ) -> Result<RecordLocation, WriteError> {
         let (reply, outcome) = oneshot::channel();
         self.enqueue(record, Some(partition), |result| drop(reply.send(result)))?;
         PendingWrite(outcome).wait().await
@@ -77,7 +81,7 @@ impl Producer {
     ///
     /// # Errors
     /// The buffer is full, or the control plane has shut down.
-    pub fn offer(&self, record: NewRecord) -> Result<PendingWrite, NotWritten> {
+    pub fn offer(&self, record: NewRecord) -> Result<PendingWrite, WriteError> {
         let (reply, outcome) = oneshot::channel();
         // The caller may have dropped the receiver.
         self.offer_then(record, |result| drop(reply.send(result)))?;
@@ -91,8 +95,8 @@ impl Producer {
     pub fn offer_then(
         &self,
         record: NewRecord,
-        then: impl FnOnce(Result<Written, NotWritten>) + Send + Sync + 'static,
-    ) -> Result<(), NotWritten> {
+        then: impl FnOnce(Result<RecordLocation, WriteError>) + Send + Sync + 'static,
+    ) -> Result<(), WriteError> {
         self.enqueue(record, None, then)
     }
 
@@ -100,15 +104,15 @@ impl Producer {
         &self,
         record: NewRecord,
         partition: Option<i32>,
-        then: impl FnOnce(Result<Written, NotWritten>) + Send + Sync + 'static,
-    ) -> Result<(), NotWritten> {
+        then: impl FnOnce(Result<RecordLocation, WriteError>) + Send + Sync + 'static,
+    ) -> Result<(), WriteError> {
         // A record that is larger than the buffer reserves all of it.
         let bytes = u32::try_from(record.room_bytes())
             .unwrap_or(u32::MAX)
             .min(self.room_bytes);
         let buffer = Arc::clone(&self.buffer)
             .try_acquire_many_owned(bytes)
-            .map_err(|_| NotWritten::NoRoom)?;
+            .map_err(|_| WriteError::NoRoom)?;
         let queued = QueuedRecord {
             record,
             partition,
@@ -118,7 +122,7 @@ impl Producer {
         };
         self.queue.send(queued).map_err(|mut unsent| {
             unsent.0.then = None;
-            NotWritten::Ended
+            WriteError::Ended
         })
     }
 

@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::batch::StoredBatch;
 pub use self::error::ReadError;
-use self::response::{FETCH_VERSION, Fetched};
+use self::response::{FETCH_VERSION, FetchedPartition};
 use crate::call_error::CallError;
 use crate::connection::ResponseSize;
 use crate::control_plane::ControlPlane;
@@ -148,7 +148,7 @@ impl TopicReader {
     }
 
     /// Sets how long a partition may go without progress. The default is 60 s.
-    pub fn patience(mut self, patience: Duration) -> Self {
+    pub fn stall_timeout(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
@@ -227,7 +227,7 @@ impl TopicReader {
         &mut self,
         partition: i32,
         offset: i64,
-    ) -> Result<Result<Fetched, i16>, ReadError> {
+    ) -> Result<Result<FetchedPartition, i16>, ReadError> {
         let bytes = self.fetch_bytes.cast_signed();
         let topic = FetchTopic::default()
             .with_topic(self.topic_name())
@@ -254,7 +254,13 @@ impl TopicReader {
         self.call_leader(partition, Some(offset), async |link| {
             let deadline = deadline_in(REQUEST_TIMEOUT);
             let fetched = link
-                .fetch(&request, FETCH_VERSION, size, Fetched::read, deadline)
+                .fetch(
+                    &request,
+                    FETCH_VERSION,
+                    size,
+                    FetchedPartition::read,
+                    deadline,
+                )
                 .await?;
             Ok(match fetched.error_code {
                 0 => Ok(fetched),
@@ -292,7 +298,7 @@ impl TopicReader {
                 let place = self.place(partition, offset);
                 return Err(ReadError::Stuck { place, why });
             }
-            tracing::debug!(topic = self.topic, partition, why, "asked again");
+            tracing::debug!(target: "sizegate::cluster::reader", topic = self.topic, partition, why, "asked again");
             sleep(backoff.next_delay()).await;
             self.drop_link(partition);
             match self.learn_leaders().await {

@@ -9,7 +9,7 @@ use sizegate_protocol::error_code::{
     INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
     UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION, error_name,
 };
-use sizegate_protocol::wire::{Malformed, Reader, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use uuid::Uuid;
 
 use crate::registry::TopicMetadata;
@@ -165,7 +165,10 @@ fn read_metadata(
     mut topic: impl FnMut(MetadataTopic<'_>),
 ) -> Result<i16, Malformed> {
     if version < METADATA_VERSIONS.0 || version > METADATA_VERSIONS.1 {
-        return Err(Malformed::new("api_version", Reason::UnsupportedVersion));
+        return Err(Malformed::new(
+            "api_version",
+            MalformedReason::UnsupportedVersion,
+        ));
     }
     let r = &mut Reader::new(body);
     r.int32("throttle_time_ms")?;
@@ -175,7 +178,8 @@ fn read_metadata(
         let port = r.int32("port")?;
         r.string(true, "rack")?;
         r.skip_tags("broker")?;
-        let port = u16::try_from(port).map_err(|_| Malformed::new("port", Reason::InvalidValue))?;
+        let port = u16::try_from(port)
+            .map_err(|_| Malformed::new("port", MalformedReason::InvalidValue))?;
         node(
             id,
             HostPort {
@@ -219,7 +223,7 @@ fn read_topic<'a>(r: &mut Reader<'a>) -> Result<MetadataTopic<'a>, Malformed> {
         id,
         is_internal,
         partitions: i32::try_from(partitions)
-            .map_err(|_| Malformed::new("partitions", Reason::ImpossibleCount))?,
+            .map_err(|_| Malformed::new("partitions", MalformedReason::ImpossibleCount))?,
         partition_bytes,
     })
 }
@@ -242,6 +246,6 @@ fn text<'a>(r: &mut Reader<'a>, field: &'static str) -> Result<Option<&'a str>, 
         None => Ok(None),
         Some(bytes) => std::str::from_utf8(bytes)
             .map(Some)
-            .map_err(|_| Malformed::new(field, Reason::InvalidValue)),
+            .map_err(|_| Malformed::new(field, MalformedReason::InvalidValue)),
     }
 }

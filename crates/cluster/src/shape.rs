@@ -4,7 +4,7 @@
 //! nothing. An API without a shape in this module is never decoded.
 
 use kafka_protocol::messages::ApiKey;
-use sizegate_protocol::wire::{Malformed, Reader, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 
 /// One field of a message, with its type and the versions that have it.
 struct ShapeField {
@@ -257,7 +257,7 @@ pub(crate) fn versions(api: ApiKey) -> Option<(i16, i16)> {
 
 /// Checks that the body contains every element and byte that it declares.
 pub(crate) fn check_shape(api: ApiKey, version: i16, body: &[u8]) -> Result<(), Malformed> {
-    let unsupported = Malformed::new("api_version", Reason::UnsupportedVersion);
+    let unsupported = Malformed::new("api_version", MalformedReason::UnsupportedVersion);
     let shape = shape(api).ok_or(unsupported)?;
     if version < shape.versions.0 || version > shape.versions.1 {
         return Err(unsupported);

@@ -160,7 +160,7 @@ impl StatusTracker {
         let mut logged = self.lock();
         let was_down = logged.error.take().is_some();
         if was_down || !logged.was_up {
-            tracing::info!("control plane is up: topics and limits are read from Kafka");
+            tracing::info!(target: "sizegate::cluster::status", "control plane is up: topics and limits are read from Kafka");
         }
         logged.was_up = true;
         is_first
@@ -177,12 +177,13 @@ impl StatusTracker {
             .is_none_or(|(label, _)| *label != error.label());
         if has_changed {
             tracing::warn!(
+                target: "sizegate::cluster::status",
                 error = text,
                 kind = error.label(),
                 "control plane is down: limits are not learned until Kafka answers; trying on"
             );
         } else {
-            tracing::debug!(error = text, "control plane is still down");
+            tracing::debug!(target: "sizegate::cluster::status", error = text, "control plane is still down");
         }
         logged.error = Some((error.label(), text));
         logged.was_up = false;
@@ -204,8 +205,10 @@ impl StatusTracker {
         });
         let mut logged = self.lock();
         match (&text, &logged.forbidden) {
-            (Some(text), None) => tracing::warn!("{text}"),
-            (None, Some(_)) => tracing::info!("the limits of all topics can be read now"),
+            (Some(text), None) => tracing::warn!(target: "sizegate::cluster::status", "{text}"),
+            (None, Some(_)) => {
+                tracing::info!(target: "sizegate::cluster::status", "the limits of all topics can be read now")
+            }
             _ => {}
         }
         logged.forbidden = text;
@@ -225,7 +228,7 @@ impl StatusTracker {
         );
         let mut logged = self.lock();
         if !logged.was_hidden {
-            tracing::warn!("{text}");
+            tracing::warn!(target: "sizegate::cluster::status", "{text}");
         }
         logged.was_hidden = true;
         logged.hidden = Some(HiddenTopic {
@@ -248,13 +251,14 @@ impl StatusTracker {
         let mut logged = self.lock();
         if !outside.is_empty() && outside != logged.nodes_outside {
             tracing::error!(
+                target: "sizegate::cluster::status",
                 ?outside,
                 "brokers are outside listener.node_ports.node_ids: clients cannot be sent to them; add them there \
                  and restart"
             );
         }
         if outside.is_empty() && !logged.nodes_outside.is_empty() {
-            tracing::info!("all brokers are within listener.node_ports.node_ids now");
+            tracing::info!(target: "sizegate::cluster::status", "all brokers are within listener.node_ports.node_ids now");
         }
         logged.nodes_outside = outside;
     }
@@ -263,10 +267,10 @@ impl StatusTracker {
     pub(crate) fn own_nodes(&self, own: Vec<OwnNode>) {
         let mut logged = self.lock();
         for node in own.iter().filter(|node| !logged.own_nodes.contains(node)) {
-            tracing::error!("{node}");
+            tracing::error!(target: "sizegate::cluster::status", "{node}");
         }
         if own.is_empty() && !logged.own_nodes.is_empty() {
-            tracing::info!("no broker advertises an address of this sizegate any more");
+            tracing::info!(target: "sizegate::cluster::status", "no broker advertises an address of this sizegate any more");
         }
         logged.own_nodes = own;
     }

@@ -17,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{
-    AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, Unseen,
+    AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, UnreadFact,
 };
 use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
@@ -46,7 +46,7 @@ pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
 
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]
-pub enum Wanted<'a> {
+pub enum TopicSelection<'a> {
     /// All visible topics. Each of these names that is not among them is classified as hidden or absent.
     All(&'a [String]),
     /// Only these topics.
@@ -60,17 +60,17 @@ impl Cluster {
     /// No broker responded, or the connection failed. Missing permissions are reported in the result instead.
     pub async fn survey(
         &self,
-        wanted: Wanted<'_>,
+        wanted: TopicSelection<'_>,
         commands: &Commands,
     ) -> Result<ClusterFacts, CallError> {
         let control_plane = &self.0.control_plane;
         let mut link = control_plane.open_any(deadline_in(OPEN_TIMEOUT)).await?;
         let mut facts = ClusterFacts::default();
         let mut nodes = match wanted {
-            Wanted::Named(names) => {
+            TopicSelection::Named(names) => {
                 add_named_topics(&mut link, names, &mut facts, commands).await?
             }
-            Wanted::All(names) => {
+            TopicSelection::All(names) => {
                 let nodes = all(&mut link, &mut facts).await?;
                 let missed: Vec<String> = names
                     .iter()
@@ -87,7 +87,7 @@ impl Cluster {
         drop(link);
         let own = control_plane.own_nodes(&nodes).await;
         nodes.retain(|(node_id, _)| own.iter().all(|own| own.node_id != *node_id));
-        facts.unseen.extend(own.iter().map(|own| Unseen {
+        facts.unseen.extend(own.iter().map(|own| UnreadFact {
             what: own.to_string(),
             grant: None,
         }));
@@ -217,9 +217,9 @@ async fn add_named_topics(
     }
     facts.topics.sort_by(|a, b| a.name.cmp(&b.name));
     let hidden = facts.hidden.get(hidden_before..).unwrap_or_default();
-    let unseen: Vec<Unseen> = hidden
+    let unseen: Vec<UnreadFact> = hidden
         .iter()
-        .map(|name| Unseen {
+        .map(|name| UnreadFact {
             what: format!("topic {name} is hidden: whether it exists, and its limits"),
             grant: Some(commands.allow(&["Describe", "DescribeConfigs"], AclResource::Topic(name))),
         })
@@ -272,7 +272,7 @@ async fn describe_topics(
         } else {
             "*".to_owned()
         };
-        facts.unseen.push(Unseen {
+        facts.unseen.push(UnreadFact {
             what: if one {
                 format!("the limits of topic {first} may not be read")
             } else {
@@ -286,7 +286,7 @@ async fn describe_topics(
     }
     facts
         .unseen
-        .extend(failed.into_iter().map(|(topic, error)| Unseen {
+        .extend(failed.into_iter().map(|(topic, error)| UnreadFact {
             what: format!("the limits of topic {topic} could not be read: {error}"),
             grant: None,
         }));
@@ -297,7 +297,7 @@ async fn describe_topics(
 async fn describe_brokers(
     control_plane: &Arc<ControlPlane>,
     nodes: Nodes,
-    unseen: &mut Vec<Unseen>,
+    unseen: &mut Vec<UnreadFact>,
     commands: &Commands,
 ) -> Vec<BrokerFacts> {
     let mut requests = JoinSet::new();
@@ -327,7 +327,7 @@ async fn describe_brokers(
             Ok(Some(result)) if AUTHORIZATION_ERRORS.contains(&result.error_code) => {
                 forbidden.push(node_id)
             }
-            Ok(result) => unseen.push(Unseen {
+            Ok(result) => unseen.push(UnreadFact {
                 what: format!(
                     "the settings of broker {node_id} could not be read: {}",
                     result
@@ -336,7 +336,7 @@ async fn describe_brokers(
                 ),
                 grant: None,
             }),
-            Err(error) => unseen.push(Unseen {
+            Err(error) => unseen.push(UnreadFact {
                 what: format!("broker {node_id} was not reached: {error}"),
                 grant: None,
             }),
@@ -346,7 +346,7 @@ async fn describe_brokers(
     brokers.sort_by_key(|broker| broker.node_id);
     forbidden.sort_unstable();
     if !forbidden.is_empty() {
-        unseen.push(Unseen {
+        unseen.push(UnreadFact {
             what: format!(
                 "the settings of brokers {forbidden:?} may not be read: message.max.bytes, socket.request.max.bytes, \
                  replica.fetch.max.bytes"

@@ -11,13 +11,13 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::ApiKey;
 use sizegate_config::{Config, HostPort, Sasl, SaslMechanism};
 use sizegate_net::{Connector, deadline_in};
-use sizegate_protocol::vocabulary::Source;
+use sizegate_protocol::vocabulary::LimitSource;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::fake_broker::{FakeBroker, ReceivedRequest, Reply};
 use crate::link::Link;
-use crate::{Cluster, LimitsUnread, Lookup, Origin, fake_broker};
+use crate::{Cluster, LimitsError, Lookup, Origin, fake_broker};
 
 const NOW: Duration = Duration::ZERO;
 /// A maximum age that is longer than any test.
@@ -89,11 +89,11 @@ async fn a_refresh_learns_topics_limits_and_nodes() {
     running.until_up().await;
     let cluster = &running.cluster;
     let orders = cluster.topic("orders").unwrap();
-    assert_eq!(orders.batch_limit(), Some((1_048_588, Source::Broker)));
+    assert_eq!(orders.batch_limit(), Some((1_048_588, LimitSource::Broker)));
     assert_eq!(orders.partitions(), Some(3));
     assert_eq!(orders.id, Uuid::from_u128(1));
     let big = cluster.topic_by_id(Uuid::from_u128(2)).unwrap();
-    assert_eq!(big.batch_limit(), Some((5_000_000, Source::Topic)));
+    assert_eq!(big.batch_limit(), Some((5_000_000, LimitSource::Topic)));
     let limit = big.learned().unwrap().max_message_bytes.unwrap();
     assert_eq!(limit.origin, Origin::TopicOverride);
     assert_eq!(cluster.node_address(1), Some(broker.address.clone()));
@@ -117,7 +117,10 @@ async fn fifty_readers_of_a_stale_limit_cost_one_request() {
     let a_second = Duration::from_secs(1);
     let readings = join_all((0..50).map(|_| cluster.read_limits(&topic, Some(1), a_second))).await;
     for reading in readings {
-        assert_eq!(reading.unwrap().batch_limit(), Some((100, Source::Topic)));
+        assert_eq!(
+            reading.unwrap().batch_limit(),
+            Some((100, LimitSource::Topic))
+        );
     }
     let received = broker.count(ApiKey::DescribeConfigs) - before;
     assert_eq!(received, 1);
@@ -134,7 +137,7 @@ async fn a_limit_read_a_moment_ago_is_not_read_again() {
     let reading = running.cluster.read_limits(&topic, Some(1), ANY_AGE);
     assert_eq!(
         reading.await.unwrap().batch_limit(),
-        Some((1_048_588, Source::Broker))
+        Some((1_048_588, LimitSource::Broker))
     );
     assert_eq!(broker.count(ApiKey::DescribeConfigs), before);
 }
@@ -158,14 +161,17 @@ async fn brokers_with_different_defaults_are_told_apart() {
     for _ in 0..2 {
         for (node_id, limit) in [(1, 1_048_588), (2, 2_000)] {
             let reading = cluster.read_limits(&orders, Some(node_id), ANY_AGE);
-            let expected = Some((limit, Source::Broker));
+            let expected = Some((limit, LimitSource::Broker));
             assert_eq!(reading.await.unwrap().batch_limit(), expected, "{node_id}");
         }
     }
     assert_eq!(two.count(ApiKey::DescribeConfigs), before + 1);
     let own = cluster.topic("own").unwrap();
     let reading = cluster.read_limits(&own, Some(2), ANY_AGE).await;
-    assert_eq!(reading.unwrap().batch_limit(), Some((777, Source::Topic)));
+    assert_eq!(
+        reading.unwrap().batch_limit(),
+        Some((777, LimitSource::Topic))
+    );
 }
 
 #[tokio::test]
@@ -182,7 +188,7 @@ async fn an_unknown_topic_is_looked_up_once_by_all_who_ask_and_its_limits_come_w
             panic!("{lookup:?}")
         };
         assert_eq!(&*topic.name, "new");
-        assert_eq!(topic.batch_limit(), Some((9, Source::Topic)));
+        assert_eq!(topic.batch_limit(), Some((9, LimitSource::Topic)));
     }
     assert_eq!(broker.count(ApiKey::Metadata) - before, 1);
     assert!(matches!(cluster.find_topic("new").await, Lookup::Found(_)));
@@ -260,10 +266,10 @@ async fn a_deleted_topic_leaves_and_one_created_again_is_another() {
     assert!(cluster.topic_by_id(Uuid::from_u128(2)).is_none());
     let again = cluster.topic("orders").unwrap();
     assert!(!again.is_retired());
-    assert_eq!(again.batch_limit(), Some((5, Source::Topic)));
-    assert_eq!(orders.batch_limit(), Some((1_048_588, Source::Broker)));
+    assert_eq!(again.batch_limit(), Some((5, LimitSource::Topic)));
+    assert_eq!(orders.batch_limit(), Some((1_048_588, LimitSource::Broker)));
     let reading = cluster.read_limits(&orders, None, ANY_AGE).await;
-    assert_eq!(reading, Err(LimitsUnread::Gone));
+    assert_eq!(reading, Err(LimitsError::Gone));
 }
 
 #[tokio::test]
@@ -284,7 +290,7 @@ async fn without_the_right_to_describe_it_keeps_working_and_names_the_acl() {
     let topic = cluster.topic("orders").unwrap();
     assert_eq!(topic.batch_limit(), None);
     let reading = cluster.read_limits(&topic, Some(1), ANY_AGE).await;
-    assert_eq!(reading, Err(LimitsUnread::Forbidden));
+    assert_eq!(reading, Err(LimitsError::Forbidden));
 }
 
 #[tokio::test]
@@ -375,7 +381,7 @@ async fn kafka_down_is_said_and_kafka_back_is_seen() {
     assert!(orders.batch_limit().is_some());
     assert_eq!(
         running.cluster.read_limits(&orders, Some(1), NOW).await,
-        Err(LimitsUnread::Unreachable)
+        Err(LimitsError::Unreachable)
     );
     let broker = FakeBroker::at(port, |_| None).await;
     broker.put("orders", 1, None);
@@ -394,11 +400,11 @@ async fn silence_ends_at_the_deadline() {
     let topic = running.cluster.topic("orders").unwrap();
     let began = Instant::now();
     let reading = running.cluster.read_limits(&topic, Some(1), ANY_AGE).await;
-    assert_eq!(reading, Err(LimitsUnread::Unreachable));
+    assert_eq!(reading, Err(LimitsError::Unreachable));
     let took = began.elapsed();
     // The lookup does not use the 30 s timeout of a refresh.
     assert!(
-        took >= crate::ASK_DEADLINE && took < Duration::from_secs(25),
+        took >= crate::LOOKUP_TIMEOUT && took < Duration::from_secs(25),
         "{took:?}"
     );
 }

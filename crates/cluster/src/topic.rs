@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI32};
 use std::time::{Duration, Instant};
 
-use sizegate_protocol::vocabulary::{CompressionType, Source};
+use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 use uuid::Uuid;
 
 use crate::atomic_instant::AtomicInstant;
@@ -63,13 +63,13 @@ impl Topic {
     /// Returns `None` if the limit has not been read or may not be read. Call `Cluster::read_limits` before refusing a
     /// batch: this value may be stale, and the leader may have a different default.
     #[inline]
-    pub fn batch_limit(&self) -> Option<(u64, Source)> {
+    pub fn batch_limit(&self) -> Option<(u64, LimitSource)> {
         self.batch_limit.get()
     }
 
     /// Returns [`Topic::batch_limit`] as this broker applies it, if its defaults have been read.
     #[inline]
-    pub fn batch_limit_at(&self, node: Option<&Node>) -> Option<(u64, Source)> {
+    pub fn batch_limit_at(&self, node: Option<&Node>) -> Option<(u64, LimitSource)> {
         let last = self.batch_limit.get()?;
         let Some(inherited) = node.and_then(Node::inherited) else {
             return Some(last);

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use sizegate_protocol::vocabulary::{CompressionType, Source};
+use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 
 use crate::limits::{CompressionCell, LearnedLimit, LimitCell, Origin, TopicLimit, batch_limit};
 
@@ -67,7 +67,7 @@ impl TopicConfigs {
     }
 
     #[inline]
-    pub(crate) fn batch_limit(&self) -> Option<(u64, Source)> {
+    pub(crate) fn batch_limit(&self) -> Option<(u64, LimitSource)> {
         batch_limit(self.max_message_bytes, self.segment_bytes)
     }
 

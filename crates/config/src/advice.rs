@@ -104,7 +104,7 @@ impl Config {
             advice.push(format!("`limits` has {redundant}"));
         }
         for rule in &self.rules {
-            for redundant in redundant_limits(&rule.limits.over(&self.limits)) {
+            for redundant in redundant_limits(&rule.limits.with_base(&self.limits)) {
                 if !base.contains(&redundant) {
                     advice.push(format!("rule `{}` has {redundant}", rule.name));
                 }

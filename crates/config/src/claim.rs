@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use sizegate_protocol::vocabulary::{Action, labelled};
-use sizegate_ticket::{KeyError, Keys, Layout, SigningKey, StoreUri};
+use sizegate_ticket::{KeyError, KeyLayout, Keys, SigningKey, StoreUri};
 
 use crate::Clients;
 
@@ -21,7 +21,7 @@ pub struct ClaimCheck {
     /// The ticket signing keys; at least one. The first signs, and all are accepted.
     pub keys: Vec<ClaimKey>,
     /// The naming scheme of objects.
-    pub layout: Layout,
+    pub layout: KeyLayout,
     /// The minimum time for which an object is kept.
     pub retention: Duration,
     /// The time during which a missing object may still appear.
@@ -68,7 +68,7 @@ impl ClaimCheck {
 
 /// Returns whether a key is an option of a store. The caller of [`load`](crate::load) supplies this function, so that
 /// this crate does not depend on the store's client library.
-pub type IsStoreOption = fn(&StoreUri, &str) -> bool;
+pub type StoreOptionCheck = fn(&StoreUri, &str) -> bool;
 
 /// An option for the store's client. Its value may be a secret, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
@@ -110,14 +110,14 @@ pub struct Fallback {
     /// The fallback topic's name, in which `{topic}` stands for the record's topic.
     pub topic: String,
     /// The action when the object is missing.
-    pub on_missing: Unredeemed,
+    pub on_missing: UnredeemedAction,
     /// The action when the object does not match the ticket.
-    pub on_corrupt: Unredeemed,
+    pub on_corrupt: UnredeemedAction,
 }
 
 labelled! {
     /// The action for a ticket that cannot be redeemed.
-    Unredeemed {
+    UnredeemedAction {
         /// Write the record to the fallback topic and let consumers continue.
         Fallback = "fallback",
         /// Hold the partition at this record.
@@ -129,7 +129,7 @@ labelled! {
 
 labelled! {
     /// The action for a batch that cannot be offloaded because the store is down.
-    StoreFailure {
+    StoreFailureAction {
         /// Refuse the batch with a retriable error.
         Refuse = "refuse",
         /// Forward the batch unchanged if it is within the limits.
@@ -143,7 +143,7 @@ pub struct Offload {
     /// The threshold above which values are offloaded.
     pub above_bytes: u64,
     /// The action when the store is down.
-    pub on_store_failure: StoreFailure,
+    pub on_store_failure: StoreFailureAction,
     /// The consumers that receive the original values.
     pub redeem: Redeem,
 }

@@ -16,7 +16,7 @@ use crate::mistakes::{Report, child_path};
 use crate::own_addresses::OwnAddresses;
 use crate::scalars::size_text;
 use crate::{
-    Advertise, BatchLimit, Bounds, Config, Decode, InsideLimit, Limits, Rule, TopicPattern,
+    Advertise, BatchLimit, Bounds, Config, ConfiguredLimit, Decode, Limits, Rule, TopicPattern,
 };
 
 /// Reports every contradiction in `config`.
@@ -158,8 +158,10 @@ fn codecs(config: &Config, report: &mut Report) {
                  remove `codecs`",
             );
         }
-        let effective = rule.limits.over(&config.limits);
-        let uncompressed = effective.uncompressed_bytes.and_then(InsideLimit::number);
+        let effective = rule.limits.with_base(&config.limits);
+        let uncompressed = effective
+            .uncompressed_bytes
+            .and_then(ConfiguredLimit::number);
         if let Some(limit) = uncompressed.filter(|limit| *limit <= codecs.above_bytes) {
             let text = format!(
                 "`{}` is never reached: batches above {} uncompressed bytes are refused anyway (uncompressed_bytes)",

@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use sizegate_protocol::vocabulary::{Action, ErrorCode};
-use sizegate_ticket::Layout;
+use sizegate_ticket::KeyLayout;
 
-use crate::claim::{StoreFailure, Unredeemed};
+use crate::claim::{StoreFailureAction, UnredeemedAction};
 use crate::{Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey};
 
 const KIB: u64 = 1024;
@@ -61,15 +61,15 @@ pub(crate) const UNLESS_INCOMPRESSIBLE: bool = true;
 pub(crate) const TOPIC_CONFIG_BROKERS: bool = false;
 /// The default of `offload.above`.
 pub const OFFLOAD_ABOVE_BYTES: u64 = 64 * KIB;
-pub(crate) const ON_STORE_FAILURE: StoreFailure = StoreFailure::Refuse;
+pub(crate) const ON_STORE_FAILURE: StoreFailureAction = StoreFailureAction::Refuse;
 
 // The `claim_check` section.
-pub(crate) const LAYOUT: Layout = Layout::Day;
+pub(crate) const LAYOUT: KeyLayout = KeyLayout::Day;
 pub(crate) const RETENTION: Duration = Duration::from_secs(16 * DAY_SECONDS);
 pub(crate) const GRACE: Duration = Duration::from_secs(600);
 pub(crate) const FALLBACK_TOPIC: &str = "{topic}.claim.missing";
-pub(crate) const ON_MISSING: Unredeemed = Unredeemed::Fallback;
-pub(crate) const ON_CORRUPT: Unredeemed = Unredeemed::Fallback;
+pub(crate) const ON_MISSING: UnredeemedAction = UnredeemedAction::Fallback;
+pub(crate) const ON_CORRUPT: UnredeemedAction = UnredeemedAction::Fallback;
 
 /// `admin.metrics_require_token`: scrapers keep working when a token is added.
 pub(crate) const METRICS_REQUIRE_TOKEN: bool = false;

@@ -12,10 +12,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-pub use names::{Relative, relative};
+pub use names::{ImpliedFamily, infer_family};
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, labelled};
 
-pub use self::topic_index::Sorted;
+pub use self::topic_index::TopicIndex;
 use crate::patterns::{MAIN, TopicPattern};
 
 labelled! {
@@ -106,7 +106,7 @@ impl Families {
         headroom_bytes: u64,
         topics: impl IntoIterator<Item = &'a Arc<str>>,
     ) -> Self {
-        let topics = Sorted::new(topics);
+        let topics = TopicIndex::new(topics);
         let mut found: BTreeMap<Arc<str>, Family> = BTreeMap::new();
         for entry in declared {
             for family in configured(&entry, &topics) {
@@ -187,7 +187,7 @@ pub(crate) fn named_topics<'c>(
         .filter_map(|entry| exact(entry.main))
         .map(Arc::from)
         .collect();
-    let sorted = Sorted::new(&mains);
+    let sorted = TopicIndex::new(&mains);
     let mut names = mains.clone();
     for entry in declared {
         let own_mains = sorted.matching(entry.main, MAIN);
@@ -216,7 +216,7 @@ pub(crate) fn first_declaring<'c>(
     mut declared: impl Iterator<Item = DeclaredFamily<'c>>,
     topics: &[Arc<str>],
 ) -> Option<usize> {
-    let topics = Sorted::new(topics);
+    let topics = TopicIndex::new(topics);
     declared.position(|entry| !topics.matching(entry.main, MAIN).is_empty())
 }
 
@@ -225,7 +225,7 @@ type MembersByMain<'a> = BTreeMap<&'a Arc<str>, BTreeMap<&'a Arc<str>, MemberKin
 
 /// Resolves one declaration. A topic that matches the main pattern but is also a member under the same declaration is
 /// not a main topic: its own members join the family that it belongs to.
-fn configured(entry: &DeclaredFamily<'_>, topics: &Sorted<'_>) -> Vec<Family> {
+fn configured(entry: &DeclaredFamily<'_>, topics: &TopicIndex<'_>) -> Vec<Family> {
     let mut members_by_main = MembersByMain::new();
     let mut absent: HashMap<&Arc<str>, Vec<String>> = HashMap::new();
     for main in topics.matching(entry.main, MAIN) {
@@ -311,7 +311,7 @@ fn descendants<'a>(
 }
 
 /// Adds the topics whose names mark them as members, except those that the configuration already covers.
-fn detect(topics: &Sorted<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
+fn detect(topics: &TopicIndex<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
     let mut configured: HashMap<Arc<str>, Vec<Arc<str>>> = HashMap::new();
     for family in found.values() {
         for member in &family.members {
@@ -326,7 +326,7 @@ fn detect(topics: &Sorted<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
         {
             continue;
         }
-        let Some(Relative { main, kind }) = relative(topic, &exists) else {
+        let Some(ImpliedFamily { main, kind }) = infer_family(topic, &exists) else {
             continue;
         };
         let Some(main) = topics.get(&main) else {

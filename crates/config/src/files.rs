@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::redact::{may_be_secret, shown_path};
+use crate::redact::{may_be_secret, quoted_path};
 
 /// Ten thousand rules take one to two MB, and a system's CA bundle 200 kB. The bound stops a path such as
 /// `/dev/urandom` from exhausting memory.
@@ -33,7 +33,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
                  because it may be a secret"
             )
         } else {
-            format!("cannot read {}: {error}", shown_path(path))
+            format!("cannot read {}: {error}", quoted_path(path))
         }
     })
 }

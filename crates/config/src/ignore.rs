@@ -20,7 +20,7 @@ pub struct Ignore {
 ///
 /// # Errors
 /// The finding or the topic pattern is invalid. The message lists the allowed values.
-pub fn ignore(text: &str) -> Result<Ignore, String> {
+pub fn parse_ignore(text: &str) -> Result<Ignore, String> {
     let (finding, topic) = match text.split_once(':') {
         Some((finding, topic)) => (finding, Some(topic)),
         None => (text, None),

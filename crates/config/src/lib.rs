@@ -36,6 +36,7 @@
 mod advice;
 mod claim;
 mod clients;
+mod compat;
 mod contradictions;
 mod defaults;
 mod deserialize;
@@ -67,12 +68,12 @@ mod yaml;
 use std::path::Path;
 
 pub use claim::{
-    ClaimCheck, ClaimKey, Fallback, IsStoreOption, Offload, Redeem, StoreFailure, StoreOption,
-    Unredeemed,
+    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, StoreFailureAction, StoreOption,
+    StoreOptionCheck, UnredeemedAction,
 };
 pub use clients::Clients;
 pub use defaults::OFFLOAD_ABOVE_BYTES;
-pub use ignore::{Ignore, ignore};
+pub use ignore::{Ignore, parse_ignore};
 pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
 pub use mistakes::{ConfigErrors, Mistake};
 pub use own_addresses::OwnAddresses;
@@ -80,18 +81,18 @@ pub use patterns::{MAIN, NamePattern, TopicPattern};
 pub use pem::{
     follows_byte_order_mark, read_certificates, read_private_key, starts_with_byte_order_mark,
 };
-pub use raw::{KnownKey, Takes, key_table, known_keys};
-pub use redact::shown_path;
+pub use raw::{AcceptedValue, KnownKey, key_table, known_keys};
+pub use redact::quoted_path;
 pub use reload::{Reload, reload};
-pub use render::ranges;
+pub use render::format_ranges;
 pub use restrictions::{Bounds, Codecs, Compression, TopicConfig};
-pub use scalars::{any_size, duration, size, size_text, time_text};
+pub use scalars::{duration_text, parse_duration, parse_size, parse_size_or_zero, size_text};
 pub use secret::{AdminToken, Secret, trim_secret};
 pub use sizegate_protocol::vocabulary::{Histograms, LogFormat, LogLevel, RecordKey};
 pub use types::{
-    Advertise, BatchLimit, ClientTls, Cluster, Config, ConfigOrigin, ControlPlaneTls, Decode,
-    Families, Family, HostPort, Identity, InsideLimit, Limits, Listener, Mode, RefusalsTopic, Rule,
-    Sasl, SaslMechanism, ServerTls, Telemetry,
+    Advertise, BatchLimit, ClientTls, Cluster, Config, ConfigOrigin, ConfiguredLimit,
+    ControlPlaneTls, Decode, FamiliesConfig, FamilyConfig, HostPort, Identity, Limits, Listener,
+    Mode, RefusalsConfig, Rule, Sasl, SaslMechanism, ServerTls, Telemetry,
 };
 pub use unknown_variables::unknown_variables;
 pub use watched_file::WatchedFile;
@@ -107,7 +108,7 @@ pub fn load(
     path: Option<&Path>,
     overrides: &Overrides,
     env: &Env,
-    is_store_option: IsStoreOption,
+    is_store_option: StoreOptionCheck,
 ) -> Result<Config, ConfigErrors> {
     let mut report = mistakes::Report::default();
     let Some(merged) = layers::merge(path, overrides, env, &mut report) else {

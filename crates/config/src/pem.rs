@@ -8,7 +8,7 @@ use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::files;
-use crate::redact::shown_path;
+use crate::redact::quoted_path;
 
 const BEGIN: &str = "-----BEGIN ";
 
@@ -72,7 +72,7 @@ fn parse<T>(
                 }
                 _ => "is not valid PEM: a section is damaged. Copy or export the file again",
             });
-        format!("{} {problem}", shown_path(path))
+        format!("{} {problem}", quoted_path(path))
     })
 }
 

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule};
-use sizegate_ticket::{Layout, StoreUri};
+use sizegate_ticket::{KeyLayout, StoreUri};
 
 pub(crate) use self::field::{Field, Key, List, Text};
-pub use self::key_table::{KnownKey, Takes, key_table, known_keys};
-use crate::claim::{StoreFailure, Unredeemed};
+pub use self::key_table::{AcceptedValue, KnownKey, key_table, known_keys};
+use crate::claim::{StoreFailureAction, UnredeemedAction};
 use crate::scalars::{
     AlignmentSetting, BootstrapServer, CommaList, Count, FallbackTopic, HostName, Interval, KeyId,
     NodeIds, NodeName, OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar, Share, Size,
@@ -171,7 +171,7 @@ section! {
     RawOffload {
         // A ticket is about 400 bytes, so offloading smaller values gains nothing.
         above: Key<Size<1024>>,
-        on_store_failure: Key<StoreFailure>,
+        on_store_failure: Key<StoreFailureAction>,
         redeem: Field<RawRedeem>,
     }
     RawRedeemSection {
@@ -181,7 +181,7 @@ section! {
         store: Key<StoreUri>,
         store_options: Field<RawOptions>,
         keys: List<RawClaimKey>,
-        layout: Key<Layout>,
+        layout: Key<KeyLayout>,
         retention: Key<Interval<1_000>>,
         grace: Key<Interval<0>>,
         fallback: Field<RawFallback>,
@@ -193,8 +193,8 @@ section! {
     }
     RawFallback {
         topic: Key<FallbackTopic>,
-        on_missing: Key<Unredeemed>,
-        on_corrupt: Key<Unredeemed>,
+        on_missing: Key<UnredeemedAction>,
+        on_corrupt: Key<UnredeemedAction>,
     }
     RawMemory {
         budget: Key<Size<1_048_576>>,

@@ -13,7 +13,7 @@ const FILE_EXTENSIONS: [&str; 10] = [
 ];
 
 /// Formats a path for an error message. A long path keeps its end, which names the file.
-pub fn shown_path(path: &Path) -> String {
+pub fn quoted_path(path: &Path) -> String {
     const MAX_CHARS: usize = 59;
     let text = path.display().to_string();
     match text.chars().count().saturating_sub(MAX_CHARS) {

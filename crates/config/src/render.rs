@@ -6,11 +6,12 @@
 use serde_json::{Map, Value, json};
 
 use crate::redact::{HIDDEN, without_credentials};
-use crate::scalars::{size_text, time_text};
+use crate::scalars::{duration_text, size_text};
 use crate::{
     Advertise, BatchLimit, ClaimCheck, ClaimKey, ClientTls, Clients, Cluster, Codecs, Config,
-    ControlPlaneTls, Families, Family, Identity, Ignore, InsideLimit, Limits, Listener,
-    NamePattern, Offload, Redeem, Rule, ServerTls, StoreOption, TopicConfig, TopicPattern,
+    ConfiguredLimit, ControlPlaneTls, FamiliesConfig, FamilyConfig, Identity, Ignore, Limits,
+    Listener, NamePattern, Offload, Redeem, Rule, ServerTls, StoreOption, TopicConfig,
+    TopicPattern,
 };
 
 impl Config {
@@ -102,7 +103,7 @@ fn cluster(cluster: &Cluster, own_tls: Option<&ControlPlaneTls>) -> Value {
                 ("tls", own_tls.map(control_plane_tls)),
                 (
                     "refresh_interval",
-                    Some(json!(time_text(cluster.refresh_interval))),
+                    Some(json!(duration_text(cluster.refresh_interval))),
                 ),
             ])),
         ),
@@ -148,7 +149,7 @@ fn listener(listener: &Listener) -> Value {
             node_ids,
         } => (
             Some(json!(host)),
-            Some(json!({"first": first, "node_ids": ranges(node_ids)})),
+            Some(json!({"first": first, "node_ids": format_ranges(node_ids)})),
             None,
         ),
         Advertise::Sni {
@@ -174,13 +175,13 @@ fn listener(listener: &Listener) -> Value {
         ("max_connections", Some(json!(listener.max_connections))),
         (
             "idle_timeout",
-            Some(json!(time_text(listener.idle_timeout))),
+            Some(json!(duration_text(listener.idle_timeout))),
         ),
     ])
 }
 
 /// Formats node ids as ranges, such as `0-9,1001-1003`, preserving their order.
-pub fn ranges(ids: &[i32]) -> String {
+pub fn format_ranges(ids: &[i32]) -> String {
     let runs = ids.chunk_by(|a, b| a.checked_add(1) == Some(*b));
     let texts: Vec<String> = runs
         .filter_map(|run| match (run.first()?, run.last()?) {
@@ -192,10 +193,10 @@ pub fn ranges(ids: &[i32]) -> String {
 }
 
 fn limits(limits: &Limits) -> Value {
-    let size = |limit: Option<InsideLimit>| limit.map(|limit| json!(limit.text()));
+    let size = |limit: Option<ConfiguredLimit>| limit.map(|limit| json!(limit.text()));
     let ratio = |limit| match limit {
-        InsideLimit::At(ratio) => json!(ratio),
-        InsideLimit::None => json!(NONE),
+        ConfiguredLimit::At(ratio) => json!(ratio),
+        ConfiguredLimit::None => json!(NONE),
     };
     section([
         (
@@ -243,7 +244,7 @@ impl BatchLimit {
     }
 }
 
-impl InsideLimit {
+impl ConfiguredLimit {
     /// Formats the limit as it is written in the configuration file.
     pub fn text(self) -> String {
         match self {
@@ -311,8 +312,8 @@ fn claim_check(claim: &ClaimCheck) -> Value {
         ),
         ("keys", Some(claim.keys.iter().map(key).collect())),
         ("layout", Some(json!(claim.layout))),
-        ("retention", Some(json!(time_text(claim.retention)))),
-        ("grace", Some(json!(time_text(claim.grace)))),
+        ("retention", Some(json!(duration_text(claim.retention)))),
+        ("grace", Some(json!(duration_text(claim.grace)))),
         (
             "fallback",
             Some(json!({
@@ -340,7 +341,7 @@ fn patterns(patterns: &[TopicPattern]) -> Value {
     patterns.iter().map(TopicPattern::text).collect()
 }
 
-fn families(families: &Families) -> Value {
+fn families(families: &FamiliesConfig) -> Value {
     json!({
         "detect": families.detect,
         "headroom": size_text(families.headroom_bytes),
@@ -348,7 +349,7 @@ fn families(families: &Families) -> Value {
     })
 }
 
-fn family(family: &Family) -> Value {
+fn family(family: &FamilyConfig) -> Value {
     json!({
         "main": family.main.text(),
         "retry": patterns(&family.retry),
@@ -371,7 +372,7 @@ fn ignore(ignore: &Ignore) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::ranges;
+    use super::format_ranges;
 
     #[test]
     fn broker_ids_are_written_as_ranges() {
@@ -383,7 +384,7 @@ mod tests {
             (vec![i32::MAX, 0], "2147483647,0"),
             (vec![], ""),
         ] {
-            assert_eq!(ranges(&ids), text);
+            assert_eq!(format_ranges(&ids), text);
         }
     }
 }

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 
 pub(crate) use addresses::{BootstrapServer, HostName, NodeIds, NodeName};
 pub(crate) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
-pub use amounts::{any_size, duration, size, size_text, time_text};
+pub use amounts::{duration_text, parse_duration, parse_size, parse_size_or_zero, size_text};
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule, LIMITS};
-use sizegate_ticket::{Layout, StoreUri};
+use sizegate_ticket::{KeyLayout, StoreUri};
 
-use crate::claim::{StoreFailure, Unredeemed};
+use crate::claim::{StoreFailureAction, UnredeemedAction};
 use crate::{
     Compression, Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey, SaslMechanism, Secret,
 };
@@ -89,15 +89,15 @@ impl_scalar_by_label!(
     Decode,
     ErrorCode,
     FindingRule,
-    Layout,
+    KeyLayout,
     LogFormat,
     RecordKey,
     Histograms,
     LogLevel,
     Mode,
     SaslMechanism,
-    StoreFailure,
-    Unredeemed,
+    StoreFailureAction,
+    UnredeemedAction,
 );
 
 impl Scalar for StoreUri {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use crate::files;
-use crate::redact::shown_path;
+use crate::redact::quoted_path;
 
 /// A password or token. It implements neither `Display` nor `Serialize`, and its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Secret {
 
     /// Reads a secret from a file, without the line ends that editors and `echo` append.
     pub(crate) fn read_file(path: &Path) -> Result<Self, String> {
-        let name = shown_path(path);
+        let name = quoted_path(path);
         let Ok(text) = String::from_utf8(files::read(path)?) else {
             return Err(format!(
                 "{name} is not UTF-8 text: save it as UTF-8, or generate a new secret with \
@@ -76,13 +76,13 @@ impl AdminToken {
         let content = Secret::read_file(path)?;
         let token = trim_secret(content.expose()).trim();
         if token.is_empty() {
-            return Err(format!("{} is empty", shown_path(path)));
+            return Err(format!("{} is empty", quoted_path(path)));
         }
         if !token.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
             return Err(format!(
                 "{} must contain one line of printable ASCII: generate a token with \
                  `openssl rand -base64 32 > FILE`",
-                shown_path(path)
+                quoted_path(path)
             ));
         }
         Ok(Self {

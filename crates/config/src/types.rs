@@ -12,7 +12,7 @@ use sizegate_protocol::vocabulary::{
     Action, ErrorCode, Histograms, LogFormat, LogLevel, RecordKey, labelled,
 };
 
-pub use self::limits::{BatchLimit, InsideLimit, Limits};
+pub use self::limits::{BatchLimit, ConfiguredLimit, Limits};
 pub use self::network::{
     Advertise, ClientTls, Cluster, ControlPlaneTls, HostPort, Identity, Listener, Sasl,
     SaslMechanism, ServerTls,
@@ -38,7 +38,7 @@ pub struct Config {
     /// The rules, in order. The first match wins.
     pub rules: Vec<Rule>,
     /// Topics whose limits are kept aligned.
-    pub families: Families,
+    pub families: FamiliesConfig,
     /// Acknowledged findings of `check --cluster`.
     pub ignore: Vec<Ignore>,
     /// The claim check's settings; required by any rule that offloads.
@@ -60,7 +60,7 @@ pub struct Config {
     /// Metrics and logs.
     pub telemetry: Telemetry,
     /// The reporting of refusals in addition to the log and the API.
-    pub refusals: RefusalsTopic,
+    pub refusals: RefusalsConfig,
     /// The source of this configuration, used to print commands that can be pasted.
     pub origin: ConfigOrigin,
 }
@@ -141,16 +141,16 @@ pub struct Rule {
 
 /// The `families` section: topics whose limits are kept aligned.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Families {
+pub struct FamiliesConfig {
     /// Whether families are detected from conventional names. Detected families only cause warnings.
     pub detect: bool,
     /// The bytes that a retry or dead-letter topic needs in addition to its main topic's limits.
     pub headroom_bytes: u64,
     /// The declared families.
-    pub members: Vec<Family>,
+    pub members: Vec<FamilyConfig>,
 }
 
-impl Families {
+impl FamiliesConfig {
     /// Groups the existing `topics` into families. The caller must leave out internal topics, which could otherwise be
     /// detected by their names.
     pub fn among<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) -> families::Families {
@@ -170,7 +170,7 @@ impl Families {
 
 /// A declared family: a main topic with its retry and dead-letter topics.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Family {
+pub struct FamilyConfig {
     /// The main topic.
     pub main: TopicPattern,
     /// The retry topics. Patterns may contain `{main}`.
@@ -180,7 +180,7 @@ pub struct Family {
     /// Whether alignment is enforced rather than only reported.
     pub enforce: bool,
     /// The largest record that the producer of the members accepts, by its own estimate.
-    pub writer_max_request_size: InsideLimit,
+    pub writer_max_request_size: ConfiguredLimit,
 }
 
 labelled! {
@@ -197,7 +197,7 @@ labelled! {
 
 /// The `refusals` section: reporting in addition to the log and the API.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusalsTopic {
+pub struct RefusalsConfig {
     /// The topic that receives each refusal as JSON.
     pub topic: Option<String>,
     /// The form in which the refused record's key is disclosed, in all outputs.

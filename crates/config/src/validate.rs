@@ -19,15 +19,15 @@ use crate::raw::{
 use crate::scalars::{AlignmentSetting, Count, HostName, Interval, OrNone, Share, Size};
 use crate::topics::MemberPattern;
 use crate::{
-    Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, ControlPlaneTls, Families,
-    Family, Ignore, InsideLimit, Limits, Listener, NamePattern, RefusalsTopic, Rule, Telemetry,
-    TopicPattern, defaults, restrictions,
+    Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, ConfiguredLimit,
+    ControlPlaneTls, FamiliesConfig, FamilyConfig, Ignore, Limits, Listener, NamePattern,
+    RefusalsConfig, Rule, Telemetry, TopicPattern, defaults, restrictions,
 };
 
 /// Builds the configuration. The result is usable only if `report` is empty afterwards.
 pub(crate) fn config(
     raw: RawConfig,
-    is_store_option: crate::IsStoreOption,
+    is_store_option: crate::StoreOptionCheck,
     report: &mut Report,
 ) -> Config {
     let families = raw.families.section();
@@ -48,7 +48,7 @@ pub(crate) fn config(
         mode: raw.mode.or(defaults::MODE),
         limits,
         rules: entries(raw.rules, "rules", report, rule),
-        families: Families {
+        families: FamiliesConfig {
             detect: families.detect.or(defaults::DETECT),
             headroom_bytes: families.headroom.or(Size(defaults::HEADROOM_BYTES)).0,
             members: entries(families.members, "families.members", report, family),
@@ -74,7 +74,7 @@ pub(crate) fn config(
             report,
         ),
         admin_metrics_require_token,
-        refusals: RefusalsTopic {
+        refusals: RefusalsConfig {
             topic: match refusals.topic.or(OrNone::None) {
                 OrNone::Some(topic) => Some(topic.0),
                 OrNone::None => None,
@@ -234,7 +234,7 @@ fn limits(raw: RawLimits) -> Limits {
     }
 }
 
-fn bytes<const MIN: u64>(limit: OrNone<Size<MIN>>) -> InsideLimit {
+fn bytes<const MIN: u64>(limit: OrNone<Size<MIN>>) -> ConfiguredLimit {
     limit.limit(|size| size.0)
 }
 
@@ -348,7 +348,7 @@ fn clients(raw: RawClients, path: &str, report: &mut Report) -> Clients {
     }
 }
 
-fn family(raw: RawFamily, path: &str, report: &mut Report) -> Family {
+fn family(raw: RawFamily, path: &str, report: &mut Report) -> FamilyConfig {
     if raw.main.is_absent() {
         report.missing(
             &child_path(path, "main"),
@@ -367,7 +367,7 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> Family {
             .map(|text| text.0.0)
             .collect::<Vec<_>>()
     };
-    Family {
+    FamilyConfig {
         main: raw.main.or(TopicPattern::Exact(String::new())),
         retry: patterns(raw.retry),
         dead_letter: patterns(raw.dead_letter),
@@ -380,7 +380,7 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> Family {
         writer_max_request_size: raw
             .writer_max_request_size
             .value()
-            .map_or(InsideLimit::At(DEFAULT_MAX_REQUEST_SIZE), bytes),
+            .map_or(ConfiguredLimit::At(DEFAULT_MAX_REQUEST_SIZE), bytes),
     }
 }
 

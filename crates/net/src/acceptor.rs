@@ -16,7 +16,7 @@ use crate::deadline::timed_out;
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
 use crate::tls::TlsConfigError;
-use crate::tls_errors::{Side, tls_reason};
+use crate::tls_errors::{TlsPeer, tls_reason};
 use crate::{keepalive, tls};
 
 /// The timeout for a client's TLS handshake, which bounds how long a silent peer can hold a connection slot.
@@ -30,7 +30,7 @@ pub struct Acceptor {
 
 /// The reason why an accepted connection could not be set up.
 #[derive(Debug)]
-pub enum NotAccepted {
+pub enum AcceptError {
     /// The client used no TLS on a TLS port. The value is its protocol: `kafka`, `http`, `proxy_protocol` or `unknown`.
     Plaintext(&'static str),
     /// The TLS handshake failed for this reason.
@@ -60,7 +60,7 @@ impl Acceptor {
     /// Sets up an accepted connection and completes its TLS handshake, within 10 s.
     ///
     /// This waits for the peer, so await it in the connection's own task.
-    pub async fn accept(&self, tcp: TcpStream) -> Result<Stream, NotAccepted> {
+    pub async fn accept(&self, tcp: TcpStream) -> Result<Stream, AcceptError> {
         tcp.set_nodelay(true)?;
         keepalive::enable(&tcp);
         let Some(config) = &self.tls else {
@@ -69,20 +69,20 @@ impl Acceptor {
         let acceptor = TlsAcceptor::from(config.load_full());
         let handshake = async {
             if let Some(protocol) = plaintext_protocol(&tcp).await? {
-                return Err(NotAccepted::Plaintext(protocol));
+                return Err(AcceptError::Plaintext(protocol));
             }
             let stream = acceptor.accept(ReadAhead::new(tcp)).await?;
             Ok(Stream::TlsServer(Box::new(stream)))
         };
         timeout(ACCEPT_TIMEOUT, handshake)
             .await
-            .unwrap_or_else(|_| Err(NotAccepted::Io(timed_out())))
+            .unwrap_or_else(|_| Err(AcceptError::Io(timed_out())))
     }
 }
 
-impl From<io::Error> for NotAccepted {
+impl From<io::Error> for AcceptError {
     fn from(error: io::Error) -> Self {
-        match tls_reason(&error, Side::Client) {
+        match tls_reason(&error, TlsPeer::Client) {
             Some(reason) => Self::Tls(reason),
             None => Self::Io(error),
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use sizegate_config::{Config, shown_path};
+use sizegate_config::{Config, quoted_path};
 
 use crate::expiry::expires_at;
 
@@ -57,7 +57,7 @@ pub fn expired_certificates(config: &Config) -> Vec<String> {
             .map(|(key, file)| {
                 format!(
                     "{key}: a certificate in {} has expired, and peers that verify it refuse the connection: renew it",
-                    shown_path(file)
+                    quoted_path(file)
                 )
             })
             .collect()

@@ -12,12 +12,12 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 
-use crate::deadline::{deadline_in, share, timed_out};
-use crate::loop_detection::Own;
+use crate::deadline::{deadline_in, time_per_attempt, timed_out};
+use crate::loop_detection::SelfConnectionGuard;
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
 use crate::tls::TlsConfigError;
-use crate::tls_errors::{Side, explained_with_key};
+use crate::tls_errors::{TlsPeer, explain_tls_error_with_key};
 use crate::{keepalive, tls};
 
 /// The timeout for name resolution, TCP and TLS together. Kafka clients allow a broker 10 s
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Clone)]
 pub struct Connector {
     tls: Option<Arc<ArcSwap<TlsClient>>>,
-    own: Arc<Own>,
+    own: Arc<SelfConnectionGuard>,
     /// The configuration key of the presented certificate, for error messages.
     certificate_key: &'static str,
 }
@@ -49,8 +49,8 @@ impl Connector {
         };
         Ok(Self {
             tls,
-            own: Own::new(None),
-            certificate_key: Side::Broker.certificate_key(),
+            own: SelfConnectionGuard::new(None),
+            certificate_key: TlsPeer::Broker.certificate_key(),
         })
     }
 
@@ -72,7 +72,7 @@ impl Connector {
     }
 
     /// Makes the connector refuse the addresses that lead back to this proxy.
-    pub fn with_own(self, own: Arc<Own>) -> Self {
+    pub fn with_own(self, own: Arc<SelfConnectionGuard>) -> Self {
         Self { own, ..self }
     }
 
@@ -90,7 +90,7 @@ impl Connector {
     }
 
     /// Returns the record of this process's own addresses and connections.
-    pub const fn own(&self) -> &Arc<Own> {
+    pub const fn own(&self) -> &Arc<SelfConnectionGuard> {
         &self.own
     }
 
@@ -108,12 +108,12 @@ impl Connector {
             let text = "connections to it come back to this sizegate, through another proxy";
             return Err(with_context(to, "connect", io::Error::other(text)));
         }
-        self.connect_even_in_a_loop(to).await
+        self.connect_ignoring_loops(to).await
     }
 
     /// Connects like [`Connector::connect`], even to an address that is known to loop back, in order to test whether it
     /// still does.
-    pub async fn connect_even_in_a_loop(&self, to: &HostPort) -> io::Result<Stream> {
+    pub async fn connect_ignoring_loops(&self, to: &HostPort) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
         let tcp = connect_tcp(to, deadline, &self.own)
             .await
@@ -153,7 +153,7 @@ impl TlsClient {
 /// Explains a failed handshake. A plaintext Kafka listener reads a TLS hello as a request of 369 MB and closes the
 /// connection.
 fn explain_handshake_error(error: io::Error, certificate_key: &str) -> io::Error {
-    let error = explained_with_key(error, Side::Broker, certificate_key);
+    let error = explain_tls_error_with_key(error, TlsPeer::Broker, certificate_key);
     let kind = error.kind();
     match kind {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
@@ -174,7 +174,11 @@ impl fmt::Debug for Connector {
 
 /// Tries each address of the host in turn, skipping the proxy's own. Each gets an equal share of the remaining time, so
 /// that one dead address does not starve the next.
-async fn connect_tcp(to: &HostPort, deadline: Instant, own: &Own) -> io::Result<TcpStream> {
+async fn connect_tcp(
+    to: &HostPort,
+    deadline: Instant,
+    own: &SelfConnectionGuard,
+) -> io::Result<TcpStream> {
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
     }
@@ -184,7 +188,7 @@ async fn connect_tcp(to: &HostPort, deadline: Instant, own: &Own) -> io::Result<
         .collect();
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let share = share(deadline.saturating_duration_since(Instant::now()), untried);
+        let share = time_per_attempt(deadline.saturating_duration_since(Instant::now()), untried);
         if let Some(key) = own.key_of_socket(*address) {
             last_error = own_address_error(key);
             continue;

@@ -16,7 +16,7 @@ pub fn deadline_in(timeout: Duration) -> Instant {
 }
 
 /// Returns an equal share of the `remaining` time for each of the `untried` attempts.
-pub fn share(remaining: Duration, untried: usize) -> Duration {
+pub fn time_per_attempt(remaining: Duration, untried: usize) -> Duration {
     let untried = u32::try_from(untried).unwrap_or(u32::MAX);
     remaining.checked_div(untried).unwrap_or(remaining)
 }
@@ -33,9 +33,9 @@ mod tests {
     #[test]
     fn what_is_left_is_shared_evenly_and_the_last_gets_all() {
         let remaining = Duration::from_secs(9);
-        assert_eq!(share(remaining, 3), Duration::from_secs(3));
-        assert_eq!(share(remaining, 1), remaining);
-        assert_eq!(share(remaining, 0), remaining);
+        assert_eq!(time_per_attempt(remaining, 3), Duration::from_secs(3));
+        assert_eq!(time_per_attempt(remaining, 1), remaining);
+        assert_eq!(time_per_attempt(remaining, 0), remaining);
     }
 
     #[test]

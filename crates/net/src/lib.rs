@@ -20,6 +20,7 @@
 
 mod acceptor;
 mod certificate_files;
+mod compat;
 mod connector;
 mod deadline;
 mod expiry;
@@ -35,13 +36,13 @@ mod tests;
 mod tls;
 mod tls_errors;
 
-pub use acceptor::{Acceptor, NotAccepted};
+pub use acceptor::{AcceptError, Acceptor};
 pub use certificate_files::{certificate_expiries, expired_certificates};
 pub use connector::Connector;
-pub use deadline::{deadline_in, share};
-pub use loop_detection::Own;
+pub use deadline::{deadline_in, time_per_attempt};
+pub use loop_detection::SelfConnectionGuard;
 pub use pipe::{Pipe, lend as lend_pipe, limit_pipes};
 pub use race::race;
 pub use stream::Stream;
 pub use tls::TlsConfigError;
-pub use tls_errors::{Side, explained, explained_with_key, tls_reason};
+pub use tls_errors::{TlsPeer, explain_tls_error, explain_tls_error_with_key, tls_reason};

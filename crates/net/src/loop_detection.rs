@@ -18,7 +18,7 @@ use sizegate_protocol::count::Count as _;
 
 /// This process's own addresses and connections, and the addresses that lead back to it.
 #[derive(Debug)]
-pub struct Own {
+pub struct SelfConnectionGuard {
     addresses: Option<OwnAddresses>,
     /// A random id that distinguishes this process from others.
     instance: u64,
@@ -29,7 +29,7 @@ pub struct Own {
     loops: Mutex<HashSet<HostPort>>,
 }
 
-impl Own {
+impl SelfConnectionGuard {
     /// Creates an empty record. `addresses` is `None` in a process that does not listen.
     pub fn new(addresses: Option<OwnAddresses>) -> Arc<Self> {
         let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
@@ -76,13 +76,13 @@ impl Own {
     ///
     /// Both ends are compared, because the operating system reuses a port when the other end differs: a client on this
     /// host may connect from a port that the proxy also uses for a broker. A connection whose addresses are translated
-    /// on the way does not match; [`Own::came_back`] detects it.
+    /// on the way does not match; [`SelfConnectionGuard::has_looped_back`] detects it.
     pub fn is_upstream(&self, client: SocketAddr, to: SocketAddr) -> bool {
         lock(&self.upstreams).contains_key(&Endpoints::new(client, to))
     }
 
     /// Returns an id for the next control plane connection, by which it is recognized if it loops back.
-    pub fn next_call(&self) -> LoopProbe {
+    pub fn next_probe(&self) -> LoopProbe {
         LoopProbe(self.next_probe_id.fetch_add(1, Relaxed))
     }
 
@@ -92,7 +92,7 @@ impl Own {
     }
 
     /// Returns whether an incoming `client_id` belongs to this process's control plane, and records the loop if so.
-    pub fn is_own_call(&self, client_id: &str) -> bool {
+    pub fn is_own_probe(&self, client_id: &str) -> bool {
         let probe = client_id
             .strip_prefix("sizegate-")
             .and_then(|rest| rest.strip_prefix(&format!("{:016x}-", self.instance)))
@@ -106,7 +106,7 @@ impl Own {
     }
 
     /// Returns whether the connection looped back to this proxy. Call it once for every id.
-    pub fn came_back(&self, probe: LoopProbe) -> bool {
+    pub fn has_looped_back(&self, probe: LoopProbe) -> bool {
         lock(&self.came_back).remove(&probe.0)
     }
 
@@ -117,6 +117,7 @@ impl Own {
             loops.remove(to);
         } else if loops.insert(to.clone()) {
             tracing::error!(
+                target: "sizegate::net::own",
                 "connections to {to} come back to this sizegate, through another proxy: clients are not sent there \
                  until that ends"
             );
@@ -143,7 +144,7 @@ pub struct LoopProbe(u64);
 /// A guard that keeps an open connection to a broker registered.
 #[derive(Debug)]
 pub struct OwnConnection {
-    own: Arc<Own>,
+    own: Arc<SelfConnectionGuard>,
     endpoints: Endpoints,
 }
 

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::{Acceptor, Connector, NotAccepted, Stream, TlsConfigError};
+use crate::{AcceptError, Acceptor, Connector, Stream, TlsConfigError};
 
 /// A CA and a leaf certificate for `localhost` and `b1.kafka.test`, which both ends use.
 struct Certs(TempDir);
@@ -81,7 +81,7 @@ fn cluster(tls: Option<ClientTls>) -> Cluster {
 async fn pair(
     acceptor: &Acceptor,
     connector: &Connector,
-) -> (std::io::Result<Stream>, Result<Stream, NotAccepted>) {
+) -> (std::io::Result<Stream>, Result<Stream, AcceptError>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = HostPort {
         host: "localhost".to_owned(),

@@ -10,8 +10,8 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
 use sizegate_config::{
-    ClientTls, Config, Identity, ServerTls, follows_byte_order_mark, read_certificates,
-    read_private_key, shown_path, starts_with_byte_order_mark,
+    ClientTls, Config, Identity, ServerTls, follows_byte_order_mark, quoted_path,
+    read_certificates, read_private_key, starts_with_byte_order_mark,
 };
 
 use crate::tls_errors::unusable_certificate;
@@ -216,8 +216,8 @@ fn load(
     let mut chain = certificates(cert_key, &identity.cert_file)?;
     let key = read_private_key(&identity.key_file).map_err(file_error(key_key))?;
     let (cert_name, key_name) = (
-        shown_path(&identity.cert_file),
-        shown_path(&identity.key_file),
+        quoted_path(&identity.cert_file),
+        quoted_path(&identity.key_file),
     );
     let Ok(signer) = provider().key_provider.load_private_key(key.clone_key()) else {
         return Err(file_error(key_key)(format!(

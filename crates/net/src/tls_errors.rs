@@ -9,14 +9,14 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 /// The kind of peer at the other end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum TlsPeer {
     /// A client of the proxy.
     Client,
     /// A broker.
     Broker,
 }
 
-impl Side {
+impl TlsPeer {
     const fn name(self) -> &'static str {
         match self {
             Self::Client => "the client",
@@ -42,11 +42,11 @@ impl Side {
 }
 
 /// Explains an error of a TLS stream or handshake. Returns `None` if it is not a TLS error.
-pub fn tls_reason(error: &io::Error, peer: Side) -> Option<String> {
+pub fn tls_reason(error: &io::Error, peer: TlsPeer) -> Option<String> {
     reason(error, peer, peer.certificate_key())
 }
 
-fn reason(error: &io::Error, peer: Side, certificate_key: &str) -> Option<String> {
+fn reason(error: &io::Error, peer: TlsPeer, certificate_key: &str) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(format!(
         "{} ({error})",
@@ -56,19 +56,23 @@ fn reason(error: &io::Error, peer: Side, certificate_key: &str) -> Option<String
 
 /// Replaces the message of a TLS error with an explanation, and returns other errors unchanged. In TLS 1.3, a peer's
 /// rejection of the proxy's certificate arrives with the first read after the handshake.
-pub fn explained(error: io::Error, peer: Side) -> io::Error {
-    explained_with_key(error, peer, peer.certificate_key())
+pub fn explain_tls_error(error: io::Error, peer: TlsPeer) -> io::Error {
+    explain_tls_error_with_key(error, peer, peer.certificate_key())
 }
 
-/// Explains an error as [`explained`] does, on a connection whose certificate is configured by `certificate_key`.
-pub fn explained_with_key(error: io::Error, peer: Side, certificate_key: &str) -> io::Error {
+/// Explains an error as [`explain_tls_error`] does, on a connection whose certificate is configured by `certificate_key`.
+pub fn explain_tls_error_with_key(
+    error: io::Error,
+    peer: TlsPeer,
+    certificate_key: &str,
+) -> io::Error {
     match reason(&error, peer, certificate_key) {
         Some(reason) => io::Error::new(error.kind(), reason),
         None => error,
     }
 }
 
-fn describe(error: &Error, peer: Side, certificate_key: &str) -> String {
+fn describe(error: &Error, peer: TlsPeer, certificate_key: &str) -> String {
     let peer_name = peer.name();
     match error {
         Error::AlertReceived(alert) => describe_alert(*alert, peer, certificate_key),
@@ -88,7 +92,7 @@ fn describe(error: &Error, peer: Side, certificate_key: &str) -> String {
 }
 
 /// Explains an alert from the peer (RFC 8446, section 6.2). Java sends `certificate_unknown` for nearly everything.
-fn describe_alert(alert: AlertDescription, peer: Side, certificate_key: &str) -> String {
+fn describe_alert(alert: AlertDescription, peer: TlsPeer, certificate_key: &str) -> String {
     let peer_name = peer.name();
     match alert {
         AlertDescription::CertificateExpired => {
@@ -100,7 +104,7 @@ fn describe_alert(alert: AlertDescription, peer: Side, certificate_key: &str) ->
             )
         }
         AlertDescription::CertificateRequired | AlertDescription::BadCertificate
-            if peer == Side::Broker =>
+            if peer == TlsPeer::Broker =>
         {
             format!("the broker asks for a certificate that it trusts: {certificate_key}")
         }
@@ -122,10 +126,10 @@ fn describe_alert(alert: AlertDescription, peer: Side, certificate_key: &str) ->
     }
 }
 
-fn describe_certificate_error(error: &CertificateError, peer: Side) -> String {
+fn describe_certificate_error(error: &CertificateError, peer: TlsPeer) -> String {
     let subject = match peer {
-        Side::Client => "the client's certificate",
-        Side::Broker => "the broker's certificate",
+        TlsPeer::Client => "the client's certificate",
+        TlsPeer::Broker => "the broker's certificate",
     };
     match error {
         CertificateError::ExpiredContext { time, not_after } => {
@@ -226,7 +230,7 @@ fn format_duration(seconds: u64) -> String {
 mod tests {
     use super::*;
 
-    fn reason(error: Error, peer: Side) -> String {
+    fn reason(error: Error, peer: TlsPeer) -> String {
         tls_reason(&io::Error::other(error), peer).expect("a reason")
     }
 
@@ -235,22 +239,22 @@ mod tests {
         for (error, peer, expected) in [
             (
                 Error::NoCertificatesPresented,
-                Side::Client,
+                TlsPeer::Client,
                 "the client brings no certificate, and listener.tls.client_ca_file asks for one (",
             ),
             (
                 Error::AlertReceived(AlertDescription::CertificateUnknown),
-                Side::Client,
+                TlsPeer::Client,
                 "the client does not accept our certificate",
             ),
             (
                 Error::AlertReceived(AlertDescription::BadCertificate),
-                Side::Broker,
+                TlsPeer::Broker,
                 "the broker asks for a certificate that it trusts: cluster.tls.cert_file (",
             ),
             (
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),
-                Side::Broker,
+                TlsPeer::Broker,
                 "the broker's certificate is by no authority in cluster.tls.ca_file (",
             ),
         ] {
@@ -263,7 +267,7 @@ mod tests {
     #[test]
     fn an_error_of_the_network_is_none_of_tls() {
         let error = io::Error::from(io::ErrorKind::ConnectionReset);
-        assert_eq!(tls_reason(&error, Side::Client), None);
+        assert_eq!(tls_reason(&error, TlsPeer::Client), None);
     }
 
     #[test]

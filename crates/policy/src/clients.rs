@@ -164,7 +164,7 @@ mod tests {
              - {name: exact, topics: [t]}\n\
              - {name: rest, topics: [/.*/]}\n",
         );
-        assert!(policy.asks_for_clients());
+        assert!(policy.has_client_rules());
         let java = Some("apache-kafka-java/4.3.0");
         for (topic, client_id, principal, software, rule) in [
             ("t", Some("abc"), Some("q"), java, "both"),
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn where_no_rule_names_clients_nobody_needs_to_know_them() {
         let policy = policy("- {name: all, topics: ['*']}\n");
-        assert!(!policy.asks_for_clients());
+        assert!(!policy.has_client_rules());
         let rules = policy.client_rules(Client::default());
         assert_eq!(
             policy

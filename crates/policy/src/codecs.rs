@@ -11,10 +11,12 @@ use std::sync::Arc;
 
 use sizegate_config::{Codecs, Rule};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Codec, Gate, Source};
+use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 
 use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, field_value, truncated, with_tail};
-use crate::{BatchFacts, Enforcement, Limit, Refusal, Size, TopicPartition, Violation, batch_of};
+use crate::{
+    BatchFacts, Enforcement, Limit, Refusal, Size, TopicPartition, Violation, describe_batch,
+};
 
 /// Codecs by compression speed at their fastest level, fastest first.
 const BY_SPEED: [Codec; 4] = [Codec::Lz4, Codec::Snappy, Codec::Zstd, Codec::Gzip];
@@ -122,7 +124,7 @@ impl CodecRule {
         Limit {
             gate: Gate::Codec,
             value: self.above_bytes,
-            source: Source::Rule,
+            source: LimitSource::Rule,
             name: Some(Arc::clone(&self.name)),
             headroom_bytes: 0,
             member_limit: None,
@@ -130,7 +132,7 @@ impl CodecRule {
     }
 
     /// Returns the allowed codecs as a list, such as `zstd, lz4`.
-    pub fn words(&self) -> String {
+    pub fn allowed_list(&self) -> String {
         let words: Vec<&str> = self.allow.iter().map(|codec| codec.label()).collect();
         words.join(", ")
     }
@@ -149,7 +151,7 @@ impl CodecRule {
         let codec = facts.codec.map_or("unknown", Codec::label);
         let topic = truncated(place.topic.to_string(), MAX_TOPIC_NAME_BYTES);
         let mut text = format!("sizegate {verb} {topic}-{}: ", place.partition);
-        let batch = batch_of(facts.records);
+        let batch = describe_batch(facts.records);
         let above = grouped(self.above_bytes);
         let _ = match violation.unreadable {
             Some(why) => write!(
@@ -169,7 +171,7 @@ impl CodecRule {
                      takes {} (codecs).",
                     grouped(violation.size.bytes()),
                     self.name,
-                    self.words()
+                    self.allowed_list()
                 )
             }
         };
@@ -212,7 +214,7 @@ impl CodecRule {
              records={} id={id}]",
             Gate::Codec,
             self.above_bytes,
-            Source::Rule,
+            LimitSource::Rule,
             field_value(&self.name, MAX_NAME_BYTES),
             allow.join(","),
             field_value(&place.topic, MAX_TOPIC_NAME_BYTES),
@@ -225,7 +227,7 @@ impl CodecRule {
 }
 
 /// Returns the producer setting that selects `codec`, in the syntax of the client software.
-pub fn setting_for(software: &str, codec: Codec) -> String {
+pub fn producer_codec_setting(software: &str, codec: Codec) -> String {
     let label = codec.label();
     let title = match codec {
         Codec::None => "None",
@@ -327,7 +329,7 @@ mod tests {
         };
         let remedy = format!(
             "Set {}.",
-            setting_for("apache-kafka-java/4.3.0", rule.proposed())
+            producer_codec_setting("apache-kafka-java/4.3.0", rule.proposed())
         );
         let refused = RefusedCodec {
             id: "7f3a9c".into(),
@@ -369,7 +371,11 @@ mod tests {
             ),
             ("", "compression.type=lz4"),
         ] {
-            assert_eq!(setting_for(software, Codec::Lz4), setting, "{software}");
+            assert_eq!(
+                producer_codec_setting(software, Codec::Lz4),
+                setting,
+                "{software}"
+            );
         }
     }
 }

@@ -20,15 +20,15 @@ mod triage;
 
 pub use checks::{Check, CheckOutcome, Party};
 pub use consumer::LIBRDKAFKA_RECEIVE_BYTES;
-pub use limits::{Candidate, GateLimit, Role};
+pub use limits::{Candidate, CandidateRole, GateLimit};
 pub use record::EstimatedRecord;
 use serde::{Deserialize, Serialize};
 use sizegate_config::Config;
 use sizegate_protocol::vocabulary::Action;
 pub use sizegate_protocol::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
-pub use triage::{Advice, State};
+pub use triage::{Advice, AdviceState};
 
-use crate::findings::{BrokerFacts, TopicFacts, Unseen};
+use crate::findings::{BrokerFacts, TopicFacts, UnreadFact};
 use crate::{Framework, Library, Policy};
 
 /// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the limits are explained.
@@ -176,7 +176,7 @@ impl Question {
 }
 
 /// The configuration and cluster state that an explanation is based on.
-pub struct Facts<'a> {
+pub struct ExplainInputs<'a> {
     /// The configuration.
     pub config: &'a Config,
     /// The policy compiled from the configuration, including its families.
@@ -188,7 +188,7 @@ pub struct Facts<'a> {
     /// Looks up the largest batch that the broker accepts for another topic.
     pub batch_limit_of: &'a dyn Fn(&str) -> Option<u64>,
     /// The settings that could not be read.
-    pub unseen: Vec<Unseen>,
+    pub unseen: Vec<UnreadFact>,
 }
 
 /// The answer to a [`Question`].
@@ -221,14 +221,14 @@ pub struct Explanation {
     /// The advice, in triage order.
     pub remedy: Vec<Advice>,
     /// The settings that could not be read.
-    pub unseen: Vec<Unseen>,
+    pub unseen: Vec<UnreadFact>,
 }
 
 /// Answers a question.
 ///
 /// # Errors
 /// The question is invalid; see [`Question::check`].
-pub fn explain(question: &Question, facts: &Facts<'_>) -> Result<Explanation, BadQuestion> {
+pub fn explain(question: &Question, facts: &ExplainInputs<'_>) -> Result<Explanation, BadQuestion> {
     question.check()?;
     let policy = facts.policy.for_topic(&question.topic);
     let mut limits = limits::in_force(question, facts, &policy);

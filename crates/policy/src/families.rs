@@ -11,6 +11,6 @@ pub mod opening;
 mod tests;
 mod tickets;
 
-pub use gaps::{Gap, Holder, gaps};
-pub use limits::Reach;
+pub use gaps::{Gap, LimitOwner, gaps};
+pub use limits::ReachableMember;
 pub use tickets::MemberRecords;

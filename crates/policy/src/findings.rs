@@ -25,10 +25,10 @@ use std::collections::HashMap;
 pub use acknowledged::{Acknowledged, acknowledge};
 pub use commands::{AclResource, Commands};
 pub use facts::{
-    BrokerFacts, Cleanup, ClusterFacts, Kept, Setting, SettingSource, Stay, Synonym, TopicFacts,
-    Unseen,
+    BrokerFacts, Cleanup, ClusterFacts, MaxRecordAge, Setting, SettingSource, Synonym, TopicFacts,
+    TopicRetention, UnreadFact,
 };
-pub use internal_topics::{Owner, side_kind};
+pub use internal_topics::{InternalTopicOwner, internal_topic_owner};
 use serde::Serialize;
 use sizegate_config::Config;
 use sizegate_protocol::vocabulary::{
@@ -38,7 +38,7 @@ use sizegate_protocol::vocabulary::{
 };
 
 use crate::families::MemberRecords;
-use crate::{Learned, Limit, Policy, TopicPolicy};
+use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
 
 labelled! {
     /// The severity of a finding.
@@ -60,7 +60,7 @@ pub struct Finding {
     /// The affected topics; empty if the finding concerns only brokers or a rule.
     pub topics: Vec<String>,
     /// The values that were compared.
-    pub values: Vec<Value>,
+    pub values: Vec<ComparedValue>,
     /// The consequence of the conflict.
     pub why: String,
     /// The fix: a command or a configuration change.
@@ -72,7 +72,7 @@ pub struct Finding {
 
 /// One value that was compared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Value {
+pub struct ComparedValue {
     /// The owner of the value: a topic name, `broker 1`, `rule orders` or `sizegate`.
     pub of: String,
     /// The name of the setting.
@@ -83,7 +83,7 @@ pub struct Value {
     pub source: String,
 }
 
-impl Value {
+impl ComparedValue {
     fn new(
         of: impl Into<String>,
         key: &str,
@@ -133,7 +133,7 @@ impl<'a> Comparison<'a> {
     pub fn new(config: &'a Config, facts: &'a ClusterFacts) -> Result<Self, String> {
         let policy = Policy::compile(config)?;
         let named = facts.topics.iter().filter(|topic| !topic.is_internal);
-        let related = policy.among(named.map(|topic| &topic.name));
+        let related = policy.with_families_among(named.map(|topic| &topic.name));
         Ok(Self {
             config,
             policy: related.unwrap_or(policy),
@@ -158,8 +158,8 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns a topic's own limit at the broker.
-    pub fn learned(&self, name: &str) -> Option<Learned> {
-        self.topic(name)?.batch_limit().map(Learned::own)
+    pub fn learned(&self, name: &str) -> Option<LearnedBatchLimit> {
+        self.topic(name)?.batch_limit().map(LearnedBatchLimit::own)
     }
 
     /// Returns the batch limit in force, taking families into account.
@@ -173,12 +173,14 @@ impl<'a> Comparison<'a> {
 
     /// Returns a topic's batch limit before it is lowered for the members of its family.
     pub fn own_batch_limit(&self, name: &str) -> Option<Limit> {
-        self.policy.own(name).batch_limit(self.learned(name))
+        self.policy
+            .base_policy(name)
+            .batch_limit(self.learned(name))
     }
 
     /// Like [`Comparison::own_batch_limit`], but includes the broker's limit even with `batch_bytes: none`.
-    pub fn taken_batch_limit(&self, name: &str) -> Option<Limit> {
-        let mut own = self.policy.own(name);
+    pub fn accepted_batch_limit(&self, name: &str) -> Option<Limit> {
+        let mut own = self.policy.base_policy(name);
         own.inherits = true;
         own.batch_limit(self.learned(name))
     }
@@ -195,8 +197,8 @@ impl<'a> Comparison<'a> {
     /// Returns the batch limit that a member needs for its main topic's records; `None` if the main topic's limit is
     /// unknown.
     pub fn needed_of_member(&self, main: &str, member: &str) -> Option<u64> {
-        let limit = self.taken_batch_limit(main)?.value;
-        let sent = match self.policy.written(main, member) {
+        let limit = self.accepted_batch_limit(main)?.value;
+        let sent = match self.policy.member_records(main, member) {
             MemberRecords::Tickets { batch_bytes } => limit.min(batch_bytes),
             MemberRecords::AsStored | MemberRecords::Originals => limit,
         };

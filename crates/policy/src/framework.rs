@@ -94,7 +94,7 @@ impl Framework {
     }
 
     /// Returns a sentence that says where a producer setting is configured in this framework.
-    pub fn place_of(self, setting: &str) -> String {
+    pub fn setting_location(self, setting: &str) -> String {
         match self {
             Self::Connect => format!(
                 "In Kafka Connect that is producer.override.{setting} in the connector's configuration"
@@ -126,7 +126,7 @@ impl Framework {
 
     /// Returns a sentence that says where to configure the producer settings mentioned in `text`; `None` if it mentions
     /// none.
-    pub fn places(self, text: &str) -> Option<String> {
+    pub fn settings_hint(self, text: &str) -> Option<String> {
         let named: Vec<&str> = SETTINGS
             .into_iter()
             .filter(|setting| text.contains(setting))
@@ -137,7 +137,7 @@ impl Framework {
         } else {
             format!(", and {} likewise", more.join(" and "))
         };
-        Some(format!("{}{others}.", self.place_of(first)))
+        Some(format!("{}{others}.", self.setting_location(first)))
     }
 }
 
@@ -186,13 +186,20 @@ mod tests {
     fn the_settings_that_a_text_names_are_placed_and_others_are_not() {
         let text = "Lower the producer's max.request.size or batch.size.";
         assert_eq!(
-            Framework::Connect.places(text).unwrap(),
+            Framework::Connect.settings_hint(text).unwrap(),
             "In Kafka Connect that is producer.override.max.request.size in the connector's configuration, and batch.size \
              likewise."
         );
-        assert_eq!(Framework::Streams.places("Send less in one record."), None);
+        assert_eq!(
+            Framework::Streams.settings_hint("Send less in one record."),
+            None
+        );
         for framework in Framework::ALL {
-            assert!(framework.place_of("batch.size").contains("batch.size"));
+            assert!(
+                framework
+                    .setting_location("batch.size")
+                    .contains("batch.size")
+            );
         }
     }
 }

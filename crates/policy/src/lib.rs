@@ -34,6 +34,7 @@
 
 mod clients;
 mod codecs;
+mod compat;
 mod error_code;
 pub mod explain;
 pub mod families;
@@ -53,17 +54,21 @@ pub mod topic_config;
 mod violation;
 
 pub use clients::{Client, ClientRules};
-pub use codecs::{CodecRule, RefusedCodec, setting_for};
+pub use codecs::{CodecRule, RefusedCodec, producer_codec_setting};
 pub use error_code::error_code;
 pub use framework::Framework;
 pub use library::Library;
-pub use linger::{Arrival, LingerWatch, SentBatch, Suspect};
+pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
-pub use refusal::{Enforcement, Refusal, TopicPartition, batch_of};
-pub use rules::{ClaimRules, Learned, MemberBound, Offloading, Policy, TicketRule, TopicPolicy};
+pub use refusal::{Enforcement, Refusal, TopicPartition, describe_batch};
+pub use rules::{
+    ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,
+};
 pub use scratch::scratch_topic;
-pub use sizegate_protocol::inspect::RecordAt;
+pub use sizegate_protocol::inspect::RecordSummary;
 pub use sizegate_protocol::vocabulary::{Limit, MemberLimit, Size};
-pub use stuck::{ConsumerId, LARGE_BYTES, LargeServed, Pass, StuckWatch, Visits};
-pub use topic_config::{Change, ConfigValue, GovernedKey, Manner, Op};
+pub use stuck::{
+    BatchVisits, ConsumerId, ReadPass, ServedLargeBatch, StuckConsumerTracker, TRACKED_BATCH_BYTES,
+};
+pub use topic_config::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey};
 pub use violation::{BatchFacts, Violation};

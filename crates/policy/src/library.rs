@@ -62,12 +62,12 @@ impl Library {
     /// librdkafka never shows the message, and up to 2.16.0 `rd_kafka_message_produce_errstr` (C, C++, Go, .NET) then
     /// reads memory that was freed with the response. Without a message, which is how brokers respond, it uses its own
     /// text.
-    pub const fn bears_texts(self) -> bool {
+    pub const fn tolerates_error_message(self) -> bool {
         !matches!(self, Self::Librdkafka)
     }
 
     /// Returns whether the library shows a response's error message to its user.
-    pub const fn shows_texts(self) -> bool {
+    pub const fn shows_error_message(self) -> bool {
         matches!(self, Self::Java | Self::KafkaPython | Self::KafkaGo)
     }
 

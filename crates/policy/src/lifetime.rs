@@ -7,16 +7,16 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use sizegate_protocol::vocabulary::{Source, labelled};
-use sizegate_ticket::{Cover, Need};
+use sizegate_protocol::vocabulary::{LimitSource, labelled};
+use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 use crate::refusal::{MAX_NAME_BYTES, field_value};
 use crate::topic_config::{TailFields, finish_refusal, message_prefix};
-use crate::{Change, ConfigValue, Enforcement, Manner, Op, Refusal};
+use crate::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, Enforcement, Refusal};
 
 labelled! {
     /// A config that determines how long a topic retains records.
-    LifeKey {
+    RetentionKey {
         /// The retention time; −1 means forever.
         RetentionMs = "retention.ms",
         /// The time for which a segment is written to. A segment is deleted only when its newest record has expired.
@@ -28,7 +28,7 @@ labelled! {
 
 /// A topic's retention settings. A setting is `None` if it is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Life {
+pub struct RetentionSettings {
     /// `retention.ms`
     pub retention_ms: Option<i64>,
     /// `segment.ms`
@@ -39,7 +39,7 @@ pub struct Life {
 
 /// The retention settings that a topic overrides. A request that replaces all overrides removes them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct OwnSettings {
+pub struct RetentionOverrides {
     /// `retention.ms`
     pub retention_ms: bool,
     /// `segment.ms`
@@ -48,7 +48,7 @@ pub struct OwnSettings {
     pub cleanup: bool,
 }
 
-impl Life {
+impl RetentionSettings {
     /// Parses `cleanup.policy` into the flags `(delete, compact)`.
     pub fn cleanup(text: &str) -> Option<(bool, bool)> {
         let words = || text.split(',').map(str::trim);
@@ -87,11 +87,16 @@ impl Life {
     }
 
     /// Returns the settings that would be in force after a change.
-    pub fn after(&self, manner: Manner, overrides: OwnSettings, ops: &[(LifeKey, Op)]) -> Self {
+    pub fn after(
+        &self,
+        manner: ConfigRequestKind,
+        overrides: RetentionOverrides,
+        ops: &[(RetentionKey, ConfigOp)],
+    ) -> Self {
         let mut life = match manner {
-            Manner::Create => Self::default(),
-            Manner::Change => *self,
-            Manner::Replace => Self {
+            ConfigRequestKind::Create => Self::default(),
+            ConfigRequestKind::Change => *self,
+            ConfigRequestKind::Replace => Self {
                 retention_ms: self.retention_ms.filter(|_| !overrides.retention_ms),
                 segment_ms: self.segment_ms.filter(|_| !overrides.segment_ms),
                 cleanup: self.cleanup.filter(|_| !overrides.cleanup),
@@ -99,14 +104,14 @@ impl Life {
         };
         for (key, op) in ops {
             let text = match op {
-                Op::Set(text) => Some(text.trim()),
-                Op::Delete => None,
+                ConfigOp::Set(text) => Some(text.trim()),
+                ConfigOp::Delete => None,
             };
             let number = || text.and_then(|text| text.parse().ok());
             match key {
-                LifeKey::RetentionMs => life.retention_ms = number(),
-                LifeKey::SegmentMs => life.segment_ms = number(),
-                LifeKey::CleanupPolicy => life.cleanup = text.and_then(Self::cleanup),
+                RetentionKey::RetentionMs => life.retention_ms = number(),
+                RetentionKey::SegmentMs => life.segment_ms = number(),
+                RetentionKey::CleanupPolicy => life.cleanup = text.and_then(Self::cleanup),
             }
         }
         life
@@ -114,8 +119,13 @@ impl Life {
 }
 
 /// Returns the object retention that tickets would need, if it exceeds both `kept` and what they needed before.
-pub fn outlives(before: Option<&Life>, after: &Life, kept: Duration) -> Option<Need> {
-    let need = |life: &Life| Need::new(life.min_age(), Duration::ZERO, kept);
+pub fn retention_shortfall(
+    before: Option<&RetentionSettings>,
+    after: &RetentionSettings,
+    kept: Duration,
+) -> Option<RetentionRequirement> {
+    let need =
+        |life: &RetentionSettings| RetentionRequirement::new(life.min_age(), Duration::ZERO, kept);
     let now = need(after);
     let is_longer = before
         .map(need)
@@ -124,22 +134,22 @@ pub fn outlives(before: Option<&Life>, after: &Life, kept: Duration) -> Option<N
             (None, Some(_)) => true,
             (_, None) => false,
         });
-    (is_longer && now.cover() == Cover::Short).then_some(now)
+    (is_longer && now.cover() == RetentionCoverage::Short).then_some(now)
 }
 
 /// Builds the refusal for such a change, on behalf of the offloading rule.
 pub fn refusal(
     id: String,
     enforcement: Enforcement,
-    change: &Change,
-    ops: &[(LifeKey, Op)],
-    need: &Need,
+    change: &ConfigChange,
+    ops: &[(RetentionKey, ConfigOp)],
+    need: &RetentionRequirement,
     rule: &str,
 ) -> Option<Refusal> {
     let (key, op) = ops.last()?;
     let value = match op {
-        Op::Set(text) => ConfigValue::Word(text.clone()),
-        Op::Delete => ConfigValue::Word("inherited".to_owned()),
+        ConfigOp::Set(text) => ConfigValue::Word(text.clone()),
+        ConfigOp::Delete => ConfigValue::Word("inherited".to_owned()),
     };
     let mut text = message_prefix(enforcement, change);
     let days = |time: Duration| format!("{}d", time.as_secs().div_ceil(86_400));
@@ -170,7 +180,7 @@ pub fn refusal(
         key: key.label(),
         value: Some(&value),
         limit_bytes: None,
-        source: Source::Rule,
+        source: LimitSource::Rule,
         extra: format!(
             "needed={needed} kept={kept} rule={}",
             field_value(rule, MAX_NAME_BYTES)
@@ -186,21 +196,21 @@ mod tests {
     const DAY_MS: i64 = 86_400_000;
     const KEPT: Duration = Duration::from_secs(16 * 86_400);
 
-    fn life(retention_days: i64, segment_days: i64) -> Life {
-        Life {
+    fn life(retention_days: i64, segment_days: i64) -> RetentionSettings {
+        RetentionSettings {
             retention_ms: Some(retention_days * DAY_MS),
             segment_ms: Some(segment_days * DAY_MS),
             cleanup: Some((true, false)),
         }
     }
 
-    fn set(key: LifeKey, value: impl ToString) -> (LifeKey, Op) {
-        (key, Op::Set(value.to_string()))
+    fn set(key: RetentionKey, value: impl ToString) -> (RetentionKey, ConfigOp) {
+        (key, ConfigOp::Set(value.to_string()))
     }
 
     #[test]
     fn a_change_is_held_up_where_tickets_would_outlive_objects_and_did_not_before() {
-        use LifeKey::{CleanupPolicy, RetentionMs, SegmentMs};
+        use RetentionKey::{CleanupPolicy, RetentionMs, SegmentMs};
         let retention = |days: i64| set(RetentionMs, days * DAY_MS);
         let segment = |days: i64| set(SegmentMs, days * DAY_MS);
         for (before, ops, is_refused) in [
@@ -219,20 +229,24 @@ mod tests {
             (life(30, 7), vec![retention(31)], true),
             (life(-1, 7), vec![retention(300)], false),
             // An unknown inherited value counts as zero.
-            (life(7, 7), vec![(RetentionMs, Op::Delete)], false),
+            (life(7, 7), vec![(RetentionMs, ConfigOp::Delete)], false),
             // The broker refuses a value that is not a number.
             (life(7, 7), vec![set(RetentionMs, "long")], false),
         ] {
-            let after = before.after(Manner::Change, OwnSettings::default(), &ops);
-            let found = outlives(Some(&before), &after, KEPT);
+            let after = before.after(
+                ConfigRequestKind::Change,
+                RetentionOverrides::default(),
+                &ops,
+            );
+            let found = retention_shortfall(Some(&before), &after, KEPT);
             assert_eq!(found.is_some(), is_refused, "{before:?} {ops:?}");
         }
     }
 
     #[test]
     fn words_that_are_appended_or_taken_away_matter_where_records_then_stay() {
-        let with = |words| Life::with_cleanup(words);
-        let without = |words| Life::without_cleanup(words);
+        let with = |words| RetentionSettings::with_cleanup(words);
+        let without = |words| RetentionSettings::without_cleanup(words);
         assert_eq!(with("compact").as_deref(), Some("compact,delete"));
         assert_eq!(with("delete, compact").as_deref(), Some("compact,delete"));
         assert_eq!(without("delete").as_deref(), Some(""));
@@ -244,14 +258,18 @@ mod tests {
     #[test]
     fn a_new_topic_is_judged_by_what_its_request_says() {
         for (ops, is_refused) in [
-            (vec![set(LifeKey::RetentionMs, 15 * DAY_MS)], false),
-            (vec![set(LifeKey::RetentionMs, 16 * DAY_MS)], true),
-            (vec![set(LifeKey::CleanupPolicy, "compact")], true),
+            (vec![set(RetentionKey::RetentionMs, 15 * DAY_MS)], false),
+            (vec![set(RetentionKey::RetentionMs, 16 * DAY_MS)], true),
+            (vec![set(RetentionKey::CleanupPolicy, "compact")], true),
             (vec![], false),
         ] {
-            let after = Life::default().after(Manner::Create, OwnSettings::default(), &ops);
+            let after = RetentionSettings::default().after(
+                ConfigRequestKind::Create,
+                RetentionOverrides::default(),
+                &ops,
+            );
             assert_eq!(
-                outlives(None, &after, KEPT).is_some(),
+                retention_shortfall(None, &after, KEPT).is_some(),
                 is_refused,
                 "{ops:?}"
             );
@@ -260,22 +278,26 @@ mod tests {
 
     #[test]
     fn replacing_all_settings_takes_back_those_that_are_not_named() {
-        let overrides = OwnSettings {
+        let overrides = RetentionOverrides {
             segment_ms: true,
-            ..OwnSettings::default()
+            ..RetentionOverrides::default()
         };
-        let ops = [set(LifeKey::RetentionMs, 14 * DAY_MS)];
-        let after = life(7, 7).after(Manner::Replace, overrides, &ops);
+        let ops = [set(RetentionKey::RetentionMs, 14 * DAY_MS)];
+        let after = life(7, 7).after(ConfigRequestKind::Replace, overrides, &ops);
         assert_eq!(
             (after.segment_ms, after.retention_ms),
             (None, Some(14 * DAY_MS))
         );
-        assert_eq!(outlives(Some(&life(7, 7)), &after, KEPT), None);
+        assert_eq!(retention_shortfall(Some(&life(7, 7)), &after, KEPT), None);
     }
 
     #[test]
     fn replacing_all_settings_leaves_those_that_are_inherited() {
-        let after = life(7, 7).after(Manner::Replace, OwnSettings::default(), &[]);
+        let after = life(7, 7).after(
+            ConfigRequestKind::Replace,
+            RetentionOverrides::default(),
+            &[],
+        );
         assert_eq!(after, life(7, 7));
     }
 }

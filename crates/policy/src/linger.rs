@@ -55,7 +55,7 @@ const MIN_OVERTAKING_REQUESTS: usize = 2;
 
 /// The timing of a request's arrival.
 #[derive(Debug, Clone, Copy)]
-pub struct Arrival {
+pub struct RequestArrival {
     /// The arrival time of the first byte.
     pub begun: Instant,
     /// The arrival time of the last byte.
@@ -79,7 +79,7 @@ pub struct SentBatch {
 
 /// A record that most likely lingered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Suspect<T> {
+pub struct LingerSuspect<T> {
     /// The caller's context for the batch.
     pub of: T,
     /// The time that the record waited, which approximates the producer's `linger.ms`.
@@ -90,7 +90,7 @@ pub struct Suspect<T> {
 
 /// The linger detector for one connection. Times are in milliseconds since its first request.
 #[derive(Debug)]
-pub struct LingerWatch<T> {
+pub struct LingerDetector<T> {
     epoch: Option<Instant>,
     /// The arrival times of the current request's first and last byte.
     start_ms: i64,
@@ -112,7 +112,7 @@ pub struct LingerWatch<T> {
     distrust_until_ms: i64,
     wait_index: usize,
     /// The suspect to report, unless contrary evidence arrives before its response.
-    pending: Option<Suspect<T>>,
+    pending: Option<LingerSuspect<T>>,
 }
 
 /// The minimum batch age, and the number of batches within [`TOLERANCE_MS`] of it.
@@ -127,7 +127,7 @@ const NO_BASELINE: Baseline = Baseline {
     count: 0,
 };
 
-impl<T> Default for LingerWatch<T> {
+impl<T> Default for LingerDetector<T> {
     fn default() -> Self {
         Self {
             epoch: None,
@@ -147,10 +147,10 @@ impl<T> Default for LingerWatch<T> {
     }
 }
 
-impl<T> LingerWatch<T> {
-    /// Records the arrival of a Produce request. Call [`LingerWatch::batch`] for each of its batches afterwards.
+impl<T> LingerDetector<T> {
+    /// Records the arrival of a Produce request. Call [`LingerDetector::batch`] for each of its batches afterwards.
     #[inline]
-    pub fn request(&mut self, arrival: &Arrival) {
+    pub fn request(&mut self, arrival: &RequestArrival) {
         if self.epoch.is_none() {
             self.epoch = Some(arrival.begun);
             // Records produced before the connection existed had to wait for it.
@@ -171,7 +171,7 @@ impl<T> LingerWatch<T> {
 
     /// Records one batch of the current request. Returns an earlier suspect if this batch confirms it.
     #[inline]
-    pub fn batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<Suspect<T>> {
+    pub fn batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<LingerSuspect<T>> {
         let confirmed = self.evaluate_batch(sent, of);
         self.newest_ms[0] = self.newest_ms[0].max(sent.max_timestamp_ms);
         let took_ms = self.end_ms.saturating_sub(self.start_ms);
@@ -181,7 +181,11 @@ impl<T> LingerWatch<T> {
         confirmed
     }
 
-    fn evaluate_batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<Suspect<T>> {
+    fn evaluate_batch(
+        &mut self,
+        sent: &SentBatch,
+        of: impl FnOnce() -> T,
+    ) -> Option<LingerSuspect<T>> {
         if sent.records > 1 {
             self.min_batch_size_bytes = self.min_batch_size_bytes.max(sent.wire_bytes);
         }
@@ -219,7 +223,7 @@ impl<T> LingerWatch<T> {
             && self.has_baseline();
         if is_candidate {
             if wait_ms >= LONG_WAIT_MS || self.was_seen_before(wait_ms) {
-                self.pending = Some(Suspect {
+                self.pending = Some(LingerSuspect {
                     of: of(),
                     lingered: Duration::from_millis(wait_ms.unsigned_abs()),
                     wire_bytes: sent.wire_bytes,
@@ -238,7 +242,7 @@ impl<T> LingerWatch<T> {
         requested: Instant,
         now: Instant,
         throttled: Duration,
-    ) -> Option<Suspect<T>> {
+    ) -> Option<LingerSuspect<T>> {
         self.epoch?;
         let (requested_ms, now_ms) = (self.ms(requested), self.ms(now));
         let is_slow = now_ms.saturating_sub(requested_ms) > TOLERANCE_MS;

@@ -11,7 +11,7 @@ mod tail;
 
 use std::sync::Arc;
 
-pub use sentence::batch_of;
+pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;
 pub(crate) use tail::field_value;
 

@@ -10,12 +10,12 @@ mod topic;
 
 use std::sync::Arc;
 
-pub use claims::{ClaimRules, Offloading, TicketRule};
+pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
 use sizegate_config::families::Families;
-use sizegate_config::{BatchLimit, Config, Decode, InsideLimit, Limits, Mode, Rule};
-use sizegate_protocol::inspect::DeepLimits;
-use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, Source};
-pub use topic::{Learned, MemberBound, TopicPolicy};
+use sizegate_config::{BatchLimit, Config, ConfiguredLimit, Decode, Limits, Mode, Rule};
+use sizegate_protocol::inspect::ContentLimits;
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, LimitSource};
+pub use topic::{LearnedBatchLimit, MemberBound, TopicPolicy};
 
 use self::matcher::TopicMatcher;
 use self::topic::to_deep_limits;
@@ -35,7 +35,7 @@ pub struct Policy {
     clients: ClientMatchers,
     near_limit: f64,
     /// The configuration's `families` section.
-    family_config: sizegate_config::Families,
+    family_config: sizegate_config::FamiliesConfig,
     /// The families among the most recently seen topics.
     families: Families,
     claims: Option<Arc<ClaimRules>>,
@@ -70,7 +70,10 @@ impl Policy {
     ///
     /// The proxy installs the copy as a new policy when topics are created or deleted. Sessions then resolve their
     /// topics again, so a request never has to look up a family.
-    pub fn among<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) -> Option<Self> {
+    pub fn with_families_among<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a Arc<str>>,
+    ) -> Option<Self> {
         if !self.looks_for_families() {
             return None;
         }
@@ -138,7 +141,7 @@ impl Policy {
 
     /// Returns whether any rule depends on the client's identity.
     #[inline]
-    pub const fn asks_for_clients(&self) -> bool {
+    pub const fn has_client_rules(&self) -> bool {
         self.clients.names_clients()
     }
 
@@ -199,13 +202,13 @@ impl Policy {
         let rule_limits = rule.map(|rule| &rule.limits);
         let in_force = rule_limits.map_or_else(
             || self.defaults.clone(),
-            |limits| limits.over(&self.defaults),
+            |limits| limits.with_base(&self.defaults),
         );
         let by_rule: Option<Arc<str>> = rule.map(|rule| rule.name.as_str().into());
         let limit = |gate, value, is_by_rule| Limit {
             gate,
             value,
-            source: Source::Rule,
+            source: LimitSource::Rule,
             name: by_rule
                 .clone()
                 .filter(|_| is_by_rule)
@@ -235,8 +238,8 @@ impl Policy {
             remedy: rule.and_then(|rule| rule.remedy.as_deref()).map(Arc::from),
             inherits: !matches!(in_force.batch_bytes, Some(BatchLimit::None)),
             batch,
-            inside: DeepLimits {
-                ratio: in_force.ratio.and_then(InsideLimit::number),
+            inside: ContentLimits {
+                ratio: in_force.ratio.and_then(ConfiguredLimit::number),
                 ..to_deep_limits(&inside_limits)
             },
             inside_limits,

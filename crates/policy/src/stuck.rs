@@ -29,7 +29,7 @@ pub(crate) use groups::{GroupActivity, JoinCounts};
 pub(crate) use history::ClosedHistories;
 
 /// The size from which a batch is tracked. Smaller batches cause no size-related problems.
-pub const LARGE_BYTES: u64 = 64 * 1024;
+pub const TRACKED_BATCH_BYTES: u64 = 64 * 1024;
 /// The number of deliveries at which a consumer counts as stuck. Two may be chance or a lost connection.
 const STUCK_DELIVERIES: u32 = 3;
 /// The longest interval between two deliveries of one loop. A restarting container backs off for at most five minutes.
@@ -52,7 +52,7 @@ pub struct GroupId(u32);
 
 /// The detector's state that all connections share.
 #[derive(Debug, Default)]
-pub struct StuckWatch {
+pub struct StuckConsumerTracker {
     /// A randomly keyed hasher, so that clients cannot choose names that collide.
     hasher: RandomState,
     /// The consumers' group activity.
@@ -61,7 +61,7 @@ pub struct StuckWatch {
     pub left: ClosedHistories,
 }
 
-impl StuckWatch {
+impl StuckConsumerTracker {
     /// Returns a consumer's id. Call this once per connection.
     pub fn consumer(&self, client_id: &str, address: IpAddr) -> ConsumerId {
         ConsumerId(self.hasher.hash_one((client_id, address)))
@@ -98,7 +98,7 @@ impl StuckWatch {
 
 /// A connection's current pass over a partition, and how that pass began.
 #[derive(Debug, Default)]
-pub struct Pass {
+pub struct ReadPass {
     served_at: Option<i64>,
     joins: JoinCounts,
     is_deliberate: bool,
@@ -108,7 +108,7 @@ pub struct Pass {
     is_counted: bool,
 }
 
-impl Pass {
+impl ReadPass {
     /// Records that the partition is served from `offset`, and returns whether a new pass begins: the consumer starts
     /// here or has returned. `joins` counts the consumer's group joins. `is_reset` returns whether it sent ListOffsets
     /// since it was last served.
@@ -136,7 +136,7 @@ impl Pass {
 
 /// A large batch that is served to a consumer.
 #[derive(Debug, Clone, Copy)]
-pub struct LargeServed {
+pub struct ServedLargeBatch {
     /// The requested offset.
     pub offset: i64,
     /// The batch's base offset, if it follows smaller batches in the response.
@@ -149,7 +149,7 @@ pub struct LargeServed {
 
 /// The large batches of one partition that were served on one connection.
 #[derive(Debug)]
-pub struct Visits {
+pub struct BatchVisits {
     key: ConsumerPartition,
     group: Option<GroupId>,
     /// At most [`MAX_VISITS`] entries.
@@ -173,11 +173,11 @@ struct Visit {
     is_inherited: bool,
 }
 
-impl Visits {
+impl BatchVisits {
     /// Starts tracking when a connection is first served a large batch of a partition. Takes over the history of a
     /// closed connection of the same consumer, if there is one.
     pub fn new(
-        watch: &StuckWatch,
+        watch: &StuckConsumerTracker,
         key: ConsumerPartition,
         group: Option<GroupId>,
         now: Instant,
@@ -208,8 +208,8 @@ impl Visits {
     }
 
     /// Records the delivery of a large batch. Returns the number of deliveries if the consumer is stuck.
-    pub fn served(&mut self, batch: &LargeServed, pass: &mut Pass) -> Option<u64> {
-        let LargeServed { offset, now, .. } = *batch;
+    pub fn served(&mut self, batch: &ServedLargeBatch, pass: &mut ReadPass) -> Option<u64> {
+        let ServedLargeBatch { offset, now, .. } = *batch;
         let is_same_group = self.is_same_group;
         let known = self.visits.iter_mut().find(|visit| visit.offset == offset);
         let Some(visit) = known else {
@@ -238,7 +238,7 @@ impl Visits {
         (counts && visit.count >= STUCK_DELIVERIES).then_some(u64::from(visit.count))
     }
 
-    fn remember(&mut self, batch: &LargeServed) {
+    fn remember(&mut self, batch: &ServedLargeBatch) {
         if self.visits.len() >= MAX_VISITS {
             // Evict the least visited entry. On a tie, prefer one that was merely passed through, then the oldest.
             let entries = self.visits.iter().enumerate();
@@ -259,7 +259,7 @@ impl Visits {
     }
 
     /// Saves the history when the connection closes, because the consumer may return on a new one.
-    pub fn leave(self, watch: &StuckWatch, now: Instant) {
+    pub fn leave(self, watch: &StuckConsumerTracker, now: Instant) {
         watch.left.leave(self.key, self.group, self.visits, now);
     }
 }

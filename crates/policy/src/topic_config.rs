@@ -14,10 +14,10 @@ mod message;
 #[cfg(test)]
 mod tests;
 
-pub use breach::{Breach, Fault, breaches, needs_known};
+pub use breach::{Breach, BreachKind, breaches, needs_cluster_configs};
 pub use change::{
-    After, Change, ConfigValue, GovernedKey, KnownConfigs, KnownValue, Manner, Op, after,
-    normalized,
+    ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey, KnownConfigs, KnownValue,
+    ValueAfterChange, normalized, value_after_change,
 };
 pub use message::refusal;
 pub(crate) use message::{TailFields, finish_refusal, key_name, message_prefix};

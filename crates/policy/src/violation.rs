@@ -1,6 +1,6 @@
 //! Data types for an exceeded limit and for the batch that exceeded it.
 
-use sizegate_protocol::inspect::RecordAt;
+use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::vocabulary::{Codec, Limit, Size};
 
 /// The known sizes and properties of a batch.
@@ -15,10 +15,10 @@ pub struct BatchFacts {
     /// The declared number of records.
     pub records: i32,
     /// The largest record, if all records were measured.
-    pub largest: Option<RecordAt>,
+    pub largest: Option<RecordSummary>,
     /// The largest of the inspected records. If the inspection stopped early, there may be larger ones, and the size of
     /// the last inspected record may be its declared size.
-    pub seen: Option<RecordAt>,
+    pub seen: Option<RecordSummary>,
 }
 
 /// A size that exceeds a limit.
@@ -29,7 +29,7 @@ pub struct Violation {
     /// The size.
     pub size: Size,
     /// The offending record, if a single record is at fault.
-    pub record: Option<RecordAt>,
+    pub record: Option<RecordSummary>,
     /// The reason why the size could not be measured. An unreadable batch never passes a limit.
     pub unreadable: Option<&'static str>,
 }

@@ -5,7 +5,7 @@
 //! * [`RecordStream`] reports the sizes of records that a decoder produces in chunks.
 //! * [`RecordCursor`] yields the byte range of each part of a record, for splicing.
 //! * [`messages`] and [`MessageStream`] read the legacy message sets of Produce versions 0–2.
-//! * [`estimate()`] and [`Rewritten`] compute the sizes that the Java producer and the broker see.
+//! * [`estimate()`] and [`RewrittenBatch`] compute the sizes that the Java producer and the broker see.
 
 mod checksum;
 mod cursor;
@@ -19,14 +19,14 @@ mod stream;
 mod varint;
 mod walk;
 
-pub use checksum::{Checksum, is_crc_right};
+pub use checksum::{Checksum, is_crc_valid};
 pub use cursor::{HeaderParts, Headers, RecordCursor, RecordParts};
 pub use estimate::{ESTIMATE_OVERHEAD_BYTES, ESTIMATE_SURPLUS_BYTES, estimate};
 pub use header::BatchHeader;
 pub use message_set::{Message, MessageStream, as_one_batch, largest_message, messages};
-pub use prefix::{Prefix, prefix};
+pub use prefix::{BatchPrefix, prefix};
 pub use record::{RecordError, RecordSizes};
-pub use rewritten::Rewritten;
+pub use rewritten::RewrittenBatch;
 pub use stream::RecordStream;
 pub use varint::{put_varint, varint_bytes};
 pub use walk::walk_records;

@@ -36,7 +36,7 @@ use crate::vocabulary::Codec;
 const CHUNK_BYTES: usize = 128 * 1024;
 
 /// A sink for a decoder's output.
-pub trait Output {
+pub trait DecodeSink {
     /// Receives the next chunk. Breaks if no more output is wanted.
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()>;
 
@@ -56,7 +56,7 @@ pub trait Output {
 
 /// The way in which a decode ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum DecodeOutcome {
     /// The whole payload was decoded.
     Complete,
     /// The sink stopped the decode.
@@ -170,7 +170,11 @@ impl Decoder<'_> {
     }
 
     /// Decodes `payload` into `out` in chunks, until the payload ends, the limit is exceeded or `out` breaks.
-    pub fn decode(self, payload: &[u8], out: &mut impl Output) -> Result<End, DecodeError> {
+    pub fn decode(
+        self,
+        payload: &[u8],
+        out: &mut impl DecodeSink,
+    ) -> Result<DecodeOutcome, DecodeError> {
         let sink = &mut LimitedOutput {
             out,
             left: self.max_output_bytes,
@@ -193,9 +197,9 @@ impl Decoder<'_> {
             Codec::Zstd => zstd::decode(zstd, payload, Decoders::piece_buffer(piece), sink),
         };
         match done {
-            Ok(()) => Ok(End::Complete),
-            Err(Interrupt::Stopped) => Ok(End::Stopped),
-            Err(Interrupt::OverCap) => Ok(End::OverCap),
+            Ok(()) => Ok(DecodeOutcome::Complete),
+            Err(Interrupt::Stopped) => Ok(DecodeOutcome::Stopped),
+            Err(Interrupt::OverCap) => Ok(DecodeOutcome::OverCap),
             Err(Interrupt::Broken(error)) => Err(error),
         }
     }
@@ -221,7 +225,7 @@ struct LimitedOutput<'a, O> {
     left: u64,
 }
 
-impl<O: Output> LimitedOutput<'_, O> {
+impl<O: DecodeSink> LimitedOutput<'_, O> {
     fn piece(&mut self, bytes: &[u8]) -> Result<(), Interrupt> {
         if bytes.is_empty() {
             return Ok(());

@@ -27,18 +27,18 @@ mod tally;
 
 use std::ops::ControlFlow;
 
-pub use effort::Effort;
+pub use effort::InspectOptions;
 pub use key::key_of;
 use limits::ResolvedLimits;
-pub use limits::{DeepLimits, RATIO_FROM_BYTES, ratio_bytes};
-pub use measures::Measures;
+pub use limits::{ContentLimits, RATIO_THRESHOLD_BYTES, ratio_bytes};
+pub use measures::BatchMaxima;
 pub use message_set::inspect_message_set;
 pub use near::{NearGates, is_near};
-pub use record_at::RecordAt;
-pub use sizes::{LargestParts, Sizes, SizesTally};
+pub use record_at::RecordSummary;
+pub use sizes::{LargestParts, SizeBuckets, Sizes};
 use tally::Tally;
 
-use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, is_crc_right, walk_records};
+use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, is_crc_valid, walk_records};
 use crate::codec::{DecodeError, Decoders};
 use crate::vocabulary::{Codec, Gate, Size};
 
@@ -97,7 +97,7 @@ impl Undecodable {
 
 /// A size that exceeds its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Over {
+pub struct SizeViolation {
     /// The violated gate.
     pub gate: Gate,
     /// The measured size. For the `ratio` gate, this is the uncompressed size.
@@ -105,21 +105,21 @@ pub struct Over {
     /// The limit. For the `ratio` gate, this is the uncompressed size that the ratio allows for this batch.
     pub limit_bytes: u64,
     /// The offending record, for per-record gates. If `size` is `AtLeast`, its sizes cover only the part that was read.
-    pub record: Option<RecordAt>,
+    pub record: Option<RecordSummary>,
 }
 
 /// The verdict of an inspection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Judgement {
+pub enum InspectVerdict {
     /// No limit is exceeded.
     Within,
     /// A limit is exceeded.
-    Over(Over),
+    Over(SizeViolation),
     /// A limit could not be checked, and the checksum shows that the batch was not corrupted in transit.
     Undecodable(Undecodable),
     /// The batch exceeds a limit or is undecodable, but its checksum is wrong. The broker rejects it for that reason.
     BadCrc,
-    /// The budget of [`Effort::decode_at_most`] ran out before a verdict. Inspect the batch again with a larger budget.
+    /// The budget of [`InspectOptions::decode_at_most`] ran out before a verdict. Inspect the batch again with a larger budget.
     Unfinished,
 }
 
@@ -127,7 +127,7 @@ pub enum Judgement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inspection {
     /// The verdict.
-    pub finding: Judgement,
+    pub finding: InspectVerdict,
     /// The method that decided the verdict. A decode that served only for measurements does not count.
     pub proof: Proof,
     /// The size of the 61-byte header plus the decompressed records. With [`Proof::UpperBound`], this is the size that
@@ -136,13 +136,13 @@ pub struct Inspection {
     /// The number of records, if all of them were counted.
     pub records: Option<u32>,
     /// The record with the largest encoded size, if all records were measured.
-    pub largest: Option<RecordAt>,
+    pub largest: Option<RecordSummary>,
     /// The largest record seen, even if the inspection stopped early. A partly read record counts with its declared
     /// lengths.
-    pub seen: Option<RecordAt>,
-    /// The gates whose limits the batch is near without exceeding them, if requested with [`Effort::noticing_near`].
+    pub seen: Option<RecordSummary>,
+    /// The gates whose limits the batch is near without exceeding them, if requested with [`InspectOptions::noticing_near`].
     pub near: NearGates,
-    /// Whether the budget of [`Effort::decode_at_most`] ran out before everything requested was measured. A verdict
+    /// Whether the budget of [`InspectOptions::decode_at_most`] ran out before everything requested was measured. A verdict
     /// that was reached is still valid.
     pub is_cut: bool,
     /// The number of bytes decompressed.
@@ -153,7 +153,7 @@ pub struct Inspection {
 
 impl Inspection {
     #[inline]
-    const fn new(finding: Judgement, proof: Proof) -> Self {
+    const fn new(finding: InspectVerdict, proof: Proof) -> Self {
         Self {
             finding,
             proof,
@@ -188,7 +188,7 @@ impl Inspection {
 pub struct Scratch {
     decoders: Decoders,
     sizes: Sizes,
-    overs: Vec<Over>,
+    overs: Vec<SizeViolation>,
 }
 
 impl Scratch {
@@ -209,9 +209,9 @@ impl Scratch {
         &self.sizes
     }
 
-    /// Returns the first violation of each gate in the last batch, if it was inspected with [`Effort::of_all_gates`].
+    /// Returns the first violation of each gate in the last batch, if it was inspected with [`InspectOptions::of_all_gates`].
     #[inline]
-    pub fn overs(&self) -> &[Over] {
+    pub fn violations(&self) -> &[SizeViolation] {
         &self.overs
     }
 }
@@ -221,8 +221,8 @@ impl Scratch {
 pub fn inspect(
     header: &BatchHeader,
     batch: &[u8],
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     scratch.overs.clear();
@@ -233,11 +233,11 @@ pub fn inspect(
 #[inline]
 pub fn within_by_header(
     header: &BatchHeader,
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
 ) -> Option<Inspection> {
     let wire_bytes = header.wire_bytes();
-    let within = Inspection::new(Judgement::Within, Proof::Header);
+    let within = Inspection::new(InspectVerdict::Within, Proof::Header);
     let size = Size::Exact(wire_bytes);
     if header.codec() != Some(Codec::None) {
         return limits.is_none().then_some(within);
@@ -256,8 +256,8 @@ pub fn within_by_header(
 fn inspect_keeping_violations(
     header: &BatchHeader,
     batch: &[u8],
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     scratch.sizes.clear();
@@ -266,10 +266,12 @@ fn inspect_keeping_violations(
         scratch.sizes.clear();
     }
     match inspection.finding {
-        Judgement::Over(_) | Judgement::Undecodable(_) if !is_crc_right(header, batch) => {
+        InspectVerdict::Over(_) | InspectVerdict::Undecodable(_)
+            if !is_crc_valid(header, batch) =>
+        {
             scratch.sizes.clear();
             scratch.overs.clear();
-            Inspection::new(Judgement::BadCrc, inspection.proof)
+            Inspection::new(InspectVerdict::BadCrc, inspection.proof)
         }
         _ => inspection,
     }
@@ -278,14 +280,14 @@ fn inspect_keeping_violations(
 fn inspect_batch(
     header: &BatchHeader,
     batch: &[u8],
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     let wire_bytes = header.wire_bytes();
     let is_unlimited = limits.is_none();
     if is_unlimited && !effort.measures() {
-        let inspection = Inspection::new(Judgement::Within, Proof::Header);
+        let inspection = Inspection::new(InspectVerdict::Within, Proof::Header);
         return match header.codec() {
             Some(Codec::None) => inspection.measured(Size::Exact(wire_bytes)),
             _ => inspection,
@@ -297,9 +299,9 @@ fn inspect_batch(
     let unreadable = |reason| {
         Inspection::new(
             if is_unlimited {
-                Judgement::Within
+                InspectVerdict::Within
             } else {
-                Judgement::Undecodable(reason)
+                InspectVerdict::Undecodable(reason)
             },
             Proof::Header,
         )
@@ -324,13 +326,13 @@ fn inspect_uncompressed(
     header: &BatchHeader,
     records: &[u8],
     resolved: &ResolvedLimits,
-    effort: Effort,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     let uncompressed = (records.len() as u64).saturating_add(BATCH_HEADER_BYTES as u64);
     let over = resolved.batch_violation(Size::Exact(uncompressed));
     let is_decided = over.is_some() || resolved.admits(uncompressed);
-    let finding = over.map_or(Judgement::Within, Judgement::Over);
+    let finding = over.map_or(InspectVerdict::Within, InspectVerdict::Over);
     let size = Size::Exact(uncompressed);
     let decided = Inspection {
         near: resolved.batch_near(size),
@@ -345,7 +347,7 @@ fn inspect_uncompressed(
             decided
         } else {
             Inspection {
-                finding: Judgement::Undecodable(Undecodable::RecordCount),
+                finding: InspectVerdict::Undecodable(Undecodable::RecordCount),
                 ..decided
             }
         };
@@ -368,9 +370,11 @@ fn inspect_uncompressed(
             .or_else(|| resolved.batch_violation(size)),
         walked,
     ) {
-        (Some(over), _) => Judgement::Over(over),
-        (None, Err(error)) if !is_decided => Judgement::Undecodable(Undecodable::Records(error)),
-        (None, _) => Judgement::Within,
+        (Some(over), _) => InspectVerdict::Over(over),
+        (None, Err(error)) if !is_decided => {
+            InspectVerdict::Undecodable(Undecodable::Records(error))
+        }
+        (None, _) => InspectVerdict::Within,
     };
     Inspection {
         finding,

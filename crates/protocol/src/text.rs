@@ -26,11 +26,11 @@ pub fn grouped(n: u64) -> String {
 
 /// Formats a count with its noun, which is given in the singular: `1 record`, `1,204 records`, `0 batches`.
 pub fn counted(n: u64, singular: &str) -> String {
-    format!("{} {}", grouped(n), noun(n, singular))
+    format!("{} {}", grouped(n), pluralize(n, singular))
 }
 
 /// Returns `singular` if `n` is 1, and its plural otherwise. Only the last word is inflected.
-pub fn noun(n: u64, singular: &str) -> Cow<'_, str> {
+pub fn pluralize(n: u64, singular: &str) -> Cow<'_, str> {
     match singular.strip_suffix('y') {
         _ if n == 1 => singular.into(),
         Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{stem}ies").into(),

@@ -106,7 +106,7 @@ impl Gate {
     }
 
     /// Returns whether replacing a value with a ticket reduces this size.
-    pub const fn is_mended_by_a_ticket(self) -> bool {
+    pub const fn is_reduced_by_offloading(self) -> bool {
         match self {
             Self::Batch | Self::Uncompressed | Self::Record | Self::Estimate | Self::Value => true,
             Self::Key | Self::Headers | Self::Ratio | Self::Frame | Self::Codec | Self::Config => {
@@ -138,7 +138,7 @@ pub const BATCHING_BYTES: u64 = 1 << 20;
 
 labelled! {
     /// The origin of a limit.
-    Source {
+    LimitSource {
         /// A configured rule, or the `limits` section.
         Rule = "rule",
         /// The topic's own override of `max.message.bytes`.

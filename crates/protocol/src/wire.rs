@@ -30,6 +30,6 @@ mod writer;
 
 pub use addresses::AddressMap;
 pub use api::{FrameHead, HEAD_BYTES};
-pub use reader::{Malformed, Reader, Reason};
+pub use reader::{Malformed, MalformedReason, Reader};
 pub use walk::Walker;
 pub use writer::Writer;

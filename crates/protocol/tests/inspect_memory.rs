@@ -21,7 +21,7 @@ use peak_alloc::PeakAlloc;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{DeepLimits, Effort, Scratch, inspect};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
     self, COMPRESSED, XERIAL_HEADER, batch, batch_of, noise, text, value,
@@ -48,16 +48,22 @@ fn inspecting_allocates_a_fixed_amount_at_most_and_nothing_once_warm() {
 }
 
 fn nothing_is_allocated_for_a_batch_once_the_scratch_is_warm() {
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(50_000),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     let mut scratch = Scratch::new();
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 200_000)), value(text(2, 30_000))]);
         let header = BatchHeader::read(&batch).unwrap();
         let mut look = || {
-            inspect(&header, &batch, &limits, Effort::MEASURES, &mut scratch);
+            inspect(
+                &header,
+                &batch,
+                &limits,
+                InspectOptions::MEASURES,
+                &mut scratch,
+            );
         };
         look();
         assert_eq!(peak_bytes(look), 0, "{codec}");
@@ -72,14 +78,14 @@ fn no_batch_makes_the_decoders_hold_more_than_a_fixed_amount() {
         };
         let peak = peak_bytes(|| {
             for limits in [
-                DeepLimits::NONE,
-                DeepLimits {
+                ContentLimits::NONE,
+                ContentLimits {
                     record_bytes: Some(1_000),
                     uncompressed_bytes: Some(1 << 30),
-                    ..DeepLimits::NONE
+                    ..ContentLimits::NONE
                 },
             ] {
-                inspect(&header, batch, &limits, Effort::MEASURES, scratch);
+                inspect(&header, batch, &limits, InspectOptions::MEASURES, scratch);
             }
         });
         assert!(peak <= MOST_BYTES, "{peak} for a batch of {}", batch.len());

@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use sizegate_cluster::Cluster;
 use sizegate_config::ClaimCheck;
-use sizegate_store::{Handle, Service};
+use sizegate_store::{StoreHandle, StoreService};
 use sizegate_telemetry::Metrics;
 use sizegate_telemetry::log::RedeemLog;
 use sizegate_ticket::Namespace;
@@ -35,9 +35,9 @@ const UNIT_BYTES: usize = 1024;
 
 /// The claim check's object store and the resources that all connections share.
 pub struct Claims {
-    handle: Handle,
+    handle: StoreHandle,
     /// The store's background thread; taken at shutdown.
-    service: Mutex<Option<Service>>,
+    service: Mutex<Option<StoreService>>,
     store: String,
     namespace: Mutex<Option<Arc<Namespace>>>,
     offload_pool: Arc<Semaphore>,
@@ -51,7 +51,7 @@ pub struct Claims {
 /// The reason why the object store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("claim_check.store: {0}")]
-pub struct NoStore(String);
+pub struct StoreOpenError(String);
 
 impl Claims {
     /// Opens the store without sending a request.
@@ -64,12 +64,12 @@ impl Claims {
         metrics: &Metrics,
         cluster: &Cluster,
         log: &Arc<RedeemLog>,
-    ) -> Result<Self, NoStore> {
+    ) -> Result<Self, StoreOpenError> {
         let store = sizegate_store::Store::open(&config.store, &config.store_option_pairs())
-            .map_err(|error| NoStore(error.0))?;
+            .map_err(|error| StoreOpenError(error.0))?;
         let values_bytes = budget_bytes / VALUES_BUDGET_DIVISOR;
-        let service = Service::start(store, Arc::clone(metrics.claims()), values_bytes)
-            .map_err(|error| NoStore(error.to_string()))?;
+        let service = StoreService::start(store, Arc::clone(metrics.claims()), values_bytes)
+            .map_err(|error| StoreOpenError(error.to_string()))?;
         let offload_units = u32::try_from(budget_bytes / OFFLOAD_BUDGET_DIVISOR / UNIT_BYTES)
             .unwrap_or(u32::MAX / 8);
         let offload_units = offload_units.clamp(1, u32::MAX / 8);
@@ -95,7 +95,7 @@ impl Claims {
     }
 
     /// Returns the handle of the store's background service.
-    pub const fn handle(&self) -> &Handle {
+    pub const fn handle(&self) -> &StoreHandle {
         &self.handle
     }
 
@@ -121,11 +121,11 @@ impl Claims {
     ///
     /// # Errors
     /// Fails if the store cannot be opened with these options.
-    pub fn reconnect(&self, config: &ClaimCheck) -> Result<(), NoStore> {
+    pub fn reconnect(&self, config: &ClaimCheck) -> Result<(), StoreOpenError> {
         // A directory has no options, and opening it would create it again if its volume is missing.
         if !self.handle.store().is_local() {
             let store = sizegate_store::Store::open(&config.store, &config.store_option_pairs())
-                .map_err(|error| NoStore(error.0))?;
+                .map_err(|error| StoreOpenError(error.0))?;
             self.handle.store().reconnect_as(&store);
         }
         Ok(())
@@ -138,7 +138,7 @@ impl Claims {
 
     /// Returns the maximum decompressed size of a batch that is opened to read its tickets.
     pub(crate) fn max_opened_bytes(&self) -> u64 {
-        self.handle.values().room_bytes() / 2
+        self.handle.values().capacity_bytes() / 2
     }
 
     /// Runs a consumer's decode on a blocking thread. Returns `None` if it has not finished by the deadline; a decode
@@ -157,13 +157,17 @@ impl Claims {
     }
 
     /// Returns the size of the offload pool.
-    pub fn lane_bytes(&self) -> u64 {
+    pub fn offload_pool_bytes(&self) -> u64 {
         u64::from(self.offload_units).saturating_mul(UNIT_BYTES as u64)
     }
 
     /// Reserves offload memory in FIFO order. A request for more than the pool reserves the whole pool. Returns `None`
     /// if the deadline passes first.
-    pub async fn room(&self, bytes: u64, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+    pub async fn reserve_offload_memory(
+        &self,
+        bytes: u64,
+        deadline: Instant,
+    ) -> Option<OwnedSemaphorePermit> {
         let units = bytes.div_ceil(UNIT_BYTES as u64);
         let units = u32::try_from(units)
             .unwrap_or(u32::MAX)

@@ -54,7 +54,7 @@ impl ClientInfo {
 
     /// Removes the error message for client libraries that mishandle one.
     pub(crate) fn fit(&self, result: &mut PartitionResult) {
-        if !self.library().is_none_or(Library::bears_texts) {
+        if !self.library().is_none_or(Library::tolerates_error_message) {
             result.error_message = None;
         }
     }

@@ -16,7 +16,7 @@ const MAX_HOLD: Duration = Duration::from_secs(5);
 
 /// The process-wide lock on changes to families.
 #[derive(Debug, Default)]
-pub struct FamilyTurns(Arc<RwLock<()>>);
+pub struct FamilyLock(Arc<RwLock<()>>);
 
 /// One request's hold on the lock, which ends when its last clone is dropped.
 #[derive(Debug, Clone)]
@@ -35,7 +35,7 @@ pub(crate) struct ForwardedGuard {
     _answered: oneshot::Sender<()>,
 }
 
-impl FamilyTurns {
+impl FamilyLock {
     /// Waits until no change to a family is in progress. Returns `None` on timeout.
     pub(crate) async fn shared(&self) -> Option<FamilyGuard> {
         let guard = with_timeout(Arc::clone(&self.0).read_owned()).await?;
@@ -57,6 +57,7 @@ async fn with_timeout<T>(acquire: impl Future<Output = T>) -> Option<T> {
     let guard = timeout(MAX_WAIT, acquire).await.ok();
     if guard.is_none() {
         tracing::warn!(
+            target: "sizegate::proxy::governed::turns",
             "a config change timed out waiting for earlier changes and is judged without them; sizegate check --cluster \
              shows whether a family has a gap"
         );

@@ -31,6 +31,7 @@ mod advertised;
 mod budget;
 mod claims;
 mod client;
+mod compat;
 mod configs;
 mod connection;
 mod family_lock;
@@ -50,8 +51,8 @@ pub use advertised::Advertised;
 pub use budget::Budget;
 pub use claims::Claims;
 pub use client::ClientInfo;
-pub use family_lock::FamilyTurns;
-pub use produce::{Fate, SharedConfirmed, Trial, Tried};
+pub use family_lock::FamilyLock;
+pub use produce::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub use refusal_topic::RefusalTopic;
 pub use server::{
     BoundSockets, FamilyView, FixView, GapView, Listeners, MemberView, Readiness, RunningServer,

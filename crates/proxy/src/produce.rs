@@ -28,7 +28,7 @@ mod response;
 mod state;
 mod steps;
 
-pub use self::dry_run::{Fate, SharedConfirmed, Trial, Tried};
+pub use self::dry_run::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub(crate) use self::fast_path::HeaderVerdict;
 pub(crate) use self::handler::{ProduceHandler, StreamedProduce};
 pub(crate) use self::oversized::OversizedFrame;

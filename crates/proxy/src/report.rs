@@ -4,15 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use sizegate_policy::{BatchFacts, Enforcement, Refusal, Size, Suspect, TopicPartition, Violation};
+use sizegate_policy::{
+    BatchFacts, Enforcement, LingerSuspect, Refusal, Size, TopicPartition, Violation,
+};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::INVALID_RECORD;
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
 use sizegate_protocol::wire::fetch::PartitionRequest;
 use sizegate_telemetry::{
-    FetchSetting, Lingering, OVERSIZED_NOTE, OversizedFetch, RefusalRecord, Stuck, stuck_note,
+    FetchSetting, LingeringRecord, OVERSIZED_NOTE, OversizedFetch, RefusalRecord, StuckConsumer,
+    stuck_note,
 };
-use sizegate_ticket::MARK_HEADER;
+use sizegate_ticket::TICKET_HEADER;
 
 use crate::client::ClientInfo;
 use crate::shared::Shared;
@@ -102,7 +105,7 @@ impl Shared {
             record_key,
             ..record(refusal, 0, false, client)
         };
-        self.refusal_log.log_beside(&record);
+        self.refusal_log.log_additional(&record);
         self.publish(record);
     }
 
@@ -124,10 +127,10 @@ impl Shared {
             topic: topic.name.to_string(),
             partition,
             gate: Gate::Headers,
-            size_bytes: MARK_HEADER.len() as u64,
+            size_bytes: TICKET_HEADER.len() as u64,
             at_least: true,
             limit_bytes: 0,
-            source: Source::Rule,
+            source: LimitSource::Rule,
             rule: Some("claim_check".to_owned()),
             member: None,
             action: Action::Reject,
@@ -169,8 +172,8 @@ fn record(refusal: &Refusal, error_code: i16, is_loop: bool, client: &ClientInfo
         at_least: matches!(refusal.violation.size, Size::AtLeast(_)),
         limit_bytes: limit.value,
         source: limit.source,
-        rule: name.clone().filter(|_| limit.source == Source::Rule),
-        member: name.filter(|_| limit.source == Source::Family),
+        rule: name.clone().filter(|_| limit.source == LimitSource::Rule),
+        member: name.filter(|_| limit.source == LimitSource::Family),
         action: if error_code == 0 {
             Action::Observe
         } else {
@@ -199,15 +202,19 @@ fn record(refusal: &Refusal, error_code: i16, is_loop: bool, client: &ClientInfo
 
 impl Shared {
     /// Reports a record that lingered needlessly in its producer.
-    pub(crate) fn report_linger(&self, suspect: Suspect<Arc<TopicHandle>>, client: &ClientInfo) {
-        let Suspect {
+    pub(crate) fn report_linger(
+        &self,
+        suspect: LingerSuspect<Arc<TopicHandle>>,
+        client: &ClientInfo,
+    ) {
+        let LingerSuspect {
             of: topic,
             lingered,
             wire_bytes,
         } = suspect;
         topic.metrics.linger_suspects.inc();
         topic.metrics.linger_seconds.observe(lingered);
-        self.observed.lingering.record(Lingering::new(
+        self.observed.lingering.record(LingeringRecord::new(
             &topic.name,
             client.peer(),
             lingered,
@@ -249,7 +256,7 @@ impl Shared {
         client: &ClientInfo,
     ) {
         topic.metrics.fetch_stuck.inc();
-        self.observed.stuck.record(Stuck {
+        self.observed.stuck.record(StuckConsumer {
             topic: topic.name.to_string(),
             partition: at.partition,
             offset: at.offset,

@@ -208,6 +208,7 @@ impl RunningServer {
         self.sessions.close();
         if timeout(drain_timeout, self.sessions.wait()).await.is_err() {
             tracing::warn!(
+                target: "sizegate::run",
                 sessions = self.sessions.len(),
                 "drain timeout is over: the rest is cut off"
             );

@@ -11,16 +11,16 @@ use sizegate_cluster::Cluster;
 use sizegate_config::HostPort;
 use sizegate_net::{Acceptor, Connector};
 use sizegate_policy::findings::Commands;
-use sizegate_policy::{Policy, StuckWatch};
+use sizegate_policy::{Policy, StuckConsumerTracker};
 use sizegate_protocol::vocabulary::RecordKey;
 use sizegate_telemetry::log::{CloseLog, OffloadLog, RedeemLog, RefusalLog};
-use sizegate_telemetry::{Metrics, Observed, Refusals};
+use sizegate_telemetry::{Metrics, ObserverFindings, Refusals};
 use tokio::sync::Semaphore;
 
 use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
-use crate::family_lock::FamilyTurns;
+use crate::family_lock::FamilyLock;
 use crate::refusal_topic::RefusalTopic;
 
 /// The state that all connections share.
@@ -52,9 +52,9 @@ pub struct Shared {
     /// The log of connections that were closed for a notable reason.
     pub close_log: CloseLog,
     /// The findings of the gates that only observe.
-    pub observed: Arc<Observed>,
+    pub observed: Arc<ObserverFindings>,
     /// The detector for consumers that keep returning to a large batch.
-    pub stuck: StuckWatch,
+    pub stuck: StuckConsumerTracker,
     /// The frame gate's limit.
     pub frame_bytes: u32,
     /// The time without traffic after which a connection is closed.
@@ -82,7 +82,7 @@ pub struct Shared {
     /// The limit on concurrent cluster lookups for config requests.
     pub governing: Semaphore,
     /// The lock that serialises changes to families.
-    pub family_turns: FamilyTurns,
+    pub family_turns: FamilyLock,
 }
 
 impl Shared {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use sizegate_policy::{ClientRules, Learned, Policy, TopicPolicy};
+use sizegate_policy::{ClientRules, LearnedBatchLimit, Policy, TopicPolicy};
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::vocabulary::{Codec, CompressionType};
 use sizegate_protocol::wire::produce::TopicKey;
@@ -80,14 +80,16 @@ impl TopicHandle {
     }
 
     /// Returns the topic's own limit at this connection's broker, as last read.
-    pub(crate) fn own(&self) -> Option<Learned> {
+    pub(crate) fn own_limit(&self) -> Option<LearnedBatchLimit> {
         let known = self.known.as_ref()?;
-        known.batch_limit_at(self.node.as_deref()).map(Learned::own)
+        known
+            .batch_limit_at(self.node.as_deref())
+            .map(LearnedBatchLimit::own)
     }
 
     /// Returns the tightest learned limit: the topic's own, or one derived from a member of its family.
-    pub(crate) fn learned(&self) -> Option<Learned> {
-        let own = self.own();
+    pub(crate) fn learned(&self) -> Option<LearnedBatchLimit> {
+        let own = self.own_limit();
         if self.members.is_empty() {
             return own;
         }
@@ -273,10 +275,10 @@ impl TopicCache {
                 ..Self::new(self.node_id)
             };
         }
-        if policy.asks_for_clients() && self.client_revision != Some(client.revision) {
+        if policy.has_client_rules() && self.client_revision != Some(client.revision) {
             let rules = client.rules(policy);
             if self.client != rules {
-                self.forget();
+                self.clear();
                 self.generation = self.generation.wrapping_add(1);
             }
             self.client = rules;
@@ -300,7 +302,7 @@ impl TopicCache {
     }
 
     /// Removes every topic.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.by_name.clear();
         self.by_id.clear();
         (self.bytes, self.unknown) = (0, 0);
@@ -525,7 +527,7 @@ mod tests {
         }
         cache.release();
         assert_eq!(cache.by_name.len(), MAX_UNKNOWN_TOPICS);
-        cache.forget();
+        cache.clear();
         assert_eq!(cache.remembered_bytes(), 0);
     }
 }

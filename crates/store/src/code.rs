@@ -1,6 +1,6 @@
 //! Parses the error codes of S3, Azure Blob Storage and Google Cloud Storage. No other module compares their text.
 
-use sizegate_ticket::Class;
+use sizegate_ticket::FailureClass;
 
 /// A store error code that affects how a failure is handled. Codes that are handled alike share a variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,20 +82,20 @@ impl StoreCode {
     }
 
     /// Returns the class that this code implies, or `None` if the HTTP status decides.
-    pub(crate) const fn class(self) -> Option<Class> {
+    pub(crate) const fn class(self) -> Option<FailureClass> {
         match self {
             Self::Unavailable
             | Self::Conflict
             | Self::ExpiredCredentials
-            | Self::ChecksumMismatch => Some(Class::Transient),
-            Self::ObjectNotFound => Some(Class::Missing),
+            | Self::ChecksumMismatch => Some(FailureClass::Transient),
+            Self::ObjectNotFound => Some(FailureClass::Missing),
             Self::ObjectUnreadable
             | Self::PreconditionFailed
             | Self::NoSuchBucket
             | Self::ContainerNotFound
             | Self::InvalidCredentials
             | Self::ClockSkew
-            | Self::AccessDenied => Some(Class::Config),
+            | Self::AccessDenied => Some(FailureClass::Config),
             Self::AuthenticationRequired | Self::InvalidTokenOrAccount | Self::PermissionDenied => {
                 None
             }

@@ -8,7 +8,7 @@ use std::fmt;
 
 use object_store::Error;
 use object_store::client::{HttpError, HttpErrorKind};
-use sizegate_ticket::Class;
+use sizegate_ticket::FailureClass;
 
 use crate::code::StoreCode;
 use crate::transport::{Attempt, ErrorResponse};
@@ -17,7 +17,7 @@ use crate::transport::{Attempt, ErrorResponse};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The kind of failure, which decides how it is handled.
-    pub class: Class,
+    pub class: FailureClass,
     /// The store's error code or, if it sent none, a short name for the cause. Branch on [`StoreCode`], not on this
     /// text.
     pub code: String,
@@ -38,12 +38,12 @@ const MAX_TEXT_CHARS: usize = 400;
 
 impl Failure {
     /// Returns the class, code and text, for the log.
-    pub fn told(&self) -> (&str, &str, &str) {
+    pub fn log_fields(&self) -> (&str, &str, &str) {
         (self.class.label(), &self.code, &self.text)
     }
 
     /// Creates a failure that sizegate detected itself.
-    pub fn new(class: Class, code: &str, text: impl fmt::Display) -> Self {
+    pub fn new(class: FailureClass, code: &str, text: impl fmt::Display) -> Self {
         Self {
             class,
             code: code.to_owned(),
@@ -53,13 +53,13 @@ impl Failure {
 
     /// Creates the failure for an operation whose task has stopped.
     pub fn stopped(why: &str) -> Self {
-        Self::new(Class::Transient, "Stopped", why)
+        Self::new(FailureClass::Transient, "Stopped", why)
     }
 
     /// Returns the failure for an attempt that stalled.
     pub(crate) fn timeout() -> Self {
         Self::new(
-            Class::Transient,
+            FailureClass::Transient,
             "Timeout",
             "the store made no progress within the timeout",
         )
@@ -84,7 +84,7 @@ impl Failure {
         matches!(
             error,
             Error::AlreadyExists { .. } | Error::Precondition { .. }
-        ) && self.class != Class::Transient
+        ) && self.class != FailureClass::Transient
     }
 }
 
@@ -157,40 +157,44 @@ fn http_error(error: &Error) -> Option<HttpErrorKind> {
     None
 }
 
-fn class(error: &Error, details: &ErrorDetails) -> Class {
+fn class(error: &Error, details: &ErrorDetails) -> FailureClass {
     let code = details.code.as_deref().and_then(StoreCode::parse);
     if let Some(class) = code.and_then(StoreCode::class) {
         return class;
     }
     match (details.status, error) {
-        (Some(408 | 429 | 500..), _) => Class::Transient,
+        (Some(408 | 429 | 500..), _) => FailureClass::Transient,
         // No HTTP response is involved: the file system reports it.
-        (None, Error::NotFound { .. }) => Class::Missing,
+        (None, Error::NotFound { .. }) => FailureClass::Missing,
         // A 409 without a known error code.
-        (Some(409), _) => Class::Transient,
-        (Some(_), _) => Class::Config,
-        (None, _) if details.connection.is_some() => Class::Transient,
+        (Some(409), _) => FailureClass::Transient,
+        (Some(_), _) => FailureClass::Config,
+        (None, _) if details.connection.is_some() => FailureClass::Transient,
         (None, Error::Generic { source, .. }) => class_of_io(source.as_ref()),
-        (None, Error::JoinError { .. }) => Class::Transient,
-        (None, _) => Class::Config,
+        (None, Error::JoinError { .. }) => FailureClass::Transient,
+        (None, _) => FailureClass::Config,
     }
 }
 
 /// Classifies a file system error. A full or busy disk may recover, so such errors are transient.
-fn class_of_io(source: &(dyn std::error::Error + Send + Sync + 'static)) -> Class {
+fn class_of_io(source: &(dyn std::error::Error + Send + Sync + 'static)) -> FailureClass {
     use std::io::ErrorKind as Kind;
     let mut source: Option<&dyn std::error::Error> = Some(source);
     while let Some(error) = source {
         if let Some(error) = error.downcast_ref::<std::io::Error>() {
             return match error.kind() {
-                Kind::NotFound | Kind::PermissionDenied | Kind::ReadOnlyFilesystem => Class::Config,
-                Kind::NotADirectory | Kind::IsADirectory | Kind::InvalidFilename => Class::Config,
-                _ => Class::Transient,
+                Kind::NotFound | Kind::PermissionDenied | Kind::ReadOnlyFilesystem => {
+                    FailureClass::Config
+                }
+                Kind::NotADirectory | Kind::IsADirectory | Kind::InvalidFilename => {
+                    FailureClass::Config
+                }
+                _ => FailureClass::Transient,
             };
         }
         source = error.source();
     }
-    Class::Transient
+    FailureClass::Transient
 }
 
 /// Collapses whitespace and truncates the text to fit a log line.

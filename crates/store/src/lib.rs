@@ -4,10 +4,10 @@
 //! The crate has two layers:
 //!
 //! * [`Store`] performs single operations: put, get, list, delete, and moves to and from the trash. It retries
-//!   transient errors as [`Patience`] allows and classifies all errors as a [`Failure`]. The `sizegate claim` commands
+//!   transient errors as [`RetryPolicy`] allows and classifies all errors as a [`Failure`]. The `sizegate claim` commands
 //!   use it directly.
-//! * [`Service`] runs the proxy's store traffic on a thread of its own. Through its [`Handle`], connections upload
-//!   values, read them back through a shared cache with bounded memory ([`Values`]), and find out which topics hold
+//! * [`StoreService`] runs the proxy's store traffic on a thread of its own. Through its [`StoreHandle`], connections upload
+//!   values, read them back through a shared cache with bounded memory ([`ValueReader`]), and find out which topics hold
 //!   tickets.
 //!
 //! The ticket format, signatures and object keys are defined in `sizegate-ticket`, which does no I/O.
@@ -28,6 +28,7 @@
 )]
 
 mod code;
+mod compat;
 mod connect;
 mod digests;
 mod failure;
@@ -45,9 +46,9 @@ mod versions;
 pub use code::StoreCode;
 pub use connect::has_option;
 pub use failure::Failure;
-pub use retry::Patience;
-pub use service::{Handle, NewObject, Offloaded, Service, Upload, Uploaded};
-pub use store::{Listed, Put, Store};
+pub use retry::RetryPolicy;
+pub use service::{NewObject, Offloaded, StoreHandle, StoreService, Upload, Uploaded};
+pub use store::{ObjectInfo, PutOutcome, Store};
 pub use ticket_topics::TopicListing;
-pub use trash::Moved;
-pub use values::{Progress, ValuePin, Values, Waiting, WantedValue};
+pub use trash::MoveOutcome;
+pub use values::{PendingValue, ReadProgress, ValuePin, ValueReader, WantedValue};

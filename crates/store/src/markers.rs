@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sizegate_ticket::{Class, Namespace, ObjectKey, UsedKey};
+use sizegate_ticket::{FailureClass, Namespace, ObjectKey, UsedKey};
 
 use crate::failure::Failure;
-use crate::store::{Put, Store};
+use crate::store::{PutOutcome, Store};
 
 /// Topic markers are written again at this age, well before the shortest lifecycle rule (one day) expires them.
 pub(crate) const TOPIC_RENEWAL: Duration = Duration::from_secs(6 * 3_600);
@@ -64,7 +64,7 @@ impl Store {
     }
 
     /// Records that a key signs tickets.
-    pub(crate) async fn write_key_marker(&self, marker: &ObjectKey) -> Result<Put, Failure> {
+    pub(crate) async fn write_key_marker(&self, marker: &ObjectKey) -> Result<PutOutcome, Failure> {
         self.put(marker, &Bytes::new(), KEY_RENEWAL).await
     }
 
@@ -81,7 +81,7 @@ impl Store {
         }
         serde_json::from_slice(&content).map(Some).map_err(|_| {
             let text = format!("{} is not a marker that sizegate wrote", marker.key());
-            Failure::new(Class::Config, "UnexpectedResponse", text)
+            Failure::new(FailureClass::Config, "UnexpectedResponse", text)
         })
     }
 
@@ -90,7 +90,7 @@ impl Store {
         &self,
         marker: &ObjectKey,
         content: TopicMarker,
-    ) -> Result<Put, Failure> {
+    ) -> Result<PutOutcome, Failure> {
         let content = match content.since {
             0 => Vec::new(),
             _ => serde_json::to_vec(&content).unwrap_or_default(),

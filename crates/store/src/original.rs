@@ -6,9 +6,9 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use sizegate_protocol::codec::{Decoders, End, Output};
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders};
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_ticket::{Class, Digest, ObjectForm, ObjectKey, Ticket};
+use sizegate_ticket::{Digest, FailureClass, ObjectForm, ObjectKey, Ticket};
 
 use crate::failure::Failure;
 use crate::store::Store;
@@ -20,7 +20,7 @@ impl Store {
     /// Reads the value of a verified ticket.
     ///
     /// # Errors
-    /// [`Class::Corrupt`] is final: the object was read and does not match the ticket.
+    /// [`FailureClass::Corrupt`] is final: the object was read and does not match the ticket.
     pub async fn value(&self, ticket: &Ticket, key: &ObjectKey) -> Result<Bytes, Failure> {
         let object_bytes = ticket.object_bytes.unwrap_or(ticket.size);
         // An object is never larger than its value. Such a ticket would make us read more than its stated size.
@@ -37,7 +37,7 @@ impl Store {
 }
 
 fn corrupt(code: &str, text: &str) -> Failure {
-    Failure::new(Class::Corrupt, code, text)
+    Failure::new(FailureClass::Corrupt, code, text)
 }
 
 /// Decodes an object and verifies the value's size and digest.
@@ -61,7 +61,7 @@ fn restore(object: Bytes, form: ObjectForm, size: u64, digest: &Digest) -> Resul
 fn decompress(object: &[u8], size: u64) -> Result<Bytes, Failure> {
     struct Collector(Vec<u8>);
 
-    impl Output for Collector {
+    impl DecodeSink for Collector {
         fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
             self.0.extend_from_slice(bytes);
             ControlFlow::Continue(())
@@ -77,7 +77,7 @@ fn decompress(object: &[u8], size: u64) -> Result<Bytes, Failure> {
         .decoder(Codec::Zstd, size)
         .decode(object, &mut value);
     match decoded {
-        Ok(End::Complete) => Ok(value.0.into()),
+        Ok(DecodeOutcome::Complete) => Ok(value.0.into()),
         Ok(_) => Err(corrupt("SizeMismatch", "longer than the ticket says")),
         Err(error) => Err(corrupt("Undecodable", error.label())),
     }

@@ -4,14 +4,14 @@ use std::future::Future;
 use std::time::Duration;
 
 use sizegate_protocol::backoff::{Backoff, Jitter};
-use sizegate_ticket::Class;
+use sizegate_ticket::FailureClass;
 
 use crate::failure::Failure;
 use crate::transport::Attempt;
 
 /// The retry policy and timeouts of a store operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct RetryPolicy {
     /// The maximum number of attempts. At least one is always made.
     pub attempts: u32,
     /// The maximum delay after the first attempt, which doubles after each further one. The actual delay is drawn
@@ -26,7 +26,7 @@ pub struct Patience {
     pub least_rate_bytes: u32,
 }
 
-impl Default for Patience {
+impl Default for RetryPolicy {
     fn default() -> Self {
         Self {
             attempts: 5,
@@ -38,7 +38,7 @@ impl Default for Patience {
     }
 }
 
-impl Patience {
+impl RetryPolicy {
     /// Returns how long an attempt may go without progress while `bytes` are being transferred unobserved.
     fn stall_timeout(&self, bytes: usize) -> Duration {
         let millis = (bytes as u64).saturating_mul(1_000);
@@ -67,7 +67,7 @@ impl Patience {
                 Some(Err(failure)) => failure,
                 None => Failure::timeout(),
             };
-            if left == 0 || failure.class != Class::Transient {
+            if left == 0 || failure.class != FailureClass::Transient {
                 return Err(failure);
             }
             tokio::time::sleep(backoff.next_jittered(Jitter::Full)).await;

@@ -1,6 +1,6 @@
 //! Runs all of the proxy's store requests on one dedicated thread.
 //!
-//! Connections hold a [`Handle`] and receive each result through a oneshot channel. An upload that has started runs to
+//! Connections hold a [`StoreHandle`] and receive each result through a oneshot channel. An upload that has started runs to
 //! completion, even if its connection has closed.
 
 mod uploader;
@@ -22,21 +22,21 @@ pub use self::uploader::{NewObject, Offloaded, Upload, Uploaded};
 use crate::failure::Failure;
 use crate::store::Store;
 use crate::ticket_topics::TicketTopics;
-use crate::values::Values;
+use crate::values::ValueReader;
 
 type Response<T> = oneshot::Receiver<Result<T, Failure>>;
 
-/// A handle to the [`Service`]. Cheap to clone.
+/// A handle to the [`StoreService`]. Cheap to clone.
 #[derive(Clone)]
-pub struct Handle {
+pub struct StoreHandle {
     runtime: runtime::Handle,
     tasks: TaskTracker,
     uploader: Arc<Uploader>,
-    values: Arc<Values>,
+    values: Arc<ValueReader>,
 }
 
-impl Handle {
-    /// Starts an upload, which continues even if the receiver is dropped. Fails after [`Service::finish`].
+impl StoreHandle {
+    /// Starts an upload, which continues even if the receiver is dropped. Fails after [`StoreService::finish`].
     pub fn upload(&self, upload: Upload) -> Response<Uploaded> {
         let uploader = Arc::clone(&self.uploader);
         self.start(async move {
@@ -49,7 +49,7 @@ impl Handle {
         })
     }
 
-    /// Like [`Handle::upload`], and responds only once every replica will redeem the ticket.
+    /// Like [`StoreHandle::upload`], and responds only once every replica will redeem the ticket.
     ///
     /// `record` identifies the record across retries of its batch, so that each retry names the same object.
     pub fn offload(&self, upload: Upload, record: Vec<u8>) -> Response<Offloaded> {
@@ -98,7 +98,7 @@ impl Handle {
     }
 
     /// Returns the reader for the original values of tickets.
-    pub const fn values(&self) -> &Arc<Values> {
+    pub const fn values(&self) -> &Arc<ValueReader> {
         &self.values
     }
 
@@ -114,13 +114,13 @@ impl Handle {
 }
 
 /// The owner of the store thread. Running uploads complete even after it is dropped.
-pub struct Service {
-    handle: Handle,
+pub struct StoreService {
+    handle: StoreHandle,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Service {
+impl StoreService {
     /// Starts the store thread. Values read for consumers may use up to `values_bytes` of memory.
     ///
     /// # Errors
@@ -137,14 +137,14 @@ impl Service {
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let topics = Arc::new(TicketTopics::new(store.clone()));
-        let values = Values::new(
+        let values = ValueReader::new(
             store.clone(),
             Arc::clone(&topics),
             Arc::clone(&metrics),
             runtime.handle().clone(),
             values_bytes,
         );
-        let handle = Handle {
+        let handle = StoreHandle {
             values: Arc::new(values),
             runtime: runtime.handle().clone(),
             tasks: tasks.clone(),
@@ -168,7 +168,7 @@ impl Service {
     }
 
     /// Returns a handle to the service.
-    pub fn handle(&self) -> Handle {
+    pub fn handle(&self) -> StoreHandle {
         self.handle.clone()
     }
 
@@ -181,7 +181,7 @@ impl Service {
     }
 }
 
-impl Drop for Service {
+impl Drop for StoreService {
     fn drop(&mut self) {
         self.stop.cancel();
     }

@@ -18,10 +18,10 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
-use sizegate_ticket::{Class, ObjectKey};
+use sizegate_ticket::{FailureClass, ObjectKey};
 
 use crate::failure::{ErrorDetails, Failure};
-use crate::retry::Patience;
+use crate::retry::RetryPolicy;
 
 /// An object store and sizegate's folder within it.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub struct Store {
     backend: Arc<ArcSwap<Backend>>,
     folder: Path,
     is_local: bool,
-    pub(crate) retry_policy: Patience,
+    pub(crate) retry_policy: RetryPolicy,
 }
 
 /// The part of a store that a reload replaces.
@@ -50,7 +50,7 @@ impl fmt::Debug for Store {
 
 /// The outcome of [`Store::put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Put {
+pub enum PutOutcome {
     /// The object was written.
     Created,
     /// The object already existed and was recent enough.
@@ -59,7 +59,7 @@ pub enum Put {
     Renewed,
 }
 
-impl Put {
+impl PutOutcome {
     /// Returns the metric label.
     pub const fn label(self) -> &'static str {
         match self {
@@ -72,7 +72,7 @@ impl Put {
 
 /// The metadata of a stored object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct ObjectInfo {
     /// The object's key, relative to the store's folder.
     pub key: String,
     /// The object's size.
@@ -91,7 +91,7 @@ impl Store {
             backend: Arc::new(ArcSwap::from_pointee(backend)),
             folder,
             is_local: false,
-            retry_policy: Patience::default(),
+            retry_policy: RetryPolicy::default(),
         }
     }
 
@@ -117,7 +117,7 @@ impl Store {
     }
 
     /// Returns the store with a different retry policy.
-    pub fn with_patience(mut self, patience: Patience) -> Self {
+    pub fn with_retry_policy(mut self, patience: RetryPolicy) -> Self {
         self.retry_policy = patience;
         self
     }
@@ -130,7 +130,7 @@ impl Store {
     ///
     /// # Errors
     /// The store could not be queried.
-    pub async fn head(&self, key: &ObjectKey) -> Result<Option<Listed>, Failure> {
+    pub async fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, Failure> {
         let (client, path) = (self.client(), self.path(key.key()));
         let result = self
             .retry_policy
@@ -164,9 +164,9 @@ impl Store {
         unless_missing(deleted).map(drop)
     }
 
-    fn listed(&self, object: &ObjectMeta) -> Listed {
+    fn listed(&self, object: &ObjectMeta) -> ObjectInfo {
         let relative = object.location.prefix_match(&self.folder);
-        Listed {
+        ObjectInfo {
             key: relative.map_or_else(
                 || object.location.to_string(),
                 |parts| Path::from_iter(parts).to_string(),
@@ -180,7 +180,7 @@ impl Store {
 /// Turns the failure for a missing object into `None`.
 fn unless_missing<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match result {
-        Err(failure) if failure.class == Class::Missing => Ok(None),
+        Err(failure) if failure.class == FailureClass::Missing => Ok(None),
         result => result.map(Some),
     }
 }

@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sizegate_ticket::{Class, Namespace, ObjectKey, SigningKey, prefix_of};
+use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, prefix_of};
 
 use crate::failure::Failure;
 use crate::markers::{KEY_RENEWAL, TOPIC_RENEWAL, TopicMarker};
-use crate::store::{Put, Store};
+use crate::store::{PutOutcome, Store};
 
 /// How often replicas list the store, and how long they trust the result. All replicas must use the same values, so
 /// these are not configurable, and a release may never lengthen the time for which a listing is trusted.
@@ -207,7 +207,7 @@ impl TicketTopics {
     /// A transient failure. Any other failure is left to the upload, which also makes the prefix visible.
     pub(crate) async fn mark_for_upload(&self, prefix: &str) -> Result<(), Failure> {
         match self.mark(prefix, true).await {
-            Err(failure) if failure.class == Class::Transient => Err(failure),
+            Err(failure) if failure.class == FailureClass::Transient => Err(failure),
             _ => Ok(()),
         }
     }
@@ -227,7 +227,7 @@ impl TicketTopics {
             let is_reusable = match result {
                 Ok(()) => at.elapsed() < TOPIC_RENEWAL && locked(&topic.visible_since).is_some(),
                 // Callers that were waiting for the failed attempt share its result.
-                Err(failure) if failure.class == Class::Transient => *at > requested_at,
+                Err(failure) if failure.class == FailureClass::Transient => *at > requested_at,
                 Err(_) => at.elapsed() < DENIED_BACKOFF,
             };
             if is_reusable {
@@ -247,7 +247,7 @@ impl TicketTopics {
     ) -> Result<(), Failure> {
         let content = match self.history(prefix, topic).await {
             Ok(Some(content)) => content,
-            Err(failure) if failure.class == Class::Transient || !is_for_upload => {
+            Err(failure) if failure.class == FailureClass::Transient || !is_for_upload => {
                 return Err(failure);
             }
             // The topic is known only from a ticket. A marker would make the wrong store look like the right one.
@@ -260,7 +260,7 @@ impl TicketTopics {
         };
         let marker = ObjectKey::topic_marker(prefix);
         let put = self.store.write_topic_marker(&marker, content).await?;
-        if put == Put::Created && content.since > 0 {
+        if put == PutOutcome::Created && content.since > 0 {
             *locked(&topic.visible_since) = None;
         }
         topic.had_marker.store(true, Ordering::Relaxed);
@@ -307,7 +307,7 @@ impl TicketTopics {
             keys.insert(marker.clone(), Instant::now());
         }
         if let Err(failure) = self.store.write_key_marker(&marker).await {
-            tracing::debug!(key = key.id(), %failure, "could not write the key marker");
+            tracing::debug!(target: "sizegate::claim::ticket_topics", key = key.id(), %failure, "could not write the key marker");
         }
     }
 
@@ -330,7 +330,7 @@ impl TicketTopics {
         let marker = ObjectKey::topic_marker(prefix);
         let uri = state.namespace.as_ref().map(|of| of.uri(&marker));
         Err(Failure::new(
-            Class::Config,
+            FailureClass::Config,
             "NoTraceInStore",
             format_args!(
                 "the store has no trace of this topic from when the ticket was written. Check claim_check.store and its \

@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::ObjectStoreExt as _;
-use sizegate_ticket::{Class, ObjectKey};
+use sizegate_ticket::{FailureClass, ObjectKey};
 
 use crate::failure::Failure;
-use crate::store::{Listed, Store};
+use crate::store::{ObjectInfo, Store};
 
 /// The outcome of moving an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moved {
+pub enum MoveOutcome {
     /// The object was moved.
     Moved,
     /// The object has been written again, so it stays.
@@ -35,7 +35,7 @@ pub enum Moved {
 /// a second, so a later write can be distinguished from the listed one.
 const TIMESTAMP_PRECISION: Duration = Duration::from_secs(1);
 
-fn is_same_write(current: &Listed, listed: &Listed) -> bool {
+fn is_same_write(current: &ObjectInfo, listed: &ObjectInfo) -> bool {
     let difference = current
         .written
         .duration_since(listed.written)
@@ -47,7 +47,7 @@ impl Store {
     /// Reads an object from its key or, if it is missing there, from the trash.
     ///
     /// # Errors
-    /// As for [`Store::get`]. [`Class::Missing`] means that it is in neither location.
+    /// As for [`Store::get`]. [`FailureClass::Missing`] means that it is in neither location.
     pub async fn object(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
         self.object_and_map(key, bytes, |object| object).await
     }
@@ -60,12 +60,14 @@ impl Store {
         map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
     ) -> Result<T, Failure> {
         let missing = match self.get_and_map(key, bytes, map_object.clone()).await {
-            Err(failure) if failure.class == Class::Missing => failure,
+            Err(failure) if failure.class == FailureClass::Missing => failure,
             found => return found,
         };
         match self.get_and_map(&key.in_trash(), bytes, map_object).await {
             Ok(object) => Ok(object),
-            Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
+            Err(failure)
+                if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) =>
+            {
                 Err(missing)
             }
             // The object may be in the trash.
@@ -77,7 +79,7 @@ impl Store {
     ///
     /// # Errors
     /// The store could not be queried.
-    pub async fn look(&self, key: &ObjectKey) -> Result<Option<Listed>, Failure> {
+    pub async fn locate(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, Failure> {
         match self.head(key).await? {
             Some(current) => Ok(Some(current)),
             None => self.head(&key.in_trash()).await,
@@ -88,21 +90,25 @@ impl Store {
     ///
     /// # Errors
     /// The object may be at its key, in the trash, or in both.
-    pub async fn put_into_trash(&self, key: &ObjectKey, listed: &Listed) -> Result<Moved, Failure> {
-        let is_same = |current: &Listed| is_same_write(current, listed);
+    pub async fn put_into_trash(
+        &self,
+        key: &ObjectKey,
+        listed: &ObjectInfo,
+    ) -> Result<MoveOutcome, Failure> {
+        let is_same = |current: &ObjectInfo| is_same_write(current, listed);
         match self.head(key).await? {
-            None => return Ok(Moved::Gone),
-            Some(current) if !is_same(&current) => return Ok(Moved::Written),
+            None => return Ok(MoveOutcome::Gone),
+            Some(current) if !is_same(&current) => return Ok(MoveOutcome::Written),
             Some(_) => {}
         }
         if !self.copy(key, &key.in_trash()).await? {
-            return Ok(Moved::Gone);
+            return Ok(MoveOutcome::Gone);
         }
         // Copying takes time, and an object that was written meanwhile has a new ticket.
         match self.head(key).await? {
-            None => Ok(Moved::Gone),
-            Some(current) if !is_same(&current) => Ok(Moved::Written),
-            Some(_) => self.delete(key).await.map(|()| Moved::Moved),
+            None => Ok(MoveOutcome::Gone),
+            Some(current) if !is_same(&current) => Ok(MoveOutcome::Written),
+            Some(_) => self.delete(key).await.map(|()| MoveOutcome::Moved),
         }
     }
 
@@ -110,12 +116,12 @@ impl Store {
     ///
     /// # Errors
     /// The object may be at its key, in the trash, or in both.
-    pub async fn restore(&self, key: &ObjectKey) -> Result<Moved, Failure> {
+    pub async fn restore(&self, key: &ObjectKey) -> Result<MoveOutcome, Failure> {
         let trash = key.in_trash();
         let moved = match self.head(key).await? {
-            Some(_) => Moved::Written,
-            None if self.copy(&trash, key).await? => Moved::Moved,
-            None => return Ok(Moved::Gone),
+            Some(_) => MoveOutcome::Written,
+            None if self.copy(&trash, key).await? => MoveOutcome::Moved,
+            None => return Ok(MoveOutcome::Gone),
         };
         self.delete(&trash).await?;
         Ok(moved)
@@ -128,13 +134,13 @@ impl Store {
     pub async fn remove_from_trash(
         &self,
         key: &ObjectKey,
-        listed: &Listed,
-    ) -> Result<Moved, Failure> {
+        listed: &ObjectInfo,
+    ) -> Result<MoveOutcome, Failure> {
         let trash = key.in_trash();
         match self.head(&trash).await? {
-            None => Ok(Moved::Gone),
-            Some(current) if !is_same_write(&current, listed) => Ok(Moved::Written),
-            Some(_) => self.delete(&trash).await.map(|()| Moved::Moved),
+            None => Ok(MoveOutcome::Gone),
+            Some(current) if !is_same_write(&current, listed) => Ok(MoveOutcome::Written),
+            Some(_) => self.delete(&trash).await.map(|()| MoveOutcome::Moved),
         }
     }
 
@@ -150,7 +156,7 @@ impl Store {
             })
             .await;
         match copied {
-            Err(failure) if failure.class == Class::Missing => return Ok(false),
+            Err(failure) if failure.class == FailureClass::Missing => return Ok(false),
             copied => copied?,
         }
         let (Some(original), Some(copy)) = (self.head(from).await?, self.head(to).await?) else {

@@ -28,19 +28,19 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use self::cache::Cache;
 use self::progress::ReadState;
-pub use self::progress::{Progress, ValuePin, Waiting};
+pub use self::progress::{PendingValue, ReadProgress, ValuePin};
 use self::reader::Reader;
 pub use self::wanted::WantedValue;
 use crate::store::Store;
 use crate::ticket_topics::TicketTopics;
 
 /// The shared reader and cache of values.
-pub struct Values {
+pub struct ValueReader {
     reader: Arc<Reader>,
     runtime: runtime::Handle,
 }
 
-impl Values {
+impl ValueReader {
     /// Creates a reader whose values use at most `bytes` in total. A single larger value may exceed that.
     pub(crate) fn new(
         store: Store,
@@ -56,17 +56,17 @@ impl Values {
     }
 
     /// Returns the size of the memory pool.
-    pub fn room_bytes(&self) -> u64 {
+    pub fn capacity_bytes(&self) -> u64 {
         self.reader.capacity_bytes()
     }
 
     /// Reserves memory for data other than a value, such as a decompressed batch. Returns `None` instead of waiting.
-    pub fn try_room(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+    pub fn try_reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         self.reader.try_reserve(bytes)
     }
 
-    /// Like [`Values::try_room`], but waits for the memory in FIFO order.
-    pub async fn room(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+    /// Like [`ValueReader::try_reserve`], but waits for the memory in FIFO order.
+    pub async fn reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         self.reader.reserve(bytes).await
     }
 
@@ -83,12 +83,12 @@ impl Values {
 
     /// Starts reading a value, or joins the read that is running. If no memory is free, the read waits for it when
     /// `wait_for_memory` is set; otherwise this returns `None`.
-    pub fn begin(&self, wanted: &WantedValue, wait_for_memory: bool) -> Option<Waiting> {
+    pub fn begin(&self, wanted: &WantedValue, wait_for_memory: bool) -> Option<PendingValue> {
         let key = wanted.key();
         let mut cache = self.reader.lock();
         match cache.find(&key) {
             Some(read) if read.admits(&wanted.ticket) => {
-                if matches!(&*read.progress.borrow(), Progress::Here(_)) {
+                if matches!(&*read.progress.borrow(), ReadProgress::Here(_)) {
                     self.reader.metrics.cache_hits.inc();
                 }
                 return Some(read.subscribe());

@@ -1,7 +1,7 @@
 //! Queries object versions, so that `claim doctor` can tell whether a deleted object is really removed.
 
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _};
-use sizegate_ticket::{Class, ObjectKey};
+use sizegate_ticket::{FailureClass, ObjectKey};
 
 use crate::failure::Failure;
 use crate::store::Store;
@@ -31,7 +31,7 @@ impl Store {
         });
         match read.await {
             Ok(()) => Ok(true),
-            Err(failure) if failure.class == Class::Missing => Ok(false),
+            Err(failure) if failure.class == FailureClass::Missing => Ok(false),
             Err(failure) => Err(failure),
         }
     }

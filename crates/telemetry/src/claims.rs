@@ -135,7 +135,7 @@ pub struct ClaimCounts {
 
 impl ClaimCounts {
     /// Counts a record that was written to the fallback topic.
-    pub fn fell_back(&self, class: &str) {
+    pub fn count_fallback(&self, class: &str) {
         *locked(&self.last_fallback) = Some(Instant::now());
         increment_by_label(&CLASSES, &self.fallback_records, class);
     }
@@ -258,7 +258,7 @@ impl ClaimMetrics {
     }
 
     /// Ends the hold on a record. Returns true if there was one.
-    pub fn let_go(&self, position: &RecordPosition) -> bool {
+    pub fn release_hold(&self, position: &RecordPosition) -> bool {
         locked(&self.held).remove(position).is_some()
     }
 
@@ -439,8 +439,8 @@ mod tests {
         metrics.write(&mut text);
         assert_eq!(text, "");
         metrics.topic("a").offloaded_bytes.inc_by(307_206);
-        metrics.topic("b").fell_back("missing");
-        metrics.topic("c").fell_back("missing");
+        metrics.topic("b").count_fallback("missing");
+        metrics.topic("c").count_fallback("missing");
         metrics.store_request("put", "created", Duration::from_millis(3));
         metrics.write(&mut text);
         for line in [

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
-use sizegate_protocol::inspect::SizesTally;
+use sizegate_protocol::inspect::SizeBuckets;
 use sizegate_protocol::vocabulary::{SIZE_BOUNDS_BYTES, TIME_BOUNDS_NANOS};
 
 /// The bounds as `le` labels, in base units.
@@ -81,7 +81,7 @@ impl SizeHistogram {
 
     /// Counts the sizes of one batch's records at once.
     #[inline]
-    pub fn observe_tally(&self, tally: &SizesTally) {
+    pub fn observe_tally(&self, tally: &SizeBuckets) {
         if tally.count() > 0 {
             let buckets = self.buckets.counts.iter().zip(tally.by_bucket());
             for (counter, count) in buckets.filter(|(_, count)| **count > 0) {

@@ -23,6 +23,7 @@
 
 mod claims;
 mod clients;
+mod compat;
 mod counters;
 mod kafka_names;
 mod labels;
@@ -42,13 +43,14 @@ pub use claims::{
 pub use clients::{ClientConnection, ClientView, ConnectedClients};
 pub use counters::{Counter, SizeBucket, SizeDistribution, SizeHistogram, TimeHistogram};
 pub use kafka_names::api_name;
-pub use metrics::{FamilyFit, LiveState, Metrics};
-pub use observations::{Observation, Observations, Seen};
+pub use metrics::{FamilyAlignment, LiveState, Metrics};
+pub use observations::{Observation, ObservationEntry, Observations};
 pub use observed::{
-    FetchSetting, Lingering, OVERSIZED_NOTE, Observed, OversizedFetch, Peer, Stuck, stuck_note,
+    FetchSetting, LingeringRecord, OVERSIZED_NOTE, ObserverFindings, OversizedFetch, Peer,
+    StuckConsumer, stuck_note,
 };
 pub use recent::RecentGroup;
-pub use refusals::{BrokerRefusal, RefusalQuery, RefusalRecord, Refusals, Refused};
+pub use refusals::{BrokerRefusal, RefusalEntry, RefusalQuery, RefusalRecord, Refusals};
 pub use topic::{
     BatchCounts, CodecMetrics, GateCounts, LargestSizes, LastSizes, OTHER, TopicMetrics,
 };

@@ -18,7 +18,7 @@ use prometheus::{
 };
 use sizegate_protocol::vocabulary::{Codec, Histograms};
 
-pub use self::live_state::{FamilyFit, LiveState};
+pub use self::live_state::{FamilyAlignment, LiveState};
 use self::process::ProcessCounters;
 use self::scrape::Scrape;
 use crate::claims::ClaimMetrics;
@@ -207,7 +207,7 @@ impl Metrics {
     /// Returns the histogram of the time taken to measure one batch.
     #[inline]
     pub fn inspection_seconds(&self, codec: Codec) -> &TimeHistogram {
-        codec.of_each(&self.process.inspection_seconds)
+        codec.select(&self.process.inspection_seconds)
     }
 
     /// Counts a request or response that violates the Kafka protocol. `reason` must come from a fixed set.
@@ -250,7 +250,7 @@ impl Metrics {
 
     /// Registers the source of limits and control plane status that each scrape queries. Only the first call has an
     /// effect.
-    pub fn ask(&self, live_state: Weak<dyn LiveState>) {
+    pub fn set_live_state(&self, live_state: Weak<dyn LiveState>) {
         // A second call would be a bug in the caller, but no reason to go without metrics.
         let _ = self.live_state.set(live_state);
     }

@@ -55,7 +55,7 @@ struct ObservationTable<S: Observation> {
 
 #[derive(Debug)]
 struct Entry<S> {
-    seen: Seen<S>,
+    seen: ObservationEntry<S>,
     sequence: u64,
     /// Repeats since the last line.
     more: u64,
@@ -65,7 +65,7 @@ struct Entry<S> {
 
 /// An observation with its count and times.
 #[derive(Debug, Clone, Serialize)]
-pub struct Seen<S> {
+pub struct ObservationEntry<S> {
     /// The latest state of the observation.
     #[serde(flatten)]
     pub observation: S,
@@ -132,7 +132,7 @@ impl<S: Observation> Observations<S> {
     }
 
     /// Returns all stored observations, most recent first.
-    pub fn view(&self) -> Vec<Seen<S>> {
+    pub fn view(&self) -> Vec<ObservationEntry<S>> {
         let table = self.lock();
         let mut entries: Vec<_> = table.entries.values().collect();
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.sequence));
@@ -173,7 +173,7 @@ impl<S: Observation> ObservationTable<S> {
         self.logged.increase_by(usize::from(is_logged));
         self.overflow.increase_by(u64::from(!is_logged));
         let entry = Entry {
-            seen: Seen {
+            seen: ObservationEntry {
                 observation: observation.clone(),
                 count: 1,
                 first_at: at,

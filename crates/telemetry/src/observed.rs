@@ -10,16 +10,16 @@ use crate::observations::{Observation, Observations, truncated};
 
 /// The findings of all observing gates.
 #[derive(Debug, Default)]
-pub struct Observed {
+pub struct ObserverFindings {
     /// Records that lingered.
-    pub lingering: Observations<Lingering>,
+    pub lingering: Observations<LingeringRecord>,
     /// Batches larger than the consumer's own fetch settings.
     pub oversized: Observations<OversizedFetch>,
     /// Consumers that fetch the same large batch repeatedly.
-    pub stuck: Observations<Stuck>,
+    pub stuck: Observations<StuckConsumer>,
 }
 
-impl Observed {
+impl ObserverFindings {
     /// Logs the repeats counted since the last call.
     pub fn summarise(&self) {
         self.lingering.summarise();
@@ -52,7 +52,7 @@ impl Peer {
 
 /// A record that probably waited in its producer although no other record could join its batch (KAFKA-21068).
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Lingering {
+pub struct LingeringRecord {
     /// The topic.
     pub topic: String,
     /// The producer.
@@ -75,7 +75,7 @@ const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size,
     reference (claim check). If it is not, nothing waited: the application gave the record a timestamp that long before it \
     sent it.";
 
-impl Lingering {
+impl LingeringRecord {
     /// Creates the observation for one record in a batch of `batch_bytes`.
     pub fn new(topic: &str, producer: Peer, lingered: Duration, batch_bytes: u64) -> Self {
         Self {
@@ -89,7 +89,7 @@ impl Lingering {
     }
 }
 
-impl Observation for Lingering {
+impl Observation for LingeringRecord {
     type Key = (String, String, String);
 
     fn key(&self) -> Self::Key {
@@ -224,7 +224,7 @@ impl Observation for OversizedFetch {
 
 /// A consumer that was served the same large batch repeatedly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Stuck {
+pub struct StuckConsumer {
     /// The topic.
     pub topic: String,
     /// The partition.
@@ -264,7 +264,7 @@ pub const fn stuck_note(is_behind: bool) -> &'static str {
     }
 }
 
-impl Observation for Stuck {
+impl Observation for StuckConsumer {
     type Key = (String, i32, String);
 
     fn key(&self) -> Self::Key {
@@ -310,8 +310,8 @@ mod tests {
         Peer::new("checkout", "apache-kafka-java/4.3.0", "10.0.0.7:51234")
     }
 
-    fn lines(act: impl FnOnce(&Observed)) -> Vec<serde_json::Value> {
-        json_lines(|| act(&Observed::default()))
+    fn lines(act: impl FnOnce(&ObserverFindings)) -> Vec<serde_json::Value> {
+        json_lines(|| act(&ObserverFindings::default()))
     }
 
     #[test]
@@ -320,7 +320,7 @@ mod tests {
             let lingered = Duration::from_millis(1_003);
             observed
                 .lingering
-                .record(Lingering::new("orders", peer(), lingered, 1_048_650));
+                .record(LingeringRecord::new("orders", peer(), lingered, 1_048_650));
             observed.oversized.record(OversizedFetch {
                 topic: "orders".into(),
                 partition: 3,
@@ -332,7 +332,7 @@ mod tests {
                 setting_bytes: 1_048_576,
                 note: OVERSIZED_NOTE,
             });
-            observed.stuck.record(Stuck {
+            observed.stuck.record(StuckConsumer {
                 topic: "orders".into(),
                 partition: 3,
                 offset: 17,
@@ -378,12 +378,12 @@ mod tests {
 
     #[test]
     fn the_largest_is_kept_and_the_rest_is_as_last_seen() {
-        let observed = Observed::default();
+        let observed = ObserverFindings::default();
         for (ms, bytes) in [(1_000, 5_000_000), (1_010, 1_000_000)] {
             let lingered = Duration::from_millis(ms);
             observed
                 .lingering
-                .record(Lingering::new("orders", peer(), lingered, bytes));
+                .record(LingeringRecord::new("orders", peer(), lingered, bytes));
         }
         let view = serde_json::to_value(observed.lingering.view()).unwrap();
         let view = &view[0];

@@ -13,7 +13,7 @@ use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::refusals::Refused;
+use crate::refusals::RefusalEntry;
 
 /// The maximum number of groups.
 const MAX_GROUPS: usize = 500;
@@ -126,7 +126,7 @@ impl Group {
 }
 
 impl Recent {
-    pub(crate) fn add(&self, refused: &Refused) {
+    pub(crate) fn add(&self, refused: &RefusalEntry) {
         let (key, at, id, software) = Key::of(refused);
         let minute = minute_of(at);
         let mut groups = self.lock();
@@ -204,10 +204,10 @@ impl Group {
 }
 
 impl Key {
-    fn of(refused: &Refused) -> (Self, SystemTime, &str, &str) {
+    fn of(refused: &RefusalEntry) -> (Self, SystemTime, &str, &str) {
         let short = |text: &str| first_chars(text, MAX_NAME_CHARS).to_owned();
         match refused {
-            Refused::Sizegate(refusal) => (
+            RefusalEntry::Sizegate(refusal) => (
                 Self {
                     topic: short(&refusal.topic),
                     gate: Some(refusal.gate),
@@ -219,7 +219,7 @@ impl Key {
                 &refusal.id,
                 &refusal.software,
             ),
-            Refused::Broker(refusal) => (
+            RefusalEntry::Broker(refusal) => (
                 Self {
                     topic: short(&refusal.topic),
                     gate: refusal.gate,
@@ -248,7 +248,7 @@ mod tests {
     }
 
     fn add(recent: &Recent, client_id: &str, seconds: u64) {
-        recent.add(&Refused::Sizegate(Arc::new(RefusalRecord {
+        recent.add(&RefusalEntry::Sizegate(Arc::new(RefusalRecord {
             at: at(seconds),
             id: seconds.to_string(),
             client_id: client_id.into(),

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use serde::{Serialize, Serializer};
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
 
 use crate::recent::{Recent, RecentGroup};
 
@@ -44,7 +44,7 @@ pub struct RefusalRecord {
     /// The limit that the size was compared with.
     pub limit_bytes: u64,
     /// The source of the limit.
-    pub source: Source,
+    pub source: LimitSource,
     /// The rule that set the limit.
     pub rule: Option<String>,
     /// The family member that the limit protects.
@@ -160,7 +160,7 @@ pub struct BrokerRefusal {
     /// The topic's own limit, if known.
     pub limit_bytes: Option<u64>,
     /// The source of the limit.
-    pub source: Option<Source>,
+    pub source: Option<LimitSource>,
     /// The Kafka error code.
     pub error_code: i16,
     /// The client id.
@@ -182,7 +182,7 @@ pub struct BrokerRefusal {
 /// A refusal by sizegate or by the broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "refused_by", rename_all = "lowercase")]
-pub enum Refused {
+pub enum RefusalEntry {
     /// Refused or observed by sizegate.
     Sizegate(#[serde(serialize_with = "serialize_arc")] Arc<RefusalRecord>),
     /// Refused by the broker.
@@ -196,7 +196,7 @@ fn serialize_arc<T: Serialize, S: Serializer>(
     (**shared).serialize(serializer)
 }
 
-impl Refused {
+impl RefusalEntry {
     fn topic(&self) -> &str {
         match self {
             Self::Sizegate(refusal) => &refusal.topic,
@@ -235,7 +235,7 @@ pub struct RefusalQuery {
 /// The last 1,000 refusals, and the last hour's counts by group.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    ring: Mutex<VecDeque<Refused>>,
+    ring: Mutex<VecDeque<RefusalEntry>>,
     recent: Recent,
 }
 
@@ -248,7 +248,7 @@ impl Refusals {
         } else {
             Arc::new(Arc::unwrap_or_clone(refusal).bounded())
         };
-        self.store(Refused::Sizegate(refusal));
+        self.store(RefusalEntry::Sizegate(refusal));
     }
 
     /// Like [`Refusals::record`], for a refusal by the broker.
@@ -264,7 +264,7 @@ impl Refusals {
         ]) {
             truncate_in_place(field, MAX_FIELD_BYTES);
         }
-        self.store(Refused::Broker(Arc::new(refusal)));
+        self.store(RefusalEntry::Broker(Arc::new(refusal)));
     }
 
     /// Returns the last hour's counts by topic, gate and client.
@@ -272,7 +272,7 @@ impl Refusals {
         self.recent.groups(SystemTime::now())
     }
 
-    fn store(&self, refused: Refused) {
+    fn store(&self, refused: RefusalEntry) {
         self.recent.add(&refused);
         let mut ring = self.lock();
         if ring.len() >= MAX_REFUSALS {
@@ -282,7 +282,7 @@ impl Refusals {
     }
 
     /// Returns the matching refusals, newest first.
-    pub fn query(&self, query: &RefusalQuery) -> Vec<Refused> {
+    pub fn query(&self, query: &RefusalQuery) -> Vec<RefusalEntry> {
         self.lock()
             .iter()
             .rev()
@@ -297,7 +297,7 @@ impl Refusals {
             .collect()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Refused>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<RefusalEntry>> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -316,7 +316,7 @@ pub(crate) fn example() -> RefusalRecord {
         size_bytes: 70_112,
         at_least: false,
         limit_bytes: 65_536,
-        source: Source::Rule,
+        source: LimitSource::Rule,
         rule: Some("orders".into()),
         member: None,
         action: Action::Reject,
@@ -356,8 +356,8 @@ mod tests {
         let found = refusals.query(&query).into_iter();
         found
             .filter_map(|refused| match refused {
-                Refused::Sizegate(refusal) => Some(refusal),
-                Refused::Broker(_) => None,
+                RefusalEntry::Sizegate(refusal) => Some(refusal),
+                RefusalEntry::Broker(_) => None,
             })
             .collect()
     }
@@ -372,7 +372,7 @@ mod tests {
             gate,
             size_bytes: 2_000,
             limit_bytes: Some(1_000),
-            source: Some(Source::Topic),
+            source: Some(LimitSource::Topic),
             error_code: 10,
             client_id: text.into(),
             software: text.into(),

@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::error_name;
-use sizegate_protocol::inspect::{LargestParts, SizesTally};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, Source};
+use sizegate_protocol::inspect::{LargestParts, SizeBuckets};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
 
 use crate::counters::{Counter, SizeHistogram, TimeHistogram};
 use crate::unmeasured::{SharedBounds, SizeBounds};
@@ -79,7 +79,7 @@ pub struct CodecMetrics {
 /// Counters that change only on errors, so they can be behind a lock.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct ErrorCounts {
-    pub violations: BTreeMap<(Gate, Source, Action), u64>,
+    pub violations: BTreeMap<(Gate, LimitSource, Action), u64>,
     pub broker_refusals: BTreeMap<&'static str, u64>,
 }
 
@@ -211,7 +211,7 @@ impl TopicMetrics {
     /// Returns the counters of one codec.
     #[inline]
     pub fn codec(&self, codec: Codec) -> &CodecMetrics {
-        codec.of_each(&self.codecs)
+        codec.select(&self.codecs)
     }
 
     /// Returns the wire bytes of all batches that were forwarded to the broker.
@@ -245,7 +245,7 @@ impl TopicMetrics {
 
     /// Like [`TopicMetrics::batch`], for several batches of one codec.
     #[inline]
-    pub fn batches(&self, codec: Codec, wire_bytes: &SizesTally, records: u64) {
+    pub fn batches(&self, codec: Codec, wire_bytes: &SizeBuckets, records: u64) {
         self.wire_bytes.observe_tally(wire_bytes);
         let codec = self.codec(codec);
         codec.batches.inc_by(wire_bytes.count().into());
@@ -286,7 +286,7 @@ impl TopicMetrics {
     }
 
     /// Counts a size above a limit. Takes a lock.
-    pub fn violation(&self, gate: Gate, source: Source, action: Action) {
+    pub fn violation(&self, gate: Gate, source: LimitSource, action: Action) {
         self.with_errors(|errors| {
             let violations = errors.violations.entry((gate, source, action));
             violations.or_default().increment();

@@ -16,7 +16,7 @@ const RECORD_FIELDS_BYTES: u64 = 1 + 2 + 1;
 
 /// The workload and retention settings of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Rates {
+pub struct Workload {
     /// The number of offloaded records per day.
     pub events_per_day: u64,
     /// The size of one offloaded value.
@@ -61,7 +61,7 @@ pub struct Capacity {
     pub kafka_without_bytes: u64,
     /// The Kafka storage with the claim check, counting only the tickets.
     pub kafka_tickets_bytes: u64,
-    /// The Kafka storage for ticket records in batches of [`Rates::records_per_batch`].
+    /// The Kafka storage for ticket records in batches of [`Workload::records_per_batch`].
     pub kafka_with_bytes: u64,
     /// The Kafka storage for ticket records with one record per batch.
     pub kafka_with_alone_bytes: u64,
@@ -93,7 +93,7 @@ impl Costs {
     }
 }
 
-impl Rates {
+impl Workload {
     /// Returns the encoded size of a record that holds a ticket.
     fn record_bytes(&self) -> u64 {
         let length = |bytes: u64| varint_bytes(u32::try_from(bytes).unwrap_or(u32::MAX));
@@ -131,7 +131,7 @@ impl Rates {
     }
 
     /// Computes the estimate.
-    pub fn account(&self, prices: &Prices) -> Capacity {
+    pub fn estimate(&self, prices: &Prices) -> Capacity {
         let day = self.events_per_day.saturating_mul(self.value_bytes);
         let account = Capacity {
             kafka_without_bytes: self.in_kafka(self.value_bytes),
@@ -176,8 +176,8 @@ mod tests {
     use super::*;
 
     /// The worked example: a million events of 307,206 bytes a day, three copies for a week.
-    fn example() -> Rates {
-        Rates {
+    fn example() -> Workload {
+        Workload {
             events_per_day: 1_000_000,
             value_bytes: 307_206,
             key_bytes: 23,
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn the_worked_example_comes_out_as_published() {
-        let account = example().account(&Prices::default());
+        let account = example().estimate(&Prices::default());
         // 6.45 TB without the claim check.
         assert_eq!(account.kafka_without_bytes, 307_206 * 1_000_000 * 3 * 7);
         assert_eq!(account.kafka_without_bytes, 6_451_326_000_000);
@@ -218,7 +218,7 @@ mod tests {
             gets_1000: 0.0004,
             replicated_gb: 0.01,
         };
-        let costs = example().account(&prices).costs.unwrap();
+        let costs = example().estimate(&prices).costs.unwrap();
         let near = |found: f64, expected: f64| {
             assert!((found - expected).abs() < 0.01, "{found} {expected}")
         };
@@ -235,6 +235,6 @@ mod tests {
             gets_1000: 0.0,
             ..prices
         };
-        near(example().account(&free).costs.unwrap().with_requests, 0.0);
+        near(example().estimate(&free).costs.unwrap().with_requests, 0.0);
     }
 }

@@ -2,7 +2,7 @@
 
 /// The class of an object store failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Class {
+pub enum FailureClass {
     /// The store is slow, busy or unreachable. A retry may succeed.
     Transient,
     /// The object does not exist.
@@ -13,7 +13,7 @@ pub enum Class {
     Config,
 }
 
-impl Class {
+impl FailureClass {
     /// All variants.
     pub const ALL: &'static [Self] = &[Self::Transient, Self::Missing, Self::Corrupt, Self::Config];
 

@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 
 use crate::deliver::encoded_header;
-use crate::keys::{Keys, MARK_HEADER};
-use crate::object_key::{Layout, Namespace, ObjectKey};
+use crate::keys::{Keys, TICKET_HEADER};
+use crate::object_key::{KeyLayout, Namespace, ObjectKey};
 use crate::ticket::{ContentType, Digest, ObjectForm, Ticket};
 
 /// A signed ticket, ready to be inserted as a record's value and last header.
@@ -32,14 +32,14 @@ pub struct Issuer {
     /// The signing keys.
     pub keys: Arc<Keys>,
     /// The naming scheme of the objects.
-    pub layout: Layout,
+    pub layout: KeyLayout,
 }
 
 impl Issuer {
     /// Returns the object key for a value that is written at `now`.
-    pub fn place(&self, digest: &Digest, form: ObjectForm, now: SystemTime) -> ObjectKey {
+    pub fn object_key(&self, digest: &Digest, form: ObjectForm, now: SystemTime) -> ObjectKey {
         self.namespace
-            .place(&self.topic, self.layout, form, digest, now)
+            .key_for_value(&self.topic, self.layout, form, digest, now)
     }
 
     /// Builds the ticket for a value stored at `key`. `object_bytes` is recorded only for a compressed object.
@@ -71,7 +71,7 @@ impl Issuer {
             .sign(self.namespace.cluster(), &self.topic, ticket);
         SignedTicket {
             value: ticket.to_json().into(),
-            header: encoded_header(MARK_HEADER, &signature),
+            header: encoded_header(TICKET_HEADER, &signature),
         }
     }
 
@@ -93,7 +93,7 @@ impl Issuer {
                 PLACEHOLDER_BASE_MS.saturating_add(spread_ms),
             ))
             .unwrap_or(UNIX_EPOCH);
-        let key = self.place(&digest, form, now);
+        let key = self.object_key(&digest, form, now);
         // An object is never larger than its value, because a value that does not shrink is stored uncompressed.
         self.sign(&self.ticket(&key, digest, size, content_type, (form, size), now))
     }
@@ -105,7 +105,7 @@ pub fn ticket_bytes(issuer: &Issuer, form: ObjectForm, value_bytes: u64) -> (u64
     let length = TicketSizer::of(issuer, form);
     let ticket = length.value_bytes(value_bytes, &ContentType::default());
     // Subtract the header's name and the two one-byte lengths.
-    let overhead_bytes = (MARK_HEADER.len() as u64).saturating_add(2);
+    let overhead_bytes = (TICKET_HEADER.len() as u64).saturating_add(2);
     (ticket, length.header_bytes.saturating_sub(overhead_bytes))
 }
 

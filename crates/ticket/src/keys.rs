@@ -17,7 +17,7 @@ use sha2::Sha256;
 use crate::ticket::Ticket;
 
 /// The name of the ticket header.
-pub const MARK_HEADER: &str = "x-claim-check";
+pub const TICKET_HEADER: &str = "x-claim-check";
 
 /// The format version of the header and of the signed message.
 const VERSION: &str = "1";
@@ -172,7 +172,7 @@ fn fingerprint_of(key: &Hmac<Sha256>) -> String {
 
 /// The reason why a record with a ticket header fails verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refuted {
+pub enum TicketVerifyError {
     /// The header's value is malformed, or the header is repeated.
     Malformed,
     /// The record's value is not a ticket.
@@ -185,7 +185,7 @@ pub enum Refuted {
     ForeignUri,
 }
 
-impl Refuted {
+impl TicketVerifyError {
     /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
@@ -198,13 +198,13 @@ impl Refuted {
     }
 }
 
-impl fmt::Display for Refuted {
+impl fmt::Display for TicketVerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.label())
     }
 }
 
-impl std::error::Error for Refuted {}
+impl std::error::Error for TicketVerifyError {}
 
 /// The configured keys. The first key signs, and all keys verify.
 #[derive(Debug, Clone)]
@@ -272,27 +272,27 @@ impl Keys {
         topic: &str,
         ticket: &Ticket,
         signature: &[u8],
-    ) -> Result<(), Refuted> {
-        let signature = std::str::from_utf8(signature).map_err(|_| Refuted::Malformed)?;
+    ) -> Result<(), TicketVerifyError> {
+        let signature = std::str::from_utf8(signature).map_err(|_| TicketVerifyError::Malformed)?;
         let mut parts = signature.split(';');
         let (Some(VERSION), Some(id), Some(mac), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(Refuted::Malformed);
+            return Err(TicketVerifyError::Malformed);
         };
         let mac = URL_SAFE_NO_PAD
             .decode(mac)
             .ok()
             .filter(|mac| mac.len() == MAC_BYTES)
-            .ok_or(Refuted::Malformed)?;
-        let key = self.by_id(id).ok_or(Refuted::UnknownKey)?;
+            .ok_or(TicketVerifyError::Malformed)?;
+        let key = self.by_id(id).ok_or(TicketVerifyError::UnknownKey)?;
         // Each comparison takes constant time.
         let mut spellings = std::iter::once(&key.mac).chain(&key.variants);
         let is_valid = spellings.any(|spelling| {
             let expected = SigningKey::ticket_mac(spelling, cluster, topic, ticket);
             expected.verify_truncated_left(&mac).is_ok()
         });
-        is_valid.then_some(()).ok_or(Refuted::WrongMac)
+        is_valid.then_some(()).ok_or(TicketVerifyError::WrongMac)
     }
 }
 
@@ -381,7 +381,10 @@ mod tests {
             ("cl", "t", changed(|t| t.size = 6)),
             ("cl", "t", changed(|t| t.sha256 = Digest::of(b"other"))),
         ] {
-            assert_eq!(verify(cluster, topic, &ticket), Err(Refuted::WrongMac));
+            assert_eq!(
+                verify(cluster, topic, &ticket),
+                Err(TicketVerifyError::WrongMac)
+            );
         }
     }
 
@@ -400,13 +403,13 @@ mod tests {
         let only_new = keys(&["key2"]);
         assert_eq!(
             only_new.verify("cl", "t", &ticket(), old.as_bytes()),
-            Err(Refuted::UnknownKey)
+            Err(TicketVerifyError::UnknownKey)
         );
         // One key's signature with another key's id.
         let swapped = old.replacen("k1", "key2", 1);
         assert_eq!(
             both.verify("cl", "t", &ticket(), swapped.as_bytes()),
-            Err(Refuted::WrongMac)
+            Err(TicketVerifyError::WrongMac)
         );
     }
 
@@ -429,7 +432,7 @@ mod tests {
             }
             let other = verbatim(&format!("{secret} "));
             assert_ne!(other.fingerprint(), keys.signer().fingerprint());
-            assert_eq!(verify(sign(other)), Err(Refuted::WrongMac));
+            assert_eq!(verify(sign(other)), Err(TicketVerifyError::WrongMac));
         }
         assert!(SigningKey::from_text("k1", &format!("{}\n", "s".repeat(31))).is_ok());
     }
@@ -450,11 +453,11 @@ mod tests {
             "1;k1;".to_owned(),
         ] {
             let verified = keys.verify("cl", "t", &ticket(), signature.as_bytes());
-            assert_eq!(verified, Err(Refuted::Malformed), "{signature}");
+            assert_eq!(verified, Err(TicketVerifyError::Malformed), "{signature}");
         }
         assert_eq!(
             keys.verify("cl", "t", &ticket(), &[0xff]),
-            Err(Refuted::Malformed)
+            Err(TicketVerifyError::Malformed)
         );
     }
 

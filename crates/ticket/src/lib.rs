@@ -10,8 +10,8 @@
 //! | Validating and decompressing a batch | [`OpenBatch`] |
 //! | Offloading | [`plan_offload`], then [`offload`] |
 //! | Redeeming | [`search()`], [`tickets`], then [`deliver()`] or [`redeem`] |
-//! | Store failures and the fallback topic | [`Class`], [`fallen`] |
-//! | Retention and capacity planning | [`Need`], [`Rates`] |
+//! | Store failures and the fallback topic | [`FailureClass`], [`fallen`] |
+//! | Retention and capacity planning | [`RetentionRequirement`], [`Workload`] |
 //!
 //! Invariants:
 //!
@@ -37,9 +37,10 @@
 
 mod capacity;
 mod chain;
+mod compat;
 mod deliver;
 mod failure_class;
-pub mod fallen;
+pub mod fallback_record;
 mod issue;
 mod keys;
 mod object_key;
@@ -52,17 +53,17 @@ mod store_uri;
 mod ticket;
 mod verify;
 
-pub use capacity::{Capacity, Costs, Prices, Rates};
+pub use capacity::{Capacity, Costs, Prices, Workload};
 pub use deliver::{Delivery, deliver, encoded_header};
-pub use failure_class::Class;
+pub use failure_class::FailureClass;
 pub use issue::{Issuer, SignedTicket, ticket_bytes};
-pub use keys::{KeyError, Keys, MARK_HEADER, Refuted, SigningKey, UsedKey};
-pub use object_key::{ForeignUri, Layout, Namespace, ObjectKey, OwnKey, prefix_of};
-pub use open::{OpenBatch, Unopened, held, offset_delta};
-pub use plan::{Claim, Fit, Plan, Planned, allowance, plan_offload};
-pub use retention::{Cover, Need};
+pub use keys::{KeyError, Keys, SigningKey, TICKET_HEADER, TicketVerifyError, UsedKey};
+pub use object_key::{ForeignUri, KeyLayout, Namespace, ObjectKey, ParsedKey, prefix_of};
+pub use open::{OpenBatch, OpenBatchError, attach_permit, offset_delta};
+pub use plan::{Claim, OffloadLimits, Plan, PlanOutcome, compression_margin_bytes, plan_offload};
+pub use retention::{RetentionCoverage, RetentionRequirement};
 pub use rewrite::{RewriteError, offload, redeem};
-pub use search::{MAX_SEARCHED_BYTES, Search, search};
+pub use search::{MAX_SEARCHED_BYTES, SearchResult, search};
 pub use store_uri::{Scheme, StoreError, StoreUri};
 pub use ticket::{ContentType, Digest, ObjectForm, Ticket, TicketError};
-pub use verify::{InvalidTicket, MarkedRecord, checked_tickets, tickets, tickets_from};
+pub use verify::{InvalidTicket, TicketRecord, checked_tickets, tickets, tickets_from};

@@ -28,7 +28,7 @@ const TRASH: &str = "trash";
 
 labelled! {
     /// The naming scheme for objects below a topic's prefix.
-    Layout {
+    KeyLayout {
         /// `dt=YYYY-MM-DD/SHA256`: identical values are stored once per day and can be expired by age.
         Day = "day",
         /// `SHA256`: identical values are stored once.
@@ -72,7 +72,7 @@ pub fn prefix_of(key: &str) -> &str {
 
 /// A parsed key of an object that sizegate wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnKey {
+pub struct ParsedKey {
     /// The object's key. For an object in the trash, this is its original key.
     pub place: ObjectKey,
     /// Whether the object is in the trash.
@@ -129,7 +129,7 @@ impl Namespace {
     }
 
     /// Parses the key of a value of any topic. Returns `None` for test objects and for keys that no layout produces.
-    pub fn own_key(&self, key: &str) -> Option<OwnKey> {
+    pub fn own_key(&self, key: &str) -> Option<ParsedKey> {
         let below = key.strip_prefix(&self.root())?;
         let (topic, name) = below.split_once('/')?;
         if topic == TEST_FOLDER {
@@ -139,7 +139,7 @@ impl Namespace {
             .strip_prefix(TRASH)
             .and_then(|name| name.strip_prefix('/'));
         let name = trashed.unwrap_or(name);
-        is_name(name).then(|| OwnKey {
+        is_name(name).then(|| ParsedKey {
             place: ObjectKey(format!("{}{topic}/{name}", self.root())),
             is_trash: trashed.is_some(),
         })
@@ -182,22 +182,22 @@ impl Namespace {
     }
 
     /// Returns the key for a value that is written at `now`. The plain and compressed forms have different keys.
-    pub fn place(
+    pub fn key_for_value(
         &self,
         topic: &str,
-        layout: Layout,
+        layout: KeyLayout,
         form: ObjectForm,
         digest: &Digest,
         now: SystemTime,
     ) -> ObjectKey {
-        self.place_of_event(topic, layout, form, (digest, Uuid::new_v4()), now)
+        self.key_for_event(topic, layout, form, (digest, Uuid::new_v4()), now)
     }
 
-    /// Like [`Namespace::place`], with the name that [`Layout::Event`] uses.
-    pub fn place_of_event(
+    /// Like [`Namespace::key_for_value`], with the name that [`KeyLayout::Event`] uses.
+    pub fn key_for_event(
         &self,
         topic: &str,
-        layout: Layout,
+        layout: KeyLayout,
         form: ObjectForm,
         (digest, event): (&Digest, Uuid),
         now: SystemTime,
@@ -205,9 +205,9 @@ impl Namespace {
         let prefix = self.prefix(topic);
         let suffix = form.suffix();
         ObjectKey(match layout {
-            Layout::Day => format!("{prefix}dt={}/{digest}{suffix}", day(now)),
-            Layout::Content => format!("{prefix}{digest}{suffix}"),
-            Layout::Event => format!("{prefix}{event}{suffix}"),
+            KeyLayout::Day => format!("{prefix}dt={}/{digest}{suffix}", day(now)),
+            KeyLayout::Content => format!("{prefix}{digest}{suffix}"),
+            KeyLayout::Event => format!("{prefix}{event}{suffix}"),
         })
     }
 
@@ -333,7 +333,7 @@ mod tests {
         let digest = Digest::of(b"hello");
         let sha = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
         let uri = |layout, now| {
-            let place = namespace.place(
+            let place = namespace.key_for_value(
                 "library.loan.created",
                 layout,
                 ObjectForm::Plain,
@@ -343,23 +343,23 @@ mod tests {
             namespace.uri(&place)
         };
         let prefix = "s3://bucket/claims/4L6g3nShT-eMCtK--X86sw/library.loan.created/";
-        assert_eq!(uri(Layout::Content, noon()), format!("{prefix}{sha}"));
+        assert_eq!(uri(KeyLayout::Content, noon()), format!("{prefix}{sha}"));
         assert_eq!(
-            uri(Layout::Day, noon()),
+            uri(KeyLayout::Day, noon()),
             format!("{prefix}dt=2026-10-29/{sha}")
         );
         let midnight = noon() + Duration::from_secs(12 * 3_600);
         assert_eq!(
-            uri(Layout::Day, midnight - Duration::from_millis(1)),
+            uri(KeyLayout::Day, midnight - Duration::from_millis(1)),
             format!("{prefix}dt=2026-10-29/{sha}")
         );
         assert_eq!(
-            uri(Layout::Day, midnight),
+            uri(KeyLayout::Day, midnight),
             format!("{prefix}dt=2026-10-30/{sha}")
         );
-        let event = uri(Layout::Event, noon());
+        let event = uri(KeyLayout::Event, noon());
         assert_eq!(event.len(), prefix.len() + 36);
-        assert_ne!(event, uri(Layout::Event, noon()));
+        assert_ne!(event, uri(KeyLayout::Event, noon()));
     }
 
     #[test]
@@ -367,8 +367,8 @@ mod tests {
         let namespace = namespace();
         let digest = Digest::of(b"hello");
         let forms = |layout| ObjectForm::ALL.map(|form| (layout, form));
-        for (layout, form) in Layout::ALL.iter().flat_map(forms) {
-            let place = namespace.place("a", *layout, form, &digest, noon());
+        for (layout, form) in KeyLayout::ALL.iter().flat_map(forms) {
+            let place = namespace.key_for_value("a", *layout, form, &digest, noon());
             let uri = namespace.uri(&place);
             assert_eq!(namespace.find("a", &uri, form, &digest), Ok(place));
             for topic in ["b", "", ".", "a/b", "A"] {
@@ -386,15 +386,15 @@ mod tests {
         let namespace = namespace();
         let digest = Digest::of(b"hello");
         let forms = |layout| ObjectForm::ALL.map(|form| (layout, form));
-        for (layout, form) in Layout::ALL.iter().flat_map(forms) {
-            let place = namespace.place("a.b", *layout, form, &digest, noon());
+        for (layout, form) in KeyLayout::ALL.iter().flat_map(forms) {
+            let place = namespace.key_for_value("a.b", *layout, form, &digest, noon());
             let trash = place.in_trash();
             let prefix = namespace.prefix("a.b");
             assert!(trash.key().starts_with(&format!("{prefix}trash/")));
             for (at, is_trash) in [(&place, false), (&trash, true)] {
                 let place = place.clone();
                 let own = namespace.own_key(at.key());
-                assert_eq!(own, Some(OwnKey { place, is_trash }), "{at:?}");
+                assert_eq!(own, Some(ParsedKey { place, is_trash }), "{at:?}");
             }
             // A ticket cannot refer to the trash.
             let uri = namespace.uri(&trash);

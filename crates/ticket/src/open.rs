@@ -9,15 +9,15 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use sizegate_protocol::batch::{
     BATCH_HEADER_BYTES, BatchHeader, RecordCursor, RecordError, RecordParts, RecordStream,
-    is_crc_right,
+    is_crc_valid,
 };
-use sizegate_protocol::codec::{DecodeError, Decoders, Encoding, End, Output};
+use sizegate_protocol::codec::{DecodeError, DecodeOutcome, DecodeSink, Decoders, Encoding};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::Reader;
 
 /// The reason why a batch cannot be opened. Such a batch is forwarded unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unopened {
+pub enum OpenBatchError {
     /// The input is not exactly one magic 2 batch.
     NotOneBatch,
     /// The checksum is wrong.
@@ -36,7 +36,7 @@ pub enum Unopened {
     Records(RecordError),
 }
 
-impl Unopened {
+impl OpenBatchError {
     /// Returns the reason used in logs, metrics and error messages.
     pub const fn label(self) -> &'static str {
         match self {
@@ -52,13 +52,13 @@ impl Unopened {
     }
 }
 
-impl fmt::Display for Unopened {
+impl fmt::Display for OpenBatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.label())
     }
 }
 
-impl std::error::Error for Unopened {}
+impl std::error::Error for OpenBatchError {}
 
 /// A validated batch with its records uncompressed.
 #[derive(Debug, Clone)]
@@ -74,37 +74,37 @@ impl OpenBatch {
     /// uncompressed batch is not copied.
     ///
     /// # Errors
-    /// See [`Unopened`].
+    /// See [`OpenBatchError`].
     pub fn open(
         batch: &Bytes,
         max_records_bytes: u64,
         decoders: &mut Decoders,
-    ) -> Result<Self, Unopened> {
-        let header = BatchHeader::read(batch).map_err(|_| Unopened::NotOneBatch)?;
+    ) -> Result<Self, OpenBatchError> {
+        let header = BatchHeader::read(batch).map_err(|_| OpenBatchError::NotOneBatch)?;
         if header.magic != 2 || header.wire_bytes() != batch.len() as u64 {
-            return Err(Unopened::NotOneBatch);
+            return Err(OpenBatchError::NotOneBatch);
         }
         if header.is_control() {
-            return Err(Unopened::Control);
+            return Err(OpenBatchError::Control);
         }
-        let codec = header.codec().ok_or(Unopened::UnknownCodec)?;
+        let codec = header.codec().ok_or(OpenBatchError::UnknownCodec)?;
         let Ok(count @ 1..) = u32::try_from(header.records_count) else {
-            return Err(Unopened::NoRecords);
+            return Err(OpenBatchError::NoRecords);
         };
-        if !is_crc_right(&header, batch) {
-            return Err(Unopened::BadCrc);
+        if !is_crc_valid(&header, batch) {
+            return Err(OpenBatchError::BadCrc);
         }
         let payload = batch.slice(BATCH_HEADER_BYTES.min(batch.len())..);
         let records = match codec {
             Codec::None if payload.len() as u64 > max_records_bytes => {
-                return Err(Unopened::TooLarge);
+                return Err(OpenBatchError::TooLarge);
             }
             Codec::None => payload.clone(),
             _ => decode(codec, &payload, count, max_records_bytes, decoders)?,
         };
         // Validate the records once, so that later passes cannot fail.
         for record in RecordCursor::new(&records, count) {
-            record.map_err(Unopened::Records)?;
+            record.map_err(OpenBatchError::Records)?;
         }
         Ok(Self {
             header,
@@ -116,7 +116,7 @@ impl OpenBatch {
 
     /// Returns the number of bytes that [`OpenBatch::open`] would allocate, so that they can be reserved first. The
     /// decoded output is discarded. Returns `None` if it exceeds `max_bytes` or the batch cannot be decoded.
-    pub fn made_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> Option<u64> {
+    pub fn allocation_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> Option<u64> {
         let header = BatchHeader::read(batch).ok()?;
         let payload = batch.get(BATCH_HEADER_BYTES..)?;
         let codec = header.codec()?;
@@ -126,15 +126,15 @@ impl OpenBatch {
         let mut counter = ByteCounter(0);
         let decoder = decoders.decoder(codec, max_bytes);
         match decoder.decode(payload, &mut counter) {
-            Ok(End::Complete | End::Stopped) => Some(counter.0),
-            Ok(End::OverCap) | Err(_) => None,
+            Ok(DecodeOutcome::Complete | DecodeOutcome::Stopped) => Some(counter.0),
+            Ok(DecodeOutcome::OverCap) | Err(_) => None,
         }
     }
 
     /// Attaches `permit` to the records. It is dropped with the last reference to them.
     #[must_use]
-    pub fn held_by<P: Send + 'static>(self, permit: P) -> Self {
-        let records = held(self.records, permit);
+    pub fn with_permit<P: Send + 'static>(self, permit: P) -> Self {
+        let records = attach_permit(self.records, permit);
         Self { records, ..self }
     }
 
@@ -178,7 +178,7 @@ pub fn offset_delta(records: &[u8], parts: &RecordParts) -> Option<i32> {
 }
 
 /// Attaches a memory permit to `bytes`. It is dropped with the last reference to them.
-pub fn held<P: Send + 'static>(bytes: Bytes, permit: P) -> Bytes {
+pub fn attach_permit<P: Send + 'static>(bytes: Bytes, permit: P) -> Bytes {
     struct Held<P>(Bytes, P);
 
     impl<P> AsRef<[u8]> for Held<P> {
@@ -196,7 +196,7 @@ fn decode(
     count: u32,
     max_bytes: u64,
     decoders: &mut Decoders,
-) -> Result<Bytes, Unopened> {
+) -> Result<Bytes, OpenBatchError> {
     let mut sink = DecodedRecords {
         bytes: Vec::new(),
         stream: RecordStream::new(count),
@@ -207,16 +207,16 @@ fn decode(
         .decode(payload, &mut sink);
     match (sink.error, end) {
         (Some(error), _) => Err(error),
-        (None, Err(error)) => Err(Unopened::Payload(error)),
-        (None, Ok(End::OverCap)) => Err(Unopened::TooLarge),
-        (None, Ok(End::Complete | End::Stopped)) => Ok(sink.bytes.into()),
+        (None, Err(error)) => Err(OpenBatchError::Payload(error)),
+        (None, Ok(DecodeOutcome::OverCap)) => Err(OpenBatchError::TooLarge),
+        (None, Ok(DecodeOutcome::Complete | DecodeOutcome::Stopped)) => Ok(sink.bytes.into()),
     }
 }
 
 /// A decoder sink that only counts bytes.
 struct ByteCounter(u64);
 
-impl Output for ByteCounter {
+impl DecodeSink for ByteCounter {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.0 = self.0.saturating_add(bytes.len() as u64);
         ControlFlow::Continue(())
@@ -227,10 +227,10 @@ impl Output for ByteCounter {
 struct DecodedRecords {
     bytes: Vec<u8>,
     stream: RecordStream,
-    error: Option<Unopened>,
+    error: Option<OpenBatchError>,
 }
 
-impl Output for DecodedRecords {
+impl DecodeSink for DecodedRecords {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         match self.stream.feed(bytes, |_| ControlFlow::Continue(())) {
             Ok(_) => {
@@ -238,7 +238,7 @@ impl Output for DecodedRecords {
                 ControlFlow::Continue(())
             }
             Err(error) => {
-                self.error = Some(Unopened::Records(error));
+                self.error = Some(OpenBatchError::Records(error));
                 ControlFlow::Break(())
             }
         }
@@ -256,7 +256,7 @@ impl Output for DecodedRecords {
     /// this.
     fn false_end(&mut self) -> ControlFlow<()> {
         self.seam()?;
-        self.error = Some(Unopened::Payload(DecodeError::Unsupported));
+        self.error = Some(OpenBatchError::Payload(DecodeError::Unsupported));
         ControlFlow::Break(())
     }
 }

@@ -12,7 +12,7 @@ use sizegate_protocol::codec::Encoding;
 use sizegate_protocol::wire::splice::chain_bytes;
 
 use crate::issue::{Issuer, SignedTicket, TicketSizer};
-use crate::keys::Refuted;
+use crate::keys::TicketVerifyError;
 use crate::open::OpenBatch;
 use crate::rewrite::offload;
 use crate::ticket::{ContentType, ObjectForm};
@@ -29,7 +29,7 @@ const CONTENT_TYPE_HEADER: &[u8] = b"content-type";
 ///
 /// Correctness does not depend on this margin: the batch is checked again with its real tickets, and refused if too
 /// large.
-pub fn allowance(tickets: usize) -> u64 {
+pub fn compression_margin_bytes(tickets: usize) -> u64 {
     BASE_MARGIN_BYTES.saturating_add((tickets as u64).saturating_mul(DIGEST_DIGITS))
 }
 
@@ -40,7 +40,7 @@ const DIGEST_DIGITS: u64 = 64;
 
 /// The limits that offloading can help a batch to meet. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Fit {
+pub struct OffloadLimits {
     /// The maximum size of one value.
     pub value_bytes: Option<u64>,
     /// The maximum encoded size of one record.
@@ -83,7 +83,7 @@ impl Plan {
 
     /// Returns placeholder tickets of the maximum real length, so that the batch can be checked before anything is
     /// uploaded. A placeholder must never be forwarded.
-    pub fn stand_ins(&self, issuer: &Issuer) -> Vec<SignedTicket> {
+    pub fn placeholders(&self, issuer: &Issuer) -> Vec<SignedTicket> {
         let placeholder = |claim: &Claim| {
             let size = claim.value.len() as u64;
             issuer.placeholder(claim.record, size, &claim.content_type, self.form)
@@ -94,7 +94,7 @@ impl Plan {
 
 /// The result of planning for a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Planned {
+pub enum PlanOutcome {
     /// Nothing needs to be offloaded.
     Nothing,
     /// These records are offloaded.
@@ -104,12 +104,17 @@ pub enum Planned {
         /// The record's index.
         record: u32,
         /// The check that failed.
-        why: Refuted,
+        why: TicketVerifyError,
     },
 }
 
 /// Plans to offload the values above `above_bytes`, and as many more as the batch needs to meet `limits`.
-pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, limits: &Fit, issuer: &Issuer) -> Planned {
+pub fn plan_offload(
+    batch: &OpenBatch,
+    above_bytes: u64,
+    limits: &OffloadLimits,
+    issuer: &Issuer,
+) -> PlanOutcome {
     let form = match batch.encoding() {
         Encoding::None => ObjectForm::Plain,
         _ => ObjectForm::Zstd,
@@ -123,11 +128,11 @@ pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, limits: &Fit, issuer: &
         length: TicketSizer::of(issuer, form),
     };
     match planner.plan() {
-        Err((record, why)) => Planned::Forged { record, why },
-        Ok(claims) if claims.is_empty() => Planned::Nothing,
+        Err((record, why)) => PlanOutcome::Forged { record, why },
+        Ok(claims) if claims.is_empty() => PlanOutcome::Nothing,
         Ok(mut claims) => {
             claims.sort_unstable_by_key(|claim| claim.record);
-            Planned::Offload(Plan { claims, form })
+            PlanOutcome::Offload(Plan { claims, form })
         }
     }
 }
@@ -135,7 +140,7 @@ pub fn plan_offload(batch: &OpenBatch, above_bytes: u64, limits: &Fit, issuer: &
 struct Planner<'a> {
     batch: &'a OpenBatch,
     above_bytes: u64,
-    limits: &'a Fit,
+    limits: &'a OffloadLimits,
     issuer: &'a Issuer,
     form: ObjectForm,
     length: TicketSizer,
@@ -148,7 +153,7 @@ struct Candidate {
 }
 
 impl Planner<'_> {
-    fn plan(&self) -> Result<Vec<Claim>, (u32, Refuted)> {
+    fn plan(&self) -> Result<Vec<Claim>, (u32, TicketVerifyError)> {
         let mut claims = Vec::new();
         let mut records_bytes = self.batch.records().len() as u64;
         for (record, parts) in self.batch.parts() {
@@ -180,7 +185,7 @@ impl Planner<'_> {
             || over(sizes.estimate_bytes, self.limits.estimate_bytes)
     }
 
-    fn is_ticket(&self, parts: &RecordParts) -> Result<bool, Refuted> {
+    fn is_ticket(&self, parts: &RecordParts) -> Result<bool, TicketVerifyError> {
         if parts.headers_count == 0 {
             return Ok(false);
         }
@@ -300,13 +305,13 @@ impl Planner<'_> {
         }
         let mut claims = claims.to_vec();
         claims.sort_unstable_by_key(|claim| claim.record);
-        let allowed = allowance(claims.len());
+        let allowed = compression_margin_bytes(claims.len());
         let plan = Plan {
             claims,
             form: self.form,
         };
         // The compressed size can only be determined by compressing.
-        offload(self.batch, &plan, &plan.stand_ins(self.issuer))
+        offload(self.batch, &plan, &plan.placeholders(self.issuer))
             .is_ok_and(|chain| (chain_bytes(&chain) as u64).saturating_add(allowed) <= limit)
     }
 }

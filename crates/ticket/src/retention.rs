@@ -16,7 +16,7 @@ const NARROW_MARGIN: Duration = Duration::from_secs(86_400);
 
 labelled! {
     /// The adequacy of the objects' retention for their tickets.
-    Cover {
+    RetentionCoverage {
         /// The retention is long enough.
         Enough = "enough",
         /// The retention is long enough, but with less than a day's margin.
@@ -28,14 +28,14 @@ labelled! {
 
 /// The required and the configured retention of a topic's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Need {
+pub struct RetentionRequirement {
     /// The required retention, or `None` if objects must be kept forever.
     pub needed: Option<Duration>,
     /// The configured retention.
     pub kept: Duration,
 }
 
-impl Need {
+impl RetentionRequirement {
     /// Computes the requirement for a topic that keeps records for at most `record_lifetime` (`retention.ms` +
     /// `segment.ms`, or `None` for forever). A consumer may read a record up to `lag` after it could have been deleted.
     pub fn new(record_lifetime: Option<Duration>, lag: Duration, kept: Duration) -> Self {
@@ -48,11 +48,11 @@ impl Need {
     }
 
     /// Compares the configured retention with the required one.
-    pub fn cover(&self) -> Cover {
+    pub fn cover(&self) -> RetentionCoverage {
         match self.needed.map(|needed| self.kept.checked_sub(needed)) {
-            None | Some(None) => Cover::Short,
-            Some(Some(margin)) if margin < NARROW_MARGIN => Cover::Narrow,
-            Some(Some(_)) => Cover::Enough,
+            None | Some(None) => RetentionCoverage::Short,
+            Some(Some(margin)) if margin < NARROW_MARGIN => RetentionCoverage::Narrow,
+            Some(Some(_)) => RetentionCoverage::Enough,
         }
     }
 
@@ -75,15 +75,15 @@ mod tests {
     fn an_object_is_kept_for_retention_segment_lag_and_a_day() {
         for (record_lifetime, lag, kept, cover, margin_days) in [
             // Kafka's defaults (7 days each) and sizegate's default (16 days).
-            (Some(14), 0, 16, Cover::Enough, Some(1)),
-            (Some(14), 1, 16, Cover::Narrow, Some(0)),
-            (Some(14), 0, 15, Cover::Narrow, Some(0)),
-            (Some(14), 2, 16, Cover::Short, Some(-1)),
+            (Some(14), 0, 16, RetentionCoverage::Enough, Some(1)),
+            (Some(14), 1, 16, RetentionCoverage::Narrow, Some(0)),
+            (Some(14), 0, 15, RetentionCoverage::Narrow, Some(0)),
+            (Some(14), 2, 16, RetentionCoverage::Short, Some(-1)),
             // Seven days for both tickets and objects.
-            (Some(14), 0, 7, Cover::Short, Some(-8)),
-            (None, 0, 365, Cover::Short, None),
+            (Some(14), 0, 7, RetentionCoverage::Short, Some(-8)),
+            (None, 0, 365, RetentionCoverage::Short, None),
         ] {
-            let need = Need::new(
+            let need = RetentionRequirement::new(
                 record_lifetime.map(|days| DAY * days),
                 DAY * lag,
                 DAY * kept,

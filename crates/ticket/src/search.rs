@@ -4,17 +4,17 @@ use std::ops::ControlFlow;
 
 use memchr::memmem;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use sizegate_protocol::codec::{Decoders, End, Output};
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders};
 use sizegate_protocol::vocabulary::Codec;
 
-use crate::keys::MARK_HEADER;
+use crate::keys::TICKET_HEADER;
 
 /// The maximum that is decompressed of one batch. No replica with a plausible budget offloads from a larger one.
 pub const MAX_SEARCHED_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Search {
+pub enum SearchResult {
     /// The batch has no ticket: the name does not occur, or the batch cannot be decoded.
     Absent,
     /// The name occurs, possibly inside a key or value.
@@ -27,19 +27,19 @@ pub enum Search {
 }
 
 /// Searches one whole batch and subtracts the bytes that it decompresses from `budget_bytes`.
-pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> Search {
+pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> SearchResult {
     let header = BatchHeader::read(batch).ok();
     let header = header.filter(|header| header.magic == 2 && !header.is_control());
     let (Some(codec), Some(payload)) = (
         header.and_then(|header| header.codec()),
         batch.get(BATCH_HEADER_BYTES..),
     ) else {
-        return Search::Absent;
+        return SearchResult::Absent;
     };
     if codec == Codec::None {
         return match has_name(payload) {
-            true => Search::Found { decoded_bytes: 0 },
-            false => Search::Absent,
+            true => SearchResult::Found { decoded_bytes: 0 },
+            false => SearchResult::Absent,
         };
     }
     let mut searcher = Searcher::default();
@@ -49,16 +49,16 @@ pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> 
     *budget_bytes = budget_bytes.saturating_sub(searcher.bytes);
     match end {
         // Kafka's readers stop after the last record, so an error after it does not hide a ticket.
-        _ if searcher.is_found && end != Ok(End::OverCap) => Search::Found {
+        _ if searcher.is_found && end != Ok(DecodeOutcome::OverCap) => SearchResult::Found {
             decoded_bytes: searcher.bytes,
         },
-        Ok(End::OverCap) => Search::Incomplete,
-        Ok(End::Complete | End::Stopped) | Err(_) => Search::Absent,
+        Ok(DecodeOutcome::OverCap) => SearchResult::Incomplete,
+        Ok(DecodeOutcome::Complete | DecodeOutcome::Stopped) | Err(_) => SearchResult::Absent,
     }
 }
 
 fn has_name(bytes: &[u8]) -> bool {
-    memmem::find(bytes, MARK_HEADER.as_bytes()).is_some()
+    memmem::find(bytes, TICKET_HEADER.as_bytes()).is_some()
 }
 
 #[derive(Default)]
@@ -69,14 +69,14 @@ struct Searcher {
     is_found: bool,
 }
 
-impl Output for Searcher {
+impl DecodeSink for Searcher {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.bytes = self.bytes.saturating_add(bytes.len() as u64);
         if !self.is_found {
-            let name_bytes = MARK_HEADER.len();
+            let name_bytes = TICKET_HEADER.len();
             self.overlap.extend(bytes.iter().take(name_bytes));
             self.is_found = has_name(&self.overlap) || has_name(bytes);
-            if let Some(end) = bytes.last_chunk::<{ MARK_HEADER.len() }>() {
+            if let Some(end) = bytes.last_chunk::<{ TICKET_HEADER.len() }>() {
                 self.overlap.extend(end);
             }
             self.overlap

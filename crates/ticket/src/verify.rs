@@ -6,18 +6,18 @@ use std::ops::Range;
 
 use sizegate_protocol::batch::{Headers, RecordParts};
 
-use crate::keys::{Keys, MARK_HEADER, Refuted};
+use crate::keys::{Keys, TICKET_HEADER, TicketVerifyError};
 use crate::object_key::{Namespace, ObjectKey};
 use crate::open::OpenBatch;
 use crate::ticket::Ticket;
 
 /// A record that has a ticket header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MarkedRecord {
+pub struct TicketRecord {
     /// The record's index in the batch.
     pub record: u32,
     /// The verified ticket and its object key, or the check that failed.
-    pub ticket: Result<(Ticket, ObjectKey), Refuted>,
+    pub ticket: Result<(Ticket, ObjectKey), TicketVerifyError>,
 }
 
 /// Verifies each record that has a ticket header.
@@ -26,7 +26,7 @@ pub fn tickets<'a>(
     topic: &'a str,
     namespace: &'a Namespace,
     keys: &'a Keys,
-) -> impl Iterator<Item = MarkedRecord> + 'a {
+) -> impl Iterator<Item = TicketRecord> + 'a {
     tickets_from(0, batch, topic, namespace, keys)
 }
 
@@ -37,8 +37,8 @@ pub fn tickets_from<'a>(
     topic: &'a str,
     namespace: &'a Namespace,
     keys: &'a Keys,
-) -> impl Iterator<Item = MarkedRecord> + 'a {
-    checked_tickets(first, batch, topic, namespace, keys).map(|(record, checked)| MarkedRecord {
+) -> impl Iterator<Item = TicketRecord> + 'a {
+    checked_tickets(first, batch, topic, namespace, keys).map(|(record, checked)| TicketRecord {
         record,
         ticket: checked.map_err(|invalid| invalid.why),
     })
@@ -47,7 +47,7 @@ pub fn tickets_from<'a>(
 /// A record that has the ticket header and fails verification.
 pub struct InvalidTicket {
     /// The check that failed.
-    pub why: Refuted,
+    pub why: TicketVerifyError,
     /// The record's value, if it has the form of a ticket. Nothing in it can be trusted.
     pub ticket: Option<Box<Ticket>>,
 }
@@ -82,7 +82,7 @@ pub(crate) fn verify_record(
     topic: &str,
     namespace: &Namespace,
     keys: &Keys,
-) -> Result<Option<(Ticket, ObjectKey)>, Refuted> {
+) -> Result<Option<(Ticket, ObjectKey)>, TicketVerifyError> {
     let Some(ticket_header) = TicketHeader::find(records, parts)? else {
         return Ok(None);
     };
@@ -91,16 +91,16 @@ pub(crate) fn verify_record(
         .value
         .clone()
         .and_then(bytes)
-        .ok_or(Refuted::NotATicket)?;
-    let ticket = Ticket::from_json(value).map_err(|_| Refuted::NotATicket)?;
+        .ok_or(TicketVerifyError::NotATicket)?;
+    let ticket = Ticket::from_json(value).map_err(|_| TicketVerifyError::NotATicket)?;
     let signature = ticket_header
         .signature
         .and_then(bytes)
-        .ok_or(Refuted::Malformed)?;
+        .ok_or(TicketVerifyError::Malformed)?;
     keys.verify(namespace.cluster(), topic, &ticket, signature)?;
     let key = namespace
         .find(topic, &ticket.uri, ticket.form, &ticket.sha256)
-        .map_err(|_| Refuted::ForeignUri)?;
+        .map_err(|_| TicketVerifyError::ForeignUri)?;
     Ok(Some((ticket, key)))
 }
 
@@ -112,18 +112,21 @@ pub(crate) struct TicketHeader {
 
 impl TicketHeader {
     /// Finds a record's ticket header. Fails if there is more than one.
-    pub(crate) fn find(records: &[u8], parts: &RecordParts) -> Result<Option<Self>, Refuted> {
+    pub(crate) fn find(
+        records: &[u8],
+        parts: &RecordParts,
+    ) -> Result<Option<Self>, TicketVerifyError> {
         let headers = Headers::of(parts, records);
         let mut matches = headers
             .clone()
-            .filter(|header| headers.bytes(&header.name) == MARK_HEADER.as_bytes());
+            .filter(|header| headers.bytes(&header.name) == TICKET_HEADER.as_bytes());
         match (matches.next(), matches.next()) {
             (None, _) => Ok(None),
             (Some(header), None) => Ok(Some(Self {
                 header: header.header,
                 signature: header.value,
             })),
-            _ => Err(Refuted::Malformed),
+            _ => Err(TicketVerifyError::Malformed),
         }
     }
 }

@@ -19,7 +19,7 @@ const MAX_TEXT_CHARS: usize = 8_192;
 pub(super) type Fields = &'static [(&'static str, MergeRule)];
 
 /// The way in which the responses for a path are combined.
-pub(super) enum Together {
+pub(super) enum MergeStrategy {
     /// All responses are merged into one object.
     Merged(Fields),
     /// The local response is kept, and these fields of each replica's response are added to the list of replicas.
@@ -75,15 +75,15 @@ pub(super) enum Order {
 
 /// Merges the local response (`own`) with those of the peers (`others`), each paired with its replica's name.
 /// `replicas` lists every replica that was queried.
-pub(super) fn merged(
-    strategy: &Together,
+pub(super) fn merge_responses(
+    strategy: &MergeStrategy,
     own: (String, Value),
     others: impl IntoIterator<Item = (String, Value)>,
     mut queried: Vec<Value>,
 ) -> Value {
     let (name, mut body) = own;
     match strategy {
-        Together::Merged(fields) => {
+        MergeStrategy::Merged(fields) => {
             let rule = MergeRule::Object(fields);
             attribute(&rule, &mut body, &name);
             for (name, other) in others {
@@ -97,7 +97,7 @@ pub(super) fn merged(
             }
             sort_and_truncate(&rule, &mut body);
         }
-        Together::PerReplica(fields) => {
+        MergeStrategy::PerReplica(fields) => {
             let rule = MergeRule::Object(fields);
             for (name, state) in others.into_iter().chain([(name, body.clone())]) {
                 let state = match rule.validate(state) {
@@ -354,14 +354,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admin::replicas::shapes::together_of;
+    use crate::admin::replicas::shapes::merge_strategy;
 
     fn all(path: &str, own: Value, others: &[Value]) -> Value {
         let names = ["b", "c", "d"].map(str::to_owned);
         let others = names.into_iter().zip(others.iter().cloned());
         let queried = ["a", "b", "c"].map(|name| json!({"instance": name}));
-        merged(
-            together_of(path).unwrap(),
+        merge_responses(
+            merge_strategy(path).unwrap(),
             ("a".to_owned(), own),
             others,
             queried.to_vec(),

@@ -7,48 +7,48 @@ use super::merge::MergeRule::{
     Sum, SumByKey, SumEach, Text, Texts,
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
-use super::merge::{Fields, MergeRule, Rows, Together};
+use super::merge::{Fields, MergeRule, MergeStrategy, Rows};
 
 /// Returns how the responses for a path are combined, or `None` if all replicas would give the same response or the
 /// path answers a question.
-pub(super) fn together_of(path: &str) -> Option<&'static Together> {
+pub(super) fn merge_strategy(path: &str) -> Option<&'static MergeStrategy> {
     let (_, strategy) = PATHS.iter().find(|(known, _)| *known == path)?;
     Some(strategy)
 }
 
-const PATHS: [(&str, Together); 9] = [
-    ("/api/v1/status", Together::PerReplica(STATUS)),
+const PATHS: [(&str, MergeStrategy); 9] = [
+    ("/api/v1/status", MergeStrategy::PerReplica(STATUS)),
     (
         "/api/v1/topics",
-        Together::Merged(&[("topics", List(&TOPICS))]),
+        MergeStrategy::Merged(&[("topics", List(&TOPICS))]),
     ),
     (
         "/api/v1/sizes",
-        Together::Merged(&[("topic", Text), ("sizes", Optional(&Object(SIZES)))]),
+        MergeStrategy::Merged(&[("topic", Text), ("sizes", Optional(&Object(SIZES)))]),
     ),
     (
         "/api/v1/refusals",
-        Together::Merged(&[("refusals", List(&REFUSALS))]),
+        MergeStrategy::Merged(&[("refusals", List(&REFUSALS))]),
     ),
     (
         "/api/v1/refusals/recent",
-        Together::Merged(&[("groups", List(&GROUPS))]),
+        MergeStrategy::Merged(&[("groups", List(&GROUPS))]),
     ),
     (
         "/api/v1/clients",
-        Together::Merged(&[("clients", List(&CLIENTS))]),
+        MergeStrategy::Merged(&[("clients", List(&CLIENTS))]),
     ),
     (
         "/api/v1/lingering",
-        Together::Merged(&[("lingering", List(&LINGERING))]),
+        MergeStrategy::Merged(&[("lingering", List(&LINGERING))]),
     ),
     (
         "/api/v1/fetch",
-        Together::Merged(&[("oversized", List(&OVERSIZED)), ("stuck", List(&STUCK))]),
+        MergeStrategy::Merged(&[("oversized", List(&OVERSIZED)), ("stuck", List(&STUCK))]),
     ),
     (
         "/api/v1/claims",
-        Together::Merged(&[
+        MergeStrategy::Merged(&[
             ("topics", List(&CLAIM_TOPICS)),
             ("held", List(&HELD)),
             ("store", List(&STORE)),

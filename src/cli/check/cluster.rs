@@ -5,11 +5,11 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use serde_json::json;
-use sizegate_cluster::{Cluster, Wanted};
+use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::{Config, Ignore, TopicPattern};
 use sizegate_net::Connector;
 use sizegate_policy::findings::{
-    Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, Unseen, Value,
+    Acknowledged, ClusterFacts, Commands, ComparedValue, Comparison, Finding, Severity, UnreadFact,
     acknowledge, find_with_access,
 };
 use sizegate_protocol::text::{counted, grouped};
@@ -25,7 +25,7 @@ const MAX_NAMED_TOPICS: usize = 5;
 pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode {
     let names = names(config);
     let found = with_cluster(config, async |cluster: &Cluster, commands: &Commands| {
-        let survey = cluster.survey(Wanted::All(&names), commands).await;
+        let survey = cluster.survey(TopicSelection::All(&names), commands).await;
         let facts = survey.map_err(|error| error.to_string())?;
         let comparison = Comparison::new(config, &facts)?;
         let mut access = cluster.survey_access().await;
@@ -117,10 +117,10 @@ fn as_json(
 /// Returns advice about the configuration, including `ignore` entries that match no finding.
 fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
     let is_unused = |entry: &&Ignore| {
+        let pattern = entry.topic.as_ref().map(|pattern| pattern.compile());
         !ignored.iter().any(|known| {
             let mut topics = known.finding.topics.iter();
-            let matches_topic = entry
-                .topic
+            let matches_topic = pattern
                 .as_ref()
                 .is_none_or(|pattern| topics.any(|topic| pattern.matches(topic)));
             known.finding.rule == entry.finding && matches_topic
@@ -167,7 +167,7 @@ fn text(
     for advice in advice {
         let _ = writeln!(text, "advice: {advice}\n");
     }
-    for Unseen { what, grant } in &facts.unseen {
+    for UnreadFact { what, grant } in &facts.unseen {
         let _ = writeln!(text, "not seen: {what}");
         if let Some(grant) = grant {
             let _ = writeln!(text, "  grant  {grant}");
@@ -226,7 +226,7 @@ fn write_finding(finding: &Finding, text: &mut String) {
     text.push('\n');
 }
 
-fn format_value(value: &Value) -> String {
+fn format_value(value: &ComparedValue) -> String {
     let number = match value.value.as_u64() {
         Some(bytes) => grouped(bytes),
         None => value.value.as_str().unwrap_or_default().to_owned(),

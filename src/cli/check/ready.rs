@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sizegate_net::http::{Get, Server};
 
-use crate::cli::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print, print_mistakes};
+use crate::cli::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print, print_config_errors};
 
 /// The timeout of the whole check. Container engines allow a health check 30 s; kubelet allows 1 s by default.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ pub(super) fn run(args: &ConfigArgs) -> ExitCode {
     let admin = match args.load() {
         Ok(config) => reachable(config.admin_bind),
         Err(errors) => {
-            print_mistakes(&errors);
+            print_config_errors(&errors);
             return ExitCode::from(USAGE);
         }
     };

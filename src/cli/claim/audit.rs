@@ -75,7 +75,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
             || marked.contains(&seen.topic)
             || redeem_settings(comparison, &seen.topic).is_some()
     });
-    audit.findings = keys::of_tickets(samples.found.iter().map(|sample| &sample.seen));
+    audit.findings = keys::find_in_tickets(samples.found.iter().map(|sample| &sample.seen));
     if let Some(keys) = &keys {
         let is_proven = |used: &&UsedKey| {
             let mut seen = samples.found.iter().map(|sample| &sample.seen);
@@ -87,7 +87,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
             .cloned()
             .collect();
         let now = SystemTime::now();
-        audit.findings.extend(keys::of_markers(
+        audit.findings.extend(keys::find_in_markers(
             comparison,
             keys,
             (&unproven, &marked),

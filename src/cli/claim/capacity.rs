@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
-use sizegate_config::size;
+use sizegate_config::parse_size;
 use sizegate_protocol::text::{counted, grouped, row, table};
-use sizegate_ticket::{Capacity, Prices, Rates};
+use sizegate_ticket::{Capacity, Prices, Workload};
 
 use super::{CommandOutput, show};
 use crate::cli::check::Format;
@@ -27,13 +27,13 @@ pub struct CapacityArgs {
     #[arg(long, value_name = "N")]
     pub events_per_day: u64,
     /// Bytes of one such value
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub value_bytes: u64,
     /// Bytes of a record's key
-    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::any_size, default_value = "23")]
+    #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero, default_value = "23")]
     pub key_bytes: u64,
     /// Bytes of a ticket; `claim inspect` shows one
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "233")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value = "233")]
     pub ticket_bytes: u64,
     /// Records that travel in one batch
     #[arg(long, value_name = "N", default_value_t = 10)]
@@ -92,7 +92,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
         let error = "a price is a number of 0 or more";
         return crate::cli::fail(args.output == Format::Json, USAGE, error);
     }
-    let rates = Rates {
+    let rates = Workload {
         events_per_day: args.events_per_day,
         value_bytes: args.value_bytes,
         key_bytes: args.key_bytes,
@@ -104,7 +104,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
         object_days: args.object_days,
         reads: args.reads,
     };
-    let account = rates.account(&prices);
+    let account = rates.estimate(&prices);
     let outcome = CommandOutput {
         text: text(&rates, &account),
         json: json!({"rates": rates, "prices": prices, "account": account}),
@@ -113,7 +113,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
     show(args.output, &outcome)
 }
 
-fn text(rates: &Rates, account: &Capacity) -> String {
+fn text(rates: &Workload, account: &Capacity) -> String {
     let mut text = format!(
         "{} of {} a day; Kafka keeps {} for {}, the store one for {}.\n\n",
         counted(rates.events_per_day, "value"),

@@ -11,13 +11,13 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
-use sizegate_cluster::Wanted;
+use sizegate_cluster::TopicSelection;
 use sizegate_policy::findings::claims::holders;
 use sizegate_policy::findings::{Commands, Comparison, Severity, find};
 use sizegate_protocol::text::{row, table};
 use sizegate_protocol::vocabulary::FindingRule;
 use sizegate_store::{Failure, StoreCode};
-use sizegate_ticket::Class;
+use sizegate_ticket::FailureClass;
 
 use super::{ClaimContext, CommandOutput, Common, audit, cluster_namespace, with_context};
 use crate::cli::{FINDINGS, FINE};
@@ -118,7 +118,7 @@ impl Checks {
 pub(super) fn run(args: &DoctorArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let mut checks = Checks::default();
-        let facts = cluster.survey(Wanted::All(&[]), commands).await;
+        let facts = cluster.survey(TopicSelection::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
         let namespace = cluster_namespace(&context.claim.store.to_string(), cluster).await?;
@@ -141,13 +141,13 @@ fn remedy(failure: &Failure, permission: &str) -> String {
         ) => {
             "Give the right credentials: claim_check.store_options, or the store's usual environment".to_owned()
         }
-        (Class::Config, _) => format!("Grant {permission} (or its like, in another store) to the credentials in use"),
-        (Class::Transient, _) => {
+        (FailureClass::Config, _) => format!("Grant {permission} (or its like, in another store) to the credentials in use"),
+        (FailureClass::Transient, _) => {
             "See that the store is up and can be reached from here: store_options.endpoint, allow_http, the network. Without \
              credentials of its own a store is asked for them at its cloud's metadata service"
                 .to_owned()
         }
-        (Class::Missing | Class::Corrupt, _) => {
+        (FailureClass::Missing | FailureClass::Corrupt, _) => {
             "The store must give back what it was just given: is something deleting or rewriting objects?".to_owned()
         }
     }
@@ -215,7 +215,7 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
     let _ = write!(
         text,
         "\nThe store's own lifecycle cannot be read from here: let it keep objects for {} at least.\n",
-        sizegate_config::time_text(context.claim.retention)
+        sizegate_config::duration_text(context.claim.retention)
     );
     CommandOutput {
         text,

@@ -11,11 +11,11 @@ use sizegate_policy::findings::Commands;
 use sizegate_protocol::batch::{Headers, RecordParts};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{grouped, row, table};
-use sizegate_ticket::fallen::{
-    ERROR, ERROR_MESSAGE, FALLEN_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
+use sizegate_ticket::fallback_record::{
+    ERROR, ERROR_MESSAGE, FALLBACK_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
 };
 use sizegate_ticket::{
-    Namespace, ObjectKey, OpenBatch, Ticket, Unopened, offset_delta, tickets_from,
+    Namespace, ObjectKey, OpenBatch, OpenBatchError, Ticket, offset_delta, tickets_from,
 };
 
 use super::progress::ProgressLine;
@@ -84,7 +84,7 @@ pub(super) async fn read(
             let batch = match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders)
             {
                 Ok(batch) => batch,
-                Err(Unopened::Control | Unopened::NoRecords) => continue,
+                Err(OpenBatchError::Control | OpenBatchError::NoRecords) => continue,
                 Err(why) => {
                     return Err(format!(
                         "{name}-{partition}: the batch at offset {} cannot be read: {why}",
@@ -128,7 +128,7 @@ fn parse_record(
     for header in headers {
         let name = String::from_utf8_lossy(names.bytes(&header.name)).into_owned();
         let value = header.value.and_then(copied);
-        if FALLEN_HEADERS.contains(&name.as_str()) {
+        if FALLBACK_HEADERS.contains(&name.as_str()) {
             let text = String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned();
             fallback_headers.insert(name, text);
         } else {

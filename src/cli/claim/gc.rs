@@ -21,9 +21,9 @@ use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
-use sizegate_config::duration;
+use sizegate_config::parse_duration;
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_store::{Failure, Listed, Moved};
+use sizegate_store::{Failure, MoveOutcome, ObjectInfo};
 use sizegate_ticket::ObjectKey;
 
 use self::report::GcReport;
@@ -74,7 +74,7 @@ pub struct GcArgs {
     #[arg(long)]
     pub apply: bool,
     /// How long an object lies in the trash before it is removed; claim_check.grace at least
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1d")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1d")]
     pub trash_for: Duration,
     /// Put everything back that lies in the trash, and do nothing else
     #[arg(long, conflicts_with_all = ["trash_for", "gone_topics"])]
@@ -118,7 +118,7 @@ struct PlannedStep {
     step: GcAction,
     topic: String,
     object_key: ObjectKey,
-    listed: Listed,
+    listed: ObjectInfo,
 }
 
 pub(super) fn run(args: &GcArgs) -> ExitCode {
@@ -147,7 +147,7 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             foreign: 0,
             is_truncated: false,
         };
-        let note = |object: Listed| {
+        let note = |object: ObjectInfo| {
             let key = object.key.clone();
             plan.note(object);
             progress.update(|| format!("{key}: {} to be moved", grouped(plan.steps.len() as u64)));
@@ -171,7 +171,7 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         let failures = match args.apply {
             true => apply(context, steps, &mut counts, &mut progress).await,
             false => {
-                let planned = steps.iter().map(|planned| (planned, Moved::Moved));
+                let planned = steps.iter().map(|planned| (planned, MoveOutcome::Moved));
                 planned.for_each(|(planned, moved)| count(&mut counts, planned, moved));
                 Vec::new()
             }
@@ -236,7 +236,7 @@ impl GcPlan<'_> {
         self.is_truncated = self.steps.len() >= MAX_STEPS;
     }
 
-    fn note(&mut self, object: Listed) {
+    fn note(&mut self, object: ObjectInfo) {
         let Some(own) = self.read.namespace.own_key(&object.key) else {
             self.foreign = self.foreign.saturating_add(1);
             return;
@@ -291,17 +291,21 @@ impl GcPlan<'_> {
 }
 
 /// Counts the actual or planned result of one step.
-fn count(counts: &mut BTreeMap<String, TopicCounts>, planned: &PlannedStep, moved: Moved) {
+fn count(counts: &mut BTreeMap<String, TopicCounts>, planned: &PlannedStep, moved: MoveOutcome) {
     let counts = counts.entry(planned.topic.clone()).or_default();
     let (objects, bytes) = match (planned.step, moved) {
-        (_, Moved::Gone) | (GcAction::Remove, Moved::Written) => return,
-        (GcAction::IntoTrash, Moved::Moved) => {
+        (_, MoveOutcome::Gone) | (GcAction::Remove, MoveOutcome::Written) => return,
+        (GcAction::IntoTrash, MoveOutcome::Moved) => {
             (&mut counts.into_trash, Some(&mut counts.into_trash_bytes))
         }
-        (GcAction::IntoTrash, Moved::Written) => (&mut counts.written_again, None),
+        (GcAction::IntoTrash, MoveOutcome::Written) => (&mut counts.written_again, None),
         // The object is back at its key, whether this run or a producer put it there.
-        (GcAction::Restore, Moved::Moved | Moved::Written) => (&mut counts.restored, None),
-        (GcAction::Remove, Moved::Moved) => (&mut counts.removed, Some(&mut counts.removed_bytes)),
+        (GcAction::Restore, MoveOutcome::Moved | MoveOutcome::Written) => {
+            (&mut counts.restored, None)
+        }
+        (GcAction::Remove, MoveOutcome::Moved) => {
+            (&mut counts.removed, Some(&mut counts.removed_bytes))
+        }
     };
     *objects = objects.saturating_add(1);
     if let Some(bytes) = bytes {
@@ -341,7 +345,10 @@ async fn apply(
     }
 }
 
-async fn execute_step(context: &ClaimContext<'_>, planned: &PlannedStep) -> Result<Moved, Failure> {
+async fn execute_step(
+    context: &ClaimContext<'_>,
+    planned: &PlannedStep,
+) -> Result<MoveOutcome, Failure> {
     let PlannedStep {
         object_key, listed, ..
     } = planned;

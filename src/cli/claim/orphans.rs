@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use clap::Args;
 use serde_json::{Value, json};
 use sizegate_protocol::text::{counted, grouped, rfc3339, row, table};
-use sizegate_store::Listed;
+use sizegate_store::ObjectInfo;
 
 use super::doubt::describe;
 use super::progress::ProgressLine;
@@ -106,7 +106,7 @@ struct OrphanCounter<'a> {
 }
 
 impl OrphanCounter<'_> {
-    fn count(&mut self, object: &Listed) {
+    fn count(&mut self, object: &ObjectInfo) {
         let own = self.read.namespace.own_key(&object.key);
         if own.is_some_and(|own| own.is_trash) {
             return;

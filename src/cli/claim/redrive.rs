@@ -17,7 +17,7 @@ use sizegate_policy::findings::Commands;
 use sizegate_protocol::batch::Headers;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{counted, grouped, row, table};
-use sizegate_ticket::{Class, ObjectKey, OpenBatch, Ticket, Unopened};
+use sizegate_ticket::{FailureClass, ObjectKey, OpenBatch, OpenBatchError, Ticket};
 use tokio_util::sync::CancellationToken;
 
 use super::fallback::{self, FallbackRecord, describe, record_json};
@@ -152,7 +152,7 @@ async fn read_redriven(
         while let Some(stored) = batches.next().await.map_err(describe_error)? {
             match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
                 Ok(batch) => collect_origins(&batch, &mut found),
-                Err(Unopened::Control | Unopened::NoRecords) => {}
+                Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
                 Err(why) => {
                     return Err(format!(
                         "{topic}-{partition}: the batch at offset {} cannot be read, and might have come back: {why}",
@@ -198,7 +198,7 @@ async fn redrive_record(
     };
     match context.store.value(ticket, object_key).await {
         Ok(_) => {}
-        Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
+        Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
             return Ok(RedriveOutcome::Impossible(failure.to_string()));
         }
         Err(failure) => return Err(format!("the store: {failure}")),

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use memchr::memmem::Finder;
-use sizegate_cluster::{Cluster, ReadError, Wanted};
+use sizegate_cluster::{Cluster, ReadError, TopicSelection};
 use sizegate_policy::findings::{Commands, Comparison};
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_store::Listed;
-use sizegate_ticket::{Digest, Namespace, OpenBatch, Ticket, Unopened, prefix_of};
+use sizegate_store::ObjectInfo;
+use sizegate_ticket::{Digest, Namespace, OpenBatch, OpenBatchError, Ticket, prefix_of};
 
 use super::doubt::Doubt;
 use super::progress::ProgressLine;
@@ -50,7 +50,7 @@ impl References {
         commands: &Commands,
         progress: &mut ProgressLine,
     ) -> Result<Self, String> {
-        let facts = cluster.survey(Wanted::All(&[]), commands).await;
+        let facts = cluster.survey(TopicSelection::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
         let namespace = cluster_namespace(&context.claim.store.to_string(), cluster).await?;
@@ -106,7 +106,7 @@ impl References {
         &self,
         topics: &[String],
         context: &ClaimContext<'_>,
-        mut note: impl FnMut(Listed),
+        mut note: impl FnMut(ObjectInfo),
     ) -> Result<Vec<Doubt>, String> {
         let store_error = |failure| format!("the store: {failure}");
         let prefixes: BTreeSet<String> = match topics {
@@ -255,7 +255,7 @@ impl<'a> TopicScan<'a> {
                     Ok(open) => open
                         .parts()
                         .for_each(|(_, parts)| self.note(&open, &parts, tickets)),
-                    Err(Unopened::Control | Unopened::NoRecords) => {}
+                    Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
                     Err(_) => {
                         tickets.unreadable_batches = tickets.unreadable_batches.saturating_add(1)
                     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::Wanted;
-use sizegate_config::{duration, time_text};
-use sizegate_policy::findings::claims::{Holder, days, holders};
+use sizegate_cluster::TopicSelection;
+use sizegate_config::{duration_text, parse_duration};
+use sizegate_policy::findings::claims::{TicketHolder, format_days, holders};
 use sizegate_policy::findings::{ClusterFacts, Comparison};
 use sizegate_protocol::text::{row, table};
-use sizegate_ticket::Cover;
+use sizegate_ticket::RetentionCoverage;
 
 use super::{CommandOutput, Common, with_context};
 use crate::cli::{FAILED, FINDINGS, FINE};
@@ -33,13 +33,13 @@ pub struct RetentionArgs {
     #[command(flatten)]
     pub common: Common,
     /// How late the latest consumer is
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
     pub lag: Duration,
 }
 
 pub(super) fn run(args: &RetentionArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let facts = cluster.survey(Wanted::All(&[]), commands).await;
+        let facts = cluster.survey(TopicSelection::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
         Ok(outcome(
@@ -50,16 +50,22 @@ pub(super) fn run(args: &RetentionArgs) -> ExitCode {
     })
 }
 
-fn outcome(holders: &[Holder<'_>], facts: &ClusterFacts, retention: Duration) -> CommandOutput {
+fn outcome(
+    holders: &[TicketHolder<'_>],
+    facts: &ClusterFacts,
+    retention: Duration,
+) -> CommandOutput {
     let rows = holders.iter().map(|holder| {
         let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| match setting {
             Some(setting) if setting.value() < 0 => "for ever".to_owned(),
-            Some(setting) => time_text(Duration::from_millis(setting.value().unsigned_abs())),
+            Some(setting) => duration_text(Duration::from_millis(setting.value().unsigned_abs())),
             None => "unknown".to_owned(),
         };
         let needed = match holder.need {
             None => "unknown".to_owned(),
-            Some(need) => need.needed.map_or_else(|| "for ever".to_owned(), days),
+            Some(need) => need
+                .needed
+                .map_or_else(|| "for ever".to_owned(), format_days),
         };
         row([
             &holder.holder,
@@ -86,7 +92,10 @@ fn outcome(holders: &[Holder<'_>], facts: &ClusterFacts, retention: Duration) ->
     let exit = if unread {
         FAILED
     } else if holders.iter().any(|holder| {
-        holder.is_compacted() || holder.need.is_none_or(|need| need.cover() != Cover::Enough)
+        holder.is_compacted()
+            || holder
+                .need
+                .is_none_or(|need| need.cover() != RetentionCoverage::Enough)
     }) {
         FINDINGS
     } else {
@@ -94,7 +103,7 @@ fn outcome(holders: &[Holder<'_>], facts: &ClusterFacts, retention: Duration) ->
     };
     let mut text = format!(
         "claim_check.retention is {}.\n\n{}",
-        time_text(retention),
+        duration_text(retention),
         table(&table_rows)
     );
     if holders.is_empty() {
@@ -114,7 +123,7 @@ fn outcome(holders: &[Holder<'_>], facts: &ClusterFacts, retention: Duration) ->
     }
 }
 
-fn verdict(holder: &Holder<'_>) -> &'static str {
+fn verdict(holder: &TicketHolder<'_>) -> &'static str {
     match holder.need {
         _ if holder.is_compacted() => "compacted",
         Some(need) => need.cover().label(),
@@ -122,7 +131,7 @@ fn verdict(holder: &Holder<'_>) -> &'static str {
     }
 }
 
-fn as_json(holder: &Holder<'_>) -> Value {
+fn as_json(holder: &TicketHolder<'_>) -> Value {
     let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| {
         setting.as_ref().map(|setting| setting.value())
     };

@@ -92,7 +92,7 @@ impl Sampler<'_> {
         let mut reader = reader
             .fetch_bytes(FETCH_BYTES)
             .largest_batch(MAX_BATCH_BYTES)
-            .patience(PARTITION_TIMEOUT);
+            .stall_timeout(PARTITION_TIMEOUT);
         let mut found = Vec::new();
         let mut sampled = 0_usize;
         for partition in reader.partitions() {

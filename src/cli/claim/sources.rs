@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sizegate_cluster::{Cluster, Wanted};
+use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::families::Families;
 use sizegate_config::patterns::MAIN;
 use sizegate_config::{Redeem, TopicPattern};
@@ -93,7 +93,9 @@ impl Sources {
             .cloned()
             .collect();
         let commands = comparison.commands();
-        let answers = cluster.survey(Wanted::Named(&requested), commands).await;
+        let answers = cluster
+            .survey(TopicSelection::Named(&requested), commands)
+            .await;
         let answers = answers.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let absent: BTreeSet<&String> = answers.absent.iter().collect();
         check_named(selection, &absent, &stored)?;

@@ -9,14 +9,15 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 use sizegate_cluster::Cluster;
-use sizegate_config::time_text;
+use sizegate_config::duration_text;
 use sizegate_policy::findings::Commands;
 use sizegate_protocol::batch::{Headers, RecordParts};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{grouped, rfc3339, row, table};
-use sizegate_store::Listed;
+use sizegate_store::ObjectInfo;
 use sizegate_ticket::{
-    Class, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket, Unopened, tickets,
+    FailureClass, Namespace, ObjectKey, OpenBatch, OpenBatchError, TICKET_HEADER, Ticket,
+    TicketVerifyError, tickets,
 };
 
 use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
@@ -83,7 +84,7 @@ struct StoredRecord {
     batch: OpenBatch,
     parts: RecordParts,
     /// The result of verifying the ticket, or `None` if the record has no marker header.
-    ticket: Option<Result<(Ticket, ObjectKey), Refuted>>,
+    ticket: Option<Result<(Ticket, ObjectKey), TicketVerifyError>>,
 }
 
 pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
@@ -93,7 +94,7 @@ pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
             Some(Ok((_, object_key))) => Some(
                 context
                     .store
-                    .look(object_key)
+                    .locate(object_key)
                     .await
                     .map_err(|failure| format!("the store: {failure}"))?,
             ),
@@ -130,7 +131,9 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
             }
             Some(Ok((ticket, object_key))) => match context.store.value(ticket, object_key).await {
                 Ok(value) => value,
-                Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
+                Err(failure)
+                    if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) =>
+                {
                     return Ok(no_value(format!("{}: {failure}", ticket.uri)));
                 }
                 Err(failure) => return Err(format!("the store: {failure}")),
@@ -193,7 +196,7 @@ async fn find(
     let batch = batch.ok_or_else(gone)?;
     let open = OpenBatch::open(&batch.bytes, MAX_DECODED_BATCH_BYTES, &mut Decoders::new());
     let batch = open.map_err(|why| match why {
-        Unopened::Control => format!("offset {offset} is the mark of a transaction's end"),
+        OpenBatchError::Control => format!("offset {offset} is the mark of a transaction's end"),
         why => format!("the batch at offset {offset} cannot be read: {why}"),
     })?;
     let found = batch
@@ -215,7 +218,7 @@ fn ticket(
     topic: &str,
     namespace: &Namespace,
     context: &ClaimContext<'_>,
-) -> Option<Result<(Ticket, ObjectKey), Refuted>> {
+) -> Option<Result<(Ticket, ObjectKey), TicketVerifyError>> {
     tickets(batch, topic, namespace, &context.keys)
         .find(|found| found.record == record)
         .map(|found| found.ticket)
@@ -225,7 +228,7 @@ fn ticket(
 pub(super) fn mark_of<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> Option<&'a [u8]> {
     let headers = Headers::of(parts, batch.records());
     let bytes = headers.clone();
-    let mut marks = headers.filter(|header| bytes.bytes(&header.name) == MARK_HEADER.as_bytes());
+    let mut marks = headers.filter(|header| bytes.bytes(&header.name) == TICKET_HEADER.as_bytes());
     batch.records().get(marks.next()?.value?)
 }
 
@@ -238,7 +241,7 @@ fn inspected(
     wanted: &Record,
     context: &ClaimContext<'_>,
     found: &StoredRecord,
-    object: Option<Option<Listed>>,
+    object: Option<Option<ObjectInfo>>,
 ) -> CommandOutput {
     let length =
         |range: &Option<std::ops::Range<usize>>| range.as_ref().map(ExactSizeIterator::len);
@@ -328,7 +331,7 @@ fn ticket_rows(ticket: &Ticket, key_id: Option<&str>) -> Vec<Vec<String>> {
 
 fn describe_object(
     ticket: &Ticket,
-    object: Option<Listed>,
+    object: Option<ObjectInfo>,
     context: &ClaimContext<'_>,
 ) -> (String, Value, u8) {
     let Some(object) = object else {
@@ -356,7 +359,7 @@ fn describe_object(
         |left| {
             format!(
                 "kept for {} more at least",
-                time_text(Duration::from_secs(
+                duration_text(Duration::from_secs(
                     (left.as_secs() / 3_600).saturating_mul(3_600)
                 ))
             )

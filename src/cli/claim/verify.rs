@@ -11,7 +11,9 @@ use sizegate_cluster::{ReadError, TopicReader};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
-use sizegate_ticket::{Class, Namespace, ObjectKey, OpenBatch, Ticket, Unopened, tickets};
+use sizegate_ticket::{
+    FailureClass, Namespace, ObjectKey, OpenBatch, OpenBatchError, Ticket, tickets,
+};
 
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
@@ -183,7 +185,7 @@ impl Verifier<'_> {
         let batch = match OpenBatch::open(batch, MAX_DECODED_BATCH_BYTES, decoders) {
             Ok(batch) => batch,
             // A control batch, or one that compaction has emptied.
-            Err(Unopened::Control | Unopened::NoRecords) => return Vec::new(),
+            Err(OpenBatchError::Control | OpenBatchError::NoRecords) => return Vec::new(),
             Err(_) => {
                 self.tally.unreadable_batches = self.tally.unreadable_batches.saturating_add(1);
                 return Vec::new();
@@ -233,9 +235,9 @@ impl Verifier<'_> {
             }
             Err(failure) => {
                 let counted = match failure.class {
-                    Class::Missing => &mut self.tally.missing,
-                    Class::Corrupt => &mut self.tally.corrupt,
-                    Class::Transient | Class::Config => &mut self.tally.unknown,
+                    FailureClass::Missing => &mut self.tally.missing,
+                    FailureClass::Corrupt => &mut self.tally.corrupt,
+                    FailureClass::Transient | FailureClass::Config => &mut self.tally.unknown,
                 };
                 *counted = counted.saturating_add(1);
                 self.tally.note(BadRecord {
@@ -260,14 +262,14 @@ async fn check_object(
         return context.store.value(ticket, object_key).await.map(drop);
     }
     let expected = ticket.object_bytes.unwrap_or(ticket.size);
-    match context.store.look(object_key).await? {
+    match context.store.locate(object_key).await? {
         None => Err(Failure::new(
-            Class::Missing,
+            FailureClass::Missing,
             "NoSuchKey",
             "there is no such object",
         )),
         Some(object) if object.bytes != expected => Err(Failure::new(
-            Class::Corrupt,
+            FailureClass::Corrupt,
             "SizeMismatch",
             format_args!("{} bytes, not {expected}", object.bytes),
         )),

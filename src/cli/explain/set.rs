@@ -7,9 +7,10 @@ use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
 use sizegate_policy::findings::ClusterFacts;
-use sizegate_policy::topic_config::Op;
+use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
-    Change, Enforcement, GovernedKey, Manner, Policy, Refusal, findings, topic_config,
+    ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings,
+    topic_config,
 };
 use sizegate_protocol::vocabulary::Action;
 
@@ -17,7 +18,7 @@ use crate::cli::check::Format;
 use crate::cli::{FAILED, FINDINGS, FINE, print};
 
 /// The requested changes by config name. A config that is not governed has no operation.
-pub(super) type Ops = Vec<(String, Option<(GovernedKey, Op)>)>;
+pub(super) type Ops = Vec<(String, Option<(GovernedKey, ConfigOp)>)>;
 
 /// Parses `KEY=VALUE` arguments. An empty value deletes the config.
 pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
@@ -29,8 +30,8 @@ pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
                 format!("--set {text} is not KEY=VALUE, such as max.message.bytes=2000000")
             })?;
         let op = match value {
-            "" => Op::Delete,
-            value => Op::Set(value.to_owned()),
+            "" => ConfigOp::Delete,
+            value => ConfigOp::Set(value.to_owned()),
         };
         let governed = GovernedKey::from_label(key).map(|key| (key, op));
         Ok((key.to_owned(), governed))
@@ -76,13 +77,13 @@ pub(super) fn run(
         .filter(|(_, governed)| governed.is_none())
         .map(|(key, _)| key.as_str())
         .collect();
-    let change = Change {
+    let change = ConfigChange {
         name: topic.into(),
         is_broker: false,
         manner: if is_new {
-            Manner::Create
+            ConfigRequestKind::Create
         } else {
-            Manner::Change
+            ConfigRequestKind::Change
         },
         ops: ops
             .iter()
@@ -128,10 +129,16 @@ pub(super) fn run(
     })
 }
 
-fn judge(config: &Config, facts: &ClusterFacts, change: &Change) -> Result<ConfigVerdict, String> {
+fn judge(
+    config: &Config,
+    facts: &ClusterFacts,
+    change: &ConfigChange,
+) -> Result<ConfigVerdict, String> {
     let policy = Policy::compile(config)?;
     let topics = facts.topics.iter().map(|topic| &topic.name);
-    let policy = policy.among(topics.chain([&change.name])).unwrap_or(policy);
+    let policy = policy
+        .with_families_among(topics.chain([&change.name]))
+        .unwrap_or(policy);
     let rule = policy.rule_for(&change.name);
     let observes = policy.observes() || rule.is_some_and(|rule| rule.action == Action::Observe);
     let enforcement = if observes {
@@ -139,7 +146,7 @@ fn judge(config: &Config, facts: &ClusterFacts, change: &Change) -> Result<Confi
     } else {
         Enforcement::Refused
     };
-    let known = findings::governed::known(change, facts);
+    let known = findings::governed::configs_before_change(change, facts);
     let refusal = rule.and_then(|rule| {
         let breaches = topic_config::breaches(change, rule.topic_config.as_ref()?, Some(&known));
         topic_config::refusal(String::new(), enforcement, change, &breaches, rule)
@@ -147,7 +154,7 @@ fn judge(config: &Config, facts: &ClusterFacts, change: &Change) -> Result<Confi
     if let Some(refusal) = refusal {
         return Ok(outcome(observes, &refusal));
     }
-    let steps: Vec<TopicChange> = findings::governed::step(change, facts)
+    let steps: Vec<TopicChange> = findings::governed::topic_change(change, facts)
         .filter(|_| policy.names_families())
         .into_iter()
         .collect();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use sizegate_cluster::{Lookup, Topic};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, Checksum, put_varint};
 use sizegate_protocol::codec::{Encoder, Encoding};
-use sizegate_protocol::vocabulary::{Codec, Gate, Limit, Source};
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource};
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_AT, LOG_OVERHEAD_BYTES};
 use sizegate_proxy::Shared;
 
@@ -28,7 +28,7 @@ pub(super) struct Step {
     pub(super) gate: Gate,
     pub(super) size_bytes: u64,
     pub(super) limit_bytes: u64,
-    pub(super) source: Source,
+    pub(super) source: LimitSource,
     pub(super) codec: Codec,
     record: Record,
 }
@@ -256,7 +256,7 @@ fn int32(n: usize) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use sizegate_protocol::inspect::{DeepLimits, Effort, Scratch, inspect};
+    use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Scratch, inspect};
 
     use super::*;
 
@@ -264,7 +264,7 @@ mod tests {
         Limit {
             gate,
             value,
-            source: Source::Rule,
+            source: LimitSource::Rule,
             name: None,
             headroom_bytes: 0,
             member_limit: None,
@@ -297,12 +297,12 @@ mod tests {
         for step in steps.iter().filter(|step| step.codec == Codec::None) {
             let batch = step.batch();
             let header = BatchHeader::read(&batch).unwrap();
-            assert!(sizegate_protocol::batch::is_crc_right(&header, &batch));
+            assert!(sizegate_protocol::batch::is_crc_valid(&header, &batch));
             let inspection = inspect(
                 &header,
                 &batch,
-                &DeepLimits::NONE,
-                Effort::MEASURES,
+                &ContentLimits::NONE,
+                InspectOptions::MEASURES,
                 &mut scratch,
             );
             let largest = inspection.largest.unwrap();

@@ -12,7 +12,7 @@ use sizegate_cluster::StoredBatch;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
-use sizegate_proxy::{Shared, SharedConfirmed, Trial};
+use sizegate_proxy::{ConfirmationCache, DryRun, Shared};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -57,7 +57,7 @@ impl Pool {
     pub(super) fn new(shared: &Arc<Shared>, topic: &str, tally: impl Fn() -> TopicTally) -> Self {
         let (mut pool, waiting) = Self::without_workers();
         let waiting = Arc::new(Mutex::new(waiting));
-        let confirmed = SharedConfirmed::default();
+        let confirmed = ConfirmationCache::default();
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
         let start = |_| {
             let worker = Worker {
@@ -68,7 +68,7 @@ impl Pool {
             let (shared, waiting) = (Arc::clone(shared), Arc::clone(&waiting));
             let (confirmed, runtime) = (confirmed.clone(), Handle::current());
             spawn_blocking(move || {
-                let trial = Trial::new(shared, confirmed);
+                let trial = DryRun::new(shared, confirmed);
                 runtime.block_on(worker.work(trial, waiting))
             })
         };
@@ -151,7 +151,7 @@ struct Worker {
 }
 
 impl Worker {
-    async fn work(mut self, mut trial: Trial, chunks: ChunkQueue) -> TopicTally {
+    async fn work(mut self, mut trial: DryRun, chunks: ChunkQueue) -> TopicTally {
         while let Some(chunk) = next(&chunks).await {
             for (batch, nth) in chunk.batches.iter().zip(chunk.first_index..) {
                 self.evaluate(chunk.partition, batch, nth, &mut trial).await;
@@ -160,7 +160,13 @@ impl Worker {
         self.tally
     }
 
-    async fn evaluate(&mut self, partition: i32, batch: &StoredBatch, nth: u64, trial: &mut Trial) {
+    async fn evaluate(
+        &mut self,
+        partition: i32,
+        batch: &StoredBatch,
+        nth: u64,
+        trial: &mut DryRun,
+    ) {
         let tally = &mut self.tally;
         let header = BatchHeader::read(&batch.bytes).ok();
         // Skip the legacy message formats, which brokers do not accept.

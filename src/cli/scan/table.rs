@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use sizegate_policy::Size;
 use sizegate_protocol::text::{counted, grouped, row, table};
-use sizegate_protocol::vocabulary::Source;
+use sizegate_protocol::vocabulary::LimitSource;
 
 use super::tally::{Example, FindingKind, Occurrences, ScanFinding, TopicTally};
 
@@ -114,10 +114,10 @@ fn describe(finding: &ScanFinding, found: &Occurrences) -> String {
         let _ = write!(description, ", limit {}", grouped(limit));
     }
     match &finding.source {
-        Some((Source::Rule, Some(rule))) => {
+        Some((LimitSource::Rule, Some(rule))) => {
             let _ = write!(description, " (rule \"{rule}\")");
         }
-        Some((Source::Family, Some(member))) => {
+        Some((LimitSource::Family, Some(member))) => {
             let _ = write!(description, " (family member {member})");
         }
         Some((source, _)) => {

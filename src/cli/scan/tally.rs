@@ -7,11 +7,11 @@ use std::ops::ControlFlow;
 use serde_json::{Value, json};
 use sizegate_policy::{Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordSizes, RecordStream};
-use sizegate_protocol::codec::{Decoders, Output};
+use sizegate_protocol::codec::{DecodeSink, Decoders};
 use sizegate_protocol::count::Count as _;
-use sizegate_protocol::inspect::Measures;
-use sizegate_protocol::vocabulary::{Codec, Gate, Source};
-use sizegate_proxy::{Fate, Tried};
+use sizegate_protocol::inspect::BatchMaxima;
+use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
+use sizegate_proxy::{DryRunResult, PredictedVerdict};
 
 use super::sketch::Sketch;
 use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
@@ -36,7 +36,7 @@ pub(super) struct ScanFinding {
     pub(super) kind: FindingKind,
     pub(super) gate: Gate,
     /// The limit's source with its rule or family member. `None` for near-limit and offload findings.
-    pub(super) source: Option<(Source, Option<String>)>,
+    pub(super) source: Option<(LimitSource, Option<String>)>,
 }
 
 /// The proxy's reaction to a finding.
@@ -121,7 +121,7 @@ impl TopicTally {
         batch: &[u8],
         nth: u64,
         decoders: &mut Decoders,
-    ) -> Option<Measures> {
+    ) -> Option<BatchMaxima> {
         self.batches.increment();
         let wire_bytes = header.wire_bytes();
         self.bytes.increase_by(wire_bytes);
@@ -144,7 +144,7 @@ impl TopicTally {
             stream: RecordStream::new(count),
             decoded: 0,
             is_broken: false,
-            measures: Measures::default(),
+            measures: BatchMaxima::default(),
             tally: self,
         };
         if codec == Codec::None {
@@ -157,7 +157,7 @@ impl TopicTally {
         }
         let is_whole = !meter.is_broken && meter.stream.is_complete();
         let records = u64::from(meter.stream.complete_records());
-        let measures = Measures {
+        let measures = BatchMaxima {
             uncompressed_bytes: meter.decoded.saturating_add(BATCH_HEADER_BYTES as u64),
             ..meter.measures
         };
@@ -212,13 +212,18 @@ impl TopicTally {
     }
 
     /// Records the verdict on a batch.
-    pub(super) fn record_verdict(&mut self, evaluation: &Tried, partition: i32, offset: i64) {
+    pub(super) fn record_verdict(
+        &mut self,
+        evaluation: &DryRunResult,
+        partition: i32,
+        offset: i64,
+    ) {
         let (label, kind) = match evaluation.fate {
-            Fate::Forwarded => ("forwarded", None),
-            Fate::Refused => ("refused", Some(FindingKind::Refused)),
-            Fate::Observed => ("observed", Some(FindingKind::Observed)),
-            Fate::Offloaded => ("offloaded", None),
-            Fate::LeftToBroker => {
+            PredictedVerdict::Forwarded => ("forwarded", None),
+            PredictedVerdict::Refused => ("refused", Some(FindingKind::Refused)),
+            PredictedVerdict::Observed => ("observed", Some(FindingKind::Observed)),
+            PredictedVerdict::Offloaded => ("offloaded", None),
+            PredictedVerdict::LeftToBroker => {
                 self.unevaluated_batches.increment();
                 return;
             }
@@ -239,7 +244,7 @@ impl TopicTally {
             };
             self.note(FindingKind::Near, *gate, None, None, example);
         }
-        if evaluation.fate == Fate::Offloaded {
+        if evaluation.fate == PredictedVerdict::Offloaded {
             self.offloaded_records
                 .increase_by(evaluation.offloaded_records);
             self.offloaded_bytes.increase_by(evaluation.offloaded_bytes);
@@ -277,7 +282,7 @@ impl TopicTally {
         &mut self,
         kind: FindingKind,
         gate: Gate,
-        source: Option<(Source, Option<String>)>,
+        source: Option<(LimitSource, Option<String>)>,
         limit_bytes: Option<u64>,
         example: Example,
     ) {
@@ -405,11 +410,11 @@ struct RecordMeter<'a> {
     stream: RecordStream,
     decoded: u64,
     is_broken: bool,
-    measures: Measures,
+    measures: BatchMaxima,
     tally: &'a mut TopicTally,
 }
 
-impl Output for RecordMeter<'_> {
+impl DecodeSink for RecordMeter<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded.increase_by(bytes.len() as u64);
         let [_, _, record, estimate, key, value, headers] = &mut self.tally.sizes;

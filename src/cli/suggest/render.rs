@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 use sizegate_config::{OFFLOAD_ABOVE_BYTES, size_text};
-use sizegate_policy::findings::{Owner, side_kind};
-use sizegate_protocol::text::noun;
+use sizegate_policy::findings::{InternalTopicOwner, internal_topic_owner};
+use sizegate_protocol::text::pluralize;
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
 use super::limits::{Proposal, TopicLimits, WithheldReason};
@@ -77,7 +77,7 @@ pub(super) fn yaml(
         }
     }
     for name in skipped {
-        let owner = side_kind(name, false).map_or("others'", Owner::label);
+        let owner = internal_topic_owner(name, false).map_or("others'", InternalTopicOwner::label);
         line(
             &mut out,
             format_args!(
@@ -193,7 +193,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
 
 /// Formats a count like [`counted`](sizegate_protocol::text::counted), but without digit grouping, as befits YAML.
 fn counted(n: f64, what: &str) -> String {
-    format!("{n} {}", noun(n as u64, what))
+    format!("{n} {}", pluralize(n as u64, what))
 }
 
 fn refusing(refuses: f64, measured: f64, what: &str) -> String {

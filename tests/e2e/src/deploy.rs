@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sizegate_config::Takes;
+use sizegate_config::AcceptedValue;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Sizegate, ports, programs, unique};
@@ -99,16 +99,16 @@ fn schema_of_the_config() -> Value {
         }
         let section = json!({"type": "object", "additionalProperties": false, "properties": {}});
         let one = match &key.takes {
-            Takes::Section => section,
-            Takes::Options => {
+            AcceptedValue::Section => section,
+            AcceptedValue::Options => {
                 json!({"type": "object", "additionalProperties": {"type": ["string", "number", "boolean"]}})
             }
-            Takes::SectionOr(words) => {
+            AcceptedValue::SectionOr(words) => {
                 json!({"anyOf": [section, {"type": ["boolean", "string"]}], "description": words})
             }
-            Takes::Text(allowed) => text_schema(allowed),
+            AcceptedValue::Text(allowed) => text_schema(allowed),
         };
-        let is_of_texts = matches!(key.takes, Takes::Text(_));
+        let is_of_texts = matches!(key.takes, AcceptedValue::Text(_));
         *at = match (key.is_list, is_of_texts) {
             (false, _) => one,
             (true, false) => json!({"type": "array", "items": one}),

@@ -1,8 +1,8 @@
 //! The control plane against a real Kafka: limits and their sources, changes, look-ups, and brokers that differ or
 //! go away.
 
-use sizegate_cluster::{LearnedLimit, LimitsUnread, Lookup, Origin};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Source};
+use sizegate_cluster::{LearnedLimit, LimitsError, Lookup, Origin};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, eventually};
 use uuid::Uuid;
 
@@ -40,7 +40,7 @@ fn limits_come_with_their_sources() {
 
         let (topic, limits) = of(&plain);
         assert_eq!(topic.partitions(), Some(3));
-        assert_eq!(limits.batch_limit(), Some((1_048_588, Source::Broker)));
+        assert_eq!(limits.batch_limit(), Some((1_048_588, LimitSource::Broker)));
         assert_eq!(limits.compression_type, Some(CompressionType::Producer));
         let decompressed = (version == "4.4.0").then_some(LearnedLimit {
             bytes: 2_147_483_639,
@@ -52,14 +52,17 @@ fn limits_come_with_their_sources() {
         );
 
         let (_, limits) = of(&own);
-        assert_eq!(limits.batch_limit(), Some((65_536, Source::Topic)));
+        assert_eq!(limits.batch_limit(), Some((65_536, LimitSource::Topic)));
         assert_eq!(
             limits.compression_type,
             Some(CompressionType::Stored(Codec::Zstd))
         );
 
         let (_, limits) = of(&segment);
-        assert_eq!(limits.batch_limit(), Some((1_048_576, Source::Segment)));
+        assert_eq!(
+            limits.batch_limit(),
+            Some((1_048_576, LimitSource::Segment))
+        );
         let declared = LearnedLimit {
             bytes: 2_097_152,
             origin: Origin::TopicOverride,
@@ -77,9 +80,9 @@ fn a_changed_limit_is_seen_by_the_next_reading_and_by_a_refresh() {
     let topic = running.find(&name);
     // The largest is above segment.bytes by default, which is 1 GiB.
     for (limit, in_force) in [
-        (0, (0, Source::Topic)),
-        (1_000, (1_000, Source::Topic)),
-        (2_147_483_647, (1 << 30, Source::Segment)),
+        (0, (0, LimitSource::Topic)),
+        (1_000, (1_000, LimitSource::Topic)),
+        (2_147_483_647, (1 << 30, LimitSource::Segment)),
     ] {
         kafka.alter_topic_config(&name, &[("max.message.bytes", Some(&limit.to_string()))]);
         // The broker answers AlterConfigs a moment before it has taken the change over itself.
@@ -94,7 +97,7 @@ fn a_changed_limit_is_seen_by_the_next_reading_and_by_a_refresh() {
     }
     kafka.alter_topic_config(&name, &[("max.message.bytes", None)]);
     eventually(PATIENCE, "the broker's default is back", || {
-        (running.read(&topic, 1).unwrap().batch_limit()? == (1_048_588, Source::Broker))
+        (running.read(&topic, 1).unwrap().batch_limit()? == (1_048_588, LimitSource::Broker))
             .then_some(())
     });
 }
@@ -109,7 +112,7 @@ fn a_topic_is_found_by_its_id_before_a_refresh_saw_it() {
             panic!("not found")
         };
         assert_eq!((&*topic.name, topic.partitions()), (&*young.name, Some(2)));
-        assert_eq!(topic.batch_limit(), Some((777, Source::Topic)));
+        assert_eq!(topic.batch_limit(), Some((777, LimitSource::Topic)));
         assert!(matches!(running.look_up_id(Uuid::new_v4()), Lookup::Absent));
         assert!(matches!(running.look_up("no-such-topic"), Lookup::Absent));
         assert!(matches!(
@@ -147,7 +150,7 @@ fn where_brokers_have_different_defaults_the_one_asked_counts() {
     let becomes = |node_id, limit| {
         eventually(PATIENCE, "the broker's own default", || {
             let found = running.read(&topic, node_id).ok()?.batch_limit()?;
-            (found == (limit, Source::Broker)).then_some(())
+            (found == (limit, LimitSource::Broker)).then_some(())
         });
     };
     kafka.alter_broker_config("", &[("message.max.bytes", Some("900000"))]);
@@ -167,7 +170,7 @@ fn where_brokers_have_different_defaults_the_one_asked_counts() {
             .cluster
             .known_limits(&topic, Some(node_id), PATIENCE)
             .unwrap();
-        assert_eq!(known.batch_limit(), Some((limit, Source::Broker)));
+        assert_eq!(known.batch_limit(), Some((limit, LimitSource::Broker)));
     }
 }
 
@@ -181,8 +184,8 @@ fn a_broker_killed_takes_no_knowledge_with_it_and_is_met_again() {
     let error = running.error();
     assert!(error.contains(&kafka.bootstrap()), "{error}");
     assert!(!running.cluster.status().is_up);
-    assert_eq!(topic.batch_limit(), Some((1_048_588, Source::Broker)));
-    assert_eq!(running.read_once(&topic, 1), Err(LimitsUnread::Unreachable));
+    assert_eq!(topic.batch_limit(), Some((1_048_588, LimitSource::Broker)));
+    assert_eq!(running.read_once(&topic, 1), Err(LimitsError::Unreachable));
     let another = running.wait(running.cluster.find_topic("another"));
     assert!(matches!(another, Lookup::Unreachable));
     kafka.restart(1);

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use sizegate_cluster::{LimitsUnread, Lookup, ReadError};
-use sizegate_protocol::vocabulary::Source;
+use sizegate_cluster::{LimitsError, Lookup, ReadError};
+use sizegate_protocol::vocabulary::LimitSource;
 use sizegate_test_support::fixtures::secured::{
     DESCRIBE, DESCRIBE_CONFIGS, SESSION, allow, guarded,
 };
@@ -142,7 +142,7 @@ fn missing_rights_are_named_with_the_acl_to_grant_and_end_when_it_is_granted() {
         running.cluster.topic(&topic.name)
     });
     assert_eq!(found.id, topic.id);
-    assert_eq!(running.read(&found, 1), Err(LimitsUnread::Forbidden));
+    assert_eq!(running.read(&found, 1), Err(LimitsError::Forbidden));
     let missing = eventually(PATIENCE, "the right is missed", || {
         running
             .cluster
@@ -167,7 +167,7 @@ fn missing_rights_are_named_with_the_acl_to_grant_and_end_when_it_is_granted() {
     });
     assert_eq!(
         running.read(&found, 1).unwrap().batch_limit(),
-        Some((1_048_588, Source::Broker))
+        Some((1_048_588, LimitSource::Broker))
     );
 }
 

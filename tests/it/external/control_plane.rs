@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use sizegate_cluster::{Cluster, LimitsUnread, Lookup, Topic, TopicLimit};
+use sizegate_cluster::{Cluster, LimitsError, Lookup, Topic, TopicLimit};
 use sizegate_test_support::eventually;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -76,14 +76,14 @@ impl Running {
     }
 
     /// Reads the limits now, from this broker; again where it did not answer in time.
-    pub fn read(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsUnread> {
+    pub fn read(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsError> {
         eventually(PATIENCE, "the broker answers", || {
             let read = self.read_once(topic, node_id);
-            (read != Err(LimitsUnread::Unreachable)).then_some(read)
+            (read != Err(LimitsError::Unreachable)).then_some(read)
         })
     }
 
-    pub fn read_once(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsUnread> {
+    pub fn read_once(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsError> {
         self.runtime
             .block_on(self.cluster.read_limits(topic, Some(node_id), NOW))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::records::{Record, RecordBatchDecoder};
-use sizegate_cluster::{NewRecord, NotWritten, PendingWrite, Producer, Written};
+use sizegate_cluster::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};
 use sizegate_test_support::fixtures::secured::{WRITE, allow, guarded};
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, admin, eventually, unique};
@@ -30,7 +30,10 @@ fn numbered(topic: &str, n: usize) -> NewRecord {
     }
 }
 
-fn outcomes(running: &Running, offered: Vec<PendingWrite>) -> Vec<Result<Written, NotWritten>> {
+fn outcomes(
+    running: &Running,
+    offered: Vec<PendingWrite>,
+) -> Vec<Result<RecordLocation, WriteError>> {
     let each = offered
         .into_iter()
         .map(|outcome| running.wait(outcome.wait()));
@@ -72,7 +75,7 @@ fn what_is_written_is_stored_whole_at_the_offset_that_is_acknowledged() {
         assert_eq!(parts.iter().map(BTreeMap::len).sum::<usize>(), 300);
         let mut by_key = BTreeMap::new();
         for (record, written) in records.iter().zip(written) {
-            let Written { partition, offset } = written.unwrap();
+            let RecordLocation { partition, offset } = written.unwrap();
             let found = &parts[partition as usize][&offset.unwrap()];
             assert_eq!((&found.key, &found.value), (&record.key, &record.value));
             let headers = found
@@ -115,7 +118,7 @@ fn a_topic_that_is_created_late_gets_what_waited_for_it() {
     for (n, written) in (0..).zip(outcomes(&running, waiting)) {
         assert_eq!(
             written,
-            Ok(Written {
+            Ok(RecordLocation {
                 partition: 0,
                 offset: Some(n)
             })
@@ -137,13 +140,13 @@ fn what_has_no_room_is_refused_at_once_and_takes_no_other_writers_room() {
         }
         assert!(waiting.len() < 10_000);
     };
-    assert_eq!(refused, NotWritten::NoRoom);
+    assert_eq!(refused, WriteError::NoRoom);
     assert!(waiting.len() > 10);
     let other = running.cluster.producer(ROOM);
     assert!(running.wait(other.write(numbered(&here, 0))).is_ok());
     // Each ends some day, and its room is given back.
     for outcome in outcomes(&running, waiting) {
-        let Err(NotWritten::Expired(why)) = outcome else {
+        let Err(WriteError::Expired(why)) = outcome else {
             panic!("{outcome:?}")
         };
         assert!(why.contains("UNKNOWN_TOPIC_OR_PARTITION"), "{why}");
@@ -168,7 +171,7 @@ fn a_record_over_the_topics_limit_is_refused_alone() {
     for (n, outcome) in outcomes(&running, offered).into_iter().enumerate() {
         match outcome {
             Ok(_) => assert_ne!(n, 30),
-            Err(NotWritten::Refused(why)) => {
+            Err(WriteError::Refused(why)) => {
                 assert!(n == 30 && why.contains("MESSAGE_TOO_LARGE"), "{n}: {why}");
             }
             Err(other) => panic!("{n}: {other}"),
@@ -193,7 +196,7 @@ fn who_may_not_write_is_told_so_and_writes_once_it_may() {
     let running = Running::start(&kafka.sasl_tls_bootstrap(), &settings);
     let producer = running.cluster.producer(ROOM);
     let refused = running.wait(producer.write(numbered(&topic, 0)));
-    let Err(NotWritten::Refused(why)) = refused else {
+    let Err(WriteError::Refused(why)) = refused else {
         panic!("{refused:?}")
     };
     assert!(why.contains("TOPIC_AUTHORIZATION_FAILED"), "{why}");

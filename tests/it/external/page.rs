@@ -16,13 +16,14 @@ use sizegate::admin::{
 };
 use sizegate_config::families::{Alignment, MemberKind, Membership};
 use sizegate_policy::explain::{
-    Advice, Candidate, Check, CheckOutcome, Explanation, GateLimit, Party, Role, State,
+    Advice, AdviceState, Candidate, CandidateRole, Check, CheckOutcome, Explanation, GateLimit,
+    Party,
 };
-use sizegate_policy::findings::Unseen;
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, Histograms, Source};
+use sizegate_policy::findings::UnreadFact;
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, Histograms, LimitSource};
 use sizegate_telemetry::{
-    BatchCounts, GateCounts, LargestSizes, LastSizes, Lingering, Metrics, Observed, Peer,
-    RefusalRecord, Refusals,
+    BatchCounts, GateCounts, LargestSizes, LastSizes, LingeringRecord, Metrics, ObserverFindings,
+    Peer, RefusalRecord, Refusals,
 };
 use sizegate_test_support::claims::{Claims, DEPOSITS, LOANS, RETURNS};
 use sizegate_test_support::programs::Output;
@@ -378,7 +379,7 @@ fn lose(metrics: &Metrics) {
     let topic = claims.topic(HOSTILE);
     topic.offloaded_bytes.inc_by(1 << 30);
     topic.forged.inc();
-    topic.fell_back("missing");
+    topic.count_fallback("missing");
     topic.redeem_failed("transient");
     topic.fallback_failures.inc();
     claims.hold((HOSTILE.into(), 0, 7));
@@ -412,12 +413,12 @@ fn explanation() -> Explanation {
         limits: vec![GateLimit {
             gate: Gate::Record,
             limit_bytes: Some(65_536),
-            source: Some(Source::Rule),
+            source: Some(LimitSource::Rule),
             name: Some(HOSTILE.into()),
             chain: vec![Candidate {
                 what: HOSTILE.into(),
                 bytes: 65_536,
-                role: Role::InForce,
+                role: CandidateRole::InForce,
             }],
         }],
         record: None,
@@ -437,24 +438,24 @@ fn explanation() -> Explanation {
         verdict: HOSTILE.into(),
         remedy: vec![Advice {
             step: "the topic's limits",
-            state: State::Change,
+            state: AdviceState::Change,
             text: HOSTILE.into(),
             command: Some(HOSTILE.into()),
         }],
-        unseen: vec![Unseen {
+        unseen: vec![UnreadFact {
             what: HOSTILE.into(),
             grant: Some(HOSTILE.into()),
         }],
     }
 }
 
-fn observed() -> Observed {
-    let observed = Observed::default();
+fn observed() -> ObserverFindings {
+    let observed = ObserverFindings::default();
     let peer = Peer::new(HOSTILE, HOSTILE, HOSTILE);
     let waited = Duration::from_secs(1);
     observed
         .lingering
-        .record(Lingering::new(HOSTILE, peer, waited, 1 << 20));
+        .record(LingeringRecord::new(HOSTILE, peer, waited, 1 << 20));
     observed
 }
 
@@ -504,9 +505,9 @@ fn topic(n: u64) -> TopicView {
         rule: Some(HOSTILE.into()),
         action: Action::Reject,
         limits: vec![
-            limit(Gate::Batch, 1_048_588, Source::Broker, None),
-            limit(Gate::Record, 65_536, Source::Rule, Some(HOSTILE)),
-            limit(Gate::Ratio, 100, Source::Rule, Some(HOSTILE)),
+            limit(Gate::Batch, 1_048_588, LimitSource::Broker, None),
+            limit(Gate::Record, 65_536, LimitSource::Rule, Some(HOSTILE)),
+            limit(Gate::Ratio, 100, LimitSource::Rule, Some(HOSTILE)),
         ],
         topic_config: None,
         codecs: None,
@@ -542,7 +543,7 @@ fn refusal(n: u64) -> RefusalRecord {
         size_bytes: 70_112,
         at_least: n.is_multiple_of(2),
         limit_bytes: 65_536,
-        source: Source::Rule,
+        source: LimitSource::Rule,
         rule: Some(HOSTILE.into()),
         member: Some(HOSTILE.into()),
         action: Action::Reject,

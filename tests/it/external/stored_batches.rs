@@ -143,7 +143,7 @@ fn what_cannot_be_read_is_said_with_its_place() {
         assert_eq!((read, error), (2, said));
 
         // Beyond the end: a log that was cut off, or a topic that was made again.
-        let mut impatient = reader().await.patience(Duration::from_millis(500));
+        let mut impatient = reader().await.stall_timeout(Duration::from_millis(500));
         let error = impatient.batches(0, 20, 30).next().await.unwrap_err();
         let said = format!(
             "{}-0 at offset 20 cannot be read: the log ends there, and not at 30",

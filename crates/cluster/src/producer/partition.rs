@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::encode::{ProducerIdentity, encode};
 use super::leader_cache::{LeaderCache, LeaderError};
-use super::record::{NotWritten, QueuedRecord, Written};
+use super::record::{QueuedRecord, RecordLocation, WriteError};
 use crate::link::Link;
 use crate::responses::failure_name;
 
@@ -131,11 +131,11 @@ impl PartitionWriter {
                 }
                 Err(AttemptError::TooLarge(reason) | AttemptError::Permanent(reason)) => {
                     is_uncertain = false;
-                    NotWritten::Refused(reason)
+                    WriteError::Refused(reason)
                 }
                 Err(AttemptError::ProducerIdRejected(reason)) => {
                     self.identity = None;
-                    NotWritten::Expired(reason)
+                    WriteError::Expired(reason)
                 }
                 Err(AttemptError::Retriable {
                     reason,
@@ -143,11 +143,11 @@ impl PartitionWriter {
                 }) => {
                     is_uncertain |= may_be_stored;
                     self.since = Instant::now();
-                    NotWritten::Expired(reason)
+                    WriteError::Expired(reason)
                 }
             };
             let is_expired = batch.first().is_none_or(QueuedRecord::is_expired);
-            if is_expired || matches!(end, NotWritten::Refused(_)) {
+            if is_expired || matches!(end, WriteError::Refused(_)) {
                 if is_uncertain {
                     self.identity = None;
                 }
@@ -156,7 +156,7 @@ impl PartitionWriter {
                 }
                 return Vec::new();
             }
-            tracing::debug!(topic = %self.leader_cache.topic, partition = self.partition, reason = %end, "to be sent again");
+            tracing::debug!(target: "sizegate::cluster::producer::partition", topic = %self.leader_cache.topic, partition = self.partition, reason = %end, "to be sent again");
             sleep(backoff.next_delay()).await;
         }
     }
@@ -168,7 +168,7 @@ impl PartitionWriter {
         }
         self.max_records = self.max_records.saturating_mul(2).min(MAX_BATCH_RECORDS);
         for (delta, queued) in (0..).zip(batch) {
-            queued.end(Ok(Written {
+            queued.end(Ok(RecordLocation {
                 partition: self.partition,
                 offset: base_offset.map(|base: i64| base.saturating_add(delta)),
             }));

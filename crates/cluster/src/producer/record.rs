@@ -42,7 +42,7 @@ impl NewRecord {
 
 /// The location of a stored record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct RecordLocation {
     /// The partition.
     pub partition: i32,
     /// The offset, or `None` if the broker only reported the record as a duplicate.
@@ -51,7 +51,7 @@ pub struct Written {
 
 /// The reason why a record was not written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotWritten {
+pub enum WriteError {
     /// The producer's buffer is full.
     #[error("too many records are waiting to be written")]
     NoRoom,
@@ -66,7 +66,7 @@ pub enum NotWritten {
     Ended,
 }
 
-impl NotWritten {
+impl WriteError {
     /// Returns a stable label for logs and metrics.
     pub const fn label(&self) -> &'static str {
         match self {
@@ -79,9 +79,9 @@ impl NotWritten {
 }
 
 /// The callback that receives a record's outcome.
-pub(super) type Callback = Box<dyn FnOnce(Result<Written, NotWritten>) + Send + Sync>;
+pub(super) type Callback = Box<dyn FnOnce(Result<RecordLocation, WriteError>) + Send + Sync>;
 
-/// A record that is waiting for its outcome. Dropping it reports [`NotWritten::Ended`].
+/// A record that is waiting for its outcome. Dropping it reports [`WriteError::Ended`].
 pub(crate) struct QueuedRecord {
     pub(super) record: NewRecord,
     /// Overrides the choice of the partition by key.
@@ -92,7 +92,7 @@ pub(crate) struct QueuedRecord {
 }
 
 impl QueuedRecord {
-    pub(super) fn end(mut self, outcome: Result<Written, NotWritten>) {
+    pub(super) fn end(mut self, outcome: Result<RecordLocation, WriteError>) {
         if let Some(then) = self.then.take() {
             then(outcome);
         }
@@ -106,7 +106,7 @@ impl QueuedRecord {
 impl Drop for QueuedRecord {
     fn drop(&mut self) {
         if let Some(then) = self.then.take() {
-            then(Err(NotWritten::Ended));
+            then(Err(WriteError::Ended));
         }
     }
 }

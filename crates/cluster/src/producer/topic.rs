@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::leader_cache::{LeaderCache, LeaderError};
 use super::partition::{self, BACKOFF};
 use super::partitioner;
-use super::record::{NotWritten, QueuedRecord};
+use super::record::{QueuedRecord, WriteError};
 use crate::control_plane::ControlPlane;
 
 /// The time after which an idle task ends and closes its partitions' connections.
@@ -69,7 +69,7 @@ pub(super) async fn serve(
             // A task that panicked has lost its records. The next record starts a new one.
             if let Err(unsent) = sender.send(queued) {
                 senders.remove(&index);
-                unsent.0.end(Err(NotWritten::Ended));
+                unsent.0.end(Err(WriteError::Ended));
             }
         }
     }
@@ -89,11 +89,11 @@ async fn partitions(leader_cache: &LeaderCache, waiting: &mut Vec<QueuedRecord>)
             Ok(leaders) => return Some(leaders.partitions()),
             Err(LeaderError::Permanent(reason)) => {
                 for queued in waiting.drain(..) {
-                    queued.end(Err(NotWritten::Refused(reason.clone())));
+                    queued.end(Err(WriteError::Refused(reason.clone())));
                 }
                 return None;
             }
-            Err(LeaderError::Retriable(reason)) => NotWritten::Expired(reason),
+            Err(LeaderError::Retriable(reason)) => WriteError::Expired(reason),
         };
         for queued in waiting.extract_if(.., |queued| queued.is_expired()) {
             queued.end(Err(end.clone()));

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{BatchHeader, Prefix, prefix};
-use sizegate_protocol::wire::fetch_response::Layout;
-use sizegate_protocol::wire::{Malformed, Reader, Reason};
+use sizegate_protocol::batch::{BatchHeader, BatchPrefix, prefix};
+use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
+use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 
 use super::batch::StoredBatch;
 
@@ -14,16 +14,16 @@ pub(crate) const FETCH_VERSION: i16 = 12;
 
 /// The result of fetching one partition.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct FetchedPartition {
     /// The top-level error code if there is one, otherwise the partition's.
     pub(crate) error_code: i16,
     records: Bytes,
 }
 
-impl Fetched {
+impl FetchedPartition {
     /// Parses the body of a single-partition response in [`FETCH_VERSION`].
     pub(crate) fn read(body: &Bytes) -> Result<Self, Malformed> {
-        let layout = Layout::read_body(&mut Reader::new(body), FETCH_VERSION)?;
+        let layout = FetchResponseLayout::read_body(&mut Reader::new(body), FETCH_VERSION)?;
         let Some(topic) = layout.topics.first() else {
             return Ok(Self {
                 error_code: layout.error_code,
@@ -32,7 +32,7 @@ impl Fetched {
         };
         let partition = (layout.partitions.get(topic.partitions.clone()))
             .and_then(<[_]>::first)
-            .ok_or(Malformed::new("partitions", Reason::InvalidValue))?;
+            .ok_or(Malformed::new("partitions", MalformedReason::InvalidValue))?;
         Ok(Self {
             error_code: match layout.error_code {
                 0 => partition.error_code,
@@ -47,7 +47,7 @@ impl Fetched {
         let mut rest = self.records.clone();
         let mut found = VecDeque::new();
         let mut complete_batches = 0u64;
-        while let Prefix::Whole { magic, bytes } = prefix(&rest) {
+        while let BatchPrefix::Whole { magic, bytes } = prefix(&rest) {
             let batch = rest.split_to(bytes);
             complete_batches = complete_batches.saturating_add(1);
             let base_offset = Reader::new(&batch).int64("base_offset")?;
@@ -65,15 +65,15 @@ impl Fetched {
             }
         }
         match prefix(&rest) {
-            Prefix::Broken(malformed) => return Err(malformed),
-            Prefix::Overflowing => {
-                return Err(Malformed::new("batch_length", Reason::TooLong));
+            BatchPrefix::Broken(malformed) => return Err(malformed),
+            BatchPrefix::Overflowing => {
+                return Err(Malformed::new("batch_length", MalformedReason::TooLong));
             }
-            Prefix::Cut | Prefix::Whole { .. } => {}
+            BatchPrefix::Cut | BatchPrefix::Whole { .. } => {}
         }
         // Since Fetch version 3, the first batch is always complete and contains the requested offset.
         if found.is_empty() && (complete_batches > 0 || !rest.is_empty()) {
-            return Err(Malformed::new("records", Reason::Truncated));
+            return Err(Malformed::new("records", MalformedReason::Truncated));
         }
         Ok(found)
     }
@@ -99,14 +99,14 @@ mod tests {
         batch
     }
 
-    fn fetched(records: Vec<u8>) -> Fetched {
-        Fetched {
+    fn fetched(records: Vec<u8>) -> FetchedPartition {
+        FetchedPartition {
             error_code: 0,
             records: records.into(),
         }
     }
 
-    fn offsets(fetched: &Fetched, from: i64) -> Vec<(i64, i64)> {
+    fn offsets(fetched: &FetchedPartition, from: i64) -> Vec<(i64, i64)> {
         let batches = fetched.batches(from).unwrap();
         batches
             .iter()
@@ -135,10 +135,10 @@ mod tests {
         #[test]
         fn arbitrary_bytes_are_no_surprise(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let body = Bytes::from(bytes);
-            if let Ok(fetched) = Fetched::read(&body) {
+            if let Ok(fetched) = FetchedPartition::read(&body) {
                 let _ = fetched.batches(0);
             }
-            let _ = Fetched { error_code: 0, records: body }.batches(0);
+            let _ = FetchedPartition { error_code: 0, records: body }.batches(0);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::protocol::StrBytes;
 use sizegate_policy::findings::{
-    BrokerFacts, Cleanup, Kept, Setting, SettingSource, Synonym, TopicFacts,
+    BrokerFacts, Cleanup, Setting, SettingSource, Synonym, TopicFacts, TopicRetention,
 };
 use sizegate_protocol::vocabulary::{
     CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
@@ -145,6 +145,6 @@ pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> Top
             inherited.max_decompressed_message_bytes,
         ),
         compression_type: own.compression_type.map(codec),
-        kept: Kept::default(),
+        kept: TopicRetention::default(),
     }
 }

@@ -46,7 +46,11 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
         let running = run(&config);
         running.until_up().await;
         let topic = running.cluster.topic("orders").unwrap();
-        assert_eq!(topic.batch_limit(), Some((5_000, Source::Topic)), "{what}");
+        assert_eq!(
+            topic.batch_limit(),
+            Some((5_000, LimitSource::Topic)),
+            "{what}"
+        );
         is_on.store(true, Relaxed);
         // The control plane cannot read this change.
         broker.put("orders", 1, Some(7_000));
@@ -59,7 +63,11 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
         let status = running.cluster.status();
         // A silent broker has 30 s to respond; until then the data is merely old.
         assert!(!status.is_up || what == "is slow", "{what}: {status:?}");
-        assert_eq!(topic.batch_limit(), Some((5_000, Source::Topic)), "{what}");
+        assert_eq!(
+            topic.batch_limit(),
+            Some((5_000, LimitSource::Topic)),
+            "{what}"
+        );
         assert!(
             !topic.is_retired() && running.cluster.topic("orders").is_some(),
             "{what}"
@@ -69,7 +77,9 @@ async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
             running
                 .until("what changed meanwhile", |cluster| {
                     let orders = cluster.topic("orders");
-                    orders.is_some_and(|topic| topic.batch_limit() == Some((7_000, Source::Topic)))
+                    orders.is_some_and(|topic| {
+                        topic.batch_limit() == Some((7_000, LimitSource::Topic))
+                    })
                 })
                 .await;
             assert!(running.cluster.status().is_up, "{what}");

@@ -8,7 +8,7 @@ use super::rule_index::{RuleIndex, kind_and_text};
 use crate::families::{first_declaring, named_topics};
 use crate::mistakes::{Report, child_path};
 use crate::scalars::size_text;
-use crate::{BatchLimit, Config, Decode, Family, TopicPattern};
+use crate::{BatchLimit, Config, Decode, FamilyConfig, TopicPattern};
 
 /// Reports cycles, duplicate main topics, topics that are their own members, and limits that the headroom uses up.
 pub(super) fn find(config: &Config, report: &mut Report) {
@@ -49,7 +49,7 @@ pub(super) fn find(config: &Config, report: &mut Report) {
 fn headroom(
     config: &Config,
     index: &RuleIndex<'_>,
-    family: &Family,
+    family: &FamilyConfig,
     member: &TopicPattern,
     path: &str,
     report: &mut Report,
@@ -64,7 +64,7 @@ fn headroom(
     if governing(&family.main) == Some(i) {
         return;
     }
-    let effective = rule.limits.over(&config.limits);
+    let effective = rule.limits.with_base(&config.limits);
     let batch = match effective.batch_bytes {
         Some(BatchLimit::Bytes(bytes)) => Some((Gate::Batch, bytes)),
         _ => None,
@@ -101,7 +101,7 @@ fn headroom(
 /// they form a cycle whatever other topics exist.
 fn cycles(config: &Config, report: &mut Report) {
     let names = named_topics(config.families.declared());
-    for cycle in config.families.among(&names).circles() {
+    for cycle in config.families.among(&names).cycles() {
         if report.is_full() {
             return;
         }
@@ -122,7 +122,7 @@ fn cycles(config: &Config, report: &mut Report) {
 }
 
 /// Checks `writer_max_request_size`: it must exceed the headroom, and enforcing it requires decoding.
-fn writer(config: &Config, family: &Family, path: &str, report: &mut Report) {
+fn writer(config: &Config, family: &FamilyConfig, path: &str, report: &mut Report) {
     const HEADROOM: &str = "families.headroom";
     let Some(writer) = family.writer_max_request_size.number() else {
         return;

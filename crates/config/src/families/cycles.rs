@@ -8,7 +8,7 @@ use super::Families;
 impl Families {
     /// Returns each cycle once, as the topics along it. In a cycle, a main topic is indirectly its own member, so each
     /// topic would need a higher limit than the one before it.
-    pub fn circles(&self) -> Vec<Vec<Arc<str>>> {
+    pub fn cycles(&self) -> Vec<Vec<Arc<str>>> {
         let mut cycles = Vec::new();
         let mut visited: HashSet<usize> = HashSet::new();
         for at in 0..self.families.len() {

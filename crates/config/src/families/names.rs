@@ -39,7 +39,7 @@ const MAX_ATTEMPTS: usize = 64;
 
 /// The family membership that a topic's name implies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Relative {
+pub struct ImpliedFamily {
     /// The main topic.
     pub main: String,
     /// The topic's purpose.
@@ -48,11 +48,11 @@ pub struct Relative {
 
 /// Returns the main topic and the purpose that the name of a retry or dead-letter topic implies. The main topic is the
 /// root of the chain (`orders` for `orders-retry-0-dlt`), exists, and differs from `topic`.
-pub fn relative(topic: &str, exists: &dyn Fn(&str) -> bool) -> Option<Relative> {
+pub fn infer_family(topic: &str, exists: &dyn Fn(&str) -> bool) -> Option<ImpliedFamily> {
     let (_, kind) = parent_candidates(topic)?;
     let mut attempts_left = MAX_ATTEMPTS;
     let main = find_main(topic, exists, &mut attempts_left)?;
-    Some(Relative { main, kind })
+    Some(ImpliedFamily { main, kind })
 }
 
 fn find_main(
@@ -203,16 +203,20 @@ mod tests {
     #[test]
     fn every_usual_name_leads_to_its_main_topic() {
         for (name, main, kind) in NAMES {
-            let expected = Relative {
+            let expected = ImpliedFamily {
                 main: main.to_owned(),
                 kind,
             };
             assert_eq!(
-                relative(name, &|topic| topic == main),
+                infer_family(name, &|topic| topic == main),
                 Some(expected),
                 "{name}"
             );
-            assert_eq!(relative(name, &|_| false), None, "{name}: no topic exists");
+            assert_eq!(
+                infer_family(name, &|_| false),
+                None,
+                "{name}: no topic exists"
+            );
         }
     }
 
@@ -233,12 +237,12 @@ mod tests {
             ("ordersretry", None),
             ("payments-dlt", None),
         ] {
-            let found = relative(name, &exists).map(|relative| relative.main);
+            let found = infer_family(name, &exists).map(|relative| relative.main);
             assert_eq!(found.as_deref(), main, "{name}");
         }
         for layer in ["-dlt", "__dlq"] {
             let deep = format!("none{}", layer.repeat(48));
-            assert_eq!(relative(&deep, &exists), None, "and it ends soon");
+            assert_eq!(infer_family(&deep, &exists), None, "and it ends soon");
         }
     }
 
@@ -253,7 +257,7 @@ mod tests {
             ("a__b__group__dlq", "a__b"),
             ("a__c__dlq", "a"),
         ] {
-            let found = relative(name, &exists).map(|relative| relative.main);
+            let found = infer_family(name, &exists).map(|relative| relative.main);
             assert_eq!(found.as_deref(), Some(main), "{name}");
         }
     }

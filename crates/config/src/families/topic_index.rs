@@ -13,7 +13,7 @@ use crate::patterns::{MAIN, TopicPattern, WILDCARDS, compile_glob};
 const MAX_CACHED_GLOBS: usize = 64;
 
 /// A set of topic names, indexed by prefix and by suffix.
-pub struct Sorted<'a> {
+pub struct TopicIndex<'a> {
     ascending: Vec<&'a Arc<str>>,
     /// Ordered by their reversed bytes. Built lazily, because few patterns need it.
     by_suffix: OnceCell<Vec<&'a Arc<str>>>,
@@ -21,7 +21,7 @@ pub struct Sorted<'a> {
     globs: RefCell<HashMap<String, Option<GlobMatcher>>>,
 }
 
-impl<'a> Sorted<'a> {
+impl<'a> TopicIndex<'a> {
     /// Indexes `topics`, dropping duplicates.
     pub fn new(topics: impl IntoIterator<Item = &'a Arc<str>>) -> Self {
         let mut ascending: Vec<_> = topics.into_iter().collect();
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_pattern_is_tried_on_few_topics() {
         let topics: Vec<Arc<str>> = (0..1_000).map(|n| format!("t{n}-dlt.{n}").into()).collect();
-        let sorted = Sorted::new(&topics);
+        let sorted = TopicIndex::new(&topics);
         assert_eq!(sorted.candidates("t77-", "").len(), 1);
         assert_eq!(sorted.candidates("t", ".77").len(), 1);
         assert_eq!(literal_prefix(r"t77\.eu-(retry|dlt)-\d+"), "t77.eu-");
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn a_member_glob_is_compiled_once_and_the_cache_is_bounded() {
         let topics: Vec<Arc<str>> = (0..100).map(|n| format!("x-t{n}-retry-0").into()).collect();
-        let index = Sorted::new(&topics);
+        let index = TopicIndex::new(&topics);
         for (glob, max_cached) in [("x-{main}-retry-*", 1), ("*-{main}-*", MAX_CACHED_GLOBS)] {
             let pattern = TopicPattern::Glob(glob.to_owned());
             for (n, topic) in topics.iter().enumerate() {
@@ -180,7 +180,7 @@ mod tests {
             parts in vec(select(vec!["a", "b", ".", "*", "?", "|", "(?i)A", "(a|b)", "{main}"]), 1..5),
         ) {
             let topics: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
-            let sorted = Sorted::new(&topics);
+            let sorted = TopicIndex::new(&topics);
             for text in [parts.concat(), format!("/{}/", parts.concat())] {
                 let Ok(pattern) = TopicPattern::parse(&text, Some("main")) else { continue };
                 let regex = Regex::new(&pattern.to_regex(Some("a.")))?;

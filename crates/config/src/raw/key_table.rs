@@ -22,14 +22,14 @@ pub struct KnownKey {
     /// The dotted path, as in [`known_keys`].
     pub path: String,
     /// The kind of value.
-    pub takes: Takes,
+    pub takes: AcceptedValue,
     /// Whether the key takes a list of such values rather than one.
     pub is_list: bool,
 }
 
 /// The kind of value that a key accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Takes {
+pub enum AcceptedValue {
     /// A section of sizegate's own keys.
     Section,
     /// A section of string values whose keys the object store defines.
@@ -62,7 +62,7 @@ struct KeyWalker<'a> {
 }
 
 impl KeyWalker<'_> {
-    fn takes(&self, takes: Takes) {
+    fn takes(&self, takes: AcceptedValue) {
         self.key(|key| key.takes = takes);
     }
 
@@ -91,12 +91,12 @@ impl<'de> Deserializer<'de> for KeyWalker<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, WalkError> {
-        self.takes(Takes::Text(Expected(&visitor).to_string()));
+        self.takes(AcceptedValue::Text(Expected(&visitor).to_string()));
         self.deserialize_any(visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, WalkError> {
-        self.takes(Takes::Options);
+        self.takes(AcceptedValue::Options);
         self.deserialize_any(visitor)
     }
 
@@ -130,7 +130,7 @@ impl<'de> Deserializer<'de> for KeyWalker<'_> {
         _: &'static str,
         visitor: V,
     ) -> Result<V::Value, WalkError> {
-        self.takes(Takes::SectionOr(Expected(&visitor).to_string()));
+        self.takes(AcceptedValue::SectionOr(Expected(&visitor).to_string()));
         visitor.visit_newtype_struct(self)
     }
 
@@ -184,7 +184,7 @@ impl<'de> MapAccess<'de> for SectionWalker<'_> {
             let mut keys = self.walk.keys.borrow_mut();
             keys.push(KnownKey {
                 path: path.clone(),
-                takes: Takes::Section,
+                takes: AcceptedValue::Section,
                 is_list: false,
             });
             keys.len().checked_sub(1)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sizegate_protocol::text::grouped;
 
 use super::Scalar;
-use crate::{BatchLimit, InsideLimit};
+use crate::{BatchLimit, ConfiguredLimit};
 
 /// A size of `MIN` to `MAX` bytes.
 #[derive(Debug, Clone, Copy)]
@@ -122,7 +122,7 @@ impl<const MIN_MS: u64> Scalar for Interval<MIN_MS> {
 }
 
 /// Formats a duration as the configuration file would write it.
-pub fn time_text(time: Duration) -> String {
+pub fn duration_text(time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     TIME_UNITS
         .iter()
@@ -134,17 +134,17 @@ pub fn time_text(time: Duration) -> String {
 }
 
 /// Parses a duration on the command line, such as `--drain-timeout 25s`.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     argument::<Interval<0>>(text).map(|interval| interval.0)
 }
 
 /// Parses a non-zero size on the command line, in the syntax of the configuration file. Returns bytes.
-pub fn size(text: &str) -> Result<u64, String> {
+pub fn parse_size(text: &str) -> Result<u64, String> {
     argument::<Size<1>>(text).map(|size| size.0)
 }
 
-/// Like [`size`], but also accepts 0.
-pub fn any_size(text: &str) -> Result<u64, String> {
+/// Like [`parse_size`], but also accepts 0.
+pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
     argument::<Size<0>>(text).map(|size| size.0)
 }
 
@@ -227,10 +227,10 @@ impl<S: Scalar> Scalar for OrNone<S> {
 }
 
 impl<S> OrNone<S> {
-    pub(crate) fn limit<T>(self, number: impl FnOnce(S) -> T) -> InsideLimit<T> {
+    pub(crate) fn limit<T>(self, number: impl FnOnce(S) -> T) -> ConfiguredLimit<T> {
         match self {
-            Self::Some(scalar) => InsideLimit::At(number(scalar)),
-            Self::None => InsideLimit::None,
+            Self::Some(scalar) => ConfiguredLimit::At(number(scalar)),
+            Self::None => ConfiguredLimit::None,
         }
     }
 }
@@ -382,7 +382,7 @@ mod tests {
             );
             if let Ok(time) = read {
                 assert_eq!(
-                    Interval::<100>::read(&time_text(time)).map(|interval| interval.0),
+                    Interval::<100>::read(&duration_text(time)).map(|interval| interval.0),
                     Ok(time)
                 );
             }

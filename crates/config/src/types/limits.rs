@@ -15,14 +15,14 @@ pub enum BatchLimit {
 
 /// The limit of a gate other than `batch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InsideLimit<T = u64> {
+pub enum ConfiguredLimit<T = u64> {
     /// A size in bytes, or the ratio.
     At(T),
     /// No limit. A rule uses this to lift a limit of the `limits` section.
     None,
 }
 
-impl<T> InsideLimit<T> {
+impl<T> ConfiguredLimit<T> {
     /// Returns the limit's value, if there is a limit.
     pub fn number(self) -> Option<T> {
         match self {
@@ -37,25 +37,25 @@ impl<T> InsideLimit<T> {
 pub struct Limits {
     /// Gate `batch`. Always set in the `limits` section, where it defaults to `inherit`.
     pub batch_bytes: Option<BatchLimit>,
-    /// Gate `uncompressed`. In the `limits` section, this and the following fields are never [`InsideLimit::None`].
-    pub uncompressed_bytes: Option<InsideLimit>,
+    /// Gate `uncompressed`. In the `limits` section, this and the following fields are never [`ConfiguredLimit::None`].
+    pub uncompressed_bytes: Option<ConfiguredLimit>,
     /// Gate `record`.
-    pub record_bytes: Option<InsideLimit>,
+    pub record_bytes: Option<ConfiguredLimit>,
     /// Gate `estimate`.
-    pub estimate_bytes: Option<InsideLimit>,
+    pub estimate_bytes: Option<ConfiguredLimit>,
     /// Gate `key`.
-    pub key_bytes: Option<InsideLimit>,
+    pub key_bytes: Option<ConfiguredLimit>,
     /// Gate `value`.
-    pub value_bytes: Option<InsideLimit>,
+    pub value_bytes: Option<ConfiguredLimit>,
     /// Gate `headers`.
-    pub headers_bytes: Option<InsideLimit>,
+    pub headers_bytes: Option<ConfiguredLimit>,
     /// Gate `ratio`: uncompressed / wire.
-    pub ratio: Option<InsideLimit<f64>>,
+    pub ratio: Option<ConfiguredLimit<f64>>,
 }
 
 impl Limits {
     /// Returns these limits with the unset ones taken from `base`.
-    pub fn over(&self, base: &Self) -> Self {
+    pub fn with_base(&self, base: &Self) -> Self {
         Self {
             batch_bytes: self.batch_bytes.or(base.batch_bytes),
             uncompressed_bytes: self.uncompressed_bytes.or(base.uncompressed_bytes),
@@ -69,10 +69,10 @@ impl Limits {
     }
 
     /// Iterates over the limits other than `batch` that are set, in gate order. The ratio is rounded down.
-    pub fn inside(&self) -> impl Iterator<Item = (Gate, InsideLimit)> {
+    pub fn inside(&self) -> impl Iterator<Item = (Gate, ConfiguredLimit)> {
         let ratio = self.ratio.map(|limit| match limit {
-            InsideLimit::At(ratio) => InsideLimit::At(ratio as u64),
-            InsideLimit::None => InsideLimit::None,
+            ConfiguredLimit::At(ratio) => ConfiguredLimit::At(ratio as u64),
+            ConfiguredLimit::None => ConfiguredLimit::None,
         });
         let all = [
             (Gate::Uncompressed, self.uncompressed_bytes),
@@ -89,7 +89,8 @@ impl Limits {
 
     /// Treats `none` as unset. The `limits` section has no base whose limits it could lift.
     pub(crate) fn without_none(self) -> Self {
-        let at = |limit: Option<InsideLimit>| limit.filter(|limit| *limit != InsideLimit::None);
+        let at =
+            |limit: Option<ConfiguredLimit>| limit.filter(|limit| *limit != ConfiguredLimit::None);
         Self {
             batch_bytes: self.batch_bytes,
             uncompressed_bytes: at(self.uncompressed_bytes),
@@ -98,7 +99,7 @@ impl Limits {
             key_bytes: at(self.key_bytes),
             value_bytes: at(self.value_bytes),
             headers_bytes: at(self.headers_bytes),
-            ratio: self.ratio.filter(|limit| *limit != InsideLimit::None),
+            ratio: self.ratio.filter(|limit| *limit != ConfiguredLimit::None),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
 };
 use crate::scalars::{FallbackTopic, Interval, Size};
-use crate::{IsStoreOption, Secret, defaults, trim_secret};
+use crate::{Secret, StoreOptionCheck, defaults, trim_secret};
 
 const SECTION: &str = "claim_check";
 const KEYS: &str = "claim_check.keys";
@@ -21,7 +21,7 @@ const KEYS: &str = "claim_check.keys";
 /// Validates `claim_check`. Returns `None` if a required key is missing or invalid; the mistake is then in `report`.
 pub(super) fn section(
     raw: RawClaimCheck,
-    is_store_option: IsStoreOption,
+    is_store_option: StoreOptionCheck,
     report: &mut Report,
 ) -> Option<ClaimCheck> {
     if raw.store.is_absent() {
@@ -128,7 +128,7 @@ fn secret(
 fn store_options(
     raw: RawOptions,
     store: &StoreUri,
-    is_store_option: IsStoreOption,
+    is_store_option: StoreOptionCheck,
     report: &mut Report,
 ) -> Vec<StoreOption> {
     let mut options: Vec<StoreOption> = Vec::new();

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use sizegate_config::Redeem;
-use sizegate_protocol::inspect::{RATIO_FROM_BYTES, ratio_bytes};
+use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, ratio_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     Action, COMPRESSION_TYPE, Codec, Gate, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
@@ -11,7 +11,7 @@ use sizegate_protocol::vocabulary::{
 
 use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, client_limit};
 use super::limits::GateLimit;
-use super::{EstimatedRecord, Facts, Question};
+use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
 use crate::{Framework, Library, TopicPolicy};
 
@@ -72,7 +72,7 @@ pub struct Check {
 /// ticket.
 pub(super) fn run_all(
     question: &Question,
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
     record: &EstimatedRecord,
@@ -253,7 +253,7 @@ fn check_gate(
         (Gate::Ratio, Some(ratio)) => format!(
             "{ratio} times the {} bytes on the wire, and never less than {}",
             grouped(record.batch_bytes),
-            grouped(RATIO_FROM_BYTES)
+            grouped(RATIO_THRESHOLD_BYTES)
         ),
         _ => note.to_owned(),
     };
@@ -267,7 +267,9 @@ fn check_gate(
                 // The frame gate does not depend on a topic's rule. In observe mode it passes any request that can be
                 // buffered.
                 (CheckOutcome::Refuses, Action::Observe) => CheckOutcome::Observes,
-                (CheckOutcome::Refuses, Action::Offload) if gate.gate.is_mended_by_a_ticket() => {
+                (CheckOutcome::Refuses, Action::Offload)
+                    if gate.gate.is_reduced_by_offloading() =>
+                {
                     CheckOutcome::Offloads
                 }
                 (outcome, _) => outcome,
@@ -292,7 +294,7 @@ fn check_gate(
 fn check_codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord) -> Option<Check> {
     let rule = policy.codecs.as_deref()?;
     let batch_spread = record.spread_bytes.saturating_mul(record.records.into());
-    let allowed = rule.words();
+    let allowed = rule.allowed_list();
     let plain = format!("it is not compressed: the rule takes {allowed}");
     let size = compare(record.uncompressed_bytes, rule.above_bytes, batch_spread);
     let (outcome, note) = match size {
@@ -327,7 +329,11 @@ fn check_codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord)
     })
 }
 
-fn check_broker(question: &Question, facts: &Facts<'_>, record: &EstimatedRecord) -> Vec<Check> {
+fn check_broker(
+    question: &Question,
+    facts: &ExplainInputs<'_>,
+    record: &EstimatedRecord,
+) -> Vec<Check> {
     let mut checks = Vec::new();
     let batch_spread = match record.is_compressed {
         true => 0,

@@ -3,7 +3,7 @@
 use sizegate_protocol::text::grouped;
 
 use super::checks::{Check, CheckOutcome, Party};
-use super::triage::{Advice, State};
+use super::triage::{Advice, AdviceState};
 
 /// The Java consumer's default `max.partition.fetch.bytes`, a soft limit.
 const MAX_PARTITION_FETCH_BYTES: u64 = 1_048_576;
@@ -59,7 +59,7 @@ pub(super) fn advice(checks: &[Check]) -> Option<Advice> {
     let needed = check.size_bytes.saturating_add(ADVISED_MARGIN_BYTES);
     Some(Advice {
         step: "consumers",
-        state: State::Change,
+        state: AdviceState::Change,
         text: format!(
             "Consumers receive {} bytes in one response. A librdkafka consumer with default settings never gets past \
              this record: set its {RECEIVE_SETTING} to {} or more.",

@@ -1,20 +1,20 @@
 //! Lists sizegate's limits for a topic, each with the candidates that it was chosen from.
 
 use serde::Serialize;
-use sizegate_config::InsideLimit;
+use sizegate_config::ConfiguredLimit;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Gate, LIMITS, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES,
-    Source, labelled,
+    Gate, LIMITS, LimitSource, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES,
+    SOCKET_REQUEST_MAX_BYTES, labelled,
 };
 
-use super::{Facts, Question};
+use super::{ExplainInputs, Question};
 use crate::findings::{Setting, SettingSource, TopicFacts};
-use crate::{CodecRule, Learned, Limit, MemberLimit, TopicPolicy};
+use crate::{CodecRule, LearnedBatchLimit, Limit, MemberLimit, TopicPolicy};
 
 labelled! {
     /// The role of a candidate in choosing a limit.
-    Role {
+    CandidateRole {
         /// The smallest candidate, which is in force.
         InForce = "in force",
         /// A candidate that applies but is not the smallest.
@@ -36,7 +36,7 @@ pub struct GateLimit {
     /// The limit in bytes, or the ratio for the `ratio` gate; `None` if there is no limit or it is unknown.
     pub limit_bytes: Option<u64>,
     /// The source of the limit.
-    pub source: Option<Source>,
+    pub source: Option<LimitSource>,
     /// The name of the rule or family member.
     pub name: Option<String>,
     /// The candidates that the limit was chosen from.
@@ -47,11 +47,11 @@ impl GateLimit {
     /// Returns a short description of the limit's source.
     pub fn source_text(&self) -> String {
         match (&self.source, &self.name) {
-            (Some(Source::Broker), _) if self.gate == Gate::Frame => {
+            (Some(LimitSource::Broker), _) if self.gate == Gate::Frame => {
                 SOCKET_REQUEST_MAX_BYTES.to_owned()
             }
             _ if self.gate == Gate::Frame => "listener.frame_bytes".to_owned(),
-            (Some(Source::Rule), Some(name)) if name == LIMITS => LIMITS.to_owned(),
+            (Some(LimitSource::Rule), Some(name)) if name == LIMITS => LIMITS.to_owned(),
             (Some(source), Some(name)) => format!("{source} {name}"),
             (Some(source), None) => source.label().to_owned(),
             (None, _) => "not known".to_owned(),
@@ -67,13 +67,13 @@ pub struct Candidate {
     /// The value.
     pub bytes: u64,
     /// The value's role in the choice.
-    pub role: Role,
+    pub role: CandidateRole,
 }
 
 /// Returns the limits in force. The batch and frame gates are always listed, the others only if they are configured.
 pub(super) fn in_force(
     question: &Question,
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     policy: &TopicPolicy,
 ) -> Vec<GateLimit> {
     let limit = batch_in_force(facts, policy);
@@ -89,7 +89,7 @@ pub(super) fn in_force(
         chain: vec![Candidate {
             what: setting_name(limit),
             bytes: limit.value,
-            role: Role::InForce,
+            role: CandidateRole::InForce,
         }],
     }));
     limits.extend(policy.codecs.iter().map(|rule| codec_limit(rule)));
@@ -106,11 +106,11 @@ pub(super) fn in_force(
 }
 
 /// Returns the batch gate's limit in force.
-pub(super) fn batch_in_force(facts: &Facts<'_>, policy: &TopicPolicy) -> Option<Limit> {
+pub(super) fn batch_in_force(facts: &ExplainInputs<'_>, policy: &TopicPolicy) -> Option<Limit> {
     let learned = facts
         .topic
         .and_then(TopicFacts::batch_limit)
-        .map(Learned::own);
+        .map(LearnedBatchLimit::own);
     let member_limit = |index: usize| (facts.batch_limit_of)(&policy.members.get(index)?.topic);
     policy.batch_limit(policy.tightest(learned, member_limit))
 }
@@ -119,7 +119,7 @@ pub(super) fn batch_in_force(facts: &Facts<'_>, policy: &TopicPolicy) -> Option<
 /// the client sent is then compared with `listener.frame_bytes` only.
 pub(super) fn lift_socket_limit(
     limits: &mut [GateLimit],
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     offloaded_request_bytes: u64,
 ) {
     let fits = socket_limit(facts).is_some_and(|socket| offloaded_request_bytes <= socket);
@@ -129,7 +129,7 @@ pub(super) fn lift_socket_limit(
 }
 
 /// Returns the smallest `socket.request.max.bytes` of the brokers.
-fn socket_limit(facts: &Facts<'_>) -> Option<u64> {
+fn socket_limit(facts: &ExplainInputs<'_>) -> Option<u64> {
     let sockets = facts.brokers.iter();
     sockets
         .filter_map(|broker| broker.socket_request_max_bytes.as_ref())
@@ -138,14 +138,14 @@ fn socket_limit(facts: &Facts<'_>) -> Option<u64> {
 }
 
 /// Describes the frame gate: the smaller of `listener.frame_bytes` and the brokers' socket limit.
-fn frame_limit(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
+fn frame_limit(facts: &ExplainInputs<'_>, socket: Option<u64>) -> GateLimit {
     let own = u64::from(facts.config.listener.frame_bytes);
     let broker_limit = socket.filter(|bytes| *bytes < own);
     let role = |is_smallest| {
         if is_smallest {
-            Role::InForce
+            CandidateRole::InForce
         } else {
-            Role::Larger
+            CandidateRole::Larger
         }
     };
     let candidate = |what: &str, bytes, is_smallest| Candidate {
@@ -163,8 +163,8 @@ fn frame_limit(facts: &Facts<'_>, socket: Option<u64>) -> GateLimit {
         gate: Gate::Frame,
         limit_bytes: Some(broker_limit.unwrap_or(own)),
         source: Some(match broker_limit {
-            Some(_) => Source::Broker,
-            None => Source::Rule,
+            Some(_) => LimitSource::Broker,
+            None => LimitSource::Rule,
         }),
         name: None,
         chain,
@@ -181,15 +181,15 @@ fn codec_limit(rule: &CodecRule) -> GateLimit {
         source: Some(limit.source),
         name: Some(name.to_owned()),
         chain: vec![Candidate {
-            what: format!("codecs of rule \"{name}\" ({}) above", rule.words()),
+            what: format!("codecs of rule \"{name}\" ({}) above", rule.allowed_list()),
             bytes: limit.value,
-            role: Role::InForce,
+            role: CandidateRole::InForce,
         }],
     }
 }
 
 /// Describes the `config` gate: the bounds on the topic's own size settings.
-fn config_limit(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
+fn config_limit(question: &Question, facts: &ExplainInputs<'_>) -> Option<GateLimit> {
     let rule = facts.policy.rule_for(&question.topic)?;
     let governed = rule.topic_config.as_ref()?;
     let mut chain = Vec::new();
@@ -203,28 +203,28 @@ fn config_limit(question: &Question, facts: &Facts<'_>) -> Option<GateLimit> {
             Some(Candidate {
                 what: format!("topic_config.{key}.{bound_name} of rule \"{}\"", rule.name),
                 bytes: bound?,
-                role: Role::InForce,
+                role: CandidateRole::InForce,
             })
         }));
     }
     Some(GateLimit {
         gate: Gate::Config,
         limit_bytes: None,
-        source: Some(Source::Rule),
+        source: Some(LimitSource::Rule),
         name: Some(rule.name.clone()),
         chain,
     })
 }
 
 /// Lists the gates for which `limits` sets a value and the topic's rule says `none`.
-fn lifted_limits(question: &Question, facts: &Facts<'_>) -> Vec<GateLimit> {
+fn lifted_limits(question: &Question, facts: &ExplainInputs<'_>) -> Vec<GateLimit> {
     let Some(rule) = facts.policy.rule_for(&question.topic) else {
         return Vec::new();
     };
     let lifts = |gate| {
         rule.limits
             .inside()
-            .any(|set| set == (gate, InsideLimit::None))
+            .any(|set| set == (gate, ConfiguredLimit::None))
     };
     let defaults = facts.config.limits.inside();
     let lifted = defaults.filter(|(gate, _)| lifts(*gate));
@@ -233,12 +233,12 @@ fn lifted_limits(question: &Question, facts: &Facts<'_>) -> Vec<GateLimit> {
             Some(GateLimit {
                 gate,
                 limit_bytes: None,
-                source: Some(Source::Rule),
+                source: Some(LimitSource::Rule),
                 name: Some(rule.name.clone()),
                 chain: vec![Candidate {
                     what: format!("{} in limits", gate.limit_key()),
                     bytes: set.number()?,
-                    role: Role::Lifted,
+                    role: CandidateRole::Lifted,
                 }],
             })
         })
@@ -252,7 +252,7 @@ fn setting_name(limit: &Limit) -> String {
         gate => gate.limit_key(),
     };
     match limit.source {
-        Source::Family => match &limit.member_limit {
+        LimitSource::Family => match &limit.member_limit {
             Some(MemberLimit::Rule(rule)) if **rule == *LIMITS => {
                 format!("{key} in limits for the family's member {name}, less headroom")
             }
@@ -275,15 +275,15 @@ fn setting_name(limit: &Limit) -> String {
 /// its family.
 fn batch_limit(
     question: &Question,
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     policy: &TopicPolicy,
     limit: Option<&Limit>,
 ) -> GateLimit {
     let in_force = limit.map(|limit| limit.value);
     let mut chain = Vec::new();
     let role_of = |bytes: u64| match in_force {
-        Some(limit) if bytes <= limit => Role::InForce,
-        _ => Role::Larger,
+        Some(limit) if bytes <= limit => CandidateRole::InForce,
+        _ => CandidateRole::Larger,
     };
     if let Some(set) = &policy.batch {
         chain.push(Candidate {
@@ -297,7 +297,7 @@ fn batch_limit(
             if policy.inherits {
                 role_of(bytes)
             } else {
-                Role::BrokerOnly
+                CandidateRole::BrokerOnly
             }
         };
         for (key, broker_key, setting) in [
@@ -320,7 +320,7 @@ fn batch_limit(
                     role: if index == 0 {
                         role(synonym.value)
                     } else {
-                        Role::Overridden
+                        CandidateRole::Overridden
                     },
                 }
             }));
@@ -349,7 +349,7 @@ fn batch_limit(
             let rule = facts.policy.rule_for(&question.topic);
             let rule = rule.filter(|rule| rule.limits.batch_bytes.is_some());
             let name = rule.map_or(LIMITS, |rule| &rule.name);
-            (Some(Source::Rule), Some(name))
+            (Some(LimitSource::Rule), Some(name))
         }
     };
     GateLimit {

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use sizegate_protocol::vocabulary::{Action, Gate};
-use sizegate_ticket::{Issuer, MARK_HEADER, Namespace, ObjectForm, ticket_bytes};
+use sizegate_ticket::{Issuer, Namespace, ObjectForm, TICKET_HEADER, ticket_bytes};
 
 use super::limits::GateLimit;
-use super::{EstimatedRecord, Facts, Question};
+use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::TopicPolicy;
 
 /// A placeholder cluster id. Cluster ids are UUIDs in base64, so they all have this length.
@@ -27,7 +27,7 @@ pub(super) struct OffloadedBatch {
 /// Estimates the batch after offloading. Returns `None` if nothing is offloaded.
 pub(super) fn estimate(
     question: &Question,
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
     record: &EstimatedRecord,
@@ -37,7 +37,7 @@ pub(super) fn estimate(
     let above_bytes = policy.offload.as_ref()?.above_bytes;
     let over = limits.iter().filter(|limit| {
         let size = record.size_at(limit.gate);
-        limit.gate.is_mended_by_a_ticket()
+        limit.gate.is_reduced_by_offloading()
             && limit.limit_bytes.is_some_and(|max_bytes| size > max_bytes)
     });
     let is_batch_gate = |gate: Gate| matches!(gate, Gate::Batch | Gate::Uncompressed);
@@ -66,7 +66,7 @@ pub(super) fn estimate(
 /// Restates the question with every value replaced by a ticket. Returns `None` if nothing is offloaded.
 fn question_with_tickets(
     question: &Question,
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
     record: &EstimatedRecord,
@@ -78,7 +78,7 @@ fn question_with_tickets(
     let value_bytes = record.value_bytes?;
     let is_over = |limit: &GateLimit| {
         let size = record.size_at(limit.gate);
-        limit.gate.is_mended_by_a_ticket()
+        limit.gate.is_reduced_by_offloading()
             && limit.limit_bytes.is_some_and(|max_bytes| size > max_bytes)
     };
     if value_bytes <= offload.above_bytes && !limits.iter().any(is_over) {
@@ -103,7 +103,7 @@ fn question_with_tickets(
         headers_bytes: Some(
             record
                 .headers_bytes
-                .saturating_add(MARK_HEADER.len() as u64)
+                .saturating_add(TICKET_HEADER.len() as u64)
                 .saturating_add(mark),
         ),
         // The compressed size is unknown, but tickets hardly compress.

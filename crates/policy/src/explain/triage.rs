@@ -7,17 +7,17 @@ mod families;
 mod limits;
 
 use serde::Serialize;
-use sizegate_protocol::vocabulary::{Source, labelled};
+use sizegate_protocol::vocabulary::{LimitSource, labelled};
 
 use super::checks::{Check, CheckOutcome, Party};
 use super::limits::GateLimit;
-use super::{EstimatedRecord, Facts, Question};
+use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::Commands;
 use crate::{Limit, TopicPolicy};
 
 labelled! {
     /// The action that a triage step calls for.
-    State {
+    AdviceState {
         /// A change is required.
         Change = "change",
         /// No change is required.
@@ -33,7 +33,7 @@ pub struct Advice {
     /// The name of the step.
     pub step: &'static str,
     /// The action that the step calls for.
-    pub state: State,
+    pub state: AdviceState,
     /// The advice, or the reason why no change is required.
     pub text: String,
     /// The command or setting that applies the advice, if there is one.
@@ -43,7 +43,7 @@ pub struct Advice {
 /// The inputs that all steps share.
 struct Triage<'a> {
     question: &'a Question,
-    facts: &'a Facts<'a>,
+    facts: &'a ExplainInputs<'a>,
     policy: &'a TopicPolicy,
     limits: &'a [GateLimit],
     /// The record as the user sends it.
@@ -59,7 +59,7 @@ struct Triage<'a> {
 /// Returns the five steps in order, and a sixth if consumers need a setting.
 pub(super) fn steps(
     question: &Question,
-    facts: &Facts<'_>,
+    facts: &ExplainInputs<'_>,
     policy: &TopicPolicy,
     limits: &[GateLimit],
     (record, with_ticket): (&EstimatedRecord, Option<&EstimatedRecord>),
@@ -75,7 +75,7 @@ pub(super) fn steps(
         checks,
         commands: Commands::new(facts.config),
         family_batch: super::limits::batch_in_force(facts, policy)
-            .filter(|limit| limit.source == Source::Family),
+            .filter(|limit| limit.source == LimitSource::Family),
     };
     let mut steps = vec![
         triage.client(),
@@ -90,7 +90,7 @@ pub(super) fn steps(
 
 fn advice(
     step: &'static str,
-    state: State,
+    state: AdviceState,
     text: impl Into<String>,
     command: Option<String>,
 ) -> Advice {

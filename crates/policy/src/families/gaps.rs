@@ -4,14 +4,14 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
 use sizegate_protocol::vocabulary::{Gate, labelled};
 
 use super::tickets::MemberRecords;
-use crate::{Learned, Limit, Policy};
+use crate::{LearnedBatchLimit, Limit, Policy};
 
 /// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset delta.
 const MIN_RECORD_OVERHEAD_BYTES: u64 = 3;
 
 labelled! {
     /// The owner of the limit that a main topic's limit is compared with.
-    Holder {
+    LimitOwner {
         /// The member topic, whose limit comes from the broker or from a rule.
         Member = "member",
         /// The producer that writes to the member, whose limit is its `max.request.size`.
@@ -25,8 +25,8 @@ pub struct Gap {
     /// The gate.
     pub gate: Gate,
     /// The owner of the limit that the main topic's limit is compared with.
-    pub holder: Holder,
-    /// The main topic's own limit, if it has one. For [`Holder::Writer`], this is the largest estimate that its limits
+    pub holder: LimitOwner,
+    /// The main topic's own limit, if it has one. For [`LimitOwner::Writer`], this is the largest estimate that its limits
     /// allow, assuming no compression if only its batches are limited.
     pub main_bytes: Option<u64>,
     /// The limit of the member or of its writer.
@@ -43,11 +43,11 @@ pub fn gaps(
     policy: &Policy,
     main: &str,
     member: &str,
-    learned: impl Fn(&str) -> Option<Learned>,
+    learned: impl Fn(&str) -> Option<LearnedBatchLimit>,
 ) -> Vec<Gap> {
     let headroom = policy.families().headroom_bytes();
     let limits_of = |topic: &str| {
-        let mut own = policy.own(topic);
+        let mut own = policy.base_policy(topic);
         // The broker enforces the topic's limit regardless of the configuration.
         own.inherits = true;
         let batch = own.batch_limit(learned(topic));
@@ -55,7 +55,7 @@ pub fn gaps(
         batch.into_iter().chain(deep).collect::<Vec<_>>()
     };
     let mut of_main = limits_of(main);
-    if let MemberRecords::Tickets { batch_bytes } = policy.written(main, member) {
+    if let MemberRecords::Tickets { batch_bytes } = policy.member_records(main, member) {
         for limit in of_main.iter_mut().filter(|limit| limit.gate == Gate::Batch) {
             limit.value = limit.value.min(batch_bytes);
         }
@@ -81,13 +81,13 @@ pub fn gaps(
             return None;
         }
         let main_bytes = main.map(|main| main.value);
-        Some(gap(limit.gate, Holder::Member, main_bytes, limit.value))
+        Some(gap(limit.gate, LimitOwner::Member, main_bytes, limit.value))
     };
     let family = policy.families().of_main(main);
     let writer_gap = family
         .and_then(|family| family.writer_max_bytes)
         .zip(largest_estimate(&of_main))
-        .map(|(writer, main)| gap(Gate::Estimate, Holder::Writer, Some(main), writer));
+        .map(|(writer, main)| gap(Gate::Estimate, LimitOwner::Writer, Some(main), writer));
     let own = limits_of(member).into_iter().filter_map(of_member);
     own.chain(writer_gap).collect()
 }

@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use sizegate_config::families::{Family, Member};
-use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Source};
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, LimitSource};
 
 use crate::clients::ClientRules;
 use crate::{Limit, MemberBound, MemberLimit, Policy, TopicPolicy};
 
 /// A topic that a main topic's records can reach, directly or through other members.
 #[derive(Debug, Clone, Copy)]
-pub struct Reach<'a> {
+pub struct ReachableMember<'a> {
     /// The family that the topic belongs to.
     pub family: &'a Family,
     /// The topic.
@@ -25,11 +25,11 @@ pub struct Reach<'a> {
 impl Policy {
     /// Returns a topic's policy before it is lowered for the topic's own members. A member without a rule of its own
     /// inherits its main topic's rule limits plus headroom, or the largest such limits if it has several main topics.
-    pub fn own(&self, topic: &str) -> TopicPolicy {
+    pub fn base_policy(&self, topic: &str) -> TopicPolicy {
         self.base_policy_for(topic, &ClientRules::default())
     }
 
-    /// Like [`Policy::own`], for a specific client.
+    /// Like [`Policy::base_policy`], for a specific client.
     pub(crate) fn base_policy_for(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         self.resolve_base(topic, client, &mut Vec::new())
     }
@@ -76,19 +76,19 @@ impl Policy {
     /// Lowers a main topic's limits so that its records fit every enforced member.
     pub(crate) fn lower_for_members(&self, topic: &str, policy: &mut TopicPolicy) {
         let enforced = |family: &Family, member: &Member| family.enforces(member);
-        let reached = self.reached(topic, enforced);
+        let reached = self.reachable_members(topic, enforced);
         if reached.is_empty() {
             return;
         }
         let mut limits: Vec<Limit> = policy.configured().cloned().collect();
         let mut bounds = Vec::new();
-        for Reach {
+        for ReachableMember {
             family,
             member,
             headroom_bytes,
         } in reached
         {
-            let own = self.own(&member.topic);
+            let own = self.base_policy(&member.topic);
             // A member that only observes or offloads does not refuse, so its rule does not constrain the main topic.
             if self.observes() || own.action == Action::Reject {
                 for limit in own.configured() {
@@ -125,7 +125,11 @@ impl Policy {
 
     /// Returns the topics that a main topic's records can reach, with one headroom per hop. A member may be the main
     /// topic of another family, whose members then constrain it too. `follow` selects the members to include.
-    pub fn reached(&self, main: &str, follow: impl Fn(&Family, &Member) -> bool) -> Vec<Reach<'_>> {
+    pub fn reachable_members(
+        &self,
+        main: &str,
+        follow: impl Fn(&Family, &Member) -> bool,
+    ) -> Vec<ReachableMember<'_>> {
         let mut reached = Vec::new();
         if let Some(family) = self.families().of_main(main) {
             self.collect_reached(family, 1, &mut vec![main], &follow, &mut reached);
@@ -139,7 +143,7 @@ impl Policy {
         hops: u64,
         path: &mut Vec<&'p str>,
         follow: &impl Fn(&Family, &Member) -> bool,
-        reached: &mut Vec<Reach<'a>>,
+        reached: &mut Vec<ReachableMember<'a>>,
     ) {
         let headroom_bytes = self.families().headroom_bytes().saturating_mul(hops);
         for member in &family.members {
@@ -147,7 +151,7 @@ impl Policy {
             if !follow(family, member) || path.iter().any(|topic| **topic == *member.topic) {
                 continue;
             }
-            reached.push(Reach {
+            reached.push(ReachableMember {
                 family,
                 member,
                 headroom_bytes,
@@ -185,7 +189,7 @@ fn lower(
     let lowered = Limit {
         gate,
         value,
-        source: Source::Family,
+        source: LimitSource::Family,
         name: Some(Arc::clone(&member.topic)),
         headroom_bytes: headroom,
         member_limit: Some(origin),

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 pub use message::refusal;
 use sizegate_config::families::{Alignment, Family, Member, Membership};
-use sizegate_protocol::vocabulary::{Gate, Source};
+use sizegate_protocol::vocabulary::{Gate, LimitSource};
 
 use super::gaps;
-use crate::{Learned, Policy};
+use crate::{LearnedBatchLimit, Policy};
 
 /// The effective batch settings of a topic, as far as they are known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct InForce {
+pub struct BatchSettings {
     /// The largest batch that the broker accepts.
     pub batch_bytes: Option<u64>,
     /// Whether that limit comes from `segment.bytes` rather than `max.message.bytes`.
@@ -34,9 +34,9 @@ pub struct TopicChange {
     /// The topic.
     pub topic: Arc<str>,
     /// The current settings; `None` if the request creates the topic.
-    pub before: Option<InForce>,
+    pub before: Option<BatchSettings>,
     /// The settings after the request.
-    pub after: InForce,
+    pub after: BatchSettings,
 }
 
 /// A gap that a topic's change would open.
@@ -47,12 +47,12 @@ pub struct OpenedGap {
     /// The member that the main topic's records would not fit.
     pub member: Arc<str>,
     /// The kind of gap.
-    pub kind: Opening,
+    pub kind: GapKind,
 }
 
 /// The kind of gap that a change would open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Opening {
+pub enum GapKind {
     /// The member's limit would be too small.
     Size {
         /// The main topic's limit after the change.
@@ -85,7 +85,7 @@ pub struct FamilyVerdict {
 pub fn judge(
     policy: &Policy,
     steps: &[TopicChange],
-    known: &dyn Fn(&str) -> Option<InForce>,
+    known: &dyn Fn(&str) -> Option<BatchSettings>,
 ) -> FamilyVerdict {
     let mut verdict = FamilyVerdict::default();
     let mut active: BTreeSet<usize> = (0..steps.len()).collect();
@@ -119,7 +119,7 @@ struct Simulation<'a> {
     steps: &'a [TopicChange],
     by_topic: &'a HashMap<&'a str, usize>,
     active: &'a BTreeSet<usize>,
-    known: &'a dyn Fn(&str) -> Option<InForce>,
+    known: &'a dyn Fn(&str) -> Option<BatchSettings>,
 }
 
 type ByStep = BTreeMap<usize, Vec<OpenedGap>>;
@@ -174,13 +174,13 @@ impl Simulation<'_> {
         index.filter(|index| self.active.contains(index))
     }
 
-    fn before(&self, topic: &str) -> Option<InForce> {
+    fn before(&self, topic: &str) -> Option<BatchSettings> {
         let index = self.by_topic.get(topic);
         let step = index.and_then(|index| self.steps.get(*index));
         step.map_or_else(|| (self.known)(topic), |step| step.before.clone())
     }
 
-    fn after(&self, topic: &str) -> Option<InForce> {
+    fn after(&self, topic: &str) -> Option<BatchSettings> {
         match self.step(topic).and_then(|index| self.steps.get(index)) {
             Some(step) => Some(step.after.clone()),
             None => self.before(topic),
@@ -192,11 +192,11 @@ impl Simulation<'_> {
         &self,
         family: &Family,
         member: &Member,
-        in_force: &dyn Fn(&str) -> Option<InForce>,
+        in_force: &dyn Fn(&str) -> Option<BatchSettings>,
     ) -> Option<(u64, u64, u64)> {
         let learned = |topic: &str| {
             let bytes = in_force(topic)?.batch_bytes?;
-            Some(Learned::own((bytes, Source::Topic)))
+            Some(LearnedBatchLimit::own((bytes, LimitSource::Topic)))
         };
         let gaps = gaps(self.policy, &family.main, &member.topic, learned);
         let gap = gaps.into_iter().find(|gap| gap.gate == Gate::Batch)?;
@@ -215,7 +215,7 @@ impl Simulation<'_> {
         let opened = OpenedGap {
             main: Arc::clone(&family.main),
             member: Arc::clone(&member.topic),
-            kind: Opening::Size {
+            kind: GapKind::Size {
                 main_bytes,
                 member_bytes,
                 needed_bytes: member_bytes.saturating_add(missing),
@@ -239,7 +239,7 @@ impl Simulation<'_> {
     }
 
     fn codec_gap(&self, family: &Family, member: &Member) -> Option<(usize, OpenedGap)> {
-        let codecs = |in_force: &dyn Fn(&str) -> Option<InForce>| {
+        let codecs = |in_force: &dyn Fn(&str) -> Option<BatchSettings>| {
             let main = in_force(&family.main)?.compression?;
             let member = in_force(&member.topic)?.compression?;
             Some((main, member))
@@ -255,7 +255,7 @@ impl Simulation<'_> {
         let opened = OpenedGap {
             main: Arc::clone(&family.main),
             member: Arc::clone(&member.topic),
-            kind: Opening::Codec { main, member: own },
+            kind: GapKind::Codec { main, member: own },
         };
         Some((index, opened))
     }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use sizegate_config::families::*;
-use sizegate_protocol::vocabulary::{Action, Gate, Source};
+use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 
-use crate::families::{Gap, Holder, MemberRecords, gaps};
+use crate::families::{Gap, LimitOwner, MemberRecords, gaps};
 use crate::testing::{self, config};
-use crate::{Learned, Limit, Policy, TopicPolicy};
+use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
 
 const KIB: u64 = 1024;
 
@@ -17,7 +17,7 @@ fn topics(names: &str) -> Vec<Arc<str>> {
 
 fn policy(text: &str, names: &str) -> Policy {
     let policy = testing::policy(text);
-    policy.among(&topics(names)).unwrap_or(policy)
+    policy.with_families_among(&topics(names)).unwrap_or(policy)
 }
 
 /// Renders each family as `main: member member…`. Detected members are in parentheses, and dead-letter topics end in
@@ -124,7 +124,7 @@ fn members_that_are_named_and_do_not_exist_are_known() {
     assert_eq!(family.members.len(), 1);
 }
 
-fn limit(policy: &TopicPolicy, gate: Gate) -> Option<(u64, Source, Option<&str>)> {
+fn limit(policy: &TopicPolicy, gate: Gate) -> Option<(u64, LimitSource, Option<&str>)> {
     let of = |limit: &Limit| limit.gate == gate;
     let limit = policy
         .batch
@@ -151,7 +151,7 @@ fn a_member_without_a_rule_has_its_mains_limits_with_headroom() {
         "orders orders-dlt",
     );
     let member = enforced.for_topic("orders-dlt");
-    let rule = |value| Some((value, Source::Rule, Some("orders")));
+    let rule = |value| Some((value, LimitSource::Rule, Some("orders")));
     assert_eq!(limit(&member, Gate::Batch), rule(1088 * KIB));
     assert_eq!(limit(&member, Gate::Uncompressed), rule(2112 * KIB));
     assert_eq!(limit(&member, Gate::Record), rule(576 * KIB));
@@ -199,7 +199,7 @@ families: {members: [{main: a, dead_letter: [dlt]}, {main: b, dead_letter: [dlt]
         "a b dlt",
     );
     let member = policy.for_topic("dlt");
-    let rule = |value, name| Some((value, Source::Rule, Some(name)));
+    let rule = |value, name| Some((value, LimitSource::Rule, Some(name)));
     assert_eq!(limit(&member, Gate::Key), rule(200, "b"));
     assert_eq!(limit(&member, Gate::Value), rule(2_000, "a"));
     assert_eq!(limit(&member, Gate::Record), None);
@@ -214,12 +214,12 @@ families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
     );
     assert_eq!(
         limit(&policy.for_topic("orders-dlt"), Gate::Record),
-        Some((128 * KIB, Source::Rule, Some("all")))
+        Some((128 * KIB, LimitSource::Rule, Some("all")))
     );
     for topic in ["orders", "other"] {
         assert_eq!(
             limit(&policy.for_topic(topic), Gate::Record),
-            Some((64 * KIB, Source::Rule, Some("all"))),
+            Some((64 * KIB, LimitSource::Rule, Some("all"))),
             "{topic}"
         );
     }
@@ -242,14 +242,14 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
     };
     let names = "orders orders-again lost";
     let main = policy(&text("reject"), names).for_topic("orders");
-    let family = |value, member| Some((value, Source::Family, Some(member)));
+    let family = |value, member| Some((value, LimitSource::Family, Some(member)));
     assert_eq!(limit(&main, Gate::Record), family(36 * KIB, "orders-again"));
     assert_eq!(limit(&main, Gate::Key), family(300, "orders-again"));
     assert_eq!(limit(&main, Gate::Batch), family(136 * KIB, "lost"));
     assert_eq!(limit(&main, Gate::Headers), family(6 * KIB, "lost"));
     assert_eq!(
         limit(&main, Gate::Uncompressed),
-        Some((2048 * KIB, Source::Rule, Some("orders")))
+        Some((2048 * KIB, LimitSource::Rule, Some("orders")))
     );
     assert_eq!(main.inside.record_bytes, Some(36 * KIB));
     assert_eq!(main.inside.key_bytes, Some(300));
@@ -265,7 +265,7 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
     let main = policy(&text("observe"), names).for_topic("orders");
     assert_eq!(
         limit(&main, Gate::Record),
-        Some((512 * KIB, Source::Rule, Some("orders")))
+        Some((512 * KIB, LimitSource::Rule, Some("orders")))
     );
     // In observe mode nothing is refused, so the member's limit is reported anyway.
     let observing = policy(&format!("mode: observe\n{}", text("observe")), names);
@@ -281,7 +281,7 @@ fn learned_limits_of_members_count_with_their_headroom() {
 families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]}, {main: other, retry: [a]}]}",
         "orders other a b",
     );
-    let own = Some(Learned::own((5000, Source::Topic)));
+    let own = Some(LearnedBatchLimit::own((5000, LimitSource::Topic)));
     let of = |topic: &str, members: [Option<u64>; 2]| {
         let policy = policy.for_topic(topic);
         let learned = policy.tightest(own, |at| members[at]);
@@ -295,7 +295,8 @@ families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]
         }
         limit.map(|limit| (limit.value, limit.source, limit.name, limit.headroom_bytes))
     };
-    let family = |value, member: &str| Some((value, Source::Family, Some(Arc::from(member)), 1000));
+    let family =
+        |value, member: &str| Some((value, LimitSource::Family, Some(Arc::from(member)), 1000));
     // `orders` ignores its own learned limit, but those of its members apply.
     assert_eq!(of("orders", [None, None]), None);
     assert_eq!(of("orders", [Some(7000), None]), None.or(family(6000, "a")));
@@ -304,7 +305,7 @@ families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]
     assert_eq!(of("other", [Some(5999), None]), family(4999, "a"));
     assert_eq!(
         of("other", [Some(6000), None]),
-        Some((5000, Source::Topic, None, 0))
+        Some((5000, LimitSource::Topic, None, 0))
     );
 }
 
@@ -318,11 +319,11 @@ families: {headroom: 100, members: [{main: a, retry: [b]}, {main: b, dead_letter
     );
     assert_eq!(
         limit(&policy.for_topic("a"), Gate::Record),
-        Some((150, Source::Family, Some("c")))
+        Some((150, LimitSource::Family, Some("c")))
     );
     assert_eq!(
         limit(&policy.for_topic("b"), Gate::Record),
-        Some((250, Source::Family, Some("c")))
+        Some((250, LimitSource::Family, Some("c")))
     );
     let bounds = policy.for_topic("a").members;
     let bounds: Vec<_> = bounds
@@ -339,7 +340,7 @@ fn families_in_a_circle_end() {
 families: {headroom: 100, members: [{main: 'a*', retry: ['b*']}, {main: 'b*', retry: ['a*']}]}",
         "a1 b1",
     );
-    let circles = policy.families().circles();
+    let circles = policy.families().cycles();
     assert_eq!(circles, [topics("a1 b1")], "one, told once");
     for topic in ["a1", "b1"] {
         assert!(limit(&policy.for_topic(topic), Gate::Record).is_some());
@@ -361,13 +362,13 @@ families: {{members: [{{main: orders, dead_letter: [orders-dlt], alignment: {ali
         } else {
             1_100_000
         };
-        Some(Learned::own((bytes, Source::Topic)))
+        Some(LearnedBatchLimit::own((bytes, LimitSource::Topic)))
     };
     for alignment in ["warn", "enforce"] {
         let policy = policy(&text(alignment), "orders orders-dlt");
         let gap = |gate, main_bytes, member_bytes, headroom_bytes, missing_bytes| Gap {
             gate,
-            holder: Holder::Member,
+            holder: LimitOwner::Member,
             main_bytes,
             member_bytes,
             headroom_bytes,
@@ -387,7 +388,7 @@ families: {{members: [{{main: orders, dead_letter: [orders-dlt], alignment: {ali
                 gap(Gate::Key, Some(100), 100, 0, Some(0)),
                 // An uncompressed record of 1,048,527 bytes has an estimate of 1,048,603 at most.
                 Gap {
-                    holder: Holder::Writer,
+                    holder: LimitOwner::Writer,
                     ..gap(
                         Gate::Estimate,
                         Some(1_048_603),
@@ -424,7 +425,7 @@ fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more()
             limit.as_ref().map(|limit| limit.value)
         );
         limit.map(|limit| {
-            assert_eq!(limit.source, Source::Family);
+            assert_eq!(limit.source, LimitSource::Family);
             assert_eq!(limit.member_limit, Some(crate::MemberLimit::Writer));
             assert!(policy.is_configured(&limit), "nobody need confirm it");
             (limit.value, limit.headroom_bytes)
@@ -453,10 +454,10 @@ fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more()
         "the member itself is free"
     );
     // The gap is still reported: the writer's limit is smaller than what the topics accept.
-    let large = |_: &str| Some(Learned::own((10_000_000, Source::Topic)));
+    let large = |_: &str| Some(LearnedBatchLimit::own((10_000_000, LimitSource::Topic)));
     let missing = |policy: &Policy, main: &str, member: &str| {
         let gaps = gaps(policy, main, member, large);
-        let writer_gap = gaps.iter().find(|gap| gap.holder == Holder::Writer);
+        let writer_gap = gaps.iter().find(|gap| gap.holder == LimitOwner::Writer);
         writer_gap.map(|gap| gap.missing_bytes)
     };
     // The record has 10,000,000 - 61 bytes, and the length of its 9,999,935-byte body takes four.
@@ -491,7 +492,7 @@ proptest::proptest! {
         proptest::prop_assume!(main != member);
         let text = format!("families: {{members: [{{main: {main}, retry: [{member}]}}]}}");
         let names = format!("{main} {member} {}", names.join(" "));
-        proptest::prop_assert!(policy(&text, &names).families().circles().is_empty());
+        proptest::prop_assert!(policy(&text, &names).families().cycles().is_empty());
     }
 }
 
@@ -507,7 +508,7 @@ fn a_writer_is_compared_with_the_largest_estimate_that_any_gate_of_the_main_topi
             "limits: {{{limits}}}\nfamilies: {{members: [{{main: orders, dead_letter: [dlt]}}]}}"
         );
         let gaps = gaps(&policy(&text, "orders dlt"), "orders", "dlt", |_| None);
-        let writer_gap = gaps.iter().find(|gap| gap.holder == Holder::Writer);
+        let writer_gap = gaps.iter().find(|gap| gap.holder == LimitOwner::Writer);
         assert_eq!(writer_gap.unwrap().main_bytes, Some(10_087), "{limits}");
     }
 }
@@ -527,7 +528,7 @@ families: {{headroom: 4KiB, members: [{{main: orders, dead_letter: [dlt]}}]}}"
 
 #[test]
 fn a_member_is_written_originals_only_where_they_are_redeemed_and_not_offloaded_again() {
-    let written = |rule, redeem| offloading(rule, redeem, "lost").written("orders", "dlt");
+    let written = |rule, redeem| offloading(rule, redeem, "lost").member_records("orders", "dlt");
     assert_eq!(written("topics: [other]", true), MemberRecords::AsStored);
     assert_eq!(written("topics: [orders]", true), MemberRecords::Originals);
     // A record adds at most 36 bytes to its key, value and headers, and its batch adds another 61.

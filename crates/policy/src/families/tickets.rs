@@ -25,7 +25,7 @@ pub enum MemberRecords {
 
 impl Policy {
     /// Returns the kind of records that `member` receives when records of `main` fail.
-    pub fn written(&self, main: &str, member: &str) -> MemberRecords {
+    pub fn member_records(&self, main: &str, member: &str) -> MemberRecords {
         let Some(offload) = self.may_offload(main) else {
             return MemberRecords::AsStored;
         };
@@ -39,7 +39,7 @@ impl Policy {
 
     /// Returns the size of a batch that holds the largest record an offloading topic stores.
     fn largest_stored(&self, main: &str, offload: &Offload) -> u64 {
-        let own = self.own(main);
+        let own = self.base_policy(main);
         let limit_at = |gate: Gate| {
             let mut limits = own.inside_limits().iter();
             limits

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sizegate_config::{Advertise, HostPort};
 use sizegate_protocol::text::{counted, printable};
 
-use super::{Comparison, Finding, FindingRule, Severity, Value};
+use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
 
 /// The maximum number of ACLs that a finding lists. The rest are only counted.
 const MAX_LISTED_ACLS: usize = 10;
@@ -67,7 +67,7 @@ fn clusters_differ(facts: &AccessFacts) -> Option<Finding> {
     let distinct: BTreeSet<&String> = facts.cluster_ids.iter().map(|(_, id)| id).collect();
     let values = facts.cluster_ids.iter().map(|(server, id)| {
         let id = printable(id.as_bytes());
-        Value::new(server.to_string(), "cluster.id", id, "Metadata")
+        ComparedValue::new(server.to_string(), "cluster.id", id, "Metadata")
     });
     (distinct.len() > 1).then(|| Finding {
         severity: Severity::Error,
@@ -104,7 +104,7 @@ fn outside_node_ids(comparison: &Comparison<'_>) -> Option<Finding> {
     };
     let needed: Vec<String> = kept.iter().chain(&outside).map(i32::to_string).collect();
     let value = |id: &i32| {
-        Value::new(
+        ComparedValue::new(
             format!("broker {id}"),
             "node.id",
             id.to_string(),
@@ -132,7 +132,7 @@ fn host_acls(facts: &AccessFacts) -> Option<Finding> {
     let acls: BTreeSet<&HostAcl> = facts.host_acls.iter().collect();
     let values = acls.iter().take(MAX_LISTED_ACLS).map(|acl| {
         let permission = if acl.denies { "deny" } else { "allow" };
-        Value::new(
+        ComparedValue::new(
             printable(acl.principal.as_bytes()),
             "host",
             printable(acl.host.as_bytes()),

@@ -33,6 +33,7 @@ pub fn acknowledge(found: &mut Vec<Finding>, entries: &[Ignore]) -> Vec<Acknowle
             };
             let topics = std::mem::take(&mut finding.topics);
             let was_about_topics = !topics.is_empty();
+            let pattern = pattern.compile();
             let (named, others): (Vec<_>, Vec<_>) =
                 topics.into_iter().partition(|topic| pattern.matches(topic));
             if !named.is_empty() {

@@ -17,7 +17,7 @@ use crate::families::MemberRecords;
 
 /// A topic config to raise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Raise {
+pub struct ConfigIncrease {
     /// The topic.
     pub topic: String,
     /// The name of the config.
@@ -34,9 +34,9 @@ pub struct Raise {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct AlignPlan {
     /// The changes, sorted by topic. Within a topic, `segment.bytes` precedes `max.message.bytes`.
-    pub changes: Vec<Raise>,
+    pub changes: Vec<ConfigIncrease>,
     /// The required changes that exceed the ceiling.
-    pub above_ceiling: Vec<Raise>,
+    pub above_ceiling: Vec<ConfigIncrease>,
     /// The members that receive originals of any size from an offloading main topic and do not offload themselves. No
     /// limit would be large enough for them.
     pub inline: Vec<String>,
@@ -70,7 +70,7 @@ pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -
 }
 
 /// Applies a change to the local copy of the cluster's settings.
-fn apply(facts: &mut ClusterFacts, change: &Raise) {
+fn apply(facts: &mut ClusterFacts, change: &ConfigIncrease) {
     let mut topics = facts.topics.iter_mut();
     let Some(topic) = topics.find(|topic| *topic.name == *change.topic) else {
         return;
@@ -86,9 +86,10 @@ fn apply(facts: &mut ClusterFacts, change: &Raise) {
 impl AlignPlan {
     /// Merges in the plan of the next round, which assumes that this plan has been applied.
     fn merge(&mut self, next: Self) {
-        let keep_original_from = |mut change: Raise, planned: &[Raise]| {
-            let same =
-                |existing: &&Raise| existing.topic == change.topic && existing.key == change.key;
+        let keep_original_from = |mut change: ConfigIncrease, planned: &[ConfigIncrease]| {
+            let same = |existing: &&ConfigIncrease| {
+                existing.topic == change.topic && existing.key == change.key
+            };
             if let Some(existing) = planned.iter().find(same) {
                 change.from = existing.from;
             }
@@ -116,10 +117,14 @@ impl AlignPlan {
 /// Runs one round of [`plan`], based on the current limits.
 fn plan_round(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = AlignPlan::default();
-    let mut wanted: BTreeMap<(String, Option<usize>), Raise> = BTreeMap::new();
+    let mut wanted: BTreeMap<(String, Option<usize>), ConfigIncrease> = BTreeMap::new();
     for family in comparison.policy.families().all() {
         for member in &family.members {
-            if comparison.policy.written(&family.main, &member.topic) == MemberRecords::Originals {
+            if comparison
+                .policy
+                .member_records(&family.main, &member.topic)
+                == MemberRecords::Originals
+            {
                 if member.membership == Membership::Configured || detected {
                     plan.inline.push(member.topic.to_string());
                 }
@@ -171,14 +176,18 @@ fn apply_order(key: &str) -> Option<usize> {
 }
 
 /// Returns the changes that a member needs; `None` if a limit could not be read.
-fn member_changes(comparison: &Comparison<'_>, main: &str, member: &str) -> Option<Vec<Raise>> {
-    let limit = comparison.taken_batch_limit(main)?;
+fn member_changes(
+    comparison: &Comparison<'_>,
+    main: &str,
+    member: &str,
+) -> Option<Vec<ConfigIncrease>> {
+    let limit = comparison.accepted_batch_limit(main)?;
     let facts = comparison.topic(member)?;
     let declared = facts.max_message_bytes.as_ref()?;
     let headroom = comparison.policy.families().headroom_bytes();
     let needed = comparison.needed_of_member(main, member)?;
     let are_tickets = matches!(
-        comparison.policy.written(main, member),
+        comparison.policy.member_records(main, member),
         MemberRecords::Tickets { .. }
     );
     let mut changes = Vec::new();
@@ -247,8 +256,8 @@ fn raise(
     from: &Setting<u64>,
     to: u64,
     reason: impl FnOnce() -> String,
-) -> Raise {
-    Raise {
+) -> ConfigIncrease {
+    ConfigIncrease {
         topic: facts.name.to_string(),
         key,
         from: from.value(),

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, Source};
+use sizegate_protocol::vocabulary::{Action, LimitSource};
 
 use super::{
-    BrokerFacts, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES,
-    SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, Setting, Severity, Value,
+    BrokerFacts, ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES,
+    MESSAGE_MAX_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, Setting, Severity,
 };
 use crate::Limit;
 
@@ -33,25 +33,25 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
 /// The largest batch allowed by any topic's setting or by the default for new topics.
 struct LargestBatch {
     bytes: u64,
-    value: Value,
+    value: ComparedValue,
 }
 
 fn largest_batch(comparison: &Comparison<'_>) -> Option<LargestBatch> {
     let topic_limits = comparison.facts.topics.iter().filter_map(|topic| {
         let (bytes, source) = topic.batch_limit()?;
-        let key = if source == Source::Segment {
+        let key = if source == LimitSource::Segment {
             SEGMENT_BYTES
         } else {
             MAX_MESSAGE_BYTES
         };
-        let value = Value::new(&*topic.name, key, bytes, source.label());
+        let value = ComparedValue::new(&*topic.name, key, bytes, source.label());
         Some(LargestBatch { bytes, value })
     });
     let broker_limits = comparison.facts.brokers.iter().filter_map(|broker| {
         let setting = broker.message_max_bytes.as_ref()?;
         Some(LargestBatch {
             bytes: setting.value(),
-            value: Value::setting(broker_name(broker), MESSAGE_MAX_BYTES, setting),
+            value: ComparedValue::setting(broker_name(broker), MESSAGE_MAX_BYTES, setting),
         })
     });
     // On a tie, keep the first: a broker's default rather than a topic that inherits it.
@@ -86,10 +86,10 @@ fn brokers_below<'a>(
     by_value
 }
 
-fn values(brokers: &[&BrokerFacts], key: &str, setting_of: SettingOf) -> Vec<Value> {
+fn values(brokers: &[&BrokerFacts], key: &str, setting_of: SettingOf) -> Vec<ComparedValue> {
     let values = brokers.iter().filter_map(|broker| {
         let setting = setting_of(broker)?;
-        Some(Value::setting(broker_name(broker), key, setting))
+        Some(ComparedValue::setting(broker_name(broker), key, setting))
     });
     values.collect()
 }
@@ -225,7 +225,7 @@ fn fetch_below_limit(
 fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut Vec<Finding>) {
     const KEY: &str = "listener.frame_bytes";
     let frame = u64::from(comparison.config.listener.frame_bytes);
-    let frame_value = || Value::new("sizegate", KEY, frame, "config");
+    let frame_value = || ComparedValue::new("sizegate", KEY, frame, "config");
     let limits = comparison
         .facts
         .topics
@@ -243,7 +243,7 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
                 severity: Severity::Error,
                 rule: FindingRule::FrameBelowLimit,
                 topics: vec![topic.name.to_string()],
-                values: vec![frame_value(), Value::limit(&*topic.name, &limit)],
+                values: vec![frame_value(), ComparedValue::limit(&*topic.name, &limit)],
                 why: "A batch within the topic's limit does not fit into a request that sizegate takes: its frame gate \
                       refuses it."
                     .to_owned(),

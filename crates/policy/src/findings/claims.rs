@@ -8,16 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_config::families::MemberKind;
-use sizegate_config::{ClaimCheck, Offload, Redeem, Unredeemed};
-use sizegate_ticket::{Cover, Need};
+use sizegate_config::{ClaimCheck, Offload, Redeem, UnredeemedAction};
+use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 use super::{
-    CLEANUP_POLICY, Comparison, Finding, FindingRule, Kept, RETENTION_MS, Severity, Stay, Value,
+    CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, RETENTION_MS,
+    Severity, TopicRetention,
 };
 
 /// The relation of a topic that holds tickets to the topic whose values were offloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum HolderRole {
     /// The offloading topic itself.
     Own,
     /// The offloading topic's fallback topic.
@@ -26,7 +27,7 @@ pub enum Role {
     Member(MemberKind),
 }
 
-impl Role {
+impl HolderRole {
     /// Returns the label used in tables and JSON.
     pub const fn label(self) -> &'static str {
         match self {
@@ -39,20 +40,20 @@ impl Role {
 
 /// A topic that holds tickets.
 #[derive(Debug, Clone)]
-pub struct Holder<'a> {
+pub struct TicketHolder<'a> {
     /// The topic whose values the tickets refer to.
     pub topic: &'a str,
     /// The topic that stores the tickets.
     pub holder: Arc<str>,
     /// The relation of `holder` to `topic`.
-    pub role: Role,
+    pub role: HolderRole,
     /// The retention settings of `holder`.
-    pub kept: &'a Kept,
+    pub kept: &'a TopicRetention,
     /// The object retention that those settings require; `None` if they could not be read.
-    pub need: Option<Need>,
+    pub need: Option<RetentionRequirement>,
 }
 
-impl Holder<'_> {
+impl TicketHolder<'_> {
     /// Returns whether the topic is compacted, in which case a ticket may remain in it forever.
     pub fn is_compacted(&self) -> bool {
         let cleanup = self.kept.cleanup.as_ref();
@@ -100,7 +101,7 @@ fn stop_offloading(topic: &str) -> String {
 }
 
 /// Returns every topic that may hold tickets. `lag` is the maximum consumer lag to allow for.
-pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<'a>> {
+pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketHolder<'a>> {
     let Some(claim) = &comparison.config.claim_check else {
         return Vec::new();
     };
@@ -109,23 +110,23 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<
         let Some(offload) = redeem_settings(comparison, &facts.name) else {
             continue;
         };
-        let mut push = |name: &str, role: Role| {
+        let mut push = |name: &str, role: HolderRole| {
             if let Some(holder) = comparison.topic(name) {
-                holders.push(Holder {
+                holders.push(TicketHolder {
                     topic: &facts.name,
                     holder: Arc::clone(&holder.name),
                     role,
                     kept: &holder.kept,
-                    need: need(&holder.kept, lag, claim.retention),
+                    need: required_retention(&holder.kept, lag, claim.retention),
                 });
             }
         };
-        push(&facts.name, Role::Own);
-        push(&claim.fallback_of(&facts.name), Role::Fallback);
+        push(&facts.name, HolderRole::Own);
+        push(&claim.fallback_of(&facts.name), HolderRole::Fallback);
         let family = comparison.policy.families().of_main(&facts.name);
         if let Some(family) = family.filter(|_| gets_tickets(offload)) {
             for member in &family.members {
-                push(&member.topic, Role::Member(member.kind));
+                push(&member.topic, HolderRole::Member(member.kind));
             }
         }
     }
@@ -134,12 +135,16 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<Holder<
 
 /// Compares a topic's retention with `objects`, the retention of its tickets' objects. Returns `None` if the topic's
 /// settings could not be read.
-pub fn need(kept: &Kept, lag: Duration, objects: Duration) -> Option<Need> {
+pub fn required_retention(
+    kept: &TopicRetention,
+    lag: Duration,
+    objects: Duration,
+) -> Option<RetentionRequirement> {
     let max_age = match kept.longest()? {
-        Stay::AtMost(time) => Some(time),
-        Stay::ForEver => None,
+        MaxRecordAge::AtMost(time) => Some(time),
+        MaxRecordAge::ForEver => None,
     };
-    Some(Need::new(max_age, lag, objects))
+    Some(RetentionRequirement::new(max_age, lag, objects))
 }
 
 /// Returns whether some consumers receive tickets. They may include the ones that write retries and dead letters.
@@ -156,12 +161,12 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         // No retention covers a topic that keeps records indefinitely. The fix for that is to stop offloading it.
         let is_offloaded = comparison.policy.may_offload(holder.topic).is_some();
         if holder.is_compacted() {
-            if is_offloaded || holder.role == Role::Fallback {
+            if is_offloaded || holder.role == HolderRole::Fallback {
                 found.push(compacted(comparison, holder));
                 found.extend(compacted_fallback(claim, holder));
             }
         } else if let Some(need) = holder.need
-            && need.cover() == Cover::Short
+            && need.cover() == RetentionCoverage::Short
             && (is_offloaded || need.needed.is_some())
         {
             found.push(short_retention(claim, holder, &need));
@@ -172,7 +177,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
 }
 
 /// Returns the `claim_check.fallback` settings that decide what happens to a record whose object is lost.
-fn loss_settings(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
+fn loss_settings(claim: &ClaimCheck) -> [(&'static str, UnredeemedAction); 2] {
     let fallback = &claim.fallback;
     [
         ("on_missing", fallback.on_missing),
@@ -183,14 +188,14 @@ fn loss_settings(claim: &ClaimCheck) -> [(&'static str, Unredeemed); 2] {
 /// Returns the `claim_check.fallback` settings that send records to the fallback topic.
 fn fallback_settings(claim: &ClaimCheck) -> Vec<&'static str> {
     let all = loss_settings(claim).into_iter();
-    let to_fallback = all.filter(|(_, action)| *action == Unredeemed::Fallback);
+    let to_fallback = all.filter(|(_, action)| *action == UnredeemedAction::Fallback);
     to_fallback.map(|(key, _)| key).collect()
 }
 
 /// Finds a compacted topic whose lost records would be skipped, which silently changes the latest value of their keys.
-fn compacted_fallback(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding> {
+fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<Finding> {
     let settings = fallback_settings(claim);
-    if holder.role != Role::Own || settings.is_empty() {
+    if holder.role != HolderRole::Own || settings.is_empty() {
         return None;
     }
     Some(Finding {
@@ -199,7 +204,7 @@ fn compacted_fallback(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding
         topics: vec![holder.holder.to_string()],
         values: settings
             .iter()
-            .map(|key| Value::new("claim_check.fallback", key, "fallback", "config"))
+            .map(|key| ComparedValue::new("claim_check.fallback", key, "fallback", "config"))
             .collect(),
         why: format!(
             "Consumers of {} would go on without a record whose object is lost, and take its key's last value for the one \
@@ -223,10 +228,10 @@ fn compacted_fallback(claim: &ClaimCheck, holder: &Holder<'_>) -> Option<Finding
 fn missing_fallbacks(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,
-    held: &[Holder<'_>],
+    held: &[TicketHolder<'_>],
 ) -> Vec<Finding> {
     let settings = fallback_settings(claim);
-    let own = held.iter().filter(|holder| holder.role == Role::Own);
+    let own = held.iter().filter(|holder| holder.role == HolderRole::Own);
     own.filter_map(|holder| {
         let topic = holder.topic;
         let offload = redeem_settings(comparison, topic)?;
@@ -239,7 +244,7 @@ fn missing_fallbacks(
             severity: Severity::Error,
             rule: FindingRule::ClaimFallbackMissing,
             topics: vec![topic.to_owned()],
-            values: vec![Value::new(
+            values: vec![ComparedValue::new(
                 "claim_check.fallback",
                 "topic",
                 claim.fallback.topic.as_str(),
@@ -259,9 +264,9 @@ fn missing_fallbacks(
     .collect()
 }
 
-fn compacted(comparison: &Comparison<'_>, holder: &Holder<'_>) -> Finding {
+fn compacted(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> Finding {
     let why = match holder.role {
-        Role::Fallback => {
+        HolderRole::Fallback => {
             "The fallback topic keeps only the last record of a key: of two values lost under one key, one is forgotten."
                 .to_owned()
         }
@@ -275,7 +280,7 @@ fn compacted(comparison: &Comparison<'_>, holder: &Holder<'_>) -> Finding {
         severity: Severity::Error,
         rule: FindingRule::ClaimCompacted,
         topics: vec![holder.holder.to_string()],
-        values: vec![Value::new(
+        values: vec![ComparedValue::new(
             &*holder.holder,
             CLEANUP_POLICY,
             "compact",
@@ -283,7 +288,7 @@ fn compacted(comparison: &Comparison<'_>, holder: &Holder<'_>) -> Finding {
         )],
         why,
         fix: match holder.role {
-            Role::Own => format!(
+            HolderRole::Own => format!(
                 "Take `compact` out of the cleanup.policy of {}, or {}",
                 holder.topic,
                 stop_offloading(holder.topic)
@@ -294,31 +299,35 @@ fn compacted(comparison: &Comparison<'_>, holder: &Holder<'_>) -> Finding {
     }
 }
 
-fn short_retention(claim: &ClaimCheck, holder: &Holder<'_>, need: &Need) -> Finding {
+fn short_retention(
+    claim: &ClaimCheck,
+    holder: &TicketHolder<'_>,
+    need: &RetentionRequirement,
+) -> Finding {
     let retention = holder.kept.retention_ms.as_ref();
     let values = vec![
-        Value::new(
+        ComparedValue::new(
             &*holder.holder,
             RETENTION_MS,
             retention.map_or_else(String::new, |setting| setting.value().to_string()),
             retention.map_or("", |setting| setting.source().label()),
         ),
-        Value::new(
+        ComparedValue::new(
             "claim_check",
             "retention",
-            sizegate_config::time_text(claim.retention),
+            sizegate_config::duration_text(claim.retention),
             "config",
         ),
     ];
     let (why, fix) = match need.needed {
         Some(needed) => {
-            let needed = days(needed);
+            let needed = format_days(needed);
             (
                 format!(
                     "A ticket may lie in {} for retention.ms and segment.ms together; with a day for clocks its object is \
                      needed for {needed}, and is kept for {} at least.",
                     holder.holder,
-                    days(claim.retention)
+                    format_days(claim.retention)
                 ),
                 format!(
                     "claim_check: {{retention: {needed}}}, and the store's lifecycle no shorter"
@@ -349,7 +358,7 @@ fn short_retention(claim: &ClaimCheck, holder: &Holder<'_>, need: &Need) -> Find
 }
 
 /// Formats a duration as whole days, rounded up.
-pub fn days(time: Duration) -> String {
+pub fn format_days(time: Duration) -> String {
     format!("{}d", time.as_secs().div_ceil(86_400))
 }
 
@@ -371,7 +380,7 @@ fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         found.push(Finding {
             severity: Severity::Warning,
             rule: FindingRule::ClaimMemberInline,
-            values: vec![Value::new(
+            values: vec![ComparedValue::new(
                 &*family.main,
                 "offload above",
                 main.above_bytes,

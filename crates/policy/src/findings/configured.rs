@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sizegate_config::families::Sorted;
+use sizegate_config::families::TopicIndex;
 use sizegate_config::{BatchLimit, Config, Limits, MAIN, Rule, TopicPattern};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
 use super::topics::small_batch_warning;
-use super::{Comparison, Finding, FindingRule, Severity, Value};
+use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
 use crate::Policy;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -33,7 +33,7 @@ fn shared_certificate(config: &Config, found: &mut Vec<Finding>) {
         severity: Severity::Error,
         rule: FindingRule::ClientCertificateShared,
         topics: Vec::new(),
-        values: vec![Value::new("sizegate", "listener.bind", config.listener.bind.to_string(), "config")],
+        values: vec![ComparedValue::new("sizegate", "listener.bind", config.listener.bind.to_string(), "config")],
         why: "sizegate presents cluster.tls.cert_file on every client's connection, and neither it nor the broker asks \
               clients to authenticate: anyone who can connect has that certificate's permissions."
             .to_owned(),
@@ -60,7 +60,7 @@ fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         .iter()
         .map(|topic| Arc::from(&**topic));
     let names: Vec<Arc<str>> = visible.chain(hidden).collect();
-    let names = Sorted::new(&names);
+    let names = TopicIndex::new(&names);
     for rule in comparison
         .config
         .rules
@@ -85,7 +85,7 @@ fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                   is a glob unless it is written between slashes."
                 .to_owned(),
             fix: format!("Correct or remove `{pattern}` in rule \"{}\", or create the topic", rule.name),
-            values: vec![Value::new(format!("rule {}", rule.name), "topics", pattern, "config")],
+            values: vec![ComparedValue::new(format!("rule {}", rule.name), "topics", pattern, "config")],
             also: None,
         }));
     }
@@ -100,7 +100,7 @@ fn small_limits(of: &str, limits: &Limits, found: &mut Vec<Finding>) {
         severity: Severity::Warning,
         rule: FindingRule::SmallBatchLimit,
         topics: Vec::new(),
-        values: vec![Value::new(of, "batch_bytes", small, "config")],
+        values: vec![ComparedValue::new(of, "batch_bytes", small, "config")],
         why: small_batch_warning(),
         fix: format!("record_bytes: {small} instead of batch_bytes in {of} of the configuration"),
         also: None,
@@ -133,7 +133,7 @@ fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         }];
         let matching = matching_topics(comparison, &single_rule);
         let patterns: Vec<String> = rule.topics.iter().map(TopicPattern::text).collect();
-        let values = vec![Value::new(
+        let values = vec![ComparedValue::new(
             format!("rule {}", rule.name),
             "topics",
             patterns.join(" "),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Source, labelled};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource, labelled};
 
 labelled! {
     /// The source of a config value (`DescribeConfigsResponse.ConfigSource`).
@@ -142,12 +142,12 @@ pub struct TopicFacts {
     /// `compression.type`
     pub compression_type: Option<Setting<CompressionType>>,
     /// The topic's retention settings.
-    pub kept: Kept,
+    pub kept: TopicRetention,
 }
 
 /// A topic's retention settings. A setting is `None` if it could not be read or was not requested.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct TopicRetention {
     /// `retention.ms`; −1 means forever.
     pub retention_ms: Option<Setting<i64>>,
     /// `segment.ms`. A segment is deleted only when its newest record has expired.
@@ -187,26 +187,26 @@ impl Cleanup {
     }
 }
 
-impl Kept {
+impl TopicRetention {
     /// Returns the maximum time for which a record can remain in the topic; `None` if unknown.
-    pub fn longest(&self) -> Option<Stay> {
+    pub fn longest(&self) -> Option<MaxRecordAge> {
         let cleanup = self.cleanup.as_ref()?.value();
         let retention = self.retention_ms.as_ref()?.value();
         if !cleanup.deletes {
-            return Some(Stay::ForEver);
+            return Some(MaxRecordAge::ForEver);
         }
         let Ok(retention) = u64::try_from(retention) else {
-            return Some(Stay::ForEver);
+            return Some(MaxRecordAge::ForEver);
         };
         let segment = self.segment_ms.as_ref()?.value();
         let ms = retention.saturating_add(u64::try_from(segment).unwrap_or(0));
-        Some(Stay::AtMost(Duration::from_millis(ms)))
+        Some(MaxRecordAge::AtMost(Duration::from_millis(ms)))
     }
 }
 
 /// The maximum time for which a record is retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stay {
+pub enum MaxRecordAge {
     /// At most this long.
     AtMost(Duration),
     /// Indefinitely.
@@ -223,25 +223,25 @@ impl TopicFacts {
             segment_bytes: None,
             max_decompressed_message_bytes: None,
             compression_type: None,
-            kept: Kept::default(),
+            kept: TopicRetention::default(),
         }
     }
 
     /// Returns the largest batch that the broker accepts, and the source of that limit. Mirrors
     /// `TopicLimit::batch_limit` in the cluster crate.
-    pub fn batch_limit(&self) -> Option<(u64, Source)> {
+    pub fn batch_limit(&self) -> Option<(u64, LimitSource)> {
         let declared = self.max_message_bytes.as_ref().map(|setting| {
             let source = if setting.is_override() {
-                Source::Topic
+                LimitSource::Topic
             } else {
-                Source::Broker
+                LimitSource::Broker
             };
             (setting.value(), source)
         });
         let segment = self
             .segment_bytes
             .as_ref()
-            .map(|setting| (setting.value(), Source::Segment));
+            .map(|setting| (setting.value(), LimitSource::Segment));
         declared
             .into_iter()
             .chain(segment)
@@ -281,7 +281,7 @@ pub struct BrokerFacts {
 
 /// Information that could not be read from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Unseen {
+pub struct UnreadFact {
     /// A description of the information and of the failure.
     pub what: String,
     /// The command that grants the missing permission, if that is the cause.
@@ -300,7 +300,7 @@ pub struct ClusterFacts {
     /// The requested topics that sizegate is not authorised to see.
     pub hidden: Vec<String>,
     /// The information that could not be read.
-    pub unseen: Vec<Unseen>,
+    pub unseen: Vec<UnreadFact>,
 }
 
 impl ClusterFacts {

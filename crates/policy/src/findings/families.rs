@@ -2,14 +2,14 @@
 
 use sizegate_config::families::{Alignment, Family, Member, MemberKind, Membership};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Codec, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, Source};
+use sizegate_protocol::vocabulary::{Codec, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, LimitSource};
 
 use super::{
-    COMPRESSION_TYPE, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Severity,
-    Value,
+    COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES,
+    SEGMENT_BYTES, Severity,
 };
 use crate::Limit;
-use crate::families::{Gap, Holder, MemberRecords, gaps};
+use crate::families::{Gap, LimitOwner, MemberRecords, gaps};
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     cycles(comparison, found);
@@ -24,7 +24,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 severity: Severity::Warning,
                 rule: FindingRule::FamilyMemberAbsent,
                 topics: vec![family.main.to_string()],
-                values: vec![Value::new("families.members", "member", absent.as_str(), "config")],
+                values: vec![ComparedValue::new("families.members", "member", absent.as_str(), "config")],
                 why: format!(
                     "The configuration counts {absent} among the family of {}, and no such topic exists: created on demand \
                      it gets the broker's default limit.",
@@ -56,7 +56,7 @@ fn too_small(
         let Some(missing) = gap.missing_bytes.filter(|missing| *missing > 0) else {
             continue;
         };
-        if gap.holder == Holder::Writer {
+        if gap.holder == LimitOwner::Writer {
             found.push(writer_too_small(comparison, family, member, &gap, missing));
             continue;
         }
@@ -71,9 +71,9 @@ fn too_small(
             rule: FindingRule::FamilyMemberTooSmall,
             topics: vec![member.topic.to_string()],
             values: vec![
-                Value::limit(&*family.main, &main),
-                Value::limit(&*member.topic, &own),
-                Value::new("families", "headroom", gap.headroom_bytes, "config"),
+                ComparedValue::limit(&*family.main, &main),
+                ComparedValue::limit(&*member.topic, &own),
+                ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
             ],
             why: why_too_small(family, member, &gap, missing),
             fix: fix_too_small(comparison, family, member, &gap, &own),
@@ -98,18 +98,18 @@ fn writer_too_small(
     } else {
         "config"
     };
-    let mut values: Vec<Value> = limit(comparison, main, Gate::Batch)
+    let mut values: Vec<ComparedValue> = limit(comparison, main, Gate::Batch)
         .iter()
-        .map(|limit| Value::limit(&**main, limit))
+        .map(|limit| ComparedValue::limit(&**main, limit))
         .collect();
     values.extend([
-        Value::new(
+        ComparedValue::new(
             &**topic,
             "writer_max_request_size",
             gap.member_bytes,
             source,
         ),
-        Value::new("families", "headroom", gap.headroom_bytes, "config"),
+        ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
     ]);
     let consequence = if family.enforces(member) {
         format!("sizegate keeps records of {main} down to what that leaves.")
@@ -154,12 +154,12 @@ fn writer_too_small(
 
 /// Finds cycles of families, in which each topic would need a larger limit than the next.
 fn cycles(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    for cycle in comparison.policy.families().circles() {
+    for cycle in comparison.policy.families().cycles() {
         let topics: Vec<String> = cycle.iter().map(ToString::to_string).collect();
         found.push(Finding {
             severity: Severity::Error,
             rule: FindingRule::FamilyCircle,
-            values: vec![Value::new("families.members", "main", topics.join(" "), "config")],
+            values: vec![ComparedValue::new("families.members", "main", topics.join(" "), "config")],
             why: format!(
                 "Each of these is a retry or dead-letter topic of another: {}. Each would have to take more than the next.",
                 topics.join(" → ")
@@ -175,7 +175,7 @@ fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> 
     if gate == Gate::Batch {
         return comparison.own_batch_limit(topic);
     }
-    let policy = comparison.policy.own(topic);
+    let policy = comparison.policy.base_policy(topic);
     let mut limits = policy.inside_limits().iter();
     limits.find(|limit| limit.gate == gate).cloned()
 }
@@ -218,7 +218,7 @@ fn fix_too_small(
         .main_bytes
         .unwrap_or(0)
         .saturating_add(gap.headroom_bytes);
-    let is_configured = own.source == Source::Rule || own.source == Source::Family;
+    let is_configured = own.source == LimitSource::Rule || own.source == LimitSource::Family;
     if gap.gate != Gate::Batch || is_configured {
         let rule = own.name.as_deref().unwrap_or(LIMITS);
         return format!(
@@ -270,7 +270,7 @@ fn codec_differs(
         return;
     }
     let value = |topic: &str, (label, source): (&'static str, &str)| {
-        Value::new(topic, COMPRESSION_TYPE, label, source)
+        ComparedValue::new(topic, COMPRESSION_TYPE, label, source)
     };
     found.push(Finding {
         severity: Severity::Warning,
@@ -313,8 +313,10 @@ fn uncompressed_too_large(
         ) && limit.value <= max_bytes
     });
     // Offloading bounds the stored size, and members that receive originals have their own finding.
-    let is_offloaded =
-        comparison.policy.written(&family.main, &member.topic) != MemberRecords::AsStored;
+    let is_offloaded = comparison
+        .policy
+        .member_records(&family.main, &member.topic)
+        != MemberRecords::AsStored;
     if is_uncompressed || is_bounded || is_offloaded {
         return;
     }
@@ -323,8 +325,8 @@ fn uncompressed_too_large(
         rule: FindingRule::FamilyUncompressed,
         topics: vec![member.topic.to_string()],
         values: vec![
-            Value::limit(&*family.main, &main),
-            Value::limit(&*member.topic, &own),
+            ComparedValue::limit(&*family.main, &main),
+            ComparedValue::limit(&*member.topic, &own),
         ],
         why: format!(
             "{} is limited as it travels, compressed. Dead letters come from another producer, which often does not \

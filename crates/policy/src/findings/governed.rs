@@ -2,15 +2,18 @@
 //! after it. A running proxy and `explain --set` both use this module. It also finds topics that already violate their
 //! rule.
 
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Source};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 
 use super::{
     BrokerFacts, ClusterFacts, Comparison, Finding, FindingRule, Setting, SettingSource, Severity,
     TopicFacts,
 };
-use crate::families::opening::{InForce, TopicChange};
-use crate::topic_config::{After, Breach, Fault, KnownConfigs, KnownValue, Op, after, breaches};
-use crate::{Change, ConfigValue, GovernedKey, Manner};
+use crate::families::opening::{BatchSettings, TopicChange};
+use crate::topic_config::{
+    Breach, BreachKind, ConfigOp, KnownConfigs, KnownValue, ValueAfterChange, breaches,
+    value_after_change,
+};
+use crate::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
 
 /// Finds topics whose configs violate their rule, because they predate it or were set bypassing sizegate.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -27,12 +30,12 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 ConfigValue::Bytes(bytes) => bytes.to_string(),
                 ConfigValue::Word(word) => word,
             };
-            Some((key, Op::Set(text)))
+            Some((key, ConfigOp::Set(text)))
         };
-        let change = Change {
+        let change = ConfigChange {
             name: std::sync::Arc::clone(&topic.name),
             is_broker: false,
-            manner: Manner::Change,
+            manner: ConfigRequestKind::Change,
             ops: GovernedKey::ALL.iter().filter_map(current_value).collect(),
         };
         for breach in breaches(&change, governed, None) {
@@ -50,22 +53,22 @@ fn breach_finding(
     let key = breach.key.label();
     let commands = comparison.commands();
     let (bound, fix) = match &breach.fault {
-        Fault::Above(max_bytes) => (
-            super::Value::new(format!("rule {rule}"), "max", *max_bytes, "config"),
+        BreachKind::Above(max_bytes) => (
+            super::ComparedValue::new(format!("rule {rule}"), "max", *max_bytes, "config"),
             commands.set_topic(&topic.name, &[(key, *max_bytes)]),
         ),
-        Fault::Below(min_bytes) => (
-            super::Value::new(format!("rule {rule}"), "min", *min_bytes, "config"),
+        BreachKind::Below(min_bytes) => (
+            super::ComparedValue::new(format!("rule {rule}"), "min", *min_bytes, "config"),
             commands.set_topic(&topic.name, &[(key, *min_bytes)]),
         ),
-        Fault::NotAmong(words) => {
+        BreachKind::NotAmong(words) => {
             let first = words.split(", ").next().unwrap_or_default();
             (
-                super::Value::new(format!("rule {rule}"), key, words.as_str(), "config"),
+                super::ComparedValue::new(format!("rule {rule}"), key, words.as_str(), "config"),
                 commands.set_compression(&topic.name, first),
             )
         }
-        Fault::Unread | Fault::Illegible => return None,
+        BreachKind::Unread | BreachKind::Illegible => return None,
     };
     let source = match breach.key {
         GovernedKey::MaxMessageBytes => topic.max_message_bytes.as_ref().map(Setting::source),
@@ -81,7 +84,7 @@ fn breach_finding(
         rule: FindingRule::TopicConfigBroken,
         topics: vec![topic.name.to_string()],
         values: vec![
-            super::Value::new(&*topic.name, key, value, source?.label()),
+            super::ComparedValue::new(&*topic.name, key, value, source?.label()),
             bound,
         ],
         why: format!(
@@ -94,7 +97,7 @@ fn breach_finding(
 
 /// Returns the current configs of a change's target. For a topic that does not exist, returns the values that it would
 /// inherit.
-pub fn known(change: &Change, facts: &ClusterFacts) -> KnownConfigs {
+pub fn configs_before_change(change: &ConfigChange, facts: &ClusterFacts) -> KnownConfigs {
     if change.is_broker {
         return known_broker(&change.name, &facts.brokers);
     }
@@ -112,19 +115,21 @@ pub fn known(change: &Change, facts: &ClusterFacts) -> KnownConfigs {
 
 /// Returns a topic's settings before and after a change. Returns `None` if nothing changes, or if the broker would
 /// refuse the request because it creates an existing topic or alters a missing one.
-pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
+pub fn topic_change(change: &ConfigChange, facts: &ClusterFacts) -> Option<TopicChange> {
     let topic = facts.topic(&change.name);
-    if (change.manner == Manner::Create) == topic.is_some() {
+    if (change.manner == ConfigRequestKind::Create) == topic.is_some() {
         return None;
     }
-    let known = known(change, facts);
+    let known = configs_before_change(change, facts);
     let before = topic.map(in_force);
-    let new_value = |key: GovernedKey| match after(change, key, Some(&known)) {
-        After::Set(value @ ConfigValue::Bytes(_)) => Some(value),
-        After::Set(value) if key == GovernedKey::CompressionType => Some(value),
-        After::Inherited(values) => values.into_iter().next(),
+    let new_value = |key: GovernedKey| match value_after_change(change, key, Some(&known)) {
+        ValueAfterChange::Set(value @ ConfigValue::Bytes(_)) => Some(value),
+        ValueAfterChange::Set(value) if key == GovernedKey::CompressionType => Some(value),
+        ValueAfterChange::Inherited(values) => values.into_iter().next(),
         // The broker refuses a value that is not a number.
-        After::Set(_) | After::Kept => known.held.get(key as usize)?.now.clone(),
+        ValueAfterChange::Set(_) | ValueAfterChange::Kept => {
+            known.held.get(key as usize)?.now.clone()
+        }
     };
     let bytes = |key| match new_value(key) {
         Some(ConfigValue::Bytes(bytes)) => Some(bytes),
@@ -134,7 +139,7 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
         bytes(GovernedKey::MaxMessageBytes),
         bytes(GovernedKey::SegmentBytes),
     );
-    let after = InForce {
+    let after = BatchSettings {
         batch_bytes: max.into_iter().chain(segment).min(),
         by_segment: matches!((max, segment), (Some(max), Some(segment)) if segment < max),
         compression: match new_value(GovernedKey::CompressionType) {
@@ -150,11 +155,11 @@ pub fn step(change: &Change, facts: &ClusterFacts) -> Option<TopicChange> {
 }
 
 /// Returns a topic's effective batch settings.
-pub fn in_force(facts: &TopicFacts) -> InForce {
+pub fn in_force(facts: &TopicFacts) -> BatchSettings {
     let limit = facts.batch_limit();
-    InForce {
+    BatchSettings {
         batch_bytes: limit.map(|(bytes, _)| bytes),
-        by_segment: matches!(limit, Some((_, Source::Segment))),
+        by_segment: matches!(limit, Some((_, LimitSource::Segment))),
         compression: facts
             .compression_type
             .as_ref()

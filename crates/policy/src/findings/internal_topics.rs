@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use sizegate_config::{Config, Rule};
 use sizegate_protocol::vocabulary::{Action, Gate, LIMITS};
 
-use super::{Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, TopicFacts, Value};
+use super::{
+    ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, TopicFacts,
+};
 use crate::{Framework, Limit, Policy, TopicPolicy};
 
 /// A topic, and the limits in force that are below what its broker accepts.
@@ -13,9 +15,10 @@ type LimitedTopic<'a> = (&'a TopicFacts, Vec<Limit>);
 
 /// Finds internal topics for which a limit in force, from any source, is below what the broker accepts.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    let mut limited: BTreeMap<(String, Owner), Vec<LimitedTopic<'_>>> = BTreeMap::new();
+    let mut limited: BTreeMap<(String, InternalTopicOwner), Vec<LimitedTopic<'_>>> =
+        BTreeMap::new();
     for topic in &comparison.facts.topics {
-        let Some(owner) = side_kind(&topic.name, topic.is_internal) else {
+        let Some(owner) = internal_topic_owner(&topic.name, topic.is_internal) else {
             continue;
         };
         let policy = comparison.policy.for_topic(&topic.name);
@@ -38,15 +41,21 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         }
     }
     for ((origin, owner), limited) in limited {
-        let mut values = vec![Value::new(&origin, "topics", owner.label(), "config")];
+        let mut values = vec![ComparedValue::new(
+            &origin,
+            "topics",
+            owner.label(),
+            "config",
+        )];
         for (topic, over) in &limited {
-            values.extend(over.iter().map(|limit| Value::limit(&*topic.name, limit)));
-            let broker_limit = topic.max_message_bytes.as_ref();
             values.extend(
-                broker_limit.map(|broker_limit| {
-                    Value::setting(&*topic.name, MAX_MESSAGE_BYTES, broker_limit)
-                }),
+                over.iter()
+                    .map(|limit| ComparedValue::limit(&*topic.name, limit)),
             );
+            let broker_limit = topic.max_message_bytes.as_ref();
+            values.extend(broker_limit.map(|broker_limit| {
+                ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, broker_limit)
+            }));
         }
         let gates: BTreeSet<Gate> = limited
             .iter()
@@ -131,7 +140,7 @@ fn exemption_rule(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) ->
 
 /// The system that owns an internal topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Owner {
+pub enum InternalTopicOwner {
     /// Kafka.
     Kafka,
     /// Kafka Streams.
@@ -146,7 +155,7 @@ pub enum Owner {
     Debezium,
 }
 
-impl Owner {
+impl InternalTopicOwner {
     /// Returns the owner's name in the possessive form.
     pub const fn label(self) -> &'static str {
         match self {
@@ -184,7 +193,7 @@ impl Owner {
 }
 
 /// Returns the system that owns a topic of this name; `None` if the name is not recognised.
-pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
+pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTopicOwner> {
     const KAFKA: [&str; 5] = [
         "__consumer_offsets",
         "__transaction_state",
@@ -194,26 +203,26 @@ pub fn side_kind(name: &str, is_internal: bool) -> Option<Owner> {
     ];
     // Other names with two leading underscores, such as `__GROUP__retry`, belong to applications.
     if is_internal || KAFKA.contains(&name) {
-        return Some(Owner::Kafka);
+        return Some(InternalTopicOwner::Kafka);
     }
     let joins = name.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic");
     if name.ends_with("-changelog") || name.ends_with("-repartition") || joins {
-        return Some(Owner::Streams);
+        return Some(InternalTopicOwner::Streams);
     }
     let mirrors = name == "heartbeats"
         || name.ends_with(".heartbeats")
         || name.ends_with(".checkpoints.internal")
         || name.starts_with("mm2-") && name.ends_with(".internal");
     if mirrors {
-        return Some(Owner::MirrorMaker);
+        return Some(InternalTopicOwner::MirrorMaker);
     }
     if Framework::is_schema_history(name) {
-        return Some(Owner::Debezium);
+        return Some(InternalTopicOwner::Debezium);
     }
     if name == "_schemas" || name.starts_with("_schemas_") || name.starts_with("_schemas-") {
-        return Some(Owner::Registry);
+        return Some(InternalTopicOwner::Registry);
     }
-    is_connect_topic(name).then_some(Owner::Connect)
+    is_connect_topic(name).then_some(InternalTopicOwner::Connect)
 }
 
 /// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and `connect_statuses`:
@@ -236,43 +245,59 @@ mod tests {
     #[test]
     fn topics_that_others_keep_for_themselves_are_known_by_their_names() {
         for (name, internal, owner) in [
-            ("__consumer_offsets", true, Some(Owner::Kafka)),
-            ("__consumer_offsets", false, Some(Owner::Kafka)),
+            ("__consumer_offsets", true, Some(InternalTopicOwner::Kafka)),
+            ("__consumer_offsets", false, Some(InternalTopicOwner::Kafka)),
             ("__billing__retry", false, None),
             (
                 "app-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog",
                 false,
-                Some(Owner::Streams),
+                Some(InternalTopicOwner::Streams),
             ),
             (
                 "app-KSTREAM-KEY-SELECT-0000000002-repartition",
                 false,
-                Some(Owner::Streams),
+                Some(InternalTopicOwner::Streams),
             ),
             ("changelog", false, None),
-            ("connect-configs", false, Some(Owner::Connect)),
-            ("docker-connect-offsets", false, Some(Owner::Connect)),
-            ("connect-cluster-status", false, Some(Owner::Connect)),
-            ("my_connect_statuses", false, Some(Owner::Connect)),
+            ("connect-configs", false, Some(InternalTopicOwner::Connect)),
+            (
+                "docker-connect-offsets",
+                false,
+                Some(InternalTopicOwner::Connect),
+            ),
+            (
+                "connect-cluster-status",
+                false,
+                Some(InternalTopicOwner::Connect),
+            ),
+            (
+                "my_connect_statuses",
+                false,
+                Some(InternalTopicOwner::Connect),
+            ),
             ("connected-status", false, None),
             ("connect", false, None),
-            ("heartbeats", false, Some(Owner::MirrorMaker)),
-            ("east.checkpoints.internal", false, Some(Owner::MirrorMaker)),
+            ("heartbeats", false, Some(InternalTopicOwner::MirrorMaker)),
+            (
+                "east.checkpoints.internal",
+                false,
+                Some(InternalTopicOwner::MirrorMaker),
+            ),
             (
                 "mm2-offset-syncs.west.internal",
                 false,
-                Some(Owner::MirrorMaker),
+                Some(InternalTopicOwner::MirrorMaker),
             ),
-            ("_schemas", false, Some(Owner::Registry)),
-            ("_schemas_europe", false, Some(Owner::Registry)),
+            ("_schemas", false, Some(InternalTopicOwner::Registry)),
+            ("_schemas_europe", false, Some(InternalTopicOwner::Registry)),
             (
                 "app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000014-topic",
                 false,
-                Some(Owner::Streams),
+                Some(InternalTopicOwner::Streams),
             ),
             ("orders", false, None),
         ] {
-            assert_eq!(side_kind(name, internal), owner, "{name}");
+            assert_eq!(internal_topic_owner(name, internal), owner, "{name}");
         }
     }
 }

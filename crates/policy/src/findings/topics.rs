@@ -1,11 +1,12 @@
 //! Compares a topic's settings with each other and with sizegate's limits.
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, Source};
+use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LimitSource};
 
 use super::{
-    COMPRESSION_TYPE, Comparison, Finding, FindingRule, MAX_DECOMPRESSED_MESSAGE_BYTES,
-    MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES, Severity, TopicFacts, Value,
+    COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule,
+    MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES, Severity,
+    TopicFacts,
 };
 use crate::TopicPolicy;
 
@@ -66,8 +67,8 @@ fn override_above_broker(
         rule: FindingRule::OverrideAboveBroker,
         topics: vec![topic.name.to_string()],
         values: vec![
-            Value::setting(&*topic.name, MAX_MESSAGE_BYTES, setting),
-            Value::new("brokers", MESSAGE_MAX_BYTES, inherited.value, inherited.source.label()),
+            ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, setting),
+            ComparedValue::new("brokers", MESSAGE_MAX_BYTES, inherited.value, inherited.source.label()),
         ],
         why: format!(
             "The topic's own value wins over the broker's default, so batches of up to {} bytes are stored; replicas, \
@@ -93,8 +94,8 @@ fn segment_below_limit(comparison: &Comparison<'_>, topic: &TopicFacts, found: &
         rule: FindingRule::SegmentBelowLimit,
         topics: vec![topic.name.to_string()],
         values: vec![
-            Value::setting(&*topic.name, SEGMENT_BYTES, segment),
-            Value::setting(&*topic.name, MAX_MESSAGE_BYTES, limit),
+            ComparedValue::setting(&*topic.name, SEGMENT_BYTES, segment),
+            ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, limit),
         ],
         why: format!(
             "A batch must fit into one segment: of what {MAX_MESSAGE_BYTES} allows, the broker refuses everything above \
@@ -121,12 +122,17 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
     } else {
         "a batch of another codec can be larger once it is rewritten"
     };
-    let mut values = vec![Value::new(&*topic.name, COMPRESSION_TYPE, stored, source)];
+    let mut values = vec![ComparedValue::new(
+        &*topic.name,
+        COMPRESSION_TYPE,
+        stored,
+        source,
+    )];
     values.extend(
         topic
             .max_message_bytes
             .as_ref()
-            .map(|limit| Value::setting(&*topic.name, MAX_MESSAGE_BYTES, limit)),
+            .map(|limit| ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, limit)),
     );
     found.push(Finding {
         severity: Severity::Warning,
@@ -173,8 +179,8 @@ fn decompressed_below_limit(
         rule: FindingRule::DecompressedBelowLimit,
         topics: vec![topic.name.to_string()],
         values: vec![
-            Value::setting(&*topic.name, MAX_DECOMPRESSED_MESSAGE_BYTES, setting),
-            Value::limit(&*topic.name, &limit),
+            ComparedValue::setting(&*topic.name, MAX_DECOMPRESSED_MESSAGE_BYTES, setting),
+            ComparedValue::limit(&*topic.name, &limit),
         ],
         why: format!(
             "The broker refuses a record of more than {} bytes after decompression with code 87 and no error message, although the \
@@ -203,12 +209,12 @@ fn small_limit(
     };
     let by_broker = matches!(
         limit.source,
-        Source::Topic | Source::Broker | Source::Segment
+        LimitSource::Topic | LimitSource::Broker | LimitSource::Segment
     );
     if !by_broker || limit.value >= BATCHING_BYTES {
         return;
     }
-    let key = if limit.source == Source::Segment {
+    let key = if limit.source == LimitSource::Segment {
         SEGMENT_BYTES
     } else {
         MAX_MESSAGE_BYTES
@@ -220,7 +226,7 @@ fn small_limit(
         severity: Severity::Warning,
         rule: FindingRule::SmallBatchLimit,
         topics: vec![topic.name.to_string()],
-        values: vec![Value::limit(&*topic.name, &limit)],
+        values: vec![ComparedValue::limit(&*topic.name, &limit)],
         why: small_batch_warning(),
         fix: comparison
             .commands()

@@ -8,12 +8,12 @@ const CLOCK_MS: i64 = 1_790_000_000_000;
 
 /// A simulated connection, with its producer's clock skew and the suspects reported so far.
 struct Connection {
-    watch: LingerWatch<&'static str>,
+    watch: LingerDetector<&'static str>,
     epoch: Instant,
     skew_ms: i64,
     in_flight: usize,
     crc: u32,
-    found: Vec<Suspect<&'static str>>,
+    found: Vec<LingerSuspect<&'static str>>,
 }
 
 impl Connection {
@@ -28,7 +28,7 @@ impl Connection {
 
     fn new(skew_ms: i64) -> Self {
         Self {
-            watch: LingerWatch::default(),
+            watch: LingerDetector::default(),
             epoch: Instant::now(),
             skew_ms,
             in_flight: 0,
@@ -54,7 +54,7 @@ impl Connection {
     }
 
     fn request(&mut self, start_ms: i64, end_ms: i64) {
-        self.watch.request(&Arrival {
+        self.watch.request(&RequestArrival {
             begun: self.at(start_ms),
             ended: self.at(end_ms),
             in_flight: self.in_flight,
@@ -93,7 +93,7 @@ fn a_lone_large_record_a_second_older_than_full_batches_lingered_a_second_whatev
         connection.sends(1_000, 2_003, 1, LARGE);
         assert_eq!(
             connection.found,
-            [Suspect {
+            [LingerSuspect {
                 of: "orders",
                 lingered: Duration::from_millis(1_003),
                 wire_bytes: LARGE

@@ -3,14 +3,14 @@
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::vocabulary::{Codec, Gate};
 
-use crate::{BatchFacts, Limit, RecordAt, Size, Violation};
+use crate::{BatchFacts, Limit, RecordSummary, Size, Violation};
 
 /// The reason why a batch is too large.
 pub(super) enum Cause {
     /// This record is too large on its own.
-    Record(RecordAt),
+    Record(RecordSummary),
     /// The batch has too many records, none of which is too large. Holds the largest.
-    Batch(RecordAt),
+    Batch(RecordSummary),
     /// Not all records were measured, and an unmeasured record cannot be assumed to be small.
     Unknown,
     /// The batch has a single record, which was not inspected.
@@ -20,7 +20,7 @@ pub(super) enum Cause {
 /// Returns the reason why a batch exceeds `limit`.
 pub(super) fn cause(facts: &BatchFacts, limit: &Limit) -> Cause {
     // A record that is sent alone still needs a batch header.
-    let is_too_large = |record: &RecordAt| {
+    let is_too_large = |record: &RecordSummary| {
         record
             .record_bytes
             .saturating_add(BATCH_HEADER_BYTES as u64)
@@ -46,7 +46,7 @@ pub(super) fn is_inflated_by_codec(facts: &BatchFacts, limit: &Limit) -> bool {
 
 /// Returns whether the size minus this record's headers is within the limit. For a compressed batch, the headers' share
 /// of the wire size is unknown.
-pub(super) fn fits_without_headers(record: RecordAt, violation: &Violation) -> bool {
+pub(super) fn fits_without_headers(record: RecordSummary, violation: &Violation) -> bool {
     let bytes = violation.size.bytes();
     record.headers_bytes > 0
         && bytes > violation.limit.value

@@ -1,6 +1,6 @@
 //! Writes the default remedy of a refusal message, using the setting names of the client's library and framework.
 
-use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Source};
+use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, LimitSource};
 
 use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::{MAX_NAME_BYTES, truncated};
@@ -50,7 +50,7 @@ pub(super) fn default_remedy(
 
 /// Appends a sentence that says where the framework configures the settings that the remedy mentions.
 pub(super) fn with_framework_hint(remedy: String, framework: Option<Framework>) -> String {
-    match framework.and_then(|framework| framework.places(&remedy)) {
+    match framework.and_then(|framework| framework.settings_hint(&remedy)) {
         Some(places) => format!("{remedy} {places}"),
         None => remedy,
     }
@@ -93,10 +93,12 @@ fn save_small_records(
     })
 }
 
-fn frame_remedy(source: Source, library: Option<Library>) -> String {
+fn frame_remedy(source: LimitSource, library: Option<Library>) -> String {
     let smaller = library.map_or(Library::SMALLER_REQUESTS_ANY, Library::smaller_requests);
     let larger = match source {
-        Source::Broker => ", or raise socket.request.max.bytes in the brokers' server.properties",
+        LimitSource::Broker => {
+            ", or raise socket.request.max.bytes in the brokers' server.properties"
+        }
         _ => "",
     };
     format!("{smaller} so that one request stays below it, or send less in one record{larger}.")
@@ -137,11 +139,11 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
 const fn larger_limit(limit: &Limit) -> &'static str {
     match (limit.gate, limit.source) {
         (Gate::Uncompressed, _) => "ask for a larger uncompressed_bytes",
-        (_, Source::Rule) => "ask for a larger batch_bytes",
-        (_, Source::Topic) => "raise the topic's max.message.bytes",
-        (_, Source::Broker) => "set max.message.bytes on the topic",
-        (_, Source::Segment) => "raise the topic's segment.bytes",
-        (_, Source::Family) => {
+        (_, LimitSource::Rule) => "ask for a larger batch_bytes",
+        (_, LimitSource::Topic) => "raise the topic's max.message.bytes",
+        (_, LimitSource::Broker) => "set max.message.bytes on the topic",
+        (_, LimitSource::Segment) => "raise the topic's segment.bytes",
+        (_, LimitSource::Family) => {
             "raise the limits of its retry and dead-letter topics (sizegate align)"
         }
     }

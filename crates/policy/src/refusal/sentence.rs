@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Source};
+use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, LimitSource};
 
 use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::{Enforcement, MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, TopicPartition, truncated};
-use crate::{BatchFacts, Library, Limit, MemberLimit, RecordAt, Size, Violation};
+use crate::{BatchFacts, Library, Limit, MemberLimit, RecordSummary, Size, Violation};
 
 /// Describes a violation.
 pub(super) fn sentence(
@@ -149,7 +149,7 @@ fn describe_compression(facts: &BatchFacts, limit: &Limit, library: Option<Libra
 }
 
 /// Mentions the record's headers if they exceed 2 % of it, or if it would fit without them.
-fn describe_headers(record: Option<RecordAt>, violation: &Violation) -> String {
+fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> String {
     let Some(record) = record.filter(|record| record.headers_bytes > 0) else {
         return String::new();
     };
@@ -165,11 +165,11 @@ fn describe_headers(record: Option<RecordAt>, violation: &Violation) -> String {
 }
 
 fn batch_phrase(facts: Option<&BatchFacts>) -> String {
-    batch_of(facts.map_or(0, |facts| facts.records))
+    describe_batch(facts.map_or(0, |facts| facts.records))
 }
 
 /// Returns "the batch of 3 records" for the declared record count, or "the batch" if the count is not positive.
-pub fn batch_of(records: i32) -> String {
+pub fn describe_batch(records: i32) -> String {
     match records {
         n if n > 0 => format!(
             "the batch of {}",
@@ -197,8 +197,8 @@ fn limit_origin(limit: &Limit) -> String {
         MAX_NAME_BYTES,
     );
     match limit.source {
-        Source::Rule if limit.gate == Gate::Frame => " set by listener.frame_bytes".to_owned(),
-        Source::Rule => {
+        LimitSource::Rule if limit.gate == Gate::Frame => " set by listener.frame_bytes".to_owned(),
+        LimitSource::Rule => {
             let setter = if name == LIMITS {
                 "the configuration's limits".to_owned()
             } else {
@@ -213,24 +213,26 @@ fn limit_origin(limit: &Limit) -> String {
             };
             format!(" set by {setter}{headroom}")
         }
-        Source::Topic => " set by the topic's own max.message.bytes".to_owned(),
-        Source::Broker if limit.gate == Gate::Frame => {
+        LimitSource::Topic => " set by the topic's own max.message.bytes".to_owned(),
+        LimitSource::Broker if limit.gate == Gate::Frame => {
             " set by the broker's socket.request.max.bytes".to_owned()
         }
-        Source::Broker => " that the topic inherits from the broker's message.max.bytes".to_owned(),
-        Source::Segment => " set by the topic's segment.bytes".to_owned(),
-        Source::Family if limit.headroom_bytes == 0 => {
+        LimitSource::Broker => {
+            " that the topic inherits from the broker's message.max.bytes".to_owned()
+        }
+        LimitSource::Segment => " set by the topic's segment.bytes".to_owned(),
+        LimitSource::Family if limit.headroom_bytes == 0 => {
             format!(
                 " kept for the family member \"{name}\"{}",
                 member_limit_origin(limit)
             )
         }
-        Source::Family if limit.value == 0 => format!(
+        LimitSource::Family if limit.value == 0 => format!(
             " kept for the family member \"{name}\", which takes no more than the headroom of {}{}",
             grouped(limit.headroom_bytes),
             member_limit_origin(limit)
         ),
-        Source::Family => {
+        LimitSource::Family => {
             let subject = match limit.member_limit {
                 Some(MemberLimit::Writer) => "whose writer takes",
                 _ => "which takes",

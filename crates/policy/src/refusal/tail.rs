@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use sizegate_protocol::vocabulary::{Codec, Source};
+use sizegate_protocol::vocabulary::{Codec, LimitSource};
 
 use super::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, TopicPartition, truncated};
 use crate::{BatchFacts, Size, Violation};
@@ -23,10 +23,10 @@ pub(super) fn tail(
         limit.source
     );
     match (limit.source, &limit.name) {
-        (Source::Rule, Some(name)) => {
+        (LimitSource::Rule, Some(name)) => {
             let _ = write!(text, " rule={}", field_value(name, MAX_NAME_BYTES));
         }
-        (Source::Family, Some(name)) => {
+        (LimitSource::Family, Some(name)) => {
             let _ = write!(
                 text,
                 " member={} headroom_bytes={}",

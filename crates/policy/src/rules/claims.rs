@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_config::{ClaimCheck, Redeem, Rule, StoreFailure, Unredeemed};
-use sizegate_ticket::{Class, Keys, Layout};
+use sizegate_config::{ClaimCheck, Redeem, Rule, StoreFailureAction, UnredeemedAction};
+use sizegate_ticket::{FailureClass, KeyLayout, Keys};
 
 use super::Policy;
 use crate::clients::ClientRules;
@@ -16,7 +16,7 @@ pub struct ClaimRules {
     /// The keys that sign and verify tickets.
     pub keys: Arc<Keys>,
     /// The naming scheme of objects.
-    pub layout: Layout,
+    pub layout: KeyLayout,
     /// The age above which an object is rewritten before a new ticket refers to it.
     pub renew_after: Duration,
     /// The minimum time for which an object is retained.
@@ -24,9 +24,9 @@ pub struct ClaimRules {
     /// The time for which a missing object may still appear.
     pub grace: Duration,
     /// The handling of a ticket whose object is missing.
-    pub on_missing: Unredeemed,
+    pub on_missing: UnredeemedAction,
     /// The handling of a ticket whose object does not match it.
-    pub on_corrupt: Unredeemed,
+    pub on_corrupt: UnredeemedAction,
     /// The configured name template of the fallback topic.
     fallback_topic: String,
 }
@@ -47,11 +47,11 @@ impl ClaimRules {
     }
 
     /// Returns the handling of a ticket whose value could not be read.
-    pub const fn on_loss(&self, class: Class) -> Unredeemed {
+    pub const fn on_loss(&self, class: FailureClass) -> UnredeemedAction {
         match class {
-            Class::Missing => self.on_missing,
-            Class::Corrupt => self.on_corrupt,
-            Class::Transient | Class::Config => Unredeemed::Hold,
+            FailureClass::Missing => self.on_missing,
+            FailureClass::Corrupt => self.on_corrupt,
+            FailureClass::Transient | FailureClass::Config => UnredeemedAction::Hold,
         }
     }
 
@@ -103,11 +103,11 @@ pub enum TicketRule {
 
 /// The offload settings of a topic.
 #[derive(Debug, Clone)]
-pub struct Offloading {
+pub struct OffloadPolicy {
     /// The size above which values go to the store.
     pub above_bytes: u64,
     /// The behaviour when the store is unavailable.
-    pub on_store_failure: StoreFailure,
+    pub on_store_failure: StoreFailureAction,
     /// The name of the offloading rule.
     pub rule: Arc<str>,
     /// The settings that all offloading rules share.
@@ -156,11 +156,11 @@ impl Policy {
     }
 
     /// Returns a topic's offload settings under `rule`, the rule that applies to the producer.
-    pub(super) fn offloading(&self, topic: &str, rule: Option<&Rule>) -> Option<Offloading> {
+    pub(super) fn offloading(&self, topic: &str, rule: Option<&Rule>) -> Option<OffloadPolicy> {
         let rule = rule?;
         let offload = rule.offloading()?;
         let claims = self.claims.as_ref()?;
-        (!claims.is_exempt(topic)).then(|| Offloading {
+        (!claims.is_exempt(topic)).then(|| OffloadPolicy {
             above_bytes: offload.above_bytes,
             on_store_failure: offload.on_store_failure,
             rule: rule.name.as_str().into(),

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use sizegate_protocol::inspect::{DeepLimits, Over, is_near};
-use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, Source};
+use sizegate_protocol::inspect::{ContentLimits, SizeViolation, is_near};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LimitSource};
 
-use super::claims::{ClaimRules, Offloading, TicketPolicy};
+use super::claims::{ClaimRules, OffloadPolicy, TicketPolicy};
 use crate::codecs::CodecRule;
 use crate::{BatchFacts, Limit, Size, Violation};
 
@@ -18,7 +18,7 @@ pub struct TopicPolicy {
     pub action: Action,
     /// The offload settings. Present if, and only if, the rule's action is [`Action::Offload`] and the topic is not
     /// exempt. If [`TopicPolicy::action`] is `observe`, they are present but nothing is offloaded.
-    pub offload: Option<Offloading>,
+    pub offload: Option<OffloadPolicy>,
     /// The claim check settings, if a rule redeems the topic's tickets for this client, in any mode.
     pub redeem: Option<Arc<ClaimRules>>,
     /// The handling of tickets, if a claim check is configured and the topic is not internal to Kafka.
@@ -32,7 +32,7 @@ pub struct TopicPolicy {
     /// The configured limit of the batch gate, if there is one.
     pub batch: Option<Limit>,
     /// The limits on the batch's content, as plain numbers.
-    pub inside: DeepLimits,
+    pub inside: ContentLimits,
     /// The limits on the batch's content, each with its source.
     pub(super) inside_limits: Vec<Limit>,
     /// The fraction of a limit above which a size counts as near it.
@@ -54,19 +54,19 @@ pub struct MemberBound {
 
 /// A batch limit learned from the cluster: a topic's own, or one derived from a member of its family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Learned {
+pub struct LearnedBatchLimit {
     /// The limit in bytes. For a member, this is its own limit minus its headroom.
     pub value: u64,
     /// The source: `topic`, `broker` or `segment`, or `family` for a member's limit.
-    pub source: Source,
+    pub source: LimitSource,
     /// The member's index in [`TopicPolicy::members`]; `None` for the topic's own limit.
     pub member: Option<usize>,
 }
 
-impl Learned {
+impl LearnedBatchLimit {
     /// Wraps a topic's own limit.
     #[inline]
-    pub const fn own((value, source): (u64, Source)) -> Self {
+    pub const fn own((value, source): (u64, LimitSource)) -> Self {
         Self {
             value,
             source,
@@ -77,7 +77,7 @@ impl Learned {
 
 impl TopicPolicy {
     /// Converts an exceeded limit on the batch's content into a violation.
-    pub fn violation(&self, over: &Over) -> Option<Violation> {
+    pub fn violation(&self, over: &SizeViolation) -> Option<Violation> {
         let set = self
             .inside_limits
             .iter()
@@ -97,13 +97,13 @@ impl TopicPolicy {
     /// Returns the content limits for a batch that has not been offloaded yet, with the offload threshold as a value
     /// limit.
     #[inline]
-    pub fn inside_before_offload(&self) -> DeepLimits {
+    pub fn inside_before_offload(&self) -> ContentLimits {
         let Some(offload) = &self.offload else {
             return self.inside;
         };
         let above = offload.above_bytes;
         let value_bytes = self.inside.value_bytes.map_or(above, |set| set.min(above));
-        DeepLimits {
+        ContentLimits {
             value_bytes: Some(value_bytes),
             ..self.inside
         }
@@ -111,14 +111,14 @@ impl TopicPolicy {
 
     /// Describes a value above the offload threshold on a topic without a value limit. Such a value triggers offloading
     /// and is not refused for its size.
-    pub fn above_threshold(&self, over: &Over) -> Option<Violation> {
+    pub fn above_threshold(&self, over: &SizeViolation) -> Option<Violation> {
         let offload = self.offload.as_ref();
         let offload = offload.filter(|_| over.gate == Gate::Value)?;
         Some(Violation {
             limit: Limit {
                 gate: over.gate,
                 value: over.limit_bytes,
-                source: Source::Rule,
+                source: LimitSource::Rule,
                 name: Some(Arc::clone(&offload.rule)),
                 headroom_bytes: 0,
                 member_limit: None,
@@ -163,7 +163,7 @@ impl TopicPolicy {
             }
         }
         self.inside_limits.sort_by_key(|limit| limit.gate);
-        self.inside = DeepLimits {
+        self.inside = ContentLimits {
             ratio: self.inside.ratio,
             ..to_deep_limits(&self.inside_limits)
         };
@@ -174,13 +174,13 @@ impl TopicPolicy {
     #[inline]
     pub fn tightest(
         &self,
-        own: Option<Learned>,
+        own: Option<LearnedBatchLimit>,
         member_limit: impl Fn(usize) -> Option<u64>,
-    ) -> Option<Learned> {
+    ) -> Option<LearnedBatchLimit> {
         let derived = |(index, bound): (usize, &MemberBound)| {
-            Some(Learned {
+            Some(LearnedBatchLimit {
                 value: member_limit(index)?.saturating_sub(bound.headroom_bytes),
-                source: Source::Family,
+                source: LimitSource::Family,
                 member: Some(index),
             })
         };
@@ -193,12 +193,12 @@ impl TopicPolicy {
 
     /// Returns whether a learned limit applies to this topic.
     #[inline]
-    const fn applies(&self, learned: &Learned) -> bool {
+    const fn applies(&self, learned: &LearnedBatchLimit) -> bool {
         self.inherits || learned.member.is_some()
     }
 
     /// Returns the batch gate's limit in force. The smallest limit wins and keeps its source.
-    pub fn batch_limit(&self, learned: Option<Learned>) -> Option<Limit> {
+    pub fn batch_limit(&self, learned: Option<LearnedBatchLimit>) -> Option<Limit> {
         let learned = learned
             .filter(|learned| self.applies(learned))
             .map(|learned| {
@@ -221,7 +221,7 @@ impl TopicPolicy {
 
     /// Returns only the value of [`TopicPolicy::batch_limit`]. It does not allocate, so it suits the hot path.
     #[inline]
-    pub fn batch_limit_bytes(&self, learned: Option<Learned>) -> Option<u64> {
+    pub fn batch_limit_bytes(&self, learned: Option<LearnedBatchLimit>) -> Option<u64> {
         let learned = learned
             .filter(|learned| self.applies(learned))
             .map(|learned| learned.value);
@@ -232,15 +232,19 @@ impl TopicPolicy {
     /// Returns whether a limit is configured rather than learned, and so needs no confirmation from the broker.
     pub fn is_configured(&self, limit: &Limit) -> bool {
         match limit.source {
-            Source::Rule => true,
-            Source::Family => self.configured().any(|set| set == limit),
-            Source::Topic | Source::Broker | Source::Segment => false,
+            LimitSource::Rule => true,
+            LimitSource::Family => self.configured().any(|set| set == limit),
+            LimitSource::Topic | LimitSource::Broker | LimitSource::Segment => false,
         }
     }
 
     /// Checks the batch gate. As in the broker, only a size strictly above the limit is a violation.
     #[inline]
-    pub fn judge_batch(&self, facts: &BatchFacts, learned: Option<Learned>) -> Option<Violation> {
+    pub fn judge_batch(
+        &self,
+        facts: &BatchFacts,
+        learned: Option<LearnedBatchLimit>,
+    ) -> Option<Violation> {
         if self
             .batch_limit_bytes(learned)
             .is_none_or(|limit| facts.wire_bytes <= limit)
@@ -282,20 +286,20 @@ impl TopicPolicy {
 }
 
 /// Extracts the numbers of the content limits, except for the ratio.
-pub(super) fn to_deep_limits(inside_limits: &[Limit]) -> DeepLimits {
+pub(super) fn to_deep_limits(inside_limits: &[Limit]) -> ContentLimits {
     let of = |gate| {
         inside_limits
             .iter()
             .find(|limit| limit.gate == gate)
             .map(|limit| limit.value)
     };
-    DeepLimits {
+    ContentLimits {
         uncompressed_bytes: of(Gate::Uncompressed),
         record_bytes: of(Gate::Record),
         estimate_bytes: of(Gate::Estimate),
         key_bytes: of(Gate::Key),
         value_bytes: of(Gate::Value),
         headers_bytes: of(Gate::Headers),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     }
 }

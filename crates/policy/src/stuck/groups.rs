@@ -58,7 +58,7 @@ impl Default for GroupActivity {
 impl GroupActivity {
     /// Records a JoinGroup request. A join with a member id is a rebalance. A consumer without one has just started, or
     /// was evicted because processing exceeded `max.poll.interval.ms`.
-    pub fn joins(&self, consumer: ConsumerId, has_member_id: bool) {
+    pub fn record_join(&self, consumer: ConsumerId, has_member_id: bool) {
         let Some(slot) = self.slot(consumer) else {
             return;
         };
@@ -72,7 +72,7 @@ impl GroupActivity {
 
     /// Records the epoch of a group member (KIP-848). A changed epoch is a rebalance. `member` is the hash of the
     /// member id.
-    pub fn is_in(&self, consumer: ConsumerId, member: u64, epoch: i32) {
+    pub fn record_epoch(&self, consumer: ConsumerId, member: u64, epoch: i32) {
         let (Some(slot), Some(known)) = (self.slot(consumer), self.slot(ConsumerId(member))) else {
             return;
         };
@@ -86,7 +86,7 @@ impl GroupActivity {
     }
 
     /// Records the group whose committed offsets the consumer requested.
-    pub fn is_of(&self, consumer: ConsumerId, group: GroupId) {
+    pub fn record_group(&self, consumer: ConsumerId, group: GroupId) {
         if let Some(slot) = self.slot(consumer) {
             slot.group.store(group.0, Relaxed);
         }

@@ -4,25 +4,25 @@ use super::*;
 
 /// A process that reads one partition over one connection at a time.
 struct Connection<'a> {
-    watch: &'a StuckWatch,
+    watch: &'a StuckConsumerTracker,
     consumer: ConsumerId,
-    pass: Pass,
-    visits: Option<Visits>,
+    pass: ReadPass,
+    visits: Option<BatchVisits>,
     is_reset: bool,
     now: Instant,
     found: Vec<u64>,
 }
 
 impl<'a> Connection<'a> {
-    fn open(watch: &'a StuckWatch, now: Instant) -> Self {
+    fn open(watch: &'a StuckConsumerTracker, now: Instant) -> Self {
         Self::of(watch, "importer", now)
     }
 
-    fn of(watch: &'a StuckWatch, client_id: &str, now: Instant) -> Self {
+    fn of(watch: &'a StuckConsumerTracker, client_id: &str, now: Instant) -> Self {
         Self {
             watch,
             consumer: watch.consumer(client_id, [127, 0, 0, 1].into()),
-            pass: Pass::default(),
+            pass: ReadPass::default(),
             visits: None,
             is_reset: false,
             now,
@@ -38,7 +38,7 @@ impl<'a> Connection<'a> {
 
     fn in_group(self, name: &str) -> Self {
         let group = self.watch.group(name.as_bytes());
-        self.watch.groups.is_of(self.consumer, group);
+        self.watch.groups.record_group(self.consumer, group);
         self
     }
 
@@ -72,8 +72,8 @@ impl<'a> Connection<'a> {
         let group = watch.groups.group_of(self.consumer);
         let visits = self
             .visits
-            .get_or_insert_with(|| Visits::new(watch, key, group, now));
-        let batch = LargeServed {
+            .get_or_insert_with(|| BatchVisits::new(watch, key, group, now));
+        let batch = ServedLargeBatch {
             offset,
             behind,
             begins,
@@ -91,8 +91,8 @@ impl<'a> Connection<'a> {
     }
 }
 
-fn watch() -> (StuckWatch, Instant) {
-    (StuckWatch::default(), Instant::now())
+fn watch() -> (StuckConsumerTracker, Instant) {
+    (StuckConsumerTracker::default(), Instant::now())
 }
 
 #[test]
@@ -255,12 +255,12 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
     let mut connection = Connection::open(&watch, now);
     // A new member joins twice.
     let begin = || {
-        watch.groups.joins(connection.consumer, false);
-        watch.groups.joins(connection.consumer, true);
+        watch.groups.record_join(connection.consumer, false);
+        watch.groups.record_join(connection.consumer, true);
     };
     begin();
     for _ in 0..9 {
-        watch.groups.joins(connection.consumer, true);
+        watch.groups.record_join(connection.consumer, true);
         connection.reads(5).asks(10);
     }
     assert!(connection.found.is_empty());
@@ -269,7 +269,9 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
     let member = watch.member(b"a member");
     for epoch in 0..9 {
         for _heartbeat in 0..3 {
-            watch.groups.is_in(connection.consumer, member, epoch);
+            watch
+                .groups
+                .record_epoch(connection.consumer, member, epoch);
         }
         connection.reads(5).asks(10);
     }
@@ -277,8 +279,8 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
     // Heartbeats with an unchanged epoch are not rebalances, even if another group has a different epoch.
     let other = watch.member(b"a member of another group");
     for _ in 0..2 {
-        watch.groups.is_in(connection.consumer, member, 8);
-        watch.groups.is_in(connection.consumer, other, 3);
+        watch.groups.record_epoch(connection.consumer, member, 8);
+        watch.groups.record_epoch(connection.consumer, other, 3);
         connection.reads(5).asks(10);
     }
     assert_eq!(connection.found, [3]);
@@ -287,8 +289,8 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
         let client_id = format!("slow {asks_for_beginning}");
         let mut connection = Connection::of(&watch, &client_id, now);
         for _ in 0..3 {
-            watch.groups.joins(connection.consumer, false);
-            watch.groups.joins(connection.consumer, true);
+            watch.groups.record_join(connection.consumer, false);
+            watch.groups.record_join(connection.consumer, true);
             connection.is_reset = asks_for_beginning;
             connection.reads(5).asks(10);
         }

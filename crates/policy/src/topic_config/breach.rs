@@ -2,13 +2,20 @@
 
 use sizegate_config::{Bounds, Compression, TopicConfig};
 
-use super::change::{After, Change, ConfigValue, GovernedKey, KnownConfigs, after};
+use super::change::{
+    ConfigChange, ConfigValue, GovernedKey, KnownConfigs, ValueAfterChange, value_after_change,
+};
 
 /// Returns whether the cluster's configs must be read before `change` can be checked against `governed`.
-pub fn needs_known(change: &Change, governed: &TopicConfig) -> bool {
+pub fn needs_cluster_configs(change: &ConfigChange, governed: &TopicConfig) -> bool {
     let is_bound = |key: &&GovernedKey| bound_of(governed, **key).is_some();
     let mut bound = GovernedKey::ALL.iter().filter(is_bound);
-    bound.any(|key| matches!(after(change, *key, None), After::Inherited(_)))
+    bound.any(|key| {
+        matches!(
+            value_after_change(change, *key, None),
+            ValueAfterChange::Inherited(_)
+        )
+    })
 }
 
 /// A rule's constraint on one config.
@@ -29,7 +36,7 @@ fn bound_of(governed: &TopicConfig, key: GovernedKey) -> Option<Bound<'_>> {
 
 /// The way in which a value violates its rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fault {
+pub enum BreachKind {
     /// The value is below this minimum.
     Below(u64),
     /// The value is above this maximum.
@@ -52,28 +59,28 @@ pub struct Breach {
     /// Whether the value would be inherited.
     pub is_inherited: bool,
     /// The way in which the value violates the rule.
-    pub fault: Fault,
+    pub fault: BreachKind,
 }
 
 /// Returns every config for which `change` violates `governed`.
 pub fn breaches(
-    change: &Change,
+    change: &ConfigChange,
     governed: &TopicConfig,
     known: Option<&KnownConfigs>,
 ) -> Vec<Breach> {
     let judge = |&key: &GovernedKey| {
         let bound = bound_of(governed, key)?;
-        let (values, is_inherited) = match after(change, key, known) {
-            After::Kept => return None,
-            After::Set(value) => (vec![value], false),
-            After::Inherited(values) => (values, true),
+        let (values, is_inherited) = match value_after_change(change, key, known) {
+            ValueAfterChange::Kept => return None,
+            ValueAfterChange::Set(value) => (vec![value], false),
+            ValueAfterChange::Inherited(values) => (values, true),
         };
         if values.is_empty() {
             return Some(Breach {
                 key,
                 value: None,
                 is_inherited,
-                fault: Fault::Unread,
+                fault: BreachKind::Unread,
             });
         }
         values.into_iter().find_map(|value| {
@@ -89,26 +96,26 @@ pub fn breaches(
     GovernedKey::ALL.iter().filter_map(judge).collect()
 }
 
-fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<Fault> {
+fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<BreachKind> {
     match (bound, value) {
         (Bound::Size(Bounds { min: Some(min), .. }), ConfigValue::Bytes(bytes)) if *bytes < min => {
-            Some(Fault::Below(min))
+            Some(BreachKind::Below(min))
         }
         (Bound::Size(Bounds { max: Some(max), .. }), ConfigValue::Bytes(bytes)) if *bytes > max => {
-            Some(Fault::Above(max))
+            Some(BreachKind::Above(max))
         }
         // Java parses the digits of every script, and a config provider substitutes `${…}`. Any other non-numeric value
         // is left for the broker to refuse.
         (Bound::Size(_), ConfigValue::Word(word)) => {
             let is_non_ascii_digit = |c: char| !c.is_ascii() && c.is_numeric();
             (word.chars().any(is_non_ascii_digit) || word.contains("${"))
-                .then_some(Fault::Illegible)
+                .then_some(BreachKind::Illegible)
         }
         (Bound::Words(words), ConfigValue::Word(word))
             if !words.iter().any(|allowed| allowed.label() == word) =>
         {
             let words: Vec<&str> = words.iter().map(|word| word.label()).collect();
-            Some(Fault::NotAmong(words.join(", ")))
+            Some(BreachKind::NotAmong(words.join(", ")))
         }
         _ => None,
     }

@@ -29,7 +29,7 @@ impl GovernedKey {
 
 /// An operation on one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Op {
+pub enum ConfigOp {
     /// Sets the config to this unparsed value.
     Set(String),
     /// Removes the override.
@@ -38,7 +38,7 @@ pub enum Op {
 
 /// The kind of request, which determines what happens to the configs that it does not mention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Manner {
+pub enum ConfigRequestKind {
     /// The topic is created and inherits them.
     Create,
     /// All overrides are replaced, so they revert to their inherited values.
@@ -49,15 +49,15 @@ pub enum Manner {
 
 /// The part of a request that concerns one topic or broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct ConfigChange {
     /// The topic's name or the broker's id. The id is empty for the cluster-wide default.
     pub name: Arc<str>,
     /// Whether the target is a broker.
     pub is_broker: bool,
     /// The kind of request.
-    pub manner: Manner,
+    pub manner: ConfigRequestKind,
     /// The operations on governable configs, in request order.
-    pub ops: Vec<(GovernedKey, Op)>,
+    pub ops: Vec<(GovernedKey, ConfigOp)>,
 }
 
 /// A config's value.
@@ -131,7 +131,7 @@ impl KnownConfigs {
 
 /// The value of a config after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum After {
+pub enum ValueAfterChange {
     /// The value that the request sets.
     Set(ConfigValue),
     /// The inherited values, one per broker; empty if unknown.
@@ -141,16 +141,22 @@ pub enum After {
 }
 
 /// Returns the value of `key` after `change`. If the request mentions a config twice, the last operation wins.
-pub fn after(change: &Change, key: GovernedKey, known: Option<&KnownConfigs>) -> After {
+pub fn value_after_change(
+    change: &ConfigChange,
+    key: GovernedKey,
+    known: Option<&KnownConfigs>,
+) -> ValueAfterChange {
     let held = known.and_then(|known| known.of(key));
     let inherited =
-        || After::Inherited(held.map(|held| held.inherited.clone()).unwrap_or_default());
+        || ValueAfterChange::Inherited(held.map(|held| held.inherited.clone()).unwrap_or_default());
     let last = change.ops.iter().rev().find(|(of, _)| *of == key);
     match (last, change.manner) {
-        (Some((_, Op::Set(text))), _) => After::Set(ConfigValue::read(key, text)),
-        (Some((_, Op::Delete)), _) | (None, Manner::Create) => inherited(),
+        (Some((_, ConfigOp::Set(text))), _) => ValueAfterChange::Set(ConfigValue::read(key, text)),
+        (Some((_, ConfigOp::Delete)), _) | (None, ConfigRequestKind::Create) => inherited(),
         // An unknown value may be an override.
-        (None, Manner::Replace) if held.is_none_or(|held| held.is_override) => inherited(),
-        (None, Manner::Replace | Manner::Change) => After::Kept,
+        (None, ConfigRequestKind::Replace) if held.is_none_or(|held| held.is_override) => {
+            inherited()
+        }
+        (None, ConfigRequestKind::Replace | ConfigRequestKind::Change) => ValueAfterChange::Kept,
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use sizegate_config::Rule;
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Gate, Source};
+use sizegate_protocol::vocabulary::{Gate, LimitSource};
 
-use super::breach::{Breach, Fault};
-use super::change::{Change, ConfigValue, GovernedKey, Manner};
+use super::breach::{Breach, BreachKind};
+use super::change::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
 use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, field_value, truncated, with_tail};
 use crate::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
 
@@ -19,7 +19,7 @@ const MAX_VALUE_BYTES: usize = 64;
 pub fn refusal(
     id: String,
     enforcement: Enforcement,
-    change: &Change,
+    change: &ConfigChange,
     breaches: &[Breach],
     rule: &Rule,
 ) -> Option<Refusal> {
@@ -37,22 +37,22 @@ pub fn refusal(
     };
     let _ = write!(text, " {remedy}");
     let limit_bytes = match first.fault {
-        Fault::Below(bytes) | Fault::Above(bytes) => Some(bytes),
-        Fault::NotAmong(_) | Fault::Unread | Fault::Illegible => None,
+        BreachKind::Below(bytes) | BreachKind::Above(bytes) => Some(bytes),
+        BreachKind::NotAmong(_) | BreachKind::Unread | BreachKind::Illegible => None,
     };
     let fields = TailFields {
         key: key_name(change, first.key),
         value: first.value.as_ref(),
         limit_bytes,
-        source: Source::Rule,
+        source: LimitSource::Rule,
         extra: format!(
             "{} rule={}",
             match &first.fault {
-                Fault::Below(_) => "bound=min".to_owned(),
-                Fault::Above(_) => "bound=max".to_owned(),
-                Fault::NotAmong(words) => format!("allow={}", words.replace(", ", ",")),
-                Fault::Unread => "reason=unread".to_owned(),
-                Fault::Illegible => "reason=illegible".to_owned(),
+                BreachKind::Below(_) => "bound=min".to_owned(),
+                BreachKind::Above(_) => "bound=max".to_owned(),
+                BreachKind::NotAmong(words) => format!("allow={}", words.replace(", ", ",")),
+                BreachKind::Unread => "reason=unread".to_owned(),
+                BreachKind::Illegible => "reason=illegible".to_owned(),
             },
             field_value(&rule.name, MAX_NAME_BYTES)
         ),
@@ -71,18 +71,18 @@ pub(crate) struct TailFields<'a> {
     pub(crate) key: &'static str,
     pub(crate) value: Option<&'a ConfigValue>,
     pub(crate) limit_bytes: Option<u64>,
-    pub(crate) source: Source,
+    pub(crate) source: LimitSource,
     /// Further `key=value` fields.
     pub(crate) extra: String,
 }
 
 /// Returns the start of the message, such as `sizegate refused the configs of orders: `.
-pub(crate) fn message_prefix(enforcement: Enforcement, change: &Change) -> String {
+pub(crate) fn message_prefix(enforcement: Enforcement, change: &ConfigChange) -> String {
     let verb = enforcement.verb();
     let target = match (change.is_broker, change.manner, &*change.name) {
         (true, _, "") => "the configs of all brokers".to_owned(),
         (true, _, id) => format!("the configs of broker {}", truncated(id.to_owned(), 20)),
-        (false, Manner::Create, topic) => format!(
+        (false, ConfigRequestKind::Create, topic) => format!(
             "to create {}",
             truncated(topic.to_owned(), MAX_TOPIC_NAME_BYTES)
         ),
@@ -97,7 +97,7 @@ pub(crate) fn message_prefix(enforcement: Enforcement, change: &Change) -> Strin
 /// Appends the tail to `text` and builds the refusal, including the numbers for the log and the admin API.
 pub(crate) fn finish_refusal(
     id: String,
-    change: &Change,
+    change: &ConfigChange,
     text: String,
     fields: &TailFields<'_>,
     name: Arc<str>,
@@ -165,7 +165,7 @@ pub(crate) fn finish_refusal(
 }
 
 /// Returns the name that the request uses for a config, which differs between topics and brokers.
-pub(crate) const fn key_name(change: &Change, key: GovernedKey) -> &'static str {
+pub(crate) const fn key_name(change: &ConfigChange, key: GovernedKey) -> &'static str {
     if change.is_broker {
         key.of_broker()
     } else {
@@ -173,7 +173,7 @@ pub(crate) const fn key_name(change: &Change, key: GovernedKey) -> &'static str 
     }
 }
 
-fn sentence(change: &Change, breach: &Breach, rule: &str) -> String {
+fn sentence(change: &ConfigChange, breach: &Breach, rule: &str) -> String {
     let key = key_name(change, breach.key);
     let value = match &breach.value {
         Some(ConfigValue::Bytes(bytes)) => grouped(*bytes),
@@ -182,27 +182,27 @@ fn sentence(change: &Change, breach: &Breach, rule: &str) -> String {
     };
     let what = match (breach.is_inherited, change.manner) {
         (false, _) => format!("{key}={value}"),
-        (true, Manner::Create) => format!("{key}={value}, which it would inherit,"),
+        (true, ConfigRequestKind::Create) => format!("{key}={value}, which it would inherit,"),
         (true, _) => format!("{key}={value}, which would be inherited without the override,"),
     };
     match &breach.fault {
-        Fault::Above(max_bytes) => format!(
+        BreachKind::Above(max_bytes) => format!(
             "{what} is more than the {} that rule \"{rule}\" allows (by {}).",
             grouped(*max_bytes),
             grouped(excess(&breach.value, *max_bytes))
         ),
-        Fault::Below(min_bytes) => format!(
+        BreachKind::Below(min_bytes) => format!(
             "{what} is less than the {} that rule \"{rule}\" asks for (by {}).",
             grouped(*min_bytes),
             grouped(excess(&breach.value, *min_bytes))
         ),
-        Fault::NotAmong(words) => {
+        BreachKind::NotAmong(words) => {
             format!("{what} is none of what rule \"{rule}\" allows: {words}.")
         }
-        Fault::Unread => format!(
+        BreachKind::Unread => format!(
             "{key} is not given, and what would be inherited could not be read; rule \"{rule}\" governs it."
         ),
-        Fault::Illegible => {
+        BreachKind::Illegible => {
             format!("{what} cannot be read as a number, and rule \"{rule}\" governs it.")
         }
     }
@@ -216,20 +216,20 @@ fn excess(value: &Option<ConfigValue>, bound: u64) -> u64 {
 }
 
 /// Returns the remedy to use if the rule has none.
-fn default_remedy(change: &Change, breach: &Breach) -> String {
+fn default_remedy(change: &ConfigChange, breach: &Breach) -> String {
     let key = key_name(change, breach.key);
     match &breach.fault {
-        Fault::Above(max_bytes) => {
+        BreachKind::Above(max_bytes) => {
             format!("Set {key} to {max_bytes} at most, or ask for a larger topic_config.")
         }
-        Fault::Below(min_bytes) => {
+        BreachKind::Below(min_bytes) => {
             format!("Set {key} to {min_bytes} at least, or ask for a smaller topic_config.")
         }
-        Fault::NotAmong(words) => format!("Set {key} to one of {words}."),
-        Fault::Unread => format!(
+        BreachKind::NotAmong(words) => format!("Set {key} to one of {words}."),
+        BreachKind::Unread => format!(
             "Give {key} a value in the request, or let sizegate's own user describe the configs of topics and brokers."
         ),
-        Fault::Illegible => format!("Write {key} in the digits 0 to 9."),
+        BreachKind::Illegible => format!("Write {key} in the digits 0 to 9."),
     }
 }
 

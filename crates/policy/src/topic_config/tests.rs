@@ -32,9 +32,10 @@ fn governed() -> TopicConfig {
     }
 }
 
-fn change(manner: Manner, ops: &[(GovernedKey, Option<&str>)]) -> Change {
-    let op = |value: Option<&str>| value.map_or(Op::Delete, |text| Op::Set(text.to_owned()));
-    Change {
+fn change(manner: ConfigRequestKind, ops: &[(GovernedKey, Option<&str>)]) -> ConfigChange {
+    let op =
+        |value: Option<&str>| value.map_or(ConfigOp::Delete, |text| ConfigOp::Set(text.to_owned()));
+    ConfigChange {
         name: "orders".into(),
         is_broker: false,
         manner,
@@ -42,7 +43,7 @@ fn change(manner: Manner, ops: &[(GovernedKey, Option<&str>)]) -> Change {
     }
 }
 
-fn faults(change: &Change, known: Option<&KnownConfigs>) -> Vec<(GovernedKey, Fault)> {
+fn faults(change: &ConfigChange, known: Option<&KnownConfigs>) -> Vec<(GovernedKey, BreachKind)> {
     let found = breaches(change, &governed(), known);
     found
         .into_iter()
@@ -68,18 +69,18 @@ fn defaults(max: u64, segment: u64, word: &str) -> KnownConfigs {
 #[test]
 fn numbers_are_held_to_their_bounds_as_the_broker_reads_them() {
     for (text, fault) in [
-        ("65535", Some(Fault::Below(65_536))),
+        ("65535", Some(BreachKind::Below(65_536))),
         ("65536", None),
         ("10485760", None),
-        ("10485761", Some(Fault::Above(10_485_760))),
-        (" 10485761\t", Some(Fault::Above(10_485_760))),
-        ("+10485761", Some(Fault::Above(10_485_760))),
-        ("00010485761", Some(Fault::Above(10_485_760))),
-        ("0", Some(Fault::Below(65_536))),
+        ("10485761", Some(BreachKind::Above(10_485_760))),
+        (" 10485761\t", Some(BreachKind::Above(10_485_760))),
+        ("+10485761", Some(BreachKind::Above(10_485_760))),
+        ("00010485761", Some(BreachKind::Above(10_485_760))),
+        ("0", Some(BreachKind::Below(65_536))),
         // Java's `Integer.parseInt` accepts these digits.
         (
             "\u{661}\u{660}\u{664}\u{668}\u{665}\u{667}\u{666}\u{661}",
-            Some(Fault::Illegible),
+            Some(BreachKind::Illegible),
         ),
         // The broker refuses these values with its own message.
         ("-1", None),
@@ -89,7 +90,7 @@ fn numbers_are_held_to_their_bounds_as_the_broker_reads_them() {
         ("+", None),
         ("1 0485761", None),
     ] {
-        let change = change(Manner::Change, &[(MaxMessageBytes, Some(text))]);
+        let change = change(ConfigRequestKind::Change, &[(MaxMessageBytes, Some(text))]);
         let expected: Vec<_> = fault
             .into_iter()
             .map(|fault| (MaxMessageBytes, fault))
@@ -110,7 +111,7 @@ fn words_are_one_of_those_allowed_letter_by_letter() {
         ("z std", false),
         ("brotli", false),
     ] {
-        let change = change(Manner::Change, &[(CompressionType, Some(word))]);
+        let change = change(ConfigRequestKind::Change, &[(CompressionType, Some(word))]);
         assert_eq!(faults(&change, None).is_empty(), is_allowed, "{word}");
     }
 }
@@ -118,10 +119,10 @@ fn words_are_one_of_those_allowed_letter_by_letter() {
 #[test]
 fn a_deleted_override_is_judged_by_what_then_is_inherited() {
     let change = change(
-        Manner::Change,
+        ConfigRequestKind::Change,
         &[(MaxMessageBytes, None), (SegmentBytes, None)],
     );
-    assert!(needs_known(&change, &governed()));
+    assert!(needs_cluster_configs(&change, &governed()));
     assert_eq!(
         faults(&change, Some(&defaults(1_048_588, 1 << 30, "producer"))),
         []
@@ -129,15 +130,15 @@ fn a_deleted_override_is_judged_by_what_then_is_inherited() {
     assert_eq!(
         faults(&change, Some(&defaults(1000, 16_777_215, "gzip"))),
         [
-            (MaxMessageBytes, Fault::Below(65_536)),
-            (SegmentBytes, Fault::Below(16_777_216))
+            (MaxMessageBytes, BreachKind::Below(65_536)),
+            (SegmentBytes, BreachKind::Below(16_777_216))
         ]
     );
     assert_eq!(
         faults(&change, None),
         [
-            (MaxMessageBytes, Fault::Unread),
-            (SegmentBytes, Fault::Unread)
+            (MaxMessageBytes, BreachKind::Unread),
+            (SegmentBytes, BreachKind::Unread)
         ]
     );
 }
@@ -146,10 +147,10 @@ fn a_deleted_override_is_judged_by_what_then_is_inherited() {
 fn brokers_that_differ_each_count() {
     let mut known = defaults(1_048_588, 1 << 30, "producer");
     known.held[0].inherited.push(ConfigValue::Bytes(20_000_000));
-    let change = change(Manner::Change, &[(MaxMessageBytes, None)]);
+    let change = change(ConfigRequestKind::Change, &[(MaxMessageBytes, None)]);
     assert_eq!(
         faults(&change, Some(&known)),
-        [(MaxMessageBytes, Fault::Above(10_485_760))]
+        [(MaxMessageBytes, BreachKind::Above(10_485_760))]
     );
 }
 
@@ -157,28 +158,43 @@ fn brokers_that_differ_each_count() {
 fn a_created_topic_is_judged_by_what_it_inherits_and_a_changed_one_is_not() {
     let known = defaults(1000, 1 << 30, "gzip");
     let wrong = [
-        (MaxMessageBytes, Fault::Below(65_536)),
+        (MaxMessageBytes, BreachKind::Below(65_536)),
         (
             CompressionType,
-            Fault::NotAmong("producer, zstd".to_owned()),
+            BreachKind::NotAmong("producer, zstd".to_owned()),
         ),
     ];
-    assert_eq!(faults(&change(Manner::Create, &[]), Some(&known)), wrong);
-    assert_eq!(faults(&change(Manner::Change, &[]), Some(&known)), []);
-    assert!(!needs_known(&change(Manner::Change, &[]), &governed()));
+    assert_eq!(
+        faults(&change(ConfigRequestKind::Create, &[]), Some(&known)),
+        wrong
+    );
+    assert_eq!(
+        faults(&change(ConfigRequestKind::Change, &[]), Some(&known)),
+        []
+    );
+    assert!(!needs_cluster_configs(
+        &change(ConfigRequestKind::Change, &[]),
+        &governed()
+    ));
     // A value in the request replaces the inherited one.
     let given = [
         (MaxMessageBytes, Some("1000000")),
         (CompressionType, Some("zstd")),
     ];
-    assert_eq!(faults(&change(Manner::Create, &given), Some(&known)), []);
+    assert_eq!(
+        faults(&change(ConfigRequestKind::Create, &given), Some(&known)),
+        []
+    );
 }
 
 #[test]
 fn what_replaces_all_overrides_drops_those_that_it_does_not_name() {
     let mut known = defaults(1000, 1 << 30, "producer");
-    let change = change(Manner::Replace, &[(SegmentBytes, Some("16777216"))]);
-    assert!(needs_known(&change, &governed()));
+    let change = change(
+        ConfigRequestKind::Replace,
+        &[(SegmentBytes, Some("16777216"))],
+    );
+    assert!(needs_cluster_configs(&change, &governed()));
     assert_eq!(
         faults(&change, Some(&known)),
         [],
@@ -188,7 +204,7 @@ fn what_replaces_all_overrides_drops_those_that_it_does_not_name() {
     known.held[0].now = Some(ConfigValue::Bytes(1_000_000));
     assert_eq!(
         faults(&change, Some(&known)),
-        [(MaxMessageBytes, Fault::Below(65_536))]
+        [(MaxMessageBytes, BreachKind::Below(65_536))]
     );
 }
 
@@ -199,15 +215,15 @@ fn of_a_config_named_twice_the_last_counts() {
         (MaxMessageBytes, Some("65536")),
     ];
     assert_eq!(
-        faults(&change(Manner::Create, &twice), None).first(),
-        Some(&(SegmentBytes, Fault::Unread))
+        faults(&change(ConfigRequestKind::Create, &twice), None).first(),
+        Some(&(SegmentBytes, BreachKind::Unread))
     );
     let twice = [
         (MaxMessageBytes, Some("65536")),
         (MaxMessageBytes, Some("1")),
     ];
     assert_eq!(
-        faults(&change(Manner::Change, &twice), None),
-        [(MaxMessageBytes, Fault::Below(65_536))]
+        faults(&change(ConfigRequestKind::Change, &twice), None),
+        [(MaxMessageBytes, BreachKind::Below(65_536))]
     );
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use sizegate_config::{Config, Overrides};
 use sizegate_policy::Policy;
-use sizegate_policy::explain::{BadQuestion, Explanation, Facts, Party, Question, State, explain};
+use sizegate_policy::explain::{
+    AdviceState, BadQuestion, ExplainInputs, Explanation, Party, Question, explain,
+};
 use sizegate_policy::findings::{
     BrokerFacts, ClusterFacts, Comparison, Setting, SettingSource, Synonym, TopicFacts,
 };
@@ -78,7 +80,7 @@ fn response(yaml: &str, topics: Vec<TopicFacts>, socket: u64, question: &Questio
     };
     facts.topics.sort_by(|a, b| a.name.cmp(&b.name));
     let comparison = Comparison::new(&config, &facts).unwrap();
-    let facts = Facts {
+    let facts = ExplainInputs {
         config: &config,
         policy: &comparison.policy,
         topic: facts.topic(&question.topic),
@@ -114,14 +116,14 @@ struct Case {
     /// In the verdict.
     verdict: &'static [&'static str],
     /// State of each step of the triage: client, topic, broker, compression, side topics.
-    triage: [State; 5],
+    triage: [AdviceState; 5],
     /// Somewhere in what a person reads.
     words: &'static [&'static str],
 }
 
 fn cases() -> Vec<Case> {
+    use AdviceState::{Change, Fine, Look};
     use Party::{Broker, Client, Sizegate as Us};
-    use State::{Change, Fine, Look};
     let none = || vec![topic("orders")];
     vec![
         Case {
@@ -553,7 +555,7 @@ fn public_reports_are_answered_from_its_output_alone() {
                 case.report
             );
         }
-        let states: Vec<State> = found.remedy.iter().map(|advice| advice.state).collect();
+        let states: Vec<AdviceState> = found.remedy.iter().map(|advice| advice.state).collect();
         assert_eq!(states, case.triage, "{}\n{text}", case.report);
         for words in case.words {
             assert!(text.contains(words), "{}: {words}\n{text}", case.report);
@@ -636,8 +638,8 @@ fn without_sizes_only_the_limits_are_explained() {
 }
 
 /// Nothing is known of the cluster.
-fn unseen<'a>(config: &'a Config, policy: &'a Policy) -> Facts<'a> {
-    Facts {
+fn unseen<'a>(config: &'a Config, policy: &'a Policy) -> ExplainInputs<'a> {
+    ExplainInputs {
         config,
         policy,
         topic: None,

@@ -1,15 +1,15 @@
 //! What the text of a refusal says on each side of the byte at which it must say something else.
 
 use sizegate_policy::{BatchFacts, Enforcement, Refusal, TopicPartition, Violation};
-use sizegate_protocol::inspect::RecordAt;
-use sizegate_protocol::vocabulary::{Codec, Gate, Limit, MemberLimit, Size, Source};
+use sizegate_protocol::inspect::RecordSummary;
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource, MemberLimit, Size};
 
 /// 1,000 bytes, set by the rule `orders`.
 fn limit(gate: Gate) -> Limit {
     Limit {
         gate,
         value: 1_000,
-        source: Source::Rule,
+        source: LimitSource::Rule,
         name: Some("orders".into()),
         headroom_bytes: 0,
         member_limit: None,
@@ -37,8 +37,8 @@ const fn batch(codec: Codec, records: i32) -> BatchFacts {
     }
 }
 
-const fn record(record_bytes: u64, headers_bytes: u64) -> RecordAt {
-    RecordAt {
+const fn record(record_bytes: u64, headers_bytes: u64) -> RecordSummary {
+    RecordSummary {
         index: 0,
         record_bytes,
         key_bytes: 0,
@@ -165,7 +165,7 @@ fn headers_are_no_part_of_a_value_and_are_not_blamed_for_it() {
 #[test]
 fn a_members_limit_that_needs_no_headroom_is_told_without_it() {
     let kept = Limit {
-        source: Source::Family,
+        source: LimitSource::Family,
         name: Some("orders-dlt".into()),
         member_limit: Some(MemberLimit::Rule("limits".into())),
         ..limit(Gate::Key)

@@ -29,7 +29,7 @@ impl Checksum {
 
 /// Returns whether the batch passes the broker's CRC check (`DefaultRecordBatch.isValid`). `batch` must start with the
 /// bytes that `header` was read from.
-pub fn is_crc_right(header: &BatchHeader, batch: &[u8]) -> bool {
+pub fn is_crc_valid(header: &BatchHeader, batch: &[u8]) -> bool {
     let end = usize::try_from(header.wire_bytes()).unwrap_or(usize::MAX);
     batch
         .get(ATTRIBUTES_AT..end)

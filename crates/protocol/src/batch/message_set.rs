@@ -6,11 +6,11 @@
 
 use std::ops::ControlFlow;
 
-use super::prefix::{Prefix, prefix};
-use super::{RecordError, RecordSizes, Rewritten};
+use super::prefix::{BatchPrefix, prefix};
+use super::{RecordError, RecordSizes, RewrittenBatch};
 use crate::vocabulary::Codec;
-use crate::wire::record_batch::{LEAST_LENGTH, LOG_OVERHEAD_BYTES, MAGIC_AT};
-use crate::wire::{Malformed, Reader, Reason};
+use crate::wire::record_batch::{LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
+use crate::wire::{Malformed, MalformedReason, Reader};
 
 /// The position of the CRC: after the offset and size fields, which the size does not include.
 const CRC_AT: usize = LOG_OVERHEAD_BYTES;
@@ -79,9 +79,9 @@ pub fn messages(set: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Malforme
 
 fn next_message<'a>(rest: &mut &'a [u8]) -> Result<Option<Message<'a>>, Malformed> {
     let (magic, length) = match prefix(rest) {
-        Prefix::Cut | Prefix::Overflowing => return Ok(None),
-        Prefix::Broken(malformed) => return Err(malformed),
-        Prefix::Whole { magic, bytes } => (magic, bytes),
+        BatchPrefix::Cut | BatchPrefix::Overflowing => return Ok(None),
+        BatchPrefix::Broken(malformed) => return Err(malformed),
+        BatchPrefix::Whole { magic, bytes } => (magic, bytes),
     };
     let Some((bytes, after)) = rest.split_at_checked(length) else {
         return Ok(None);
@@ -121,15 +121,15 @@ pub fn largest_message(set: &[u8]) -> Result<(Message<'_>, u32), Malformed> {
     }
     match largest {
         Some(largest) => Ok((largest, count)),
-        None => Err(Malformed::new("message", Reason::Truncated)),
+        None => Err(Malformed::new("message", MalformedReason::Truncated)),
     }
 }
 
 /// Measures the single batch to which a broker converts a set (`LogValidator.convertAndAssignOffsetsNonCompressed`).
 ///
 /// Returns `None` if an entry is compressed, malformed or already a batch, because the result cannot be predicted then.
-pub fn as_one_batch(set: &[u8]) -> Option<Rewritten> {
-    let mut batch = Rewritten::default();
+pub fn as_one_batch(set: &[u8]) -> Option<RewrittenBatch> {
+    let mut batch = RewrittenBatch::default();
     for message in messages(set) {
         let message = message.ok()?;
         if message.magic > 1 || Codec::from_attributes(message.attributes) != Some(Codec::None) {
@@ -303,7 +303,7 @@ impl MessageStream {
         let size = u32::try_from(size).map_err(|_| RecordError::NegativeLength)?;
         self.length = u64::from(size).saturating_add(LOG_OVERHEAD_BYTES as u64);
         let is_valid =
-            size >= LEAST_LENGTH.unsigned_abs() && magic == self.magic && attributes & 7 == 0;
+            size >= MIN_LENGTH.unsigned_abs() && magic == self.magic && attributes & 7 == 0;
         let head = sizes(&self.front, self.length).filter(|_| is_valid);
         self.head = Some(head.ok_or(RecordError::LengthMismatch)?.at(self.length));
         Ok(())

@@ -1,11 +1,11 @@
 //! The prefix common to all batch and message formats: offset, length and magic are always at the same positions.
 
-use crate::wire::record_batch::{BATCH_LENGTH_AT, LEAST_LENGTH, LOG_OVERHEAD_BYTES, MAGIC_AT};
-use crate::wire::{Malformed, Reason};
+use crate::wire::record_batch::{BATCH_LENGTH_AT, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
+use crate::wire::{Malformed, MalformedReason};
 
 /// The result of looking for a batch, as a broker does (`ByteBufferLogInputStream.nextBatch`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Prefix {
+pub enum BatchPrefix {
     /// The input ends before the batch does.
     Cut,
     /// A complete batch or message.
@@ -23,27 +23,30 @@ pub enum Prefix {
 
 /// Looks for a batch at the start of `bytes`.
 #[inline]
-pub fn prefix(bytes: &[u8]) -> Prefix {
+pub fn prefix(bytes: &[u8]) -> BatchPrefix {
     let Some(length) = bytes.get(BATCH_LENGTH_AT..).and_then(<[u8]>::first_chunk) else {
-        return Prefix::Cut;
+        return BatchPrefix::Cut;
     };
     let length = i32::from_be_bytes(*length);
-    if length < LEAST_LENGTH {
-        return Prefix::Broken(Malformed::new("message_size", Reason::InvalidValue));
+    if length < MIN_LENGTH {
+        return BatchPrefix::Broken(Malformed::new(
+            "message_size",
+            MalformedReason::InvalidValue,
+        ));
     }
     let Some(&[magic]) = bytes.get(MAGIC_AT..).and_then(<[u8]>::first_chunk) else {
-        return Prefix::Cut;
+        return BatchPrefix::Cut;
     };
     if !matches!(magic, 0..=2) {
-        return Prefix::Broken(Malformed::new("magic", Reason::InvalidValue));
+        return BatchPrefix::Broken(Malformed::new("magic", MalformedReason::InvalidValue));
     }
     let whole = length
         .checked_add(LOG_OVERHEAD_BYTES as i32)
         .and_then(|whole| usize::try_from(whole).ok());
     match whole {
-        None => Prefix::Overflowing,
-        Some(whole) if whole > bytes.len() => Prefix::Cut,
-        Some(whole) => Prefix::Whole {
+        None => BatchPrefix::Overflowing,
+        Some(whole) if whole > bytes.len() => BatchPrefix::Cut,
+        Some(whole) => BatchPrefix::Whole {
             magic: i8::from_be_bytes([magic]),
             bytes: whole,
         },

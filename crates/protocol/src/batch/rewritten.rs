@@ -11,16 +11,16 @@ use super::varint::{varint_bytes, varlong_bytes};
 /// A size calculator for a batch as Kafka writes it (`DefaultRecord.writeTo`, `MemoryRecordsBuilder`): timestamps are
 /// relative to the first record's, offsets count up from 0, and every varint has its shortest encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rewritten {
+pub struct RewrittenBatch {
     base_timestamp: Option<i64>,
     records: u32,
     records_bytes: u64,
 }
 
-impl Rewritten {
+impl RewrittenBatch {
     /// Returns the maximum growth of one record in a batch of `records` records. Its timestamp delta can grow from one
     /// byte to ten, its offset delta from one byte to the size of the last one, and its length by one byte.
-    pub const fn most_growth_bytes(records: u32) -> u64 {
+    pub const fn max_growth_bytes(records: u32) -> u64 {
         varint_bytes(records).saturating_add(9)
     }
 
@@ -81,7 +81,7 @@ mod tests {
             timestamp_delta,
             ..RecordSizes::default()
         };
-        let mut rewritten = Rewritten::default();
+        let mut rewritten = RewrittenBatch::default();
         assert_eq!(rewritten.record(&at(-(1 << 40))), 7);
         assert_eq!(rewritten.record(&at(0)), 7 + 5);
         for _ in 2..64 {
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(rewritten.batch_bytes(), 61 + 7 + 63 * 12 + 8);
         assert_eq!(rewritten.records(), 65);
         for records in [1, 64, 65, 10_000] {
-            assert!(Rewritten::most_growth_bytes(records) >= 9 + varint_bytes(records - 1));
+            assert!(RewrittenBatch::max_growth_bytes(records) >= 9 + varint_bytes(records - 1));
         }
     }
 }

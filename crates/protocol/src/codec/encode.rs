@@ -226,7 +226,7 @@ mod tests {
     use std::ops::ControlFlow;
 
     use super::*;
-    use crate::codec::{Decoders, End, Output};
+    use crate::codec::{DecodeOutcome, DecodeSink, Decoders};
 
     const ALL: [Encoding; 6] = [
         Encoding::None,
@@ -239,7 +239,7 @@ mod tests {
 
     struct Out(Vec<u8>);
 
-    impl Output for Out {
+    impl DecodeSink for Out {
         fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
             self.0.extend_from_slice(bytes);
             ControlFlow::Continue(())
@@ -251,7 +251,7 @@ mod tests {
         let end = Decoders::new()
             .decoder(codec, u64::MAX)
             .decode(payload, &mut out);
-        assert_eq!(end, Ok(End::Complete));
+        assert_eq!(end, Ok(DecodeOutcome::Complete));
         out.0
     }
 

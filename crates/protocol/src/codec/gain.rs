@@ -6,7 +6,7 @@
 use std::io::Write as _;
 use std::ops::ControlFlow;
 
-use super::{Decoders, Output};
+use super::{DecodeSink, Decoders};
 use crate::vocabulary::Codec;
 
 /// The size of a sample. Compressing it takes tens of microseconds with lz4 or snappy, and about 100 µs with zstd.
@@ -72,7 +72,7 @@ fn compressed_bytes(plain: &[u8], with: Codec) -> Option<u64> {
 
 struct Sample(Vec<u8>);
 
-impl Output for Sample {
+impl DecodeSink for Sample {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         let space = SAMPLE_BYTES.saturating_sub(self.0.len());
         let taken = bytes.get(..space).unwrap_or(bytes);

@@ -4,7 +4,7 @@
 use flate2::{Crc, Decompress, FlushDecompress, Status};
 
 use super::deflate::{self, ScanResult};
-use super::{DecodeError, Input, Interrupt, LimitedOutput, Output, UpperBound};
+use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, UpperBound};
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 const DEFLATE: u8 = 8;
@@ -23,7 +23,7 @@ impl Default for Inflater {
 }
 
 impl Inflater {
-    pub(super) fn decode<O: Output>(
+    pub(super) fn decode<O: DecodeSink>(
         &mut self,
         payload: &[u8],
         buffer: &mut [u8],
@@ -42,7 +42,7 @@ impl Inflater {
         }
     }
 
-    fn read_member<O: Output>(
+    fn read_member<O: DecodeSink>(
         &mut self,
         input: &mut Input<'_>,
         buffer: &mut [u8],

@@ -5,7 +5,7 @@
 
 use std::hash::Hasher;
 
-use super::{DecodeError, Input, Interrupt, LimitedOutput, Output};
+use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput};
 
 const MAGIC: u32 = 0x184d_2204;
 const VERSION: u8 = 1;
@@ -99,7 +99,7 @@ pub(super) struct Block<'a> {
 pub(super) struct BlockBuffer(Vec<u8>);
 
 impl BlockBuffer {
-    pub(super) fn decode<O: Output>(
+    pub(super) fn decode<O: DecodeSink>(
         &mut self,
         payload: &[u8],
         verify_header: bool,

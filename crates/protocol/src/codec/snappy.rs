@@ -5,7 +5,7 @@
 //! refer back to the first byte of its block. In practice, encoders refer back between 64 KiB (Google's) and 4 MiB
 //! (klauspost/s2, used by franz-go and sarama).
 
-use super::{DecodeError, Input, Interrupt, LimitedOutput, Output, UpperBound};
+use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, UpperBound};
 
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The size of Kafka's reads from the stream (`SnappyCompression.decompressionOutputSize`).
@@ -212,7 +212,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn decode<O: Output>(
+    pub(super) fn decode<O: DecodeSink>(
         &mut self,
         payload: &[u8],
         sink: &mut LimitedOutput<'_, O>,
@@ -237,7 +237,7 @@ impl Window {
         }
     }
 
-    fn decode_block<O: Output>(
+    fn decode_block<O: DecodeSink>(
         &mut self,
         block: &[u8],
         sink: &mut LimitedOutput<'_, O>,
@@ -258,7 +258,7 @@ impl Window {
     }
 
     /// Decodes a block in one piece.
-    fn decode_whole<O: Output>(
+    fn decode_whole<O: DecodeSink>(
         &mut self,
         block: &[u8],
         declared: usize,
@@ -293,7 +293,7 @@ impl Window {
         Ok(max_offset)
     }
 
-    fn decode_elements<O: Output>(
+    fn decode_elements<O: DecodeSink>(
         &mut self,
         input: &mut Input<'_>,
         declared: usize,
@@ -324,7 +324,7 @@ impl Window {
     }
 
     #[inline(always)]
-    fn literal<O: Output>(
+    fn literal<O: DecodeSink>(
         &mut self,
         mut bytes: &[u8],
         window_bytes: usize,
@@ -384,7 +384,7 @@ impl Window {
 
     /// Flushes new output and moves the last `window_bytes` bytes to the start of the buffer.
     #[cold]
-    fn slide<O: Output>(
+    fn slide<O: DecodeSink>(
         &mut self,
         window_bytes: usize,
         sink: &mut LimitedOutput<'_, O>,
@@ -398,7 +398,7 @@ impl Window {
         Ok(())
     }
 
-    fn flush<O: Output>(&mut self, sink: &mut LimitedOutput<'_, O>) -> Result<(), Interrupt> {
+    fn flush<O: DecodeSink>(&mut self, sink: &mut LimitedOutput<'_, O>) -> Result<(), Interrupt> {
         let new = self
             .buffer
             .get(self.flushed..self.filled)

@@ -4,7 +4,7 @@
 
 use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{DecodeError, Input, Interrupt, LimitedOutput, Output};
+use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput};
 
 /// The base 2 logarithm of the maximum window. This is the library's default (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`), which
 /// Kafka keeps, so a lower limit would reject batches that brokers accept. The library touches window memory only as
@@ -23,7 +23,7 @@ const READ_BYTES: usize = 128 * 1024 + 3;
 /// The library's reusable context.
 pub(super) type Context = DCtx<'static>;
 
-pub(super) fn decode<O: Output>(
+pub(super) fn decode<O: DecodeSink>(
     cached: &mut Option<Context>,
     payload: &[u8],
     buffer: &mut [u8],
@@ -37,7 +37,7 @@ pub(super) fn decode<O: Output>(
     done
 }
 
-fn decode_frames<O: Output>(
+fn decode_frames<O: DecodeSink>(
     context: &mut Context,
     payload: &[u8],
     buffer: &mut [u8],

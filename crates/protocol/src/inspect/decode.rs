@@ -2,16 +2,16 @@
 
 use std::ops::ControlFlow;
 
-use super::effort::Effort;
+use super::effort::InspectOptions;
 use super::limits::ResolvedLimits;
 use super::near::NearGates;
 use super::tally::{Tally, record_at};
-use super::{Inspection, Judgement, Proof, Scratch, Undecodable};
+use super::{InspectVerdict, Inspection, Proof, Scratch, Undecodable};
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, RecordSizes, RecordStream};
 use crate::codec::{
-    DecodeError, End, Output, UpperBound, scan_cost_bytes, scanned_bound, upper_bound,
+    DecodeError, DecodeOutcome, DecodeSink, UpperBound, scan_cost_bytes, scanned_bound, upper_bound,
 };
-use crate::inspect::RecordAt;
+use crate::inspect::RecordSummary;
 use crate::vocabulary::{Codec, Size};
 
 /// Inspects a compressed batch. This is the counterpart of [`super::inspect_uncompressed`].
@@ -20,7 +20,7 @@ pub(super) fn inspect_compressed(
     header: &BatchHeader,
     payload: &[u8],
     resolved: &ResolvedLimits,
-    effort: Effort,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     let (proven, is_far, scanned_bytes) = within_by_bound(codec, payload, resolved, effort);
@@ -32,7 +32,7 @@ pub(super) fn inspect_compressed(
     let effort = effort.less(scanned_bytes);
     let Ok(count @ 1..) = u32::try_from(header.records_count) else {
         return proven.unwrap_or(Inspection::new(
-            Judgement::Undecodable(Undecodable::RecordCount),
+            InspectVerdict::Undecodable(Undecodable::RecordCount),
             Proof::Header,
         ));
     };
@@ -55,7 +55,7 @@ pub(super) fn inspect_compressed(
     let end = decoders.decoder(codec, cap).decode(payload, &mut sink);
     let decoded = Inspection {
         scanned_bytes,
-        is_cut: end == Ok(End::OverCap) && cap == effort.decode_at_most_bytes(),
+        is_cut: end == Ok(DecodeOutcome::OverCap) && cap == effort.decode_at_most_bytes(),
         ..sink.conclude(end, resolved)
     };
     match proven {
@@ -80,7 +80,7 @@ fn within_by_bound(
     codec: Codec,
     payload: &[u8],
     resolved: &ResolvedLimits,
-    effort: Effort,
+    effort: InspectOptions,
 ) -> (Option<Inspection>, bool, u64) {
     let is_unlimited = resolved.admits(u64::MAX);
     let admits = |bound: &UpperBound| resolved.admits(uncompressed(bound.at_most));
@@ -100,7 +100,7 @@ fn within_by_bound(
     let within = Inspection {
         scanned_bytes,
         ..Inspection::new(
-            Judgement::Within,
+            InspectVerdict::Within,
             if is_unlimited {
                 Proof::Header
             } else {
@@ -136,7 +136,7 @@ struct RecordSink<'a> {
     tally: Tally<'a>,
 }
 
-impl Output for RecordSink<'_> {
+impl DecodeSink for RecordSink<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded = self.decoded.saturating_add(bytes.len() as u64);
         let Ok(stream) = &mut self.stream else {
@@ -180,28 +180,32 @@ impl RecordSink<'_> {
     }
 
     /// Returns the largest record seen. The current, incomplete record counts with its declared lengths.
-    fn seen(&self) -> Option<RecordAt> {
+    fn seen(&self) -> Option<RecordSummary> {
         let largest = self.tally.largest;
         let stream = self.stream.as_ref().ok();
         let begun =
             stream.and_then(|stream| Some(record_at(stream.complete_records(), &stream.begun()?)));
-        let is_larger = |begun: &RecordAt| {
+        let is_larger = |begun: &RecordSummary| {
             largest.is_none_or(|largest| begun.record_bytes > largest.record_bytes)
         };
         begun.filter(is_larger).or(largest)
     }
 
-    fn conclude(self, end: Result<End, DecodeError>, resolved: &ResolvedLimits) -> Inspection {
+    fn conclude(
+        self,
+        end: Result<DecodeOutcome, DecodeError>,
+        resolved: &ResolvedLimits,
+    ) -> Inspection {
         let seen = self.seen();
         let records = self
             .stream
             .and_then(|stream| stream.finish().map(|()| stream.complete_records()));
         let so_far = uncompressed(self.decoded).max(self.tally.rewritten_bytes());
         let is_whole = match end {
-            Ok(End::Complete) => true,
+            Ok(DecodeOutcome::Complete) => true,
             // The decode stopped between gzip members or at a spurious end of data.
-            Ok(End::Stopped) => records.is_ok(),
-            Ok(End::OverCap) | Err(_) => false,
+            Ok(DecodeOutcome::Stopped) => records.is_ok(),
+            Ok(DecodeOutcome::OverCap) | Err(_) => false,
         };
         let size = if is_whole {
             Size::Exact(so_far)
@@ -216,13 +220,13 @@ impl RecordSink<'_> {
             .first_violation
             .or_else(|| resolved.batch_violation(size));
         let finding = match (over, end, records) {
-            (Some(over), _, _) => Judgement::Over(over),
-            (None, Err(error), _) => Judgement::Undecodable(Undecodable::Payload(error)),
-            (None, Ok(End::OverCap), _) => Judgement::Unfinished,
+            (Some(over), _, _) => InspectVerdict::Over(over),
+            (None, Err(error), _) => InspectVerdict::Undecodable(Undecodable::Payload(error)),
+            (None, Ok(DecodeOutcome::OverCap), _) => InspectVerdict::Unfinished,
             (None, Ok(_), Err(error)) if self.needs_records => {
-                Judgement::Undecodable(Undecodable::Records(error))
+                InspectVerdict::Undecodable(Undecodable::Records(error))
             }
-            (None, Ok(_), _) => Judgement::Within,
+            (None, Ok(_), _) => InspectVerdict::Within,
         };
         let are_measured = is_whole && records.is_ok();
         let near = if is_whole {

@@ -2,14 +2,14 @@
 
 /// The scope and budget of one inspection.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Effort {
+pub struct InspectOptions {
     measures: bool,
     all_gates: bool,
     near_share: Option<f64>,
     decode_at_most_bytes: u64,
 }
 
-impl Effort {
+impl InspectOptions {
     /// Only the work that the limits require.
     pub const VERDICT: Self = Self {
         measures: false,
@@ -41,7 +41,7 @@ impl Effort {
     /// Reports sizes above this fraction of their limit in [`Inspection::near`](super::Inspection::near). A proof that
     /// the batch is within its limits must then also show that it is far from them, or the next method is tried.
     #[inline]
-    pub const fn noticing_near(self, share: f64) -> Self {
+    pub const fn with_near_share(self, share: f64) -> Self {
         Self {
             near_share: Some(share),
             ..self
@@ -51,7 +51,7 @@ impl Effort {
     /// Continues after the first violation, so that [`Scratch::overs`](super::Scratch::overs) has one per violated
     /// gate.
     #[inline]
-    pub const fn of_all_gates(self) -> Self {
+    pub const fn with_all_gates(self) -> Self {
         Self {
             all_gates: true,
             ..self

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use super::Scratch;
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordStream};
-use crate::codec::Output;
+use crate::codec::DecodeSink;
 use crate::vocabulary::Codec;
 use crate::wire::Reader;
 
@@ -85,7 +85,7 @@ impl KeySink {
     }
 }
 
-impl Output for KeySink {
+impl DecodeSink for KeySink {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         let (index, mut complete) = (self.index, self.stream.complete_records());
         let mut begins_at = self.begins_at;

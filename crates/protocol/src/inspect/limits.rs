@@ -1,12 +1,12 @@
 //! The limits on a batch's content, and their resolved form for one batch.
 
 use super::near::{NearGates, far_bytes, is_near};
-use super::{Effort, Over};
-use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES, RecordSizes, Rewritten};
+use super::{InspectOptions, SizeViolation};
+use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES, RecordSizes, RewrittenBatch};
 use crate::vocabulary::{Gate, Size};
 
 /// The `ratio` gate applies only to batches above this uncompressed size.
-pub const RATIO_FROM_BYTES: u64 = 1024 * 1024;
+pub const RATIO_THRESHOLD_BYTES: u64 = 1024 * 1024;
 
 /// The maximum that is decoded beyond a batch's size limit to find violations of the record gates. This bounds the cost
 /// of a decompression bomb.
@@ -14,7 +14,7 @@ const MAX_OVERSHOOT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The limits of the gates that depend on a batch's content. A size equal to its limit passes.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct DeepLimits {
+pub struct ContentLimits {
     /// The limit of the `uncompressed` gate.
     pub uncompressed_bytes: Option<u64>,
     /// The limit of the `record` gate.
@@ -29,12 +29,12 @@ pub struct DeepLimits {
     pub headers_bytes: Option<u64>,
     /// The limit of the `ratio` gate: the uncompressed size divided by the wire size.
     pub ratio: Option<f64>,
-    /// Whether the broker rewrites the records before storing them ([`Rewritten`]). If so, the larger of the received
+    /// Whether the broker rewrites the records before storing them ([`RewrittenBatch`]). If so, the larger of the received
     /// and rewritten sizes counts.
     pub is_rewritten: bool,
 }
 
-impl DeepLimits {
+impl ContentLimits {
     /// No limits.
     pub const NONE: Self = Self {
         uncompressed_bytes: None,
@@ -92,7 +92,7 @@ pub(super) struct ResolvedLimits {
 }
 
 impl ResolvedLimits {
-    pub(super) fn new(limits: &DeepLimits, wire_bytes: u64, near_share: Option<f64>) -> Self {
+    pub(super) fn new(limits: &ContentLimits, wire_bytes: u64, near_share: Option<f64>) -> Self {
         let [record, estimate, key, value, headers, uncompressed] = [
             limits.record_bytes,
             limits.estimate_bytes,
@@ -149,7 +149,7 @@ impl ResolvedLimits {
             return self;
         }
         let records = records.max(0).unsigned_abs();
-        let record_growth = Rewritten::most_growth_bytes(records);
+        let record_growth = RewrittenBatch::max_growth_bytes(records);
         Self {
             growth: (
                 u64::from(records).saturating_mul(record_growth),
@@ -239,7 +239,7 @@ impl ResolvedLimits {
     }
 
     /// Returns the largest uncompressed size worth decoding. Decoding stops at the limit unless all gates are checked.
-    pub(super) fn decode_at_most(&self, effort: Effort) -> u64 {
+    pub(super) fn decode_at_most(&self, effort: InspectOptions) -> u64 {
         if effort.checks_all_gates() {
             self.uncompressed.saturating_add(MAX_OVERSHOOT_BYTES)
         } else {
@@ -249,8 +249,8 @@ impl ResolvedLimits {
 
     /// Returns the violation of the lower batch limit, if this uncompressed size exceeds it.
     #[inline]
-    pub(super) fn batch_violation(&self, uncompressed: Size) -> Option<Over> {
-        (uncompressed.bytes() > self.uncompressed).then_some(Over {
+    pub(super) fn batch_violation(&self, uncompressed: Size) -> Option<SizeViolation> {
+        (uncompressed.bytes() > self.uncompressed).then_some(SizeViolation {
             gate: self.uncompressed_gate,
             size: uncompressed,
             limit_bytes: self.uncompressed,
@@ -259,10 +259,13 @@ impl ResolvedLimits {
     }
 
     /// Returns the violations of all batch gates.
-    pub(super) fn batch_violations(&self, uncompressed: Size) -> impl Iterator<Item = Over> {
+    pub(super) fn batch_violations(
+        &self,
+        uncompressed: Size,
+    ) -> impl Iterator<Item = SizeViolation> {
         let is_over = move |(_, limit): &(Gate, u64)| uncompressed.bytes() > *limit;
         let overs = self.batch_limits.into_iter().filter(is_over);
-        overs.map(move |(gate, limit_bytes)| Over {
+        overs.map(move |(gate, limit_bytes)| SizeViolation {
             gate,
             size: uncompressed,
             limit_bytes,
@@ -306,5 +309,5 @@ impl ResolvedLimits {
 pub fn ratio_bytes(ratio: f64, wire_bytes: u64) -> u64 {
     // Products above 2^53 are rounded, but a batch is smaller than 2^32 bytes. `as` saturates and maps NaN to 0.
     let allowed = (ratio * wire_bytes as f64).floor() as u64;
-    allowed.max(RATIO_FROM_BYTES)
+    allowed.max(RATIO_THRESHOLD_BYTES)
 }

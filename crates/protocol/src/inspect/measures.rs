@@ -5,20 +5,20 @@
 //! that exceeds a limit, `inspect` determines the offending record and its size.
 
 use super::limits::ResolvedLimits;
-use super::{DeepLimits, Effort, Inspection, Judgement, Proof};
+use super::{ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof};
 use crate::batch::{BatchHeader, RecordSizes};
 use crate::vocabulary::Size;
 
 /// The maximum of each size in a fully measured batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Measures {
+pub struct BatchMaxima {
     /// The size of the 61-byte header plus the decompressed records.
     pub uncompressed_bytes: u64,
     /// The maximum of each record size. The maxima may come from different records.
     pub largest: RecordSizes,
 }
 
-impl Measures {
+impl BatchMaxima {
     /// Adds a record.
     #[inline]
     pub fn record(&mut self, sizes: &RecordSizes) {
@@ -35,8 +35,8 @@ impl Measures {
     pub fn within(
         &self,
         header: &BatchHeader,
-        limits: &DeepLimits,
-        effort: Effort,
+        limits: &ContentLimits,
+        effort: InspectOptions,
     ) -> Option<Inspection> {
         let size = Size::Exact(self.uncompressed_bytes);
         let resolved = ResolvedLimits::new(limits, header.wire_bytes(), effort.near_share());
@@ -47,7 +47,7 @@ impl Measures {
             near: resolved
                 .batch_near(size)
                 .and(resolved.record_near(&self.largest)),
-            ..Inspection::new(Judgement::Within, Proof::Decode).measured(size)
+            ..Inspection::new(InspectVerdict::Within, Proof::Decode).measured(size)
         })
     }
 }

@@ -12,27 +12,27 @@ use std::ops::ControlFlow;
 use super::limits::ResolvedLimits;
 use super::tally::Tally;
 use super::{
-    DeepLimits, Effort, Inspection, Judgement, NearGates, Over, Proof, Scratch, Undecodable,
-    inspect_keeping_violations,
+    ContentLimits, InspectOptions, InspectVerdict, Inspection, NearGates, Proof, Scratch,
+    SizeViolation, Undecodable, inspect_keeping_violations,
 };
 use crate::batch::{
-    BATCH_HEADER_BYTES, BatchHeader, Message, MessageStream, RecordError, RecordSizes, Rewritten,
-    as_one_batch, messages,
+    BATCH_HEADER_BYTES, BatchHeader, Message, MessageStream, RecordError, RecordSizes,
+    RewrittenBatch, as_one_batch, messages,
 };
-use crate::codec::{DecodeError, End, Output, crc32, upper_bound};
+use crate::codec::{DecodeError, DecodeOutcome, DecodeSink, crc32, upper_bound};
 use crate::vocabulary::{Codec, Size};
 
 /// Inspects a message set. In the result, `proof` is the most expensive method that any message needed, and
 /// `uncompressed` is the largest uncompressed size found. `records` and `largest` are not set.
 pub fn inspect_message_set(
     set: &[u8],
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     scratch.sizes.clear();
     scratch.overs.clear();
-    let mut combined = Inspection::new(Judgement::Within, Proof::Header);
+    let mut combined = Inspection::new(InspectVerdict::Within, Proof::Header);
     let mut index = 0u32;
     for message in messages(set) {
         // The broker rejects a malformed set itself.
@@ -52,7 +52,7 @@ pub fn inspect_message_set(
         combined.near = combined.near.and(one.near);
         combined.is_cut |= one.is_cut;
         combined.uncompressed = larger(combined.uncompressed, one.uncompressed);
-        if one.finding != Judgement::Within && combined.finding == Judgement::Within {
+        if one.finding != InspectVerdict::Within && combined.finding == InspectVerdict::Within {
             combined.finding = offset_record_index(one.finding, index);
             if !effort.checks_all_gates() {
                 break;
@@ -60,7 +60,7 @@ pub fn inspect_message_set(
         }
         index = index.saturating_add(count);
     }
-    if (combined.finding == Judgement::Within || effort.checks_all_gates())
+    if (combined.finding == InspectVerdict::Within || effort.checks_all_gates())
         && let Some(batch) = as_one_batch(set)
     {
         let size = Size::Exact(batch.batch_bytes());
@@ -71,11 +71,11 @@ pub fn inspect_message_set(
             let is_crc_valid = messages(set)
                 .flatten()
                 .all(|message| crc32(message.checked()) == message.crc);
-            if combined.finding == Judgement::Within {
+            if combined.finding == InspectVerdict::Within {
                 combined.finding = if is_crc_valid {
-                    Judgement::Over(over)
+                    InspectVerdict::Over(over)
                 } else {
-                    Judgement::BadCrc
+                    InspectVerdict::BadCrc
                 };
             }
             if is_crc_valid && effort.checks_all_gates() {
@@ -91,13 +91,13 @@ fn larger(a: Option<Size>, b: Option<Size>) -> Option<Size> {
 }
 
 /// Adds `index` to the offending record's index, so that it counts from the start of the set.
-fn offset_record_index(finding: Judgement, index: u32) -> Judgement {
+fn offset_record_index(finding: InspectVerdict, index: u32) -> InspectVerdict {
     match finding {
-        Judgement::Over(mut over) => {
+        InspectVerdict::Over(mut over) => {
             if let Some(record) = &mut over.record {
                 record.index = record.index.saturating_add(index);
             }
-            Judgement::Over(over)
+            InspectVerdict::Over(over)
         }
         other => other,
     }
@@ -106,18 +106,18 @@ fn offset_record_index(finding: Judgement, index: u32) -> Judgement {
 /// Inspects one message. Also returns the number of messages that it contains.
 fn inspect_message(
     message: &Message<'_>,
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> (Inspection, u32) {
     let resolved = ResolvedLimits::new(limits, message.wire_bytes(), effort.near_share());
     let (found, count) = measure_message(message, &resolved, effort, scratch);
     let is_refused = matches!(
         found.finding,
-        Judgement::Over(_) | Judgement::Undecodable(_)
+        InspectVerdict::Over(_) | InspectVerdict::Undecodable(_)
     );
     if is_refused && crc32(message.checked()) != message.crc {
-        return (Inspection::new(Judgement::BadCrc, found.proof), count);
+        return (Inspection::new(InspectVerdict::BadCrc, found.proof), count);
     }
     (found, count)
 }
@@ -125,7 +125,7 @@ fn inspect_message(
 fn measure_message(
     message: &Message<'_>,
     resolved: &ResolvedLimits,
-    effort: Effort,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> (Inspection, u32) {
     let Scratch {
@@ -134,7 +134,7 @@ fn measure_message(
     let overs = effort.checks_all_gates().then_some(overs);
     let unreadable = |reason| {
         (
-            Inspection::new(Judgement::Undecodable(reason), Proof::Header),
+            Inspection::new(InspectVerdict::Undecodable(reason), Proof::Header),
             1,
         )
     };
@@ -155,7 +155,7 @@ fn measure_message(
         }
         let finding = tally
             .first_violation
-            .map_or(Judgement::Within, Judgement::Over);
+            .map_or(InspectVerdict::Within, InspectVerdict::Over);
         let inspection = Inspection {
             near: tally.near.and(resolved.batch_near(size)),
             ..Inspection::new(finding, Proof::Walk).measured(size)
@@ -171,7 +171,7 @@ fn measure_message(
         && resolved.are_far_from_message(batch_overhead_bytes, bound.at_most, bound.is_exact)
     {
         // The number of inner messages is unknown. This affects only the record indexes in error messages.
-        let mut within = Inspection::new(Judgement::Within, Proof::UpperBound);
+        let mut within = Inspection::new(InspectVerdict::Within, Proof::UpperBound);
         if bound.is_exact {
             let size = overhead_bytes.saturating_add(bound.at_most);
             within.near = resolved.batch_near(Size::Exact(size));
@@ -181,7 +181,7 @@ fn measure_message(
     let mut sink = MessageSink {
         stream: Ok(MessageStream::new(message.magic)),
         tally: Tally::new(resolved, None, None).collect_violations(overs),
-        as_batch: Rewritten::default(),
+        as_batch: RewrittenBatch::default(),
         decoded: 0,
     };
     let cap = resolved
@@ -194,12 +194,12 @@ fn measure_message(
     };
     let end = decoder.decode(value, &mut sink);
     let (decoded, count) = sink.conclude(end, resolved, overhead_bytes);
-    let is_cut = end == Ok(End::OverCap) && cap == effort.decode_at_most_bytes();
+    let is_cut = end == Ok(DecodeOutcome::OverCap) && cap == effort.decode_at_most_bytes();
     let mut found = Inspection { is_cut, ..decoded };
     if bound.is_some() {
         // The decode served only to find near limits, so its errors do not change the verdict.
         found = Inspection {
-            finding: Judgement::Within,
+            finding: InspectVerdict::Within,
             proof: Proof::UpperBound,
             uncompressed: None,
             ..found
@@ -213,11 +213,11 @@ struct MessageSink<'a> {
     stream: Result<MessageStream, RecordError>,
     tally: Tally<'a>,
     /// The batch to which a broker converts the messages.
-    as_batch: Rewritten,
+    as_batch: RewrittenBatch,
     decoded: u64,
 }
 
-impl Output for MessageSink<'_> {
+impl DecodeSink for MessageSink<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded = self.decoded.saturating_add(bytes.len() as u64);
         let Ok(stream) = &mut self.stream else {
@@ -244,7 +244,7 @@ impl Output for MessageSink<'_> {
 impl MessageSink<'_> {
     fn conclude(
         self,
-        end: Result<End, DecodeError>,
+        end: Result<DecodeOutcome, DecodeError>,
         resolved: &ResolvedLimits,
         overhead_bytes: u64,
     ) -> (Inspection, u32) {
@@ -252,23 +252,23 @@ impl MessageSink<'_> {
             .saturating_add(self.decoded)
             .max(self.as_batch.batch_bytes());
         let size = match end {
-            Ok(End::Complete) => Size::Exact(so_far),
+            Ok(DecodeOutcome::Complete) => Size::Exact(so_far),
             _ => Size::AtLeast(so_far),
         };
         let messages = self.stream.and_then(|stream| stream.finish());
         if let Some(overs) = self.tally.violations {
             overs.extend(resolved.batch_violations(size));
         }
-        let over: Option<Over> = self
+        let over: Option<SizeViolation> = self
             .tally
             .first_violation
             .or_else(|| resolved.batch_violation(size));
         let finding = match (over, end, messages) {
-            (Some(over), _, _) => Judgement::Over(over),
-            (None, Err(error), _) => Judgement::Undecodable(Undecodable::Payload(error)),
-            (None, Ok(End::OverCap), _) => Judgement::Unfinished,
-            (None, Ok(_), Err(error)) => Judgement::Undecodable(Undecodable::Records(error)),
-            (None, Ok(_), Ok(_)) => Judgement::Within,
+            (Some(over), _, _) => InspectVerdict::Over(over),
+            (None, Err(error), _) => InspectVerdict::Undecodable(Undecodable::Payload(error)),
+            (None, Ok(DecodeOutcome::OverCap), _) => InspectVerdict::Unfinished,
+            (None, Ok(_), Err(error)) => InspectVerdict::Undecodable(Undecodable::Records(error)),
+            (None, Ok(_), Ok(_)) => InspectVerdict::Within,
         };
         let inspection = Inspection {
             decoded_bytes: self.decoded,

@@ -2,7 +2,7 @@
 
 /// The index and sizes of one record of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecordAt {
+pub struct RecordSummary {
     /// The zero-based index, as in the `record_errors` of a Produce response.
     pub index: u32,
     /// The encoded size of the record.

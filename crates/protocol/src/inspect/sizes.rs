@@ -9,9 +9,9 @@ const BOUNDS: usize = SIZE_BOUNDS_BYTES.len();
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sizes {
     /// The encoded sizes.
-    pub record_bytes: SizesTally,
+    pub record_bytes: SizeBuckets,
     /// The Java producer's estimates.
-    pub estimate_bytes: SizesTally,
+    pub estimate_bytes: SizeBuckets,
     /// The largest key, value and headers, which may come from different records.
     pub largest: LargestParts,
 }
@@ -47,7 +47,7 @@ impl Sizes {
 
 /// A histogram of sizes with the bounds of [`SIZE_BOUNDS_BYTES`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SizesTally {
+pub struct SizeBuckets {
     /// The count per bucket. The last bucket holds sizes above all bounds.
     counts: [u32; BOUNDS + 1],
     count: u32,
@@ -56,7 +56,7 @@ pub struct SizesTally {
     largest: u64,
 }
 
-impl SizesTally {
+impl SizeBuckets {
     /// Returns the number of sizes.
     #[inline]
     pub const fn count(&self) -> u32 {
@@ -112,7 +112,7 @@ impl SizesTally {
 mod tests {
     use super::*;
 
-    fn by_bound(tally: &SizesTally) -> impl Iterator<Item = (Option<u64>, u32)> {
+    fn by_bound(tally: &SizeBuckets) -> impl Iterator<Item = (Option<u64>, u32)> {
         let buckets = tally.by_bucket().iter().enumerate();
         buckets.map(|(at, count)| (SIZE_BOUNDS_BYTES.get(at).copied(), *count))
     }
@@ -131,7 +131,7 @@ mod tests {
             ((1 << 30) + 1, None),
             (u64::MAX, None),
         ] {
-            let mut tally = SizesTally::default();
+            let mut tally = SizeBuckets::default();
             tally.add(bytes);
             let counts: Vec<_> = by_bound(&tally).filter(|(_, count)| *count > 0).collect();
             assert_eq!(counts, [(bound, 1)], "{bytes}");
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn bounds_of_size_classes_ascend() {
-        let mut tally = SizesTally::default();
+        let mut tally = SizeBuckets::default();
         tally.add(u64::MAX);
         let bounds: Vec<_> = by_bound(&tally).map_while(|(bound, _)| bound).collect();
         assert_eq!(bounds.len(), BOUNDS);

@@ -2,12 +2,12 @@
 
 use std::ops::ControlFlow;
 
-use super::Over;
+use super::SizeViolation;
 use super::limits::ResolvedLimits;
 use super::near::NearGates;
 use super::sizes::Sizes;
-use crate::batch::{RecordSizes, Rewritten};
-use crate::inspect::RecordAt;
+use crate::batch::{RecordSizes, RewrittenBatch};
+use crate::inspect::RecordSummary;
 use crate::vocabulary::Size;
 
 /// The number of bytes that are measured after the first violation. This lets a refusal report an exact size and the
@@ -19,15 +19,15 @@ pub(super) struct Tally<'a> {
     resolved: &'a ResolvedLimits,
     sizes: Option<&'a mut Sizes>,
     /// The first violation of each gate, if requested.
-    pub(super) violations: Option<&'a mut Vec<Over>>,
+    pub(super) violations: Option<&'a mut Vec<SizeViolation>>,
     index: u32,
     grace_left: u64,
     /// Records up to this size affect nothing except the index.
     skip_up_to_bytes: u64,
     /// The rewritten batch, if the broker rewrites it.
-    rewritten: Option<Rewritten>,
-    pub(super) first_violation: Option<Over>,
-    pub(super) largest: Option<RecordAt>,
+    rewritten: Option<RewrittenBatch>,
+    pub(super) first_violation: Option<SizeViolation>,
+    pub(super) largest: Option<RecordSummary>,
     /// The record gates whose limits some record was near.
     pub(super) near: NearGates,
 }
@@ -35,7 +35,7 @@ pub(super) struct Tally<'a> {
 impl<'a> Tally<'a> {
     pub(super) fn new(
         resolved: &'a ResolvedLimits,
-        first_violation: Option<Over>,
+        first_violation: Option<SizeViolation>,
         sizes: Option<&'a mut Sizes>,
     ) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl<'a> Tally<'a> {
             index: 0,
             grace_left: GRACE_BYTES,
             skip_up_to_bytes: 0,
-            rewritten: resolved.is_rewritten.then(Rewritten::default),
+            rewritten: resolved.is_rewritten.then(RewrittenBatch::default),
             first_violation,
             largest: None,
             near: NearGates::NONE,
@@ -53,7 +53,10 @@ impl<'a> Tally<'a> {
     }
 
     /// Collects the first violation of each gate in `violations`, instead of stopping after the first overall.
-    pub(super) fn collect_violations(mut self, violations: Option<&'a mut Vec<Over>>) -> Self {
+    pub(super) fn collect_violations(
+        mut self,
+        violations: Option<&'a mut Vec<SizeViolation>>,
+    ) -> Self {
         self.violations = violations;
         self
     }
@@ -168,7 +171,7 @@ impl<'a> Tally<'a> {
             return;
         };
         for (gate, bytes, limit_bytes) in self.resolved.record_violations(sizes) {
-            let violation = Over {
+            let violation = SizeViolation {
                 gate,
                 size: size(bytes),
                 limit_bytes,
@@ -187,9 +190,9 @@ impl<'a> Tally<'a> {
         index: u32,
         sizes: &RecordSizes,
         size: impl Fn(u64) -> Size,
-    ) -> Option<Over> {
+    ) -> Option<SizeViolation> {
         let (gate, bytes, limit_bytes) = self.resolved.record_violation(sizes)?;
-        Some(Over {
+        Some(SizeViolation {
             gate,
             size: size(bytes),
             limit_bytes,
@@ -210,7 +213,7 @@ impl<'a> Tally<'a> {
     }
 }
 
-impl Over {
+impl SizeViolation {
     /// Returns whether this violation is of record `index` and was found before that record was complete.
     fn is_partial(&self, index: u32) -> bool {
         matches!(self.size, Size::AtLeast(_))
@@ -218,8 +221,8 @@ impl Over {
     }
 }
 
-pub(super) const fn record_at(index: u32, sizes: &RecordSizes) -> RecordAt {
-    RecordAt {
+pub(super) const fn record_at(index: u32, sizes: &RecordSizes) -> RecordSummary {
+    RecordSummary {
         index,
         record_bytes: sizes.record_bytes,
         key_bytes: sizes.key_bytes,

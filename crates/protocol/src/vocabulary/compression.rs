@@ -32,7 +32,7 @@ impl Codec {
 
     /// Returns this codec's element of `values`, which is in the order of [`Codec::ALL`].
     #[inline]
-    pub const fn of_each<T>(self, values: &[T; Self::ALL.len()]) -> &T {
+    pub const fn select<T>(self, values: &[T; Self::ALL.len()]) -> &T {
         let [none, gzip, snappy, lz4, zstd] = values;
         match self {
             Self::None => none,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Gate, Source};
+use super::{Gate, LimitSource};
 
 /// A measured size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,13 +32,13 @@ pub struct Limit {
     /// that the ratio allows.
     pub value: u64,
     /// The origin of the limit.
-    pub source: Source,
-    /// The name of the rule (or `limits`) for [`Source::Rule`], or of the member topic for [`Source::Family`].
+    pub source: LimitSource,
+    /// The name of the rule (or `limits`) for [`LimitSource::Rule`], or of the member topic for [`LimitSource::Family`].
     pub name: Option<Arc<str>>,
-    /// The adjustment by `families.headroom`. For [`Source::Family`], it was subtracted from the member's limit.
+    /// The adjustment by `families.headroom`. For [`LimitSource::Family`], it was subtracted from the member's limit.
     /// Otherwise it was added, because the topic inherits the limits of its main topic.
     pub headroom_bytes: u64,
-    /// For [`Source::Family`], the origin of the member's limit, unless that is the broker's limit for the member.
+    /// For [`LimitSource::Family`], the origin of the member's limit, unless that is the broker's limit for the member.
     pub member_limit: Option<MemberLimit>,
 }
 

@@ -11,7 +11,7 @@ mod tail;
 
 pub use tail::{TailKind, has_addresses, rewrite_tail, rewrite_tail_in_place};
 
-use super::{Malformed, Reader, Reason, Writer, api};
+use super::{Malformed, MalformedReason, Reader, Writer, api};
 
 /// The mapping from brokers to the addresses that are advertised to clients.
 pub trait AddressMap {
@@ -48,7 +48,7 @@ pub fn rewrite(
         api::DESCRIBE_CLUSTER => describe_cluster(&mut copy, version)?,
         api::DESCRIBE_QUORUM => describe_quorum(&mut copy, version)?,
         api::SHARE_ACKNOWLEDGE => share_acknowledge(&mut copy, version)?,
-        _ => return Err(Malformed::new("api_key", Reason::InvalidValue)),
+        _ => return Err(Malformed::new("api_key", MalformedReason::InvalidValue)),
     }
     let rest = r.rest();
     w.raw(rest);
@@ -90,7 +90,7 @@ pub fn rewrite_metadata_head(
     match metadata_brokers(r, &mut w, version, length, map) {
         Ok(()) => {}
         Err(Malformed {
-            reason: Reason::Truncated,
+            reason: MalformedReason::Truncated,
             ..
         }) if (head.len() as u64) < u64::from(length).saturating_add(4) => {
             return Ok(None);
@@ -135,7 +135,7 @@ fn metadata_brokers(
         copy.int32("brokers")?.max(0).unsigned_abs()
     };
     if brokers > length {
-        return Err(Malformed::new("brokers", Reason::ImpossibleCount));
+        return Err(Malformed::new("brokers", MalformedReason::ImpossibleCount));
     }
     for _ in 0..brokers {
         copy.node("node_id")?;

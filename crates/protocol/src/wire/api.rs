@@ -1,6 +1,6 @@
 //! API keys, the versions that sizegate supports, and the header fields common to all frames.
 
-use super::{Malformed, Reader, Reason};
+use super::{Malformed, MalformedReason, Reader};
 
 /// The client id of sizegate's own Fetch requests. A proxy never redeems tickets for it, so that a command sees what is
 /// stored even if it is pointed at a proxy.
@@ -82,7 +82,7 @@ pub const HEAD_BYTES: usize = 12;
 pub const PREFIX_BYTES: usize = 4;
 
 /// The minimum size of a request: its API key, version and correlation id.
-pub const SHORTEST_REQUEST_BYTES: u32 = 8;
+pub const MIN_REQUEST_BYTES: u32 = 8;
 
 /// The first twelve bytes of a request frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,9 +142,12 @@ pub const PROXY_PROTOCOL: &str = "proxy_protocol";
 #[inline]
 pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     match u32::try_from(declared) {
-        Err(_) => Err(Malformed::new("request_length", Reason::NegativeLength)),
-        Ok(n) if n < SHORTEST_REQUEST_BYTES => {
-            Err(Malformed::new("request_length", Reason::Truncated))
+        Err(_) => Err(Malformed::new(
+            "request_length",
+            MalformedReason::NegativeLength,
+        )),
+        Ok(n) if n < MIN_REQUEST_BYTES => {
+            Err(Malformed::new("request_length", MalformedReason::Truncated))
         }
         Ok(n) => Ok(n),
     }

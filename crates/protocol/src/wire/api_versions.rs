@@ -7,7 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Malformed, Reader, Reason, api};
+use super::{Malformed, MalformedReason, Reader, api};
 use crate::error_code::UNSUPPORTED_VERSION;
 use crate::text::{first_chars, printable};
 
@@ -88,7 +88,7 @@ pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
             .get_mut(at..)
             .and_then(|bytes| bytes.first_chunk_mut())
             .map(|bytes| *bytes = highest.to_be_bytes())
-            .ok_or(Malformed::new("max_version", Reason::Truncated))?;
+            .ok_or(Malformed::new("max_version", MalformedReason::Truncated))?;
     }
     Ok(())
 }

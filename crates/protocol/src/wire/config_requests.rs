@@ -9,12 +9,12 @@ pub mod streams;
 
 use std::ops::Range;
 
-use super::splice::{Piece, Pieces};
-use super::{Malformed, Reader, Reason, api};
+use super::splice::{Piece, SpliceBuilder};
+use super::{Malformed, MalformedReason, Reader, api};
 
 /// The maximum number of entries plus governed configs in one request. A controller accepts at most 10,000
 /// (`MAX_RECORDS_PER_USER_OP`).
-pub const MOST_ENTRIES: usize = 32 * 1024;
+pub const MAX_ENTRIES: usize = 32 * 1024;
 
 /// `ConfigResource.Type.TOPIC`
 pub const RESOURCE_TOPIC: i8 = 2;
@@ -123,13 +123,13 @@ pub struct Resource {
     pub name: Range<usize>,
     /// The byte range of the whole entry.
     entry: Range<usize>,
-    /// The entry's governed configs, as indexes into [`Layout::configs`].
+    /// The entry's governed configs, as indexes into [`ConfigRequestLayout::configs`].
     configs: Range<usize>,
 }
 
 /// The positions of the entries in one request frame.
 #[derive(Debug)]
-pub struct Layout {
+pub struct ConfigRequestLayout {
     /// The kind of request.
     pub kind: ConfigApi,
     version: i16,
@@ -143,11 +143,11 @@ pub struct Layout {
     rest: Range<usize>,
 }
 
-impl Layout {
+impl ConfigRequestLayout {
     /// Parses a whole frame, including its length prefix.
     ///
     /// # Errors
-    /// Fails if Kafka would close the connection, or if there are more than [`MOST_ENTRIES`] entries.
+    /// Fails if Kafka would close the connection, or if there are more than [`MAX_ENTRIES`] entries.
     pub fn read(frame: &[u8], kind: ConfigApi, version: i16) -> Result<Self, Malformed> {
         let flexible = kind.is_flexible(version);
         let r = &mut Reader::new(frame);
@@ -166,8 +166,8 @@ impl Layout {
         };
         for _ in 0..count(r, flexible, "resources")? {
             layout.read_resource(r, flexible)?;
-            if layout.resources.len().saturating_add(layout.configs.len()) > MOST_ENTRIES {
-                return Err(Malformed::new("resources", Reason::TooLong));
+            if layout.resources.len().saturating_add(layout.configs.len()) > MAX_ENTRIES {
+                return Err(Malformed::new("resources", MalformedReason::TooLong));
             }
         }
         let rest_at = r.position();
@@ -192,7 +192,7 @@ impl Layout {
         };
         let name = r
             .string(flexible, "name")?
-            .ok_or(Malformed::new("name", Reason::NegativeLength))?;
+            .ok_or(Malformed::new("name", MalformedReason::NegativeLength))?;
         let name = r.position().saturating_sub(name.len())..r.position();
         if self.kind == ConfigApi::Create {
             skip_assignments(r, flexible)?;
@@ -225,13 +225,13 @@ impl Layout {
     /// Splices a request that has only the resources at the indexes in `kept`.
     pub fn splice(&self, kept: &[usize]) -> Vec<Piece> {
         let flexible = self.kind.is_flexible(self.version);
-        let mut pieces = Pieces::default();
-        pieces.original(api::PREFIX_BYTES..self.resources_at);
-        pieces.made(|w| w.count(flexible, kept.len()));
+        let mut pieces = SpliceBuilder::default();
+        pieces.push_original(api::PREFIX_BYTES..self.resources_at);
+        pieces.push_written(|w| w.count(flexible, kept.len()));
         for resource in kept.iter().filter_map(|at| self.resources.get(*at)) {
-            pieces.original(resource.entry.clone());
+            pieces.push_original(resource.entry.clone());
         }
-        pieces.original(self.rest.clone());
+        pieces.push_original(self.rest.clone());
         pieces.finish()
     }
 }
@@ -239,7 +239,7 @@ impl Layout {
 /// Reads the count of a non-nullable array.
 fn count(r: &mut Reader<'_>, flexible: bool, field: &'static str) -> Result<usize, Malformed> {
     r.count(flexible, field)?
-        .ok_or(Malformed::new(field, Reason::NegativeLength))
+        .ok_or(Malformed::new(field, MalformedReason::NegativeLength))
 }
 
 /// Skips the partition count, the replication factor and the replica assignments.
@@ -265,9 +265,10 @@ fn read_config(
     resource_type: i8,
     flexible: bool,
 ) -> Result<Option<(ConfigKey, Operation)>, Malformed> {
-    let name = r
-        .string(flexible, "config_name")?
-        .ok_or(Malformed::new("config_name", Reason::NegativeLength))?;
+    let name = r.string(flexible, "config_name")?.ok_or(Malformed::new(
+        "config_name",
+        MalformedReason::NegativeLength,
+    ))?;
     let operation = match kind {
         ConfigApi::Change => r.int8("config_operation")?,
         ConfigApi::Create | ConfigApi::Replace => SET,

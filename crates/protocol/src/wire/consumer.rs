@@ -15,7 +15,7 @@ use super::{HEAD_BYTES, Malformed, api};
 const LATEST: i64 = -1;
 
 /// An observer of a consumer's requests.
-pub trait Positioned {
+pub trait ConsumerRequestVisitor {
     /// Receives the request's `client_id`. This is always called first.
     fn client_id(&mut self, client_id: Option<&[u8]>);
     /// Receives the group that the request refers to.
@@ -57,7 +57,11 @@ impl ConsumerRequest {
     ///
     /// # Errors
     /// Fails if the request is malformed. The broker reports that to the client.
-    pub fn read(&mut self, chunk: &[u8], observer: &mut dyn Positioned) -> Result<(), Malformed> {
+    pub fn read(
+        &mut self,
+        chunk: &[u8],
+        observer: &mut dyn ConsumerRequestVisitor,
+    ) -> Result<(), Malformed> {
         let skipped = self.head_left.min(chunk.len());
         self.head_left = self.head_left.saturating_sub(skipped);
         let body = chunk.get(skipped..).unwrap_or_default();
@@ -83,7 +87,7 @@ fn message(api_key: i16) -> Option<(&'static Schema, RangeInclusive<i16>)> {
 struct Fields<'a> {
     name: &'a mut Vec<u8>,
     partition: &'a mut i32,
-    observer: &'a mut dyn Positioned,
+    observer: &'a mut dyn ConsumerRequestVisitor,
 }
 
 impl Visitor for Fields<'_> {

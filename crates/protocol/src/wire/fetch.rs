@@ -7,7 +7,7 @@
 //! Buffered messages are parsed by [`super::fetch_request`] and [`super::fetch_response`].
 
 use super::produce::TopicKey;
-use super::record_batch::{LEAST_LENGTH, LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
+use super::record_batch::{LOG_OVERHEAD_BYTES, MIN_LENGTH, UP_TO_MAGIC_BYTES};
 use super::walk::{Visitor, Walker};
 
 /// The Fetch versions whose responses can be read. Brokers dropped older versions in Kafka 4.
@@ -238,7 +238,7 @@ impl BatchScanner {
         self.head_bytes = 0;
         let [o, p, q, r, s, t, u, v, a, b, c, d, _, _, _, _, magic] = self.head;
         let length = i32::from_be_bytes([a, b, c, d]);
-        if length < LEAST_LENGTH || magic > 2 {
+        if length < MIN_LENGTH || magic > 2 {
             self.is_skipping = true;
             return;
         }

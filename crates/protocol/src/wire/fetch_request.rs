@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use super::produce::{MOST_ENTRIES, TopicKey};
-use super::{Malformed, Reader, Reason, api};
+use super::produce::{MAX_ENTRIES, TopicKey};
+use super::{Malformed, MalformedReason, Reader, api};
 
 /// The first version with compact arrays and tagged fields.
 pub const FIRST_FLEXIBLE_VERSION: i16 = 12;
@@ -27,7 +27,7 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub struct FetchTopicEntry {
     /// The position of the encoded name or id, including its length.
     pub(super) key: Range<usize>,
-    /// The topic's range in the layout's `partitions`, or in [`Layout::forgotten_partitions`].
+    /// The topic's range in the layout's `partitions`, or in [`FetchRequestLayout::forgotten_partitions`].
     pub partitions: Range<usize>,
 }
 
@@ -39,14 +39,14 @@ impl FetchTopicEntry {
     pub fn key<'a>(&self, frame: &'a [u8], version: i16) -> Result<TopicKey<'a>, Malformed> {
         let encoded = frame
             .get(self.key.clone())
-            .ok_or(Malformed::new("topic", Reason::Truncated))?;
+            .ok_or(Malformed::new("topic", MalformedReason::Truncated))?;
         read_key(&mut Reader::new(encoded), version)
     }
 }
 
 /// One partition entry of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartitionEntry {
+pub struct FetchRequestPartition {
     /// `partition`
     pub index: i32,
     /// `fetch_offset`
@@ -59,7 +59,7 @@ pub struct PartitionEntry {
 
 /// The fields of one request frame and their positions.
 #[derive(Debug, Default)]
-pub struct Layout {
+pub struct FetchRequestLayout {
     version: i16,
     /// −1 for a consumer. Any other id is a follower, which replicates records as they are stored.
     pub replica_id: i32,
@@ -79,14 +79,14 @@ pub struct Layout {
     /// All topic entries, in request order.
     pub topics: Vec<FetchTopicEntry>,
     /// All partition entries, in request order.
-    pub partitions: Vec<PartitionEntry>,
+    pub partitions: Vec<FetchRequestPartition>,
     /// The topics from which partitions are removed from the fetch session.
     pub forgotten: Vec<FetchTopicEntry>,
     /// The partitions that are removed.
     pub forgotten_partitions: Vec<i32>,
 }
 
-impl Layout {
+impl FetchRequestLayout {
     /// Parses a complete frame, including its length prefix.
     ///
     /// # Errors
@@ -145,7 +145,7 @@ impl Layout {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
         let count = r
             .count(flexible, field)?
-            .ok_or(Malformed::new(field, Reason::NegativeLength))?;
+            .ok_or(Malformed::new(field, MalformedReason::NegativeLength))?;
         let existing = [
             self.topics.len(),
             self.partitions.len(),
@@ -153,8 +153,8 @@ impl Layout {
             self.forgotten_partitions.len(),
         ];
         let existing = existing.into_iter().fold(0, usize::saturating_add);
-        if existing.saturating_add(count) > MOST_ENTRIES {
-            return Err(Malformed::new(field, Reason::TooLong));
+        if existing.saturating_add(count) > MAX_ENTRIES {
+            return Err(Malformed::new(field, MalformedReason::TooLong));
         }
         Ok(count)
     }
@@ -183,7 +183,7 @@ impl Layout {
             if flexible {
                 r.skip_tags("partition_tags")?;
             }
-            self.partitions.push(PartitionEntry {
+            self.partitions.push(FetchRequestPartition {
                 index,
                 fetch_offset,
                 max_bytes,
@@ -231,7 +231,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Returns the name or id of an entry of [`Layout::topics`] or [`Layout::forgotten`].
+    /// Returns the name or id of an entry of [`FetchRequestLayout::topics`] or [`FetchRequestLayout::forgotten`].
     ///
     /// # Errors
     /// Fails if `frame` is not the frame that was parsed.
@@ -243,8 +243,8 @@ impl Layout {
         topic.key(frame, self.version)
     }
 
-    /// Returns the partitions of an entry of [`Layout::topics`].
-    pub fn partitions_of(&self, topic: &FetchTopicEntry) -> &[PartitionEntry] {
+    /// Returns the partitions of an entry of [`FetchRequestLayout::topics`].
+    pub fn partitions_of(&self, topic: &FetchTopicEntry) -> &[FetchRequestPartition] {
         let partitions = self.partitions.get(topic.partitions.clone());
         partitions.unwrap_or_default()
     }
@@ -266,7 +266,7 @@ impl Layout {
     }
 }
 
-impl PartitionEntry {
+impl FetchRequestPartition {
     /// Lowers this partition's limit in `frame` to at most `max`.
     pub fn lower_max_bytes(&self, frame: &mut [u8], max: i32) {
         if self.max_bytes > max {
@@ -289,7 +289,7 @@ pub(super) fn read_key<'a>(r: &mut Reader<'a>, version: i16) -> Result<TopicKey<
     }
     r.string(version >= FIRST_FLEXIBLE_VERSION, "topic")?
         .map(TopicKey::Name)
-        .ok_or(Malformed::new("topic", Reason::NegativeLength))
+        .ok_or(Malformed::new("topic", MalformedReason::NegativeLength))
 }
 
 #[cfg(test)]
@@ -379,7 +379,7 @@ mod tests {
         for version in 4..=18 {
             let written = request(version, -1);
             let original = frame(&written, version);
-            let layout = Layout::read(&original, version).unwrap();
+            let layout = FetchRequestLayout::read(&original, version).unwrap();
             assert_eq!(layout.replica_id, -1, "{version}");
             assert_eq!(layout.max_bytes, 50 << 20);
             assert_eq!(layout.isolation_level, 1);
@@ -430,7 +430,12 @@ mod tests {
     fn a_follower_is_told_from_a_consumer() {
         for version in 4..=18 {
             let frame = frame(&request(version, 2), version);
-            assert_eq!(Layout::read(&frame, version).unwrap().replica_id, 2);
+            assert_eq!(
+                FetchRequestLayout::read(&frame, version)
+                    .unwrap()
+                    .replica_id,
+                2
+            );
         }
     }
 
@@ -443,13 +448,13 @@ mod tests {
             }
             let frame = frame(&written, version.max(4));
             for end in 0..frame.len() {
-                assert!(Layout::read(&frame[..end], version.max(4)).is_err());
+                assert!(FetchRequestLayout::read(&frame[..end], version.max(4)).is_err());
             }
             for at in 12..frame.len() {
                 for bits in [0xff, 0x80, 0x01] {
                     let mut changed = frame.clone();
                     changed[at] ^= bits;
-                    let _ = Layout::read(&changed, version);
+                    let _ = FetchRequestLayout::read(&changed, version);
                 }
             }
         }
@@ -462,8 +467,8 @@ mod tests {
         let at = 12 + 2 + 8 + 4 * 4 + 1;
         frame[at..at + 4].copy_from_slice(&i32::MAX.to_be_bytes());
         assert_eq!(
-            Layout::read(&frame, 4).unwrap_err().reason,
-            Reason::ImpossibleCount
+            FetchRequestLayout::read(&frame, 4).unwrap_err().reason,
+            MalformedReason::ImpossibleCount
         );
     }
 }

@@ -10,16 +10,16 @@ use super::addresses::{self, AddressMap, TailKind};
 use super::fetch_request::{
     FIRST_FLEXIBLE_VERSION, FIRST_SESSION_VERSION, FetchTopicEntry, read_key,
 };
-use super::produce::{MOST_ENTRIES, TopicKey};
-use super::splice::{Piece, Pieces, chain_bytes};
-use super::{Malformed, Reader, Reason, Writer, api};
+use super::produce::{MAX_ENTRIES, TopicKey};
+use super::splice::{Piece, SpliceBuilder, chain_bytes};
+use super::{Malformed, MalformedReason, Reader, Writer, api};
 
 /// The first version that lists the endpoints of new leaders (KIP-951).
 const FIRST_ENDPOINTS_VERSION: i16 = 16;
 
 /// An aborted transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Aborted {
+pub struct AbortedTransaction {
     /// `producer_id`
     pub producer_id: i64,
     /// `first_offset`
@@ -28,14 +28,14 @@ pub struct Aborted {
 
 /// One partition entry of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionEntry {
+pub struct FetchResponsePartition {
     /// `partition_index`
     pub index: i32,
     /// `error_code`
     pub error_code: i16,
     /// The position of `error_code` in the frame.
     error_code_at: usize,
-    /// The partition's range in [`Layout::aborted`].
+    /// The partition's range in [`FetchResponseLayout::aborted`].
     pub aborted: Range<usize>,
     /// The position of the length of `records`.
     records_at: usize,
@@ -56,7 +56,7 @@ pub struct Replacement {
 
 /// The fields of one response frame and their positions.
 #[derive(Debug, Default)]
-pub struct Layout {
+pub struct FetchResponseLayout {
     version: i16,
     /// The top-level `error_code`; 0 before version 7.
     pub error_code: i16,
@@ -65,14 +65,14 @@ pub struct Layout {
     /// All topic entries, in response order.
     pub topics: Vec<FetchTopicEntry>,
     /// All partition entries, in response order.
-    pub partitions: Vec<PartitionEntry>,
+    pub partitions: Vec<FetchResponsePartition>,
     /// All aborted transactions.
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTransaction>,
     /// The position of the top-level tagged fields.
     tail_at: usize,
 }
 
-impl Layout {
+impl FetchResponseLayout {
     /// Parses a complete frame, including its length prefix.
     ///
     /// # Errors
@@ -117,8 +117,8 @@ impl Layout {
         let count = r.count(flexible, field)?.unwrap_or(0);
         let existing = [self.topics.len(), self.partitions.len(), self.aborted.len()];
         let existing = existing.into_iter().fold(0, usize::saturating_add);
-        if existing.saturating_add(count) > MOST_ENTRIES {
-            return Err(Malformed::new(field, Reason::TooLong));
+        if existing.saturating_add(count) > MAX_ENTRIES {
+            return Err(Malformed::new(field, MalformedReason::TooLong));
         }
         Ok(count)
     }
@@ -142,7 +142,7 @@ impl Layout {
         Ok(())
     }
 
-    fn read_partition(&mut self, r: &mut Reader<'_>) -> Result<PartitionEntry, Malformed> {
+    fn read_partition(&mut self, r: &mut Reader<'_>) -> Result<FetchResponsePartition, Malformed> {
         let version = self.version;
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let index = r.int32("partition_index")?;
@@ -155,7 +155,7 @@ impl Layout {
         }
         let aborted_at = self.aborted.len();
         for _ in 0..self.count(r, "aborted_transactions")? {
-            self.aborted.push(Aborted {
+            self.aborted.push(AbortedTransaction {
                 producer_id: r.int64("producer_id")?,
                 first_offset: r.int64("first_offset")?,
             });
@@ -172,7 +172,7 @@ impl Layout {
         if flexible {
             r.skip_tags("partition_tags")?;
         }
-        Ok(PartitionEntry {
+        Ok(FetchResponsePartition {
             index,
             error_code,
             error_code_at,
@@ -207,7 +207,7 @@ impl Layout {
         map: &dyn AddressMap,
     ) -> Result<Vec<Bytes>, Malformed> {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
-        let mut pieces = Pieces::default();
+        let mut pieces = SpliceBuilder::default();
         let mut copied_to = api::PREFIX_BYTES;
         for (entry, partition) in self.partitions.iter().enumerate() {
             let Some(Replacement {
@@ -218,18 +218,18 @@ impl Layout {
                 continue;
             };
             if let Some(code) = error_code {
-                pieces.original(copied_to..partition.error_code_at);
-                pieces.made(|w| w.int16(code));
+                pieces.push_original(copied_to..partition.error_code_at);
+                pieces.push_written(|w| w.int16(code));
                 copied_to = partition.error_code_at.saturating_add(2);
             }
-            pieces.original(copied_to..partition.records_at);
-            pieces.made(|w| w.count(flexible, chain_bytes(&records)));
+            pieces.push_original(copied_to..partition.records_at);
+            pieces.push_written(|w| w.count(flexible, chain_bytes(&records)));
             for bytes in records {
-                pieces.brought(bytes);
+                pieces.push_buffer(bytes);
             }
             copied_to = partition.records_end;
         }
-        pieces.original(copied_to..self.tail_at);
+        pieces.push_original(copied_to..self.tail_at);
         self.splice_tail(frame, &mut pieces, map)?;
         Ok(into_bytes(frame, pieces.finish()))
     }
@@ -237,7 +237,7 @@ impl Layout {
     fn splice_tail(
         &self,
         frame: &[u8],
-        pieces: &mut Pieces,
+        pieces: &mut SpliceBuilder,
         map: &dyn AddressMap,
     ) -> Result<(), Malformed> {
         let tail = frame.get(self.tail_at..).unwrap_or_default();
@@ -245,9 +245,9 @@ impl Layout {
             && addresses::has_addresses(tail, TailKind::Fetch)?;
         if names_brokers {
             let tail = addresses::rewrite_tail(tail, TailKind::Fetch, map)?;
-            pieces.brought(tail.into());
+            pieces.push_buffer(tail.into());
         } else {
-            pieces.original(self.tail_at..frame.len());
+            pieces.push_original(self.tail_at..frame.len());
         }
         Ok(())
     }
@@ -376,7 +376,7 @@ mod tests {
         for version in 4..=18 {
             let written = response(version);
             let original = frame(&written, version);
-            let layout = Layout::read(&original, version).unwrap();
+            let layout = FetchResponseLayout::read(&original, version).unwrap();
             assert_eq!(layout.partitions.len(), 6, "{version}");
             let aborted: Vec<i64> = layout.aborted[layout.partitions[2].aborted.clone()]
                 .iter()
@@ -420,7 +420,7 @@ mod tests {
             let frame = frame(&response(version), version);
             for end in 0..frame.len() {
                 assert!(
-                    Layout::read(&frame[..end], version).is_err(),
+                    FetchResponseLayout::read(&frame[..end], version).is_err(),
                     "{version} {end}"
                 );
             }
@@ -429,7 +429,7 @@ mod tests {
                     let mut changed = BytesMut::from(&frame[..]);
                     changed[at] ^= bits;
                     let changed = changed.freeze();
-                    if let Ok(layout) = Layout::read(&changed, version) {
+                    if let Ok(layout) = FetchResponseLayout::read(&changed, version) {
                         let _ = layout.splice(&changed, |_| Some(Replacement::default()), &Fixed);
                     }
                 }

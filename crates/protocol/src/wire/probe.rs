@@ -34,7 +34,7 @@ pub enum WriteAccess {
 
 /// The response to a probe.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ProbeAnswer<'a> {
+pub struct ProbeResult<'a> {
     /// Whether the broker served the request. During a SASL exchange it sends an error response instead, which lists no
     /// brokers, and then closes the connection.
     pub is_served: bool,
@@ -76,7 +76,7 @@ pub fn request(topics: &[&str]) -> (FrameHead, Vec<u8>) {
 }
 
 /// Reads a whole response frame to a probe of this version.
-pub fn read_answer(frame: &[u8], version: i16) -> Result<ProbeAnswer<'_>, Malformed> {
+pub fn read_result(frame: &[u8], version: i16) -> Result<ProbeResult<'_>, Malformed> {
     let r = &mut Reader::new(frame);
     r.take(8, "response_header")?;
     r.int32("throttle_time_ms")?;
@@ -95,7 +95,7 @@ pub fn read_answer(frame: &[u8], version: i16) -> Result<ProbeAnswer<'_>, Malfor
             topics.push(read_topic(r)?);
         }
     }
-    Ok(ProbeAnswer {
+    Ok(ProbeResult {
         is_served: brokers > 0,
         topics,
     })
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn a_response_without_brokers_is_no_proof_of_a_login() {
         let frame = encoded(&MetadataResponse::default(), LOGIN_VERSION);
-        assert!(!read_answer(&frame, LOGIN_VERSION).unwrap().is_served);
+        assert!(!read_result(&frame, LOGIN_VERSION).unwrap().is_served);
     }
 
     #[test]
@@ -185,12 +185,12 @@ mod tests {
                 .with_brokers(vec![MetadataResponseBroker::default()])
                 .with_topics(vec![topic]);
             let frame = encoded(&response, PERMISSIONS_VERSION);
-            let answer = read_answer(&frame, PERMISSIONS_VERSION).unwrap();
+            let answer = read_result(&frame, PERMISSIONS_VERSION).unwrap();
             assert!(answer.is_served);
             assert_eq!(answer.topics, [(&b"orders"[..], access)]);
             // Everything except the cluster's operations, which are not read, must be present.
             for cut in 0..frame.len() - 4 {
-                assert!(read_answer(&frame[..cut], PERMISSIONS_VERSION).is_err());
+                assert!(read_result(&frame[..cut], PERMISSIONS_VERSION).is_err());
             }
         }
     }

@@ -3,8 +3,8 @@
 //! Nothing is copied, and nothing is allocated based on a declared count. A request without some of its partitions can
 //! be spliced from the original bytes. Version 13 identifies topics by id instead of by name (KIP-516).
 //!
-//! A request can be parsed in three ways: [`Layout::read`] for a complete frame, [`Layout::read_ahead`] for an
-//! incomplete one, and [`Layout::read_same_shape`] for one that repeats the previous request's header.
+//! A request can be parsed in three ways: [`ProduceLayout::read`] for a complete frame, [`ProduceLayout::read_ahead`] for an
+//! incomplete one, and [`ProduceLayout::read_same_shape`] for one that repeats the previous request's header.
 
 mod partial;
 mod shape;
@@ -13,10 +13,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-pub use self::partial::Ahead;
+pub use self::partial::PartialParse;
 pub use self::shape::SameShape;
-use super::splice::{Piece, Pieces, chain_bytes};
-use super::{Malformed, Reader, Reason, api};
+use super::splice::{Piece, SpliceBuilder, chain_bytes};
+use super::{Malformed, MalformedReason, Reader, api};
 
 /// The first version with compact arrays and tagged fields.
 pub const FIRST_FLEXIBLE_VERSION: i16 = 9;
@@ -25,7 +25,7 @@ pub const FIRST_TOPIC_ID_VERSION: i16 = 13;
 
 /// The maximum number of topic and partition entries in one request. Kafka has no limit, but a parsed entry takes ten
 /// times the size of the shortest encoded one. No broker leads this many partitions.
-pub const MOST_ENTRIES: usize = 128 * 1024;
+pub const MAX_ENTRIES: usize = 128 * 1024;
 
 /// The size of `index`, which precedes a partition's records.
 const INDEX_BYTES: usize = 4;
@@ -47,7 +47,7 @@ pub enum TopicKey<'a> {
 pub struct TopicEntry {
     /// The byte range of the encoded name or id, including any length prefix.
     pub key: Range<usize>,
-    /// The topic's partitions, as indexes into [`Layout::partitions`].
+    /// The topic's partitions, as indexes into [`ProduceLayout::partitions`].
     pub partitions: Range<usize>,
     /// The byte range of the entry's tagged fields; empty before version 9.
     pub tags: Range<usize>,
@@ -68,24 +68,24 @@ impl PartitionEntry {
     /// Appends this entry to `pieces` with its records replaced by `chain`.
     fn splice_records(
         &self,
-        pieces: &mut Pieces,
+        pieces: &mut SpliceBuilder,
         flexible: bool,
         replaced: &Range<usize>,
         chain: &[Bytes],
     ) {
         let records_at = self.entry.start.saturating_add(INDEX_BYTES);
-        pieces.original(self.entry.start..records_at);
-        pieces.made(|w| w.count(flexible, chain_bytes(chain)));
+        pieces.push_original(self.entry.start..records_at);
+        pieces.push_written(|w| w.count(flexible, chain_bytes(chain)));
         for bytes in chain {
-            pieces.brought(bytes.clone());
+            pieces.push_buffer(bytes.clone());
         }
-        pieces.original(replaced.end..self.entry.end);
+        pieces.push_original(replaced.end..self.entry.end);
     }
 }
 
 /// The positions of the fields in one request frame. A layout is reused across requests.
 #[derive(Debug, Default)]
-pub struct Layout {
+pub struct ProduceLayout {
     /// `api_version`
     pub version: i16,
     /// `client_id`
@@ -107,15 +107,15 @@ pub struct Layout {
     pub topics: Vec<TopicEntry>,
     /// All partition entries, in request order.
     pub partitions: Vec<PartitionEntry>,
-    /// The bytes between the correlation id and the only partition, if [`Layout::keep_shape`] saved them.
+    /// The bytes between the correlation id and the only partition, if [`ProduceLayout::keep_shape`] saved them.
     shape: Vec<u8>,
 }
 
-impl Layout {
+impl ProduceLayout {
     /// Parses a whole frame, including its length prefix, into this layout.
     ///
     /// # Errors
-    /// Fails if Kafka would close the connection, or if there are more than [`MOST_ENTRIES`] entries.
+    /// Fails if Kafka would close the connection, or if there are more than [`MAX_ENTRIES`] entries.
     pub fn read(&mut self, frame: &[u8], version: i16) -> Result<(), Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let r = &mut Reader::new(frame);
@@ -157,7 +157,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Reads an entry count and checks the total against [`MOST_ENTRIES`].
+    /// Reads an entry count and checks the total against [`MAX_ENTRIES`].
     fn count(
         &self,
         r: &mut Reader<'_>,
@@ -166,10 +166,10 @@ impl Layout {
     ) -> Result<usize, Malformed> {
         let count = r
             .count(flexible, field)?
-            .ok_or(Malformed::new(field, Reason::NegativeLength))?;
+            .ok_or(Malformed::new(field, MalformedReason::NegativeLength))?;
         let so_far = self.topics.len().saturating_add(self.partitions.len());
-        if so_far.saturating_add(count) > MOST_ENTRIES {
-            return Err(Malformed::new(field, Reason::TooLong));
+        if so_far.saturating_add(count) > MAX_ENTRIES {
+            return Err(Malformed::new(field, MalformedReason::TooLong));
         }
         Ok(count)
     }
@@ -237,7 +237,7 @@ impl Layout {
     ) -> Result<TopicKey<'a>, Malformed> {
         let encoded = frame
             .get(topic.key.clone())
-            .ok_or(Malformed::new("topic", Reason::Truncated))?;
+            .ok_or(Malformed::new("topic", MalformedReason::Truncated))?;
         encoded_key(encoded, self.version)
     }
 
@@ -250,22 +250,22 @@ impl Layout {
         self.splice_with(kept, |_| None)
     }
 
-    /// Like [`Layout::splice`], but replaces the records of each partition entry for which `records` returns `Some`.
+    /// Like [`ProduceLayout::splice`], but replaces the records of each partition entry for which `records` returns `Some`.
     pub fn splice_with<'a>(
         &self,
         kept: &[(usize, Vec<usize>)],
         records: impl Fn(usize) -> Option<&'a [Bytes]>,
     ) -> Vec<Piece> {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
-        let mut pieces = Pieces::default();
-        pieces.original(api::PREFIX_BYTES..self.topics_at);
-        pieces.made(|w| w.count(flexible, kept.len()));
+        let mut pieces = SpliceBuilder::default();
+        pieces.push_original(api::PREFIX_BYTES..self.topics_at);
+        pieces.push_written(|w| w.count(flexible, kept.len()));
         for (topic, partitions) in kept {
             let Some(topic) = self.topics.get(*topic) else {
                 continue;
             };
-            pieces.original(topic.key.clone());
-            pieces.made(|w| w.count(flexible, partitions.len()));
+            pieces.push_original(topic.key.clone());
+            pieces.push_written(|w| w.count(flexible, partitions.len()));
             for &index in partitions {
                 let Some(partition) = self.partitions.get(index) else {
                     continue;
@@ -274,12 +274,12 @@ impl Layout {
                     (Some(chain), Some(replaced)) => {
                         partition.splice_records(&mut pieces, flexible, replaced, chain);
                     }
-                    _ => pieces.original(partition.entry.clone()),
+                    _ => pieces.push_original(partition.entry.clone()),
                 }
             }
-            pieces.original(topic.tags.clone());
+            pieces.push_original(topic.tags.clone());
         }
-        pieces.original(self.tags.clone());
+        pieces.push_original(self.tags.clone());
         pieces.finish()
     }
 }
@@ -303,7 +303,7 @@ fn read_key<'a>(r: &mut Reader<'a>, version: i16) -> Result<TopicKey<'a>, Malfor
     }
     r.string(version >= FIRST_FLEXIBLE_VERSION, "topic")?
         .map(TopicKey::Name)
-        .ok_or(Malformed::new("topic", Reason::NegativeLength))
+        .ok_or(Malformed::new("topic", MalformedReason::NegativeLength))
 }
 
 #[cfg(test)]
@@ -371,7 +371,7 @@ mod tests {
     fn a_partition_with_other_records_keeps_its_index_its_tags_and_its_neighbours() {
         for version in [3, 8, 9, 12, 13] {
             let frame = frame(version);
-            let mut layout = Layout::default();
+            let mut layout = ProduceLayout::default();
             layout.read(&frame, version).unwrap();
             assert_eq!(layout.timeout_ms, 1_234);
             let all = [(0, vec![0, 1]), (1, vec![2, 3])];

@@ -37,7 +37,7 @@ pub struct PartitionResult {
 
 impl PartitionResult {
     /// Returns the approximate heap memory of this result.
-    pub fn remembered_bytes(&self) -> usize {
+    pub fn heap_bytes(&self) -> usize {
         let errors = self.record_errors.len();
         let text = self.error_message.as_ref().map_or(0, Vec::len);
         errors

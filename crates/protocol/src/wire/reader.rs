@@ -10,12 +10,12 @@ pub struct Malformed {
     /// The protocol's name for the field that was being read.
     pub field: &'static str,
     /// The kind of violation.
-    pub reason: Reason,
+    pub reason: MalformedReason,
 }
 
 /// The kind of a protocol violation. The set is fixed because it is used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub enum MalformedReason {
     /// The input ends inside the field.
     Truncated,
     /// A non-nullable length is negative.
@@ -36,7 +36,7 @@ pub enum Reason {
     TooLong,
 }
 
-impl Reason {
+impl MalformedReason {
     /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {
@@ -64,7 +64,7 @@ impl std::error::Error for Malformed {}
 impl Malformed {
     /// Creates an error for `field`.
     #[inline]
-    pub const fn new(field: &'static str, reason: Reason) -> Self {
+    pub const fn new(field: &'static str, reason: MalformedReason) -> Self {
         Self { field, reason }
     }
 }
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
         let (taken, rest) = self
             .rest
             .split_at_checked(n)
-            .ok_or(Malformed::new(field, Reason::Truncated))?;
+            .ok_or(Malformed::new(field, MalformedReason::Truncated))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
         let (taken, rest) = self
             .rest
             .split_first_chunk::<N>()
-            .ok_or(Malformed::new(field, Reason::Truncated))?;
+            .ok_or(Malformed::new(field, MalformedReason::Truncated))?;
         self.rest = rest;
         Ok(*taken)
     }
@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(Malformed::new(field, Reason::OverlongVarint))
+        Err(Malformed::new(field, MalformedReason::OverlongVarint))
     }
 
     /// Reads a zig-zag VARINT of at most five bytes.
@@ -206,7 +206,9 @@ impl<'a> Reader<'a> {
     pub fn count(&mut self, flexible: bool, field: &'static str) -> Result<Option<usize>> {
         let count = self.length(flexible, field)?;
         match count {
-            Some(n) if n > self.remaining() => Err(Malformed::new(field, Reason::ImpossibleCount)),
+            Some(n) if n > self.remaining() => {
+                Err(Malformed::new(field, MalformedReason::ImpossibleCount))
+            }
             _ => Ok(count),
         }
     }

@@ -41,4 +41,4 @@ pub const LOG_OVERHEAD_BYTES: usize = PARTITION_LEADER_EPOCH_AT;
 pub const UP_TO_MAGIC_BYTES: usize = CRC_AT;
 /// The minimum value of the length field: the CRC, magic, attributes, key length and value length of a magic 0 message
 /// (`LegacyRecord.RECORD_OVERHEAD_V0`).
-pub const LEAST_LENGTH: i32 = 14;
+pub const MIN_LENGTH: i32 = 14;

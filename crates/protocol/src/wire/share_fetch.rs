@@ -7,8 +7,8 @@ mod response;
 use std::ops::Range;
 
 pub use self::response::ShareResponse;
-use super::produce::MOST_ENTRIES;
-use super::{Malformed, Reader, Reason, Writer, api};
+use super::produce::MAX_ENTRIES;
+use super::{Malformed, MalformedReason, Reader, Writer, api};
 
 /// The requested partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,8 +112,8 @@ fn read_topics(
         let id = r.array("topic_id")?;
         let count = r.count(true, "partitions")?.unwrap_or(0);
         entries = entries.saturating_add(count).saturating_add(1);
-        if entries > MOST_ENTRIES {
-            return Err(Malformed::new("topics", Reason::TooLong));
+        if entries > MAX_ENTRIES {
+            return Err(Malformed::new("topics", MalformedReason::TooLong));
         }
         let partitions = (0..count).map(|_| read_partition(r));
         let partitions = partitions.collect::<Result<_, _>>()?;
@@ -137,7 +137,7 @@ fn partition(r: &mut Reader<'_>) -> Result<i32, Malformed> {
 }
 
 /// Builds a response that consists only of errors for all partitions of these topics.
-pub fn refusing<'a>(
+pub fn refusal_response<'a>(
     correlation_id: i32,
     topics: impl ExactSizeIterator<Item = (&'a ShareTopic, ShareRefusal<'a>)>,
 ) -> Vec<u8> {
@@ -247,7 +247,7 @@ mod tests {
             error_code: 29,
             text: "no",
         };
-        let refused = refusing(7, topics.iter().map(|topic| (topic, refusal)));
+        let refused = refusal_response(7, topics.iter().map(|topic| (topic, refusal)));
         let mut body = bytes::Bytes::from(refused).slice(4..);
         let header_version = ApiKey::ShareFetch.response_header_version(1);
         let header = ResponseHeader::decode(&mut body, header_version).unwrap();

@@ -18,14 +18,14 @@ pub enum Piece {
 
 /// A builder for a spliced frame. Adjacent ranges of the original are merged.
 #[derive(Debug, Default)]
-pub struct Pieces {
+pub struct SpliceBuilder {
     pieces: Vec<Piece>,
     bytes: usize,
 }
 
-impl Pieces {
+impl SpliceBuilder {
     /// Appends a range of the original frame.
-    pub fn original(&mut self, range: Range<usize>) {
+    pub fn push_original(&mut self, range: Range<usize>) {
         self.bytes = self.bytes.saturating_add(range.len());
         match self.pieces.last_mut() {
             _ if range.is_empty() => {}
@@ -35,14 +35,14 @@ impl Pieces {
     }
 
     /// Appends the bytes that `write` produces.
-    pub fn made(&mut self, write: impl FnOnce(&mut Writer)) {
+    pub fn push_written(&mut self, write: impl FnOnce(&mut Writer)) {
         let mut w = Writer::part();
         write(&mut w);
-        self.brought(w.into_part().into());
+        self.push_buffer(w.into_part().into());
     }
 
     /// Appends an existing buffer without copying it.
-    pub fn brought(&mut self, bytes: Bytes) {
+    pub fn push_buffer(&mut self, bytes: Bytes) {
         self.bytes = self.bytes.saturating_add(bytes.len());
         if !bytes.is_empty() {
             self.pieces.push(Piece::Made(bytes));

@@ -14,7 +14,7 @@ pub use messages::{
     SHARE_FETCH_RESPONSE,
 };
 
-use super::{Malformed, Reason};
+use super::{Malformed, MalformedReason};
 
 /// The wire type of a field.
 #[derive(Debug, Clone, Copy)]
@@ -172,7 +172,7 @@ impl Walker {
         let left = self
             .bytes_left()
             .checked_sub(bytes)
-            .ok_or(Malformed::new(self.name, Reason::Truncated))?;
+            .ok_or(Malformed::new(self.name, MalformedReason::Truncated))?;
         self.consume(bytes)?;
         visitor.passed(self.name, bytes);
         self.expect = match left {
@@ -274,7 +274,7 @@ impl Walker {
                             self.expect_next(Expect::Field);
                         }
                         Some(n) if n > MAX_STRING_BYTES => {
-                            return Err(Malformed::new(self.name, Reason::TooLong));
+                            return Err(Malformed::new(self.name, MalformedReason::TooLong));
                         }
                         Some(n) => self.expect_next(Expect::Text(n)),
                     }
@@ -316,7 +316,10 @@ impl Walker {
                     match count {
                         None | Some(0) => {}
                         Some(n) if n > self.left => {
-                            return Err(Malformed::new(self.name, Reason::ImpossibleCount));
+                            return Err(Malformed::new(
+                                self.name,
+                                MalformedReason::ImpossibleCount,
+                            ));
                         }
                         Some(n) => self.levels.push(Level {
                             fields,
@@ -363,7 +366,7 @@ impl Walker {
         let wanted = n.saturating_sub(self.partial.len()).min(rest.len());
         let (taken, after) = rest
             .split_at_checked(wanted)
-            .ok_or(Malformed::new(self.name, Reason::Truncated))?;
+            .ok_or(Malformed::new(self.name, MalformedReason::Truncated))?;
         self.partial.extend_from_slice(taken);
         *rest = after;
         self.consume(wanted as u64)?;
@@ -389,7 +392,7 @@ impl Walker {
         self.left = self
             .left
             .checked_sub(bytes)
-            .ok_or(Malformed::new(self.name, Reason::Truncated))?;
+            .ok_or(Malformed::new(self.name, MalformedReason::Truncated))?;
         Ok(())
     }
 
@@ -398,7 +401,7 @@ impl Walker {
         while !rest.is_empty() {
             let so_far = self.partial.len();
             if so_far >= 5 {
-                return Err(Malformed::new(self.name, Reason::OverlongVarint));
+                return Err(Malformed::new(self.name, MalformedReason::OverlongVarint));
             }
             self.fill_partial(rest, so_far.saturating_add(1))?;
             if self.partial.last().is_some_and(|byte| byte & 0x80 == 0) {

@@ -18,7 +18,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use proptest::prelude::*;
-use sizegate_protocol::wire::config_requests::{ConfigApi, ConfigKey, Layout, Operation};
+use sizegate_protocol::wire::config_requests::{
+    ConfigApi, ConfigKey, ConfigRequestLayout, Operation,
+};
 use sizegate_protocol::wire::config_response::{RefusedResource, merge, response};
 use sizegate_protocol::wire::splice::Piece;
 
@@ -55,7 +57,7 @@ fn decoded<R: Request>(frame: &[u8], version: i16) -> R {
     request
 }
 
-fn spliced(layout: &Layout, frame: &[u8], kept: &[usize]) -> Vec<u8> {
+fn spliced(layout: &ConfigRequestLayout, frame: &[u8], kept: &[usize]) -> Vec<u8> {
     let pieces = layout.splice(kept).into_iter();
     let bytes = pieces.flat_map(|piece| match piece {
         Piece::Original(range) => frame[range].to_vec(),
@@ -68,7 +70,7 @@ fn spliced(layout: &Layout, frame: &[u8], kept: &[usize]) -> Vec<u8> {
 type Told = (i8, String, Vec<(ConfigKey, String)>);
 
 /// What each resource of a layout does.
-fn told(layout: &Layout, frame: &[u8]) -> Vec<Told> {
+fn told(layout: &ConfigRequestLayout, frame: &[u8]) -> Vec<Told> {
     let resources = layout.resources.iter();
     let told = resources.map(|resource| {
         let name = String::from_utf8_lossy(&frame[resource.name.clone()]).into_owned();
@@ -151,7 +153,7 @@ fn create_topics_is_laid_out_and_spliced_in_every_version() {
             .with_timeout_ms(1234)
             .with_validate_only(version % 2 == 0);
         let frame = frame(&request, version);
-        let layout = Layout::read(&frame, ConfigApi::Create, version).unwrap();
+        let layout = ConfigRequestLayout::read(&frame, ConfigApi::Create, version).unwrap();
         let all: Vec<_> = ["a", "bb", "ccc"]
             .map(|name| (2, name.to_owned(), expected()))
             .into();
@@ -188,7 +190,7 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
             .with_resources(vec![resource(2, "a"), resource(8, "1"), resource(4, "")])
             .with_validate_only(true);
         let frame = frame(&request, version);
-        let layout = Layout::read(&frame, ConfigApi::Replace, version).unwrap();
+        let layout = ConfigRequestLayout::read(&frame, ConfigApi::Replace, version).unwrap();
         let of_broker = vec![
             (ConfigKey::CompressionType, "zstd".to_owned()),
             (ConfigKey::MaxMessageBytes, "1".to_owned()),
@@ -230,7 +232,7 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
             resource.clone().with_resource_name(text("u")),
         ]);
         let frame = frame(&request, version);
-        let layout = Layout::read(&frame, ConfigApi::Change, version).unwrap();
+        let layout = ConfigRequestLayout::read(&frame, ConfigApi::Change, version).unwrap();
         let configs = vec![
             (ConfigKey::MaxMessageBytes, "1".to_owned()),
             (ConfigKey::SegmentBytes, "(delete)".to_owned()),
@@ -269,7 +271,7 @@ fn the_oldest_create_topics_is_read_too() {
         }
         let mut frame = (body.len() as u32).to_be_bytes().to_vec();
         frame.extend(&body);
-        let layout = Layout::read(&frame, ConfigApi::Create, version).unwrap();
+        let layout = ConfigRequestLayout::read(&frame, ConfigApi::Create, version).unwrap();
         let configs = vec![(ConfigKey::SegmentBytes, "14".to_owned())];
         assert_eq!(told(&layout, &frame), [(2, "t".to_owned(), configs)]);
         assert_eq!(spliced(&layout, &frame, &[0]), frame);
@@ -402,10 +404,10 @@ fn a_request_that_claims_more_than_it_has_is_malformed_and_allocates_nothing() {
     ] {
         let mut frame = head(key, version);
         frame.extend(i32::MAX.to_be_bytes());
-        assert!(Layout::read(&frame, kind, version.into()).is_err());
+        assert!(ConfigRequestLayout::read(&frame, kind, version.into()).is_err());
         let mut null = head(key, version);
         null.extend((-1i32).to_be_bytes());
-        assert!(Layout::read(&null, kind, version.into()).is_err());
+        assert!(ConfigRequestLayout::read(&null, kind, version.into()).is_err());
     }
     // More entries than any controller takes.
     let mut frame = head(44, 0);
@@ -414,7 +416,7 @@ fn a_request_that_claims_more_than_it_has_is_malformed_and_allocates_nothing() {
         frame.extend([2, 0, 1, b't', 0, 0, 0, 0]);
     }
     frame.push(0);
-    assert!(Layout::read(&frame, ConfigApi::Change, 0).is_err());
+    assert!(ConfigRequestLayout::read(&frame, ConfigApi::Change, 0).is_err());
 }
 
 proptest! {
@@ -429,7 +431,7 @@ proptest! {
             // No client id, no tags, few entries: it comes further than pure noise.
             frame.extend([0xff, 0xff, 0, count]);
             frame.extend(&bytes);
-            if let Ok(layout) = Layout::read(&frame, kind, version) {
+            if let Ok(layout) = ConfigRequestLayout::read(&frame, kind, version) {
                 let all: Vec<usize> = (0..layout.resources.len()).collect();
                 let again = spliced(&layout, &frame, &all);
                 prop_assert!(again.len() <= frame.len() + 8);

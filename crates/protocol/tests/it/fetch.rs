@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
-use sizegate_protocol::wire::consumer::{ConsumerRequest, Positioned};
+use sizegate_protocol::wire::consumer::{ConsumerRequest, ConsumerRequestVisitor};
 use sizegate_protocol::wire::fetch::{ResponseReader, ResponseVisitor, VERSIONS};
 use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_protocol::wire::walk::{FETCH_RESPONSE, Walker};
@@ -166,7 +166,7 @@ fn records_that_are_no_batches_are_passed_over() {
 #[derive(Debug, Default, PartialEq)]
 struct Position(Vec<String>);
 
-impl Positioned for Position {
+impl ConsumerRequestVisitor for Position {
     fn client_id(&mut self, client_id: Option<&[u8]>) {
         self.0.push(format!("client {client_id:?}"));
     }

@@ -1,7 +1,7 @@
 //! Measures message sets, the record format of Produce before version 3.
 
 use sizegate_protocol::inspect::{
-    DeepLimits, Effort, Judgement, Proof, Scratch, inspect_message_set,
+    ContentLimits, InspectOptions, InspectVerdict, Proof, Scratch, inspect_message_set,
 };
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::fixtures::message_sets::{
@@ -14,16 +14,17 @@ use crate::inspect::all_gates::told;
 #[test]
 fn a_bomb_inside_a_message_is_not_decompressed() {
     let zeros = vec![0u8; 16 << 20];
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(100_000),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     for magic in 0..=1 {
         let bomb = [message(magic, Codec::None, None, &zeros)];
         for codec in COMPRESSED {
             let set = wrapper(magic, codec, &bomb);
-            let found = inspect_message_set(&set, &limits, Effort::VERDICT, &mut Scratch::new());
-            let Judgement::Over(over) = found.finding else {
+            let found =
+                inspect_message_set(&set, &limits, InspectOptions::VERDICT, &mut Scratch::new());
+            let InspectVerdict::Over(over) = found.finding else {
                 panic!("magic {magic} {codec}: {found:?}")
             };
             assert_eq!(over.gate, Gate::Record);
@@ -31,11 +32,11 @@ fn a_bomb_inside_a_message_is_not_decompressed() {
                 found.decoded_bytes < 12 << 20,
                 "magic {magic} {codec}: {found:?}"
             );
-            let little = Effort::VERDICT.decode_at_most(1_000);
+            let little = InspectOptions::VERDICT.decode_at_most(1_000);
             let found = inspect_message_set(&set, &limits, little, &mut Scratch::new());
             assert_eq!(
                 found.finding,
-                Judgement::Unfinished,
+                InspectVerdict::Unfinished,
                 "magic {magic} {codec}"
             );
         }
@@ -44,18 +45,18 @@ fn a_bomb_inside_a_message_is_not_decompressed() {
 
 #[test]
 fn a_batch_among_messages_is_looked_into_like_them() {
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         value_bytes: Some(1_000),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     for codec in [Codec::None, Codec::Gzip] {
         let found = |value_bytes| {
             let batch = batch([10, value_bytes].map(Record::of_a)).codec(codec);
             let set = [message_of_bytes(1, 100), batch.build().to_vec()].concat();
-            inspect_message_set(&set, &limits, Effort::VERDICT, &mut Scratch::new()).finding
+            inspect_message_set(&set, &limits, InspectOptions::VERDICT, &mut Scratch::new()).finding
         };
-        assert_eq!(found(1_000), Judgement::Within);
-        let Judgement::Over(over) = found(1_001) else {
+        assert_eq!(found(1_000), InspectVerdict::Within);
+        let InspectVerdict::Over(over) = found(1_001) else {
             panic!("{codec:?}: not over")
         };
         assert_eq!((over.gate, over.record.unwrap().index), (Gate::Value, 2));
@@ -66,15 +67,15 @@ fn a_batch_among_messages_is_looked_into_like_them() {
 fn a_wrapper_that_states_its_size_is_decoded_only_where_a_message_may_be_near_its_limit() {
     let set = wrapper(1, Codec::Snappy, &[message_of_bytes(1, 9_000)]);
     for (limit, is_near) in [(100_000, false), (10_000, true)] {
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             value_bytes: Some(limit),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
-        let effort = Effort::VERDICT.noticing_near(0.8);
+        let effort = InspectOptions::VERDICT.with_near_share(0.8);
         let found = inspect_message_set(&set, &limits, effort, &mut Scratch::new());
         assert_eq!(
             (found.finding, found.proof),
-            (Judgement::Within, Proof::UpperBound)
+            (InspectVerdict::Within, Proof::UpperBound)
         );
         assert_eq!(found.near.has(Gate::Value), is_near);
         assert_eq!(found.decoded_bytes > 0, is_near);
@@ -87,23 +88,26 @@ fn the_batch_that_messages_become_is_over_only_where_their_checksums_are_right()
     let stored = batch([966, 966].map(Record::of_a)).build().len() as u64;
     let mut damaged = sound.clone();
     damaged[1_999] ^= 1;
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         uncompressed_bytes: Some(stored - 1),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     let expected = (Gate::Uncompressed, Size::Exact(stored), None);
-    for (effort, noted) in [(Effort::VERDICT, 0), (Effort::VERDICT.of_all_gates(), 1)] {
+    for (effort, noted) in [
+        (InspectOptions::VERDICT, 0),
+        (InspectOptions::VERDICT.with_all_gates(), 1),
+    ] {
         let scratch = &mut Scratch::new();
         let found = inspect_message_set(&sound, &limits, effort, scratch);
         assert!(
-            matches!(found.finding, Judgement::Over(over) if told(&over) == expected),
+            matches!(found.finding, InspectVerdict::Over(over) if told(&over) == expected),
             "{found:?}"
         );
         assert_eq!(found.uncompressed, Some(Size::Exact(stored)));
-        assert_eq!(scratch.overs().len(), noted);
+        assert_eq!(scratch.violations().len(), noted);
         let found = inspect_message_set(&damaged, &limits, effort, scratch);
-        assert_eq!(found.finding, Judgement::BadCrc);
-        assert_eq!(scratch.overs(), []);
+        assert_eq!(found.finding, InspectVerdict::BadCrc);
+        assert_eq!(scratch.violations(), []);
     }
 }
 
@@ -112,16 +116,21 @@ fn messages_behind_one_that_is_over_are_looked_at_for_all_gates_only() {
     let long_value = message(1, Codec::None, None, &[b'A'; 101]);
     let long_key = message(1, Codec::None, Some(&[b'k'; 11]), &[]);
     let set = [long_value, long_key].concat();
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         key_bytes: Some(10),
         value_bytes: Some(100),
         uncompressed_bytes: Some(150),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     let scratch = &mut Scratch::new();
-    let found = inspect_message_set(&set, &limits, Effort::VERDICT.of_all_gates(), scratch);
-    assert!(matches!(found.finding, Judgement::Over(over) if over.gate == Gate::Value));
-    let gates: Vec<Gate> = scratch.overs().iter().map(|over| over.gate).collect();
+    let found = inspect_message_set(
+        &set,
+        &limits,
+        InspectOptions::VERDICT.with_all_gates(),
+        scratch,
+    );
+    assert!(matches!(found.finding, InspectVerdict::Over(over) if over.gate == Gate::Value));
+    let gates: Vec<Gate> = scratch.violations().iter().map(|over| over.gate).collect();
     assert_eq!(gates, [Gate::Value, Gate::Key, Gate::Uncompressed]);
 }
 
@@ -129,12 +138,17 @@ fn messages_behind_one_that_is_over_are_looked_at_for_all_gates_only() {
 fn a_set_is_cut_where_the_effort_ends_in_any_of_its_wrappers() {
     let wrapped = wrapper(1, Codec::Gzip, &[message_of_bytes(1, 9_000)]);
     let set = [wrapped, message_of_bytes(1, 100)].concat();
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         value_bytes: Some(10_000),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
-    for (most, finding) in [(9_000, Judgement::Within), (8_999, Judgement::Unfinished)] {
-        let effort = Effort::VERDICT.of_all_gates().decode_at_most(most);
+    for (most, finding) in [
+        (9_000, InspectVerdict::Within),
+        (8_999, InspectVerdict::Unfinished),
+    ] {
+        let effort = InspectOptions::VERDICT
+            .with_all_gates()
+            .decode_at_most(most);
         let found = inspect_message_set(&set, &limits, effort, &mut Scratch::new());
         assert_eq!((found.finding, found.is_cut), (finding, most < 9_000));
     }
@@ -143,11 +157,11 @@ fn a_set_is_cut_where_the_effort_ends_in_any_of_its_wrappers() {
 #[test]
 fn two_messages_near_one_gate_are_near_it() {
     let set = [message_of_bytes(1, 900), message_of_bytes(1, 950)].concat();
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(1_000),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
-    let effort = Effort::VERDICT.noticing_near(0.5);
+    let effort = InspectOptions::VERDICT.with_near_share(0.5);
     let found = inspect_message_set(&set, &limits, effort, &mut Scratch::new());
     assert!(found.near.has(Gate::Record));
 }

@@ -10,10 +10,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
 use sizegate_protocol::wire::config_requests::ConfigApi;
-use sizegate_protocol::wire::produce::Ahead;
+use sizegate_protocol::wire::produce::PartialParse;
 use sizegate_protocol::wire::walk::{PRODUCE_REQUEST, Visitor};
 use sizegate_protocol::wire::{
-    AddressMap, Malformed, Reason, Walker, addresses, api, config_requests, fetch_request,
+    AddressMap, Malformed, MalformedReason, Walker, addresses, api, config_requests, fetch_request,
     fetch_response, produce, produce_response, share_fetch,
 };
 use sizegate_test_support::client;
@@ -51,7 +51,11 @@ fn assert_most<T>(most: usize, read: impl Fn(usize) -> Result<T, Malformed>) {
     let reasons = [most, most + 1, most + 100].map(|n| read(n).err().map(|error| error.reason));
     assert_eq!(
         reasons,
-        [None, Some(Reason::TooLong), Some(Reason::TooLong)]
+        [
+            None,
+            Some(MalformedReason::TooLong),
+            Some(MalformedReason::TooLong)
+        ]
     );
 }
 
@@ -59,19 +63,19 @@ fn assert_most<T>(most: usize, read: impl Fn(usize) -> Result<T, Malformed>) {
 fn no_more_partitions_of_one_message_are_remembered_than_128_ki() {
     const MOST: usize = 128 * 1024;
     assert_most(MOST, |n| {
-        produce::Layout::default().read(&request(&produce_request(n), 9), 9)
+        produce::ProduceLayout::default().read(&request(&produce_request(n), 9), 9)
     });
     assert_most(MOST, |n| {
         let topic =
             m::fetch_request::FetchTopic::default().with_partitions(vec![Default::default(); n]);
         let fetch = FetchRequest::default().with_topics(vec![topic]);
-        fetch_request::Layout::read(&request(&fetch, 4), 4)
+        fetch_request::FetchRequestLayout::read(&request(&fetch, 4), 4)
     });
     assert_most(MOST, |n| {
         let topic = m::fetch_response::FetchableTopicResponse::default()
             .with_partitions(vec![Default::default(); n]);
         let fetched = FetchResponse::default().with_responses(vec![topic]);
-        fetch_response::Layout::read(&response(&fetched, 4), 4)
+        fetch_response::FetchResponseLayout::read(&response(&fetched, 4), 4)
     });
     // Here the topic counts at once.
     assert_most(MOST - 1, |n| {
@@ -86,20 +90,20 @@ fn no_more_partitions_of_one_message_are_remembered_than_128_ki() {
 fn no_more_resources_of_one_change_are_remembered_than_32_ki() {
     assert_most(32 * 1024, |n| {
         let change = m::AlterConfigsRequest::default().with_resources(vec![Default::default(); n]);
-        config_requests::Layout::read(&request(&change, 2), ConfigApi::Replace, 2)
+        config_requests::ConfigRequestLayout::read(&request(&change, 2), ConfigApi::Replace, 2)
     });
 }
 
 #[test]
 fn a_request_for_more_than_a_thousand_partitions_is_not_laid_out_ahead() {
     for (partitions, expected) in [
-        (1_000, Ahead::Known),
-        (1_001, Ahead::Never),
-        (1_100, Ahead::Never),
+        (1_000, PartialParse::Known),
+        (1_001, PartialParse::Never),
+        (1_100, PartialParse::Never),
     ] {
         let frame = request(&produce_request(partitions), 9);
         let front = &frame[..frame.len() - 10];
-        let ahead = produce::Layout::default().read_ahead(front, frame.len(), 9);
+        let ahead = produce::ProduceLayout::default().read_ahead(front, frame.len(), 9);
         assert_eq!(ahead, expected, "{partitions}");
     }
 }
@@ -110,9 +114,12 @@ fn nobody_waits_for_more_topics_than_the_frame_has_bytes() {
     // Head, null client id, null transactional id, acks, timeout.
     let count_at = 12 + 2 + 2 + 2 + 4;
     let room = frame.len() - count_at - 4;
-    for (topics, expected) in [(room, Ahead::Later(count_at + 5)), (room + 1, Ahead::Never)] {
+    for (topics, expected) in [
+        (room, PartialParse::Later(count_at + 5)),
+        (room + 1, PartialParse::Never),
+    ] {
         let front = [&frame[..count_at], &(topics as i32).to_be_bytes()].concat();
-        let ahead = produce::Layout::default().read_ahead(&front, frame.len(), 3);
+        let ahead = produce::ProduceLayout::default().read_ahead(&front, frame.len(), 3);
         assert_eq!(ahead, expected, "{topics}");
     }
 }
@@ -128,7 +135,7 @@ fn more_than_ten_thousand_tagged_fields_are_noted_in_one_section_or_in_two() {
     ] {
         let mut written = produce_request(1).with_unknown_tagged_fields(tags(of_request));
         written.topic_data[0].unknown_tagged_fields = tags(of_topic);
-        let mut layout = produce::Layout::default();
+        let mut layout = produce::ProduceLayout::default();
         layout.read(&request(&written, 9), 9).unwrap();
         assert_eq!(layout.has_many_tags, is_noted, "{of_topic} {of_request}");
     }
@@ -139,7 +146,8 @@ fn no_other_tagged_field_than_its_own_makes_a_fetch_a_followers() {
     let seven = Bytes::from_static(&[0, 0, 0, 7]);
     let fetch = FetchRequest::default().with_unknown_tagged_field(9, seven);
     for version in [12, 15, 18] {
-        let layout = fetch_request::Layout::read(&request(&fetch, version), version).unwrap();
+        let layout =
+            fetch_request::FetchRequestLayout::read(&request(&fetch, version), version).unwrap();
         assert_eq!(layout.replica_id, -1, "{version}");
     }
 }
@@ -172,8 +180,11 @@ fn a_walk_ends_at_a_count_or_a_field_that_its_message_cannot_hold() {
     let front = [255, 255, 255, 255, 0, 1, 0, 0, 0, 0, 0, 0, 0, 50];
     let reason = |bytes| walk(&front, 3, bytes).err().map(|error| error.reason);
     assert_eq!(reason(front.len() + 50), None);
-    assert_eq!(reason(front.len() + 49), Some(Reason::ImpossibleCount));
-    assert_eq!(reason(front.len() - 1), Some(Reason::Truncated));
+    assert_eq!(
+        reason(front.len() + 49),
+        Some(MalformedReason::ImpossibleCount)
+    );
+    assert_eq!(reason(front.len() - 1), Some(MalformedReason::Truncated));
 }
 
 struct Proxy;
@@ -217,7 +228,10 @@ fn brokers_that_come_in_pieces_are_waited_for_and_none_keeps_its_address() {
 
 #[test]
 fn brokers_that_a_whole_frame_does_not_hold_are_not_waited_for() {
-    for (brokers, expected) in [(8, Reason::Truncated), (9, Reason::ImpossibleCount)] {
+    for (brokers, expected) in [
+        (8, MalformedReason::Truncated),
+        (9, MalformedReason::ImpossibleCount),
+    ] {
         let frame = framed(&[0, 0, 0, 7, 0, 0, 0, brokers]);
         let rewritten = addresses::rewrite_metadata_head(&frame, 0, &Proxy);
         assert_eq!(rewritten.unwrap_err().reason, expected);
@@ -352,7 +366,7 @@ fn a_produce_response_is_plain_without_errors_and_tags_and_tells_its_throttle() 
 #[test]
 fn a_request_has_at_least_key_version_and_correlation_id() {
     let bytes = |declared| api::request_bytes(declared).map_err(|error| error.reason);
-    assert_eq!(bytes(-1), Err(Reason::NegativeLength));
-    assert_eq!(bytes(7), Err(Reason::Truncated));
+    assert_eq!(bytes(-1), Err(MalformedReason::NegativeLength));
+    assert_eq!(bytes(7), Err(MalformedReason::Truncated));
     assert_eq!(bytes(8), Ok(8));
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use sizegate_cluster::{Cluster, NewRecord, Producer};
 use sizegate_protocol::backoff::Backoff;
-use sizegate_store::{Failure, Handle, WantedValue};
+use sizegate_store::{Failure, StoreHandle, WantedValue};
 use sizegate_telemetry::log::RedeemLog;
 use sizegate_ticket::Digest;
 use tokio::sync::{OnceCell, watch};
@@ -116,7 +116,7 @@ type ExistingRecords = Arc<OnceCell<HashSet<RecordId>>>;
 /// The process-wide writer to the fallback topics.
 pub struct FallbackWriter {
     /// The runtime for writes, which may outlive the connection that started them.
-    background: Handle,
+    background: StoreHandle,
     cluster: Cluster,
     producer: Producer,
     compacted: CompactedTopics,
@@ -126,7 +126,7 @@ pub struct FallbackWriter {
 
 impl FallbackWriter {
     /// Creates a writer that produces through the control plane.
-    pub(crate) fn new(background: Handle, cluster: &Cluster, log: Arc<RedeemLog>) -> Self {
+    pub(crate) fn new(background: StoreHandle, cluster: &Cluster, log: Arc<RedeemLog>) -> Self {
         Self {
             background,
             cluster: cluster.clone(),
@@ -228,7 +228,7 @@ impl FallbackWriter {
             return;
         }
         self.log
-            .log_fallback((&id.topic, id.partition, id.offset), failure.told());
+            .log_fallback((&id.topic, id.partition, id.offset), failure.log_fields());
         let _ = task.written_at.set(Instant::now());
         lock(&self.state).remember(write.id);
         task.progress.send_replace(WriteState::Acknowledged);
@@ -240,7 +240,7 @@ impl FallbackWriter {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let Err(error) = self.producer.write(write.record.clone()).await else {
-                counts.fell_back(write.failure.class.label());
+                counts.count_fallback(write.failure.class.label());
                 return true;
             };
             counts.fallback_failures.inc();

@@ -1,9 +1,9 @@
 //! Finds the batches of a partition that may contain tickets, and describes the result of verifying them.
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{Prefix, prefix};
+use sizegate_protocol::batch::{BatchPrefix, prefix};
 use sizegate_protocol::codec::Decoders;
-use sizegate_ticket::{Refuted, Search, search};
+use sizegate_ticket::{SearchResult, TicketVerifyError, search};
 
 /// The result of verifying a partition's batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub(crate) struct Verified {
     /// At least one record is a valid ticket.
     pub has_valid: bool,
     /// The first record that has the header and is not a valid ticket.
-    pub first_invalid: Option<(u32, Refuted)>,
+    pub first_invalid: Option<(u32, TicketVerifyError)>,
 }
 
 /// The reason why batches could not be verified.
@@ -26,7 +26,7 @@ pub(crate) enum VerifyError {
 /// Iterates over the whole batches at the front of `records`.
 pub(crate) fn whole_batches(mut records: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        let Prefix::Whole { bytes, .. } = prefix(records) else {
+        let BatchPrefix::Whole { bytes, .. } = prefix(records) else {
             return None;
         };
         let (batch, rest) = records.split_at_checked(bytes)?;
@@ -44,11 +44,11 @@ pub(crate) fn marked_batches(
     let mut marked_batches = Vec::new();
     for batch in whole_batches(records) {
         match search(batch, budget_bytes, &mut decoders) {
-            Search::Absent => {}
-            Search::Found { decoded_bytes } => {
+            SearchResult::Absent => {}
+            SearchResult::Found { decoded_bytes } => {
                 marked_batches.push((records.slice_ref(batch), decoded_bytes));
             }
-            Search::Incomplete => return Err(VerifyError::TooLarge),
+            SearchResult::Incomplete => return Err(VerifyError::TooLarge),
         }
     }
     Ok(marked_batches)

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sizegate_policy::{ClientRules, Manner};
+use sizegate_policy::{ClientRules, ConfigRequestKind};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::POLICY_VIOLATION;
 use sizegate_protocol::text::printable;
 use sizegate_protocol::vocabulary::Action;
-use sizegate_protocol::wire::config_requests::Layout;
+use sizegate_protocol::wire::config_requests::ConfigRequestLayout;
 use sizegate_protocol::wire::config_response::RefusedResource;
 
 use super::lookup::{ConfigLookup, LookupResult};
@@ -30,7 +30,7 @@ const MAX_REPORTED: usize = 100;
 
 /// The error message for the refusals of a request beyond [`MAX_REPORTED`].
 const BRIEF_MESSAGE: &str =
-    "sizegate refused it as it did the first topics of this request: see their error messages.";
+    "sizegate refused it did the first topics of this request: see their error messages.";
 
 /// The decision on a request.
 #[derive(Debug, Default)]
@@ -54,12 +54,12 @@ pub(crate) enum DecideStep {
 pub(crate) fn decide(
     shared: &Shared,
     client: &ClientInfo,
-    layout: &Layout,
+    layout: &ConfigRequestLayout,
     frame: &[u8],
     facts: Option<&LookupResult>,
 ) -> DecideStep {
     let policy = shared.policy.load_full();
-    let rules = if policy.asks_for_clients() {
+    let rules = if policy.has_client_rules() {
         client.rules(&policy)
     } else {
         ClientRules::default()
@@ -106,7 +106,7 @@ fn commit(
     review: &Review<'_>,
     mut found: Objections,
     client: &ClientInfo,
-    layout: &Layout,
+    layout: &ConfigRequestLayout,
     frame: &[u8],
 ) -> (Decision, bool) {
     let mut decision = Decision::default();
@@ -121,7 +121,7 @@ fn commit(
         let change = review.request.change(index);
         let exists = !is_observed
             && change.is_some_and(|change| {
-                change.manner == Manner::Create && review.topic(&change.name).is_some()
+                change.manner == ConfigRequestKind::Create && review.topic(&change.name).is_some()
             });
         if !exists {
             count(review.shared, &found);
@@ -162,6 +162,7 @@ fn commit(
     }
     if reported > MAX_REPORTED {
         tracing::warn!(
+            target: "sizegate::proxy::governed",
             client = %client.address,
             more = reported.saturating_sub(MAX_REPORTED),
             "a request set the configs of more topics against their rules than are told one by one"

@@ -10,7 +10,7 @@ use sizegate_protocol::count::total;
 use sizegate_protocol::error_code::POLICY_VIOLATION;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::config_requests::streams::heartbeat_refusal;
-use sizegate_protocol::wire::config_requests::{ConfigApi, Layout};
+use sizegate_protocol::wire::config_requests::{ConfigApi, ConfigRequestLayout};
 use sizegate_protocol::wire::config_response::RefusedResource;
 use sizegate_protocol::wire::{Malformed, api, config_response};
 
@@ -83,8 +83,8 @@ impl ConfigsHandler {
     ) -> Flow {
         let (head, frame) = (&request.head, &request.frame);
         let parsed = match ConfigApi::of(head.api_key, head.api_version) {
-            Some(kind) => Layout::read(frame, kind, head.api_version),
-            None => Layout::read_streams_heartbeat(frame, head.api_version),
+            Some(kind) => ConfigRequestLayout::read(frame, kind, head.api_version),
+            None => ConfigRequestLayout::read_streams_heartbeat(frame, head.api_version),
         };
         let layout = match parsed {
             Ok(layout) => layout,
@@ -141,7 +141,7 @@ fn apply_to_heartbeat(
 /// Forwards the accepted entries of a request, or responds directly if there are none.
 fn apply(
     Request { head, frame, .. }: &Request,
-    layout: &Layout,
+    layout: &ConfigRequestLayout,
     Decision { kept, refused }: Decision,
     guard: Option<FamilyGuard>,
     ctx: &Context,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_cluster::Wanted;
+use sizegate_cluster::TopicSelection;
 use sizegate_policy::Policy;
 use sizegate_policy::findings::{ClusterFacts, Commands};
 
@@ -83,9 +83,9 @@ async fn read(shared: &Shared, lookup: &mut ConfigLookup) -> LookupResult {
         let commands = Commands::default();
         let cluster = shared
             .cluster
-            .survey(Wanted::Named(&names), &commands)
+            .survey(TopicSelection::Named(&names), &commands)
             .await;
-        let log_error = |error| tracing::debug!(%error, "the cluster was not read for a request that sets configs");
+        let log_error = |error| tracing::debug!(target: "sizegate::proxy::governed", %error, "the cluster was not read for a request that sets configs");
         Some((extended, cluster.map_err(log_error).ok()))
     };
     let (policy, cluster) = tokio::time::timeout(LOOKUP_TIMEOUT, read)
@@ -117,7 +117,7 @@ async fn related_topics(
     let policy = Arc::clone(policy);
     // Matching family patterns against 10,000 topics is too slow for a worker thread.
     let work = tokio::task::spawn_blocking(move || {
-        let extended = policy.among(&all);
+        let extended = policy.with_families_among(&all);
         let policy = extended.map_or(policy, Arc::new);
         let families = policy.families();
         for topic in &topics {

@@ -2,25 +2,25 @@
 
 use std::ops::Range;
 
-use sizegate_policy::lifetime::{Life, LifeKey};
-use sizegate_policy::topic_config::Op;
-use sizegate_policy::{Change, GovernedKey, Manner, topic_config};
+use sizegate_policy::lifetime::{RetentionKey, RetentionSettings};
+use sizegate_policy::topic_config::ConfigOp;
+use sizegate_policy::{ConfigChange, ConfigRequestKind, GovernedKey, topic_config};
 use sizegate_protocol::wire::config_requests::{
-    ConfigApi, ConfigKey, Layout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
+    ConfigApi, ConfigKey, ConfigRequestLayout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
 };
 
 /// The changes that a request makes, indexed by its entries.
 pub(super) struct ConfigRequest {
     /// The change of each entry; `None` if its resource type or name cannot be governed.
-    changes: Vec<Option<Change>>,
+    changes: Vec<Option<ConfigChange>>,
     /// Like `changes`, without `internal.segment.bytes`, which hides `segment.bytes` only until it is deleted.
-    underneath: Vec<Option<Change>>,
+    underneath: Vec<Option<ConfigChange>>,
     /// The changes of each entry to the retention settings.
-    retention_ops: Vec<Vec<(LifeKey, Op)>>,
+    retention_ops: Vec<Vec<(RetentionKey, ConfigOp)>>,
 }
 
 impl ConfigRequest {
-    pub(super) fn parse(layout: &Layout, frame: &[u8]) -> Self {
+    pub(super) fn parse(layout: &ConfigRequestLayout, frame: &[u8]) -> Self {
         Self {
             changes: changes(layout, frame, true),
             underneath: changes(layout, frame, false),
@@ -29,12 +29,12 @@ impl ConfigRequest {
     }
 
     /// Returns an entry's change, if the entry can be governed.
-    pub(super) fn change(&self, index: usize) -> Option<&Change> {
+    pub(super) fn change(&self, index: usize) -> Option<&ConfigChange> {
         self.changes.get(index)?.as_ref()
     }
 
     /// Returns an entry's changes to the retention settings.
-    pub(super) fn retention_ops(&self, index: usize) -> &[(LifeKey, Op)] {
+    pub(super) fn retention_ops(&self, index: usize) -> &[(RetentionKey, ConfigOp)] {
         self.retention_ops
             .get(index)
             .map(Vec::as_slice)
@@ -42,7 +42,7 @@ impl ConfigRequest {
     }
 
     /// Returns the entries that can be governed, with their indexes.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (usize, &Change)> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = (usize, &ConfigChange)> {
         let changes = self.changes.iter().enumerate();
         changes.filter_map(|(index, change)| Some((index, change.as_ref()?)))
     }
@@ -51,15 +51,19 @@ impl ConfigRequest {
     pub(super) fn layers<'c>(
         &'c self,
         index: usize,
-        change: &'c Change,
-    ) -> impl Iterator<Item = &'c Change> {
+        change: &'c ConfigChange,
+    ) -> impl Iterator<Item = &'c ConfigChange> {
         let underneath = self.underneath.get(index).and_then(Option::as_ref);
         std::iter::once(change).chain(underneath.filter(|other| *other != change))
     }
 }
 
 /// Returns the changes of each request entry, with or without those to `internal.segment.bytes`.
-fn changes(layout: &Layout, frame: &[u8], with_internal: bool) -> Vec<Option<Change>> {
+fn changes(
+    layout: &ConfigRequestLayout,
+    frame: &[u8],
+    with_internal: bool,
+) -> Vec<Option<ConfigChange>> {
     let change = |resource: &Resource| {
         let is_broker = match resource.resource_type {
             RESOURCE_TOPIC => false,
@@ -73,13 +77,13 @@ fn changes(layout: &Layout, frame: &[u8], with_internal: bool) -> Vec<Option<Cha
                 configs.filter(move |(key, _)| (*key == ConfigKey::InternalSegmentBytes) == wanted);
             matching.filter_map(|(key, operation)| op(*key, operation, frame))
         };
-        Some(Change {
+        Some(ConfigChange {
             name: name.into(),
             is_broker,
             manner: match layout.kind {
-                ConfigApi::Create => Manner::Create,
-                ConfigApi::Replace => Manner::Replace,
-                ConfigApi::Change => Manner::Change,
+                ConfigApi::Create => ConfigRequestKind::Create,
+                ConfigApi::Replace => ConfigRequestKind::Replace,
+                ConfigApi::Change => ConfigRequestKind::Change,
             },
             // The last operation wins, and `internal.segment.bytes` overrides `segment.bytes`.
             ops: ops(false)
@@ -90,7 +94,7 @@ fn changes(layout: &Layout, frame: &[u8], with_internal: bool) -> Vec<Option<Cha
     layout.resources.iter().map(change).collect()
 }
 
-fn op(key: ConfigKey, operation: &Operation, frame: &[u8]) -> Option<(GovernedKey, Op)> {
+fn op(key: ConfigKey, operation: &Operation, frame: &[u8]) -> Option<(GovernedKey, ConfigOp)> {
     let governed = match key {
         ConfigKey::MaxMessageBytes => GovernedKey::MaxMessageBytes,
         ConfigKey::SegmentBytes | ConfigKey::InternalSegmentBytes => GovernedKey::SegmentBytes,
@@ -99,10 +103,10 @@ fn op(key: ConfigKey, operation: &Operation, frame: &[u8]) -> Option<(GovernedKe
     };
     let op = match operation {
         Operation::Set(range) => {
-            Op::Set(String::from_utf8_lossy(frame.get(range.clone())?).into_owned())
+            ConfigOp::Set(String::from_utf8_lossy(frame.get(range.clone())?).into_owned())
         }
         Operation::Delete if key == ConfigKey::InternalSegmentBytes => return None,
-        Operation::Delete => Op::Delete,
+        Operation::Delete => ConfigOp::Delete,
         // None of these configs is a list, so the broker refuses the operation.
         Operation::Append(_) | Operation::Subtract(_) | Operation::Other => return None,
     };
@@ -110,12 +114,12 @@ fn op(key: ConfigKey, operation: &Operation, frame: &[u8]) -> Option<(GovernedKe
 }
 
 /// Returns the changes of each request entry to the retention settings.
-fn retention_ops(layout: &Layout, frame: &[u8]) -> Vec<Vec<(LifeKey, Op)>> {
+fn retention_ops(layout: &ConfigRequestLayout, frame: &[u8]) -> Vec<Vec<(RetentionKey, ConfigOp)>> {
     let parse = |(key, operation): &(ConfigKey, Operation)| {
         let key = match key {
-            ConfigKey::RetentionMs => LifeKey::RetentionMs,
-            ConfigKey::SegmentMs => LifeKey::SegmentMs,
-            ConfigKey::CleanupPolicy => LifeKey::CleanupPolicy,
+            ConfigKey::RetentionMs => RetentionKey::RetentionMs,
+            ConfigKey::SegmentMs => RetentionKey::SegmentMs,
+            ConfigKey::CleanupPolicy => RetentionKey::CleanupPolicy,
             _ => return None,
         };
         let text = |range: &Range<usize>| {
@@ -123,13 +127,13 @@ fn retention_ops(layout: &Layout, frame: &[u8]) -> Vec<Vec<(LifeKey, Op)>> {
             Some(topic_config::normalized(&String::from_utf8_lossy(text)))
         };
         let op = match operation {
-            Operation::Set(range) => Op::Set(text(range)?),
-            Operation::Delete => Op::Delete,
-            Operation::Append(range) if key == LifeKey::CleanupPolicy => {
-                Op::Set(Life::with_cleanup(&text(range)?)?)
+            Operation::Set(range) => ConfigOp::Set(text(range)?),
+            Operation::Delete => ConfigOp::Delete,
+            Operation::Append(range) if key == RetentionKey::CleanupPolicy => {
+                ConfigOp::Set(RetentionSettings::with_cleanup(&text(range)?)?)
             }
-            Operation::Subtract(range) if key == LifeKey::CleanupPolicy => {
-                Op::Set(Life::without_cleanup(&text(range)?)?)
+            Operation::Subtract(range) if key == RetentionKey::CleanupPolicy => {
+                ConfigOp::Set(RetentionSettings::without_cleanup(&text(range)?)?)
             }
             Operation::Append(_) | Operation::Subtract(_) | Operation::Other => return None,
         };

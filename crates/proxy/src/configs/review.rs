@@ -11,10 +11,11 @@ use std::time::Duration;
 use sizegate_config::{Rule, TopicConfig};
 use sizegate_policy::families::opening;
 use sizegate_policy::findings::{ClusterFacts, Setting, TopicFacts};
-use sizegate_policy::lifetime::{Life, OwnSettings};
+use sizegate_policy::lifetime::{RetentionOverrides, RetentionSettings};
 use sizegate_policy::topic_config::{Breach, KnownConfigs};
 use sizegate_policy::{
-    Change, ClientRules, Enforcement, Manner, Policy, Refusal, findings, lifetime, topic_config,
+    ClientRules, ConfigChange, ConfigRequestKind, Enforcement, Policy, Refusal, findings, lifetime,
+    topic_config,
 };
 use sizegate_protocol::vocabulary::Action;
 
@@ -73,7 +74,7 @@ impl<'a> Review<'a> {
     }
 
     /// Returns the rules that govern an entry: the topic's rule, or every rule with `brokers: true`.
-    fn rules(&self, change: &Change) -> Vec<(&'a Rule, &'a TopicConfig)> {
+    fn rules(&self, change: &ConfigChange) -> Vec<(&'a Rule, &'a TopicConfig)> {
         if !change.is_broker {
             return self.rule(&change.name).into_iter().collect();
         }
@@ -90,16 +91,16 @@ impl<'a> Review<'a> {
         if self.facts.is_some() {
             return None;
         }
-        let needs_lookup = |change: &Change| {
+        let needs_lookup = |change: &ConfigChange| {
             let may_open = self.policy.names_families()
                 && !change.is_broker
-                && (change.manner != Manner::Change || !change.ops.is_empty());
+                && (change.manner != ConfigRequestKind::Change || !change.ops.is_empty());
             may_open
                 || self.rules(change).into_iter().any(|(_, governed)| {
                     let has_breach = || !topic_config::breaches(change, governed, None).is_empty();
                     // A topic that already exists gets TOPIC_ALREADY_EXISTS instead of a refusal, so look it up.
-                    topic_config::needs_known(change, governed)
-                        || (change.manner == Manner::Create && has_breach())
+                    topic_config::needs_cluster_configs(change, governed)
+                        || (change.manner == ConfigRequestKind::Create && has_breach())
                 })
         };
         let needed = self.request.entries().any(|(index, change)| {
@@ -167,7 +168,7 @@ impl<'a> Review<'a> {
 
     fn breach(
         &self,
-        change: &Change,
+        change: &ConfigChange,
         breaches: &[Breach],
         rule: &Rule,
         action: Action,
@@ -199,7 +200,7 @@ impl<'a> Review<'a> {
             let is_step = !change.is_broker && !is_refused && facts.is_in_family(&change.name);
             let step = self
                 .cluster()
-                .and_then(|facts| findings::governed::step(change, facts));
+                .and_then(|facts| findings::governed::topic_change(change, facts));
             if let Some(step) = step.filter(|_| is_step) {
                 step_entries.push((index, change));
                 steps.push(step);
@@ -243,9 +244,9 @@ impl<'a> Review<'a> {
     }
 
     /// Returns the rule and object retention of a topic that may hold tickets, if the entry sets the topic's retention.
-    fn tickets_of(&self, index: usize, change: &Change) -> Option<(&Rule, Duration)> {
+    fn tickets_of(&self, index: usize, change: &ConfigChange) -> Option<(&Rule, Duration)> {
         let sets_retention = !self.request.retention_ops(index).is_empty()
-            || (change.manner == Manner::Replace && !change.is_broker);
+            || (change.manner == ConfigRequestKind::Replace && !change.is_broker);
         let policy = self.facts.map_or(self.policy, |facts| &facts.policy);
         policy
             .holds_tickets(&change.name)
@@ -264,14 +265,15 @@ impl<'a> Review<'a> {
             let topic = self.topic(&change.name);
             // Skip a change to an unknown topic and the creation of an existing one.
             if objections.get(&index).is_some_and(Objection::rejects)
-                || (change.manner == Manner::Create) == topic.is_some()
+                || (change.manner == ConfigRequestKind::Create) == topic.is_some()
             {
                 continue;
             }
             let (before, overrides) = topic.map_or_else(Default::default, retention_of);
             let ops = self.request.retention_ops(index);
             let after = before.after(change.manner, overrides, ops);
-            let Some(need) = lifetime::outlives(topic.map(|_| &before), &after, kept) else {
+            let Some(need) = lifetime::retention_shortfall(topic.map(|_| &before), &after, kept)
+            else {
                 continue;
             };
             let action = self.action(Action::Reject);
@@ -294,8 +296,11 @@ impl<'a> Review<'a> {
     }
 
     /// Returns the current configs of an entry's resource, or `None` if the cluster was not read.
-    fn known(&self, change: &Change) -> Option<KnownConfigs> {
-        Some(findings::governed::known(change, self.cluster()?))
+    fn known(&self, change: &ConfigChange) -> Option<KnownConfigs> {
+        Some(findings::governed::configs_before_change(
+            change,
+            self.cluster()?,
+        ))
     }
 
     /// Applies an objection to every entry for the same resource, so that all of them pass or none does. Brokers refuse
@@ -335,9 +340,9 @@ const fn enforcement(action: Action) -> Enforcement {
 }
 
 /// Returns a topic's retention settings, and which of them are topic-level overrides.
-fn retention_of(facts: &TopicFacts) -> (Life, OwnSettings) {
+fn retention_of(facts: &TopicFacts) -> (RetentionSettings, RetentionOverrides) {
     let kept = &facts.kept;
-    let life = Life {
+    let life = RetentionSettings {
         retention_ms: kept.retention_ms.as_ref().map(Setting::value),
         segment_ms: kept.segment_ms.as_ref().map(Setting::value),
         cleanup: kept
@@ -345,7 +350,7 @@ fn retention_of(facts: &TopicFacts) -> (Life, OwnSettings) {
             .as_ref()
             .map(|cleanup| (cleanup.value().deletes, cleanup.value().compacts)),
     };
-    let overrides = OwnSettings {
+    let overrides = RetentionOverrides {
         retention_ms: kept.retention_ms.as_ref().is_some_and(Setting::is_override),
         segment_ms: kept.segment_ms.as_ref().is_some_and(Setting::is_override),
         cleanup: kept.cleanup.as_ref().is_some_and(Setting::is_override),

@@ -72,7 +72,7 @@ pub(super) async fn connect(
         Ok(connected) => {
             let to = &connected.address;
             if first.as_ref() != Some(to) {
-                tracing::debug!(broker = %to, "a bootstrap connection failed over to another broker");
+                tracing::debug!(target: "sizegate::proxy::session::bootstrap", broker = %to, "a bootstrap connection failed over to another broker");
                 shared.cluster.note_good_address(to);
             }
             return Ok(connected);
@@ -110,7 +110,7 @@ async fn attempt(
     let exchange =
         tokio::time::timeout(ANSWER_TIMEOUT, exchange(&mut stream, frame, &mut received));
     if let Ok(Err(error)) = exchange.await {
-        let error = sizegate_net::explained(error, sizegate_net::Side::Broker);
+        let error = sizegate_net::explain_tls_error(error, sizegate_net::TlsPeer::Broker);
         return Err(Abandoned::NoConnection(io::Error::new(
             error.kind(),
             format!("{to}: {error}"),

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use sizegate_net::{Side, tls_reason};
+use sizegate_net::{TlsPeer, tls_reason};
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
 
 use crate::pipeline::Close;
@@ -42,7 +42,7 @@ impl Drop for OpenConnection {
         if !self.is_reported {
             self.shared.metrics.connection_closed("internal_error");
             if std::thread::panicking() {
-                tracing::error!(client = %self.address, reason = "internal_error", "connection closed: its session panicked; the lines before this one say where");
+                tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; the lines before this one say where");
             }
         }
     }
@@ -53,7 +53,7 @@ fn report(info: &ClientInfo, close: &Close, shared: &Shared) {
     count(close, shared);
     let Some(detail) = detail(close) else {
         // The close is either normal or not actionable.
-        tracing::debug!(client = %info.address, client_id = info.client_id_text(), reason = close.label(), close = ?close, "connection closed");
+        tracing::debug!(target: "sizegate::proxy::closed", client = %info.address, client_id = info.client_id_text(), reason = close.label(), close = ?close, "connection closed");
         return;
     };
     // Leave incidental differences out of the key, so that they do not produce separate lines.
@@ -90,8 +90,8 @@ fn count(close: &Close, shared: &Shared) {
 fn detail(close: &Close) -> Option<String> {
     match close {
         Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => None,
-        Close::Downstream(error) => tls_reason(error, Side::Client),
-        Close::Upstream(error) => tls_reason(error, Side::Broker),
+        Close::Downstream(error) => tls_reason(error, TlsPeer::Client),
+        Close::Upstream(error) => tls_reason(error, TlsPeer::Broker),
         Close::MalformedRequest(malformed) | Close::MalformedResponse(malformed) => {
             Some(format!("{}: {}", malformed.field, malformed.reason.label()))
         }
@@ -116,55 +116,55 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
     match close {
         Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => {}
         Close::MalformedRequest(malformed) => {
-            tracing::warn!(%client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request is not the Kafka protocol");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request is not the Kafka protocol");
         }
         Close::MalformedResponse(malformed) => {
-            tracing::error!(%client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response is not what was asked for");
+            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response is not what was asked for");
         }
         Close::Foreign(PROXY_PROTOCOL) | Close::Plaintext(PROXY_PROTOCOL) => {
-            tracing::warn!(%client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, which sizegate does not accept; turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, which sizegate does not accept; turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
         }
         Close::Unauthenticated => {
-            tracing::warn!(%client, client_id, reason, "connection closed: the broker did not accept it before its first request; if the broker requires SASL, the client has not logged in (security.protocol, sasl.mechanism)");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the broker did not accept it before its first request; if the broker requires SASL, the client has not logged in (security.protocol, sasl.mechanism)");
         }
         Close::Foreign(protocol) => {
-            tracing::warn!(%client, reason, protocol, "connection closed: the client speaks {protocol}, this port speaks the Kafka protocol without TLS");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client speaks {protocol}, this port speaks the Kafka protocol without TLS");
         }
         Close::Plaintext(protocol) => {
-            tracing::warn!(%client, reason, protocol, "connection closed: the client speaks without TLS, this port speaks TLS (listener.tls); a Kafka client needs security.protocol=SSL or SASL_SSL");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client speaks without TLS, this port speaks TLS (listener.tls); a Kafka client needs security.protocol=SSL or SASL_SSL");
         }
         Close::NoTls(why) => {
-            tracing::warn!(%client, reason, "connection closed: no TLS session: {why}");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, "connection closed: no TLS session: {why}");
         }
         Close::FrameTooLarge {
             api_key,
             request_bytes,
         } => {
-            tracing::warn!(%client, client_id, reason, api_key, request_bytes, limit_bytes = shared.frame_bytes, "connection closed: a request above listener.frame_bytes that is no Produce");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, api_key, request_bytes, limit_bytes = shared.frame_bytes, "connection closed: a request above listener.frame_bytes that is no Produce");
         }
         Close::RefusedWithoutResponse => {
-            tracing::info!(%client, client_id, reason, "connection closed: a Produce with acks=0 was refused, and closing is the only response it can have");
+            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a Produce with acks=0 was refused, and closing is the only response it can have");
         }
         Close::RetryOverdue => {
-            tracing::info!(%client, client_id, reason, "connection closed: a failed batch was not retried on it, as happens when leadership moves; the producer continues in order on a new connection");
+            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a failed batch was not retried on it, as happens when leadership moves; the producer continues in order on a new connection");
         }
         Close::Loop => {
-            tracing::error!(%client, client_id, reason, "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in a broker's advertised.listeners leads back to it");
+            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in a broker's advertised.listeners leads back to it");
         }
         Close::Stalled => {
-            tracing::warn!(%client, client_id, reason, "connection closed: half a request held memory that others waited for, and too little of the rest came");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: half a request held memory that others waited for, and too little of the rest came");
         }
         Close::HeadLate => {
-            tracing::warn!(%client, client_id, reason, "connection closed: the first bytes of a request came, and not the rest of its head");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the first bytes of a request came, and not the rest of its head");
         }
         Close::Unreachable(error) => {
-            tracing::warn!(%client, client_id, reason, %error, "connection closed: no broker to talk to");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, %error, "connection closed: no broker to talk to");
         }
         Close::ByBrokerOnLarge { request_bytes, .. } => {
-            tracing::warn!(%client, client_id, reason, request_bytes, "connection closed: the broker closed it instead of answering a Produce of this size, most likely above its socket.request.max.bytes, which sizegate may not read (DescribeConfigs on the cluster)");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, request_bytes, "connection closed: the broker closed it instead of answering a Produce of this size, most likely above its socket.request.max.bytes, which sizegate may not read (DescribeConfigs on the cluster)");
         }
         Close::Downstream(_) | Close::Upstream(_) => {
-            tracing::warn!(%client, client_id, reason, "connection broke: no TLS session: {detail}");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection broke: no TLS session: {detail}");
         }
     }
 }

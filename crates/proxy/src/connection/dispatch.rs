@@ -5,7 +5,7 @@ use std::task::{self, Poll};
 use bytes::Bytes;
 use sizegate_protocol::wire::addresses::{self, TailKind};
 use sizegate_protocol::wire::api::{self, FrameHead};
-use sizegate_protocol::wire::{Malformed, Reason, probe};
+use sizegate_protocol::wire::{Malformed, MalformedReason, probe};
 
 use super::in_flight::{Awaited, Expected};
 use super::outbound::Outbound;
@@ -145,7 +145,7 @@ pub(super) fn plan_request(
         // Kafka also closes the connection on an unknown version. If only the broker knows the version, sizegate could
         // neither evaluate the request nor rewrite the response.
         _ if !is_supported => {
-            let unsupported = Malformed::new("api_version", Reason::UnsupportedVersion);
+            let unsupported = Malformed::new("api_version", MalformedReason::UnsupportedVersion);
             return Err(Close::MalformedRequest(unsupported));
         }
         Handler::Produce | Handler::Fetch => true,
@@ -276,7 +276,7 @@ impl Handlers {
         purpose: Probe,
         ctx: &mut Context,
     ) -> Result<(), Malformed> {
-        let answer = probe::read_answer(frame, version)?;
+        let answer = probe::read_result(frame, version)?;
         match purpose {
             Probe::Login => login::on_probe_response(answer.is_served, ctx),
             Probe::WriteAccess(waiter) => {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use crate::configs::ForwardedConfigs;
 use crate::fetch::ForwardedFetch;
@@ -29,7 +29,7 @@ const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 /// The capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 16;
 
-const UNEXPECTED: Malformed = Malformed::new("correlation_id", Reason::UnexpectedResponse);
+const UNEXPECTED: Malformed = Malformed::new("correlation_id", MalformedReason::UnexpectedResponse);
 
 /// A request that awaits its response.
 #[derive(Debug)]
@@ -234,7 +234,7 @@ impl InFlight {
             _ if next.correlation_id != correlation_id => {
                 return Err(Malformed::new(
                     "correlation_id",
-                    Reason::UnexpectedCorrelationId,
+                    MalformedReason::UnexpectedCorrelationId,
                 ));
             }
             _ => {}

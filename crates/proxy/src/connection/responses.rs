@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::wire::addresses::TailKind;
 use sizegate_protocol::wire::api::{self, PREFIX_BYTES};
-use sizegate_protocol::wire::{Malformed, Reader, Reason, produce_response};
+use sizegate_protocol::wire::{Malformed, MalformedReason, Reader, produce_response};
 
 use self::state::{PartialResponse, State};
 use super::dispatch::{self, Handler, Processed, ResponsePlan};
@@ -156,7 +156,7 @@ impl Responses {
             Poll::Ready(Err(error)) => Err(Close::Upstream(error)),
             Poll::Ready(Ok(0)) if self.is_busy() => Err(Close::MalformedResponse(Malformed::new(
                 "response",
-                Reason::Truncated,
+                MalformedReason::Truncated,
             ))),
             Poll::Ready(Ok(0)) => Err(Close::ByBroker),
             Poll::Ready(Ok(bytes)) => {
@@ -317,7 +317,10 @@ impl Responses {
     /// bytes move into the state. A raw token has no correlation id, and may be shorter than one.
     fn next_head(&mut self, in_flight: &InFlight) -> Result<Option<(usize, i32)>, Malformed> {
         if in_flight.is_empty() {
-            return Err(Malformed::new("correlation_id", Reason::UnexpectedResponse));
+            return Err(Malformed::new(
+                "correlation_id",
+                MalformedReason::UnexpectedResponse,
+            ));
         }
         let State::Head(partial) = &mut self.state else {
             return Ok(None);
@@ -394,7 +397,7 @@ impl Responses {
                     0
                 };
                 if frame_bytes > MAX_BUFFERED_BYTES.saturating_add(batch_bytes as usize) {
-                    return Err(Malformed::new("response_length", Reason::TooLong));
+                    return Err(Malformed::new("response_length", MalformedReason::TooLong));
                 }
                 State::Buffering(PartialResponse::new(expected, frame_bytes))
             }
@@ -564,9 +567,12 @@ fn take(input: &mut Bytes, remaining_bytes: &mut usize) -> Bytes {
 /// Returns the size of a frame with this length prefix, if it is valid for a response.
 fn frame_bytes(length: i32, is_token: bool) -> Result<usize, Malformed> {
     let length = usize::try_from(length)
-        .map_err(|_| Malformed::new("response_length", Reason::NegativeLength))?;
+        .map_err(|_| Malformed::new("response_length", MalformedReason::NegativeLength))?;
     if length < RESPONSE_HEAD_BYTES - PREFIX_BYTES && !is_token {
-        return Err(Malformed::new("response_length", Reason::Truncated));
+        return Err(Malformed::new(
+            "response_length",
+            MalformedReason::Truncated,
+        ));
     }
     Ok(length.saturating_add(PREFIX_BYTES))
 }

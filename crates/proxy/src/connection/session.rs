@@ -123,7 +123,7 @@ impl Session {
         let link = &mut self.link;
         let (budget, topics) = (&link.ctx.shared.budget, &mut link.ctx.topics);
         if topics.remembered_bytes() > Account::FREE_BYTES && budget.is_short() {
-            topics.forget();
+            topics.clear();
         }
         let state_bytes = total([
             topics.remembered_bytes(),
@@ -216,7 +216,7 @@ impl Session {
         *handlers = Handlers::new(ctx);
         out.in_flight = InFlight::default();
         ctx.software_gauge = None;
-        ctx.topics.forget();
+        ctx.topics.clear();
         self.account();
     }
 }

@@ -74,7 +74,7 @@ impl FetchHandler {
         // With a claim check, any topic may hold tickets, whatever the rules say.
         let has_claim_check = ctx.shared.claims.is_some();
         let mut state = None;
-        match fetch_request::Layout::read(&frame, version) {
+        match fetch_request::FetchRequestLayout::read(&frame, version) {
             Err(malformed) if has_claim_check => {
                 return Flow::Stop(Close::MalformedRequest(malformed));
             }
@@ -97,7 +97,7 @@ impl FetchHandler {
                 match parsed {
                     Ok(layout) => consumer.session.observe(&layout, &frame),
                     Err(malformed) => {
-                        tracing::debug!(client = %ctx.client.address, %malformed, "Fetch not understood");
+                        tracing::debug!(target: "sizegate::proxy::fetches", client = %ctx.client.address, %malformed, "Fetch not understood");
                         consumer.session = FetchSession::default();
                     }
                 }
@@ -114,7 +114,7 @@ impl FetchHandler {
     /// inspected. Returns `None` if its fetch session is unknown.
     fn track(
         &mut self,
-        layout: &fetch_request::Layout,
+        layout: &fetch_request::FetchRequestLayout,
         frame: &mut Bytes,
         version: i16,
         ctx: &mut Context,
@@ -325,7 +325,7 @@ impl ForwardedFetch {
                 })));
             }
         };
-        let layout = fetch_response::Layout::read(&frame, version)?;
+        let layout = fetch_response::FetchResponseLayout::read(&frame, version)?;
         let (candidates, ordinary) =
             redeem::candidates(&frame, &layout, &tracked, (shared, topics, now));
         if candidates.is_empty() {

@@ -7,8 +7,8 @@ mod stuck;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sizegate_policy::LARGE_BYTES;
-use sizegate_protocol::inspect::SizesTally;
+use sizegate_policy::TRACKED_BATCH_BYTES;
+use sizegate_protocol::inspect::SizeBuckets;
 use sizegate_protocol::wire::consumer::ConsumerRequest;
 use sizegate_protocol::wire::fetch::{ResponseReader, ResponseVisitor};
 use sizegate_protocol::wire::produce::TopicKey;
@@ -55,7 +55,7 @@ pub(super) enum ResponseChunk<'a> {
 #[derive(Debug, Default)]
 struct TopicSizes {
     topic: Option<ServedTopic>,
-    tally: SizesTally,
+    tally: SizeBuckets,
 }
 
 /// The topic whose batches are being read.
@@ -225,7 +225,7 @@ impl BatchVisitor<'_> {
             self.shared
                 .report_oversized(handle, request, wire_bytes, limit, self.client);
         }
-        let is_large = wire_bytes >= LARGE_BYTES || exceeded.is_some();
+        let is_large = wire_bytes >= TRACKED_BATCH_BYTES || exceeded.is_some();
         let served = ServedPartition {
             shared: self.shared,
             client: self.client,
@@ -277,7 +277,7 @@ impl ResponseVisitor for BatchVisitor<'_> {
         base_offset: i64,
         wire_bytes: u64,
     ) {
-        if wire_bytes < LARGE_BYTES {
+        if wire_bytes < TRACKED_BATCH_BYTES {
             return;
         }
         let (Some(session), Some(ServedTopic::Known(handle))) =

@@ -32,8 +32,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use sizegate_cluster::{Lookup, TopicName};
 use sizegate_policy::{ClientRules, Policy};
-use sizegate_protocol::wire::fetch_response::Layout;
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -57,7 +57,7 @@ const TOPIC_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
 
 /// The error for an internal failure, after which no part of the response may be sent.
-const INTERNAL_ERROR: Malformed = Malformed::new("records", Reason::InvalidValue);
+const INTERNAL_ERROR: Malformed = Malformed::new("records", MalformedReason::InvalidValue);
 
 /// A response to redeem.
 pub(crate) struct Job {
@@ -65,7 +65,7 @@ pub(crate) struct Job {
     /// The response as received from the broker.
     pub frame: Bytes,
     /// The parsed form of `frame`.
-    pub layout: Layout,
+    pub layout: FetchResponseLayout,
     /// The request that the response answers.
     pub request: Box<TrackedFetch>,
     /// The partitions that may contain tickets.

@@ -9,7 +9,7 @@ use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::addresses::{self, TailKind};
 use sizegate_protocol::wire::api::PREFIX_BYTES;
 use sizegate_protocol::wire::walk::{self, Walker};
-use sizegate_protocol::wire::{Malformed, Reason, fetch};
+use sizegate_protocol::wire::{Malformed, MalformedReason, fetch};
 
 use super::observe::{Consumer, ResponseChunk};
 use crate::pipeline::{Context, MAX_ADDRESS_BYTES, RESPONSE_HEAD_BYTES};
@@ -17,7 +17,7 @@ use crate::pipeline::{Context, MAX_ADDRESS_BYTES, RESPONSE_HEAD_BYTES};
 /// The first version of Fetch whose response may contain broker addresses.
 const FIRST_VERSION_WITH_ADDRESSES: i16 = 16;
 
-const TRUNCATED: Malformed = Malformed::new("response_length", Reason::Truncated);
+const TRUNCATED: Malformed = Malformed::new("response_length", MalformedReason::Truncated);
 
 /// A response that is forwarded as it arrives.
 pub(crate) struct ResponseStream {
@@ -79,7 +79,7 @@ impl ResponseStream {
         emit(chunk.split_to(total([head_bytes, walked])));
         tail.extend_from_slice(&chunk);
         if tail.len() > MAX_ADDRESS_BYTES {
-            return Err(Malformed::new("node_endpoints", Reason::TooLong));
+            return Err(Malformed::new("node_endpoints", MalformedReason::TooLong));
         }
         if is_last {
             if !walker.is_at_tail() {

@@ -10,7 +10,7 @@
 //! | Method | Used for | Partitions beyond [`MAX_HISTORIES`] |
 //! |---|---|---|
 //! | [`FetchSession::observe`] | requests that the claim check ignores | not tracked |
-//! | [`FetchSession::track`] | requests whose responses may be redeemed | tracked, up to [`MOST_ENTRIES`] |
+//! | [`FetchSession::track`] | requests whose responses may be redeemed | tracked, up to [`MAX_ENTRIES`] |
 
 #[cfg(test)]
 mod tests;
@@ -20,9 +20,11 @@ use std::sync::Arc;
 
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::fetch::PartitionRequest;
-use sizegate_protocol::wire::fetch_request::{INITIAL_EPOCH, Layout, PartitionEntry};
-use sizegate_protocol::wire::produce::{MOST_ENTRIES, TopicKey};
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::fetch_request::{
+    FetchRequestLayout, FetchRequestPartition, INITIAL_EPOCH,
+};
+use sizegate_protocol::wire::produce::{MAX_ENTRIES, TopicKey};
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 /// The maximum number of partitions with a history. For any others, the observers count only batch sizes.
 const MAX_HISTORIES: usize = 1_000;
@@ -136,7 +138,7 @@ enum Coverage {
 impl<H: History> FetchSession<H> {
     /// Applies a request for the observers only. The request is ignored while a tracked session is open on the same
     /// connection, because it must not change what the claim check knows of that session.
-    pub(super) fn observe(&mut self, layout: &Layout, frame: &[u8]) {
+    pub(super) fn observe(&mut self, layout: &FetchRequestLayout, frame: &[u8]) {
         self.is_latest_ignored = self.state != State::Closed;
         if !self.is_latest_ignored {
             self.apply(layout, frame, Coverage::WithHistory);
@@ -147,10 +149,10 @@ impl<H: History> FetchSession<H> {
     /// `None`, and ignores the request, if it continues a session that this connection has not seen.
     ///
     /// # Errors
-    /// Fails if the session has more than [`MOST_ENTRIES`] topics or partitions.
+    /// Fails if the session has more than [`MAX_ENTRIES`] topics or partitions.
     pub(super) fn track(
         &mut self,
-        layout: &Layout,
+        layout: &FetchRequestLayout,
         frame: &[u8],
     ) -> Result<Option<Arc<PartitionTable>>, Malformed> {
         self.state = match (layout.session_epoch, self.state) {
@@ -165,13 +167,13 @@ impl<H: History> FetchSession<H> {
         };
         self.is_latest_ignored = false;
         self.apply(layout, frame, Coverage::All);
-        if self.table.active_partitions.max(self.table.active_topics) > MOST_ENTRIES {
-            return Err(Malformed::new("partitions", Reason::TooLong));
+        if self.table.active_partitions.max(self.table.active_topics) > MAX_ENTRIES {
+            return Err(Malformed::new("partitions", MalformedReason::TooLong));
         }
         Ok(Some(Arc::clone(&self.table)))
     }
 
-    fn apply(&mut self, layout: &Layout, frame: &[u8], coverage: Coverage) {
+    fn apply(&mut self, layout: &FetchRequestLayout, frame: &[u8], coverage: Coverage) {
         self.max_bytes = layout.max_bytes;
         let table = Arc::make_mut(&mut self.table);
         if layout.session_epoch <= INITIAL_EPOCH {
@@ -336,7 +338,7 @@ impl PartitionTable {
     fn add<H: History>(
         &mut self,
         key: TopicKey<'_>,
-        mut entries: &[PartitionEntry],
+        mut entries: &[FetchRequestPartition],
         histories: &mut Histories<H>,
         coverage: Coverage,
     ) {
@@ -370,9 +372,9 @@ impl PartitionTable {
     fn update_stored<'a, H: History>(
         &mut self,
         key: TopicKey<'_>,
-        mut entries: &'a [PartitionEntry],
+        mut entries: &'a [FetchRequestPartition],
         histories: &mut Histories<H>,
-    ) -> &'a [PartitionEntry] {
+    ) -> &'a [FetchRequestPartition] {
         let generation = self.generation;
         if entries.is_empty() {
             return entries;

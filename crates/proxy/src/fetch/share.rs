@@ -13,9 +13,9 @@ use futures_util::future::join_all;
 use sizegate_cluster::TopicName;
 use sizegate_protocol::count::total;
 use sizegate_protocol::error_code::{TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID};
-use sizegate_protocol::wire::produce::{MOST_ENTRIES, TopicKey};
+use sizegate_protocol::wire::produce::{MAX_ENTRIES, TopicKey};
 use sizegate_protocol::wire::share_fetch::{ShareRefusal, ShareRequest, ShareResponse, ShareTopic};
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 use sizegate_ticket::MAX_SEARCHED_BYTES;
 use uuid::Uuid;
 
@@ -112,8 +112,8 @@ impl ShareSession {
             topic.partitions.extend(partitions);
         }
         let sizes = self.topics.values().map(|topic| topic.partitions.len());
-        if total([sizes.sum(), self.topics.len()]) > MOST_ENTRIES {
-            return Err(Malformed::new("topics", Reason::TooLong));
+        if total([sizes.sum(), self.topics.len()]) > MAX_ENTRIES {
+            return Err(Malformed::new("topics", MalformedReason::TooLong));
         }
         let tracked = self.tracked();
         self.forget(&request.forgotten);

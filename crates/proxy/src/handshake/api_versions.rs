@@ -20,7 +20,7 @@ pub(crate) fn on_request(
         Ok(Some(software)) => {
             ctx.client.learn_client_id(api::frame_client_id(&frame));
             let client_id = ctx.client.client_id_text();
-            if ctx.shared.connector.own().is_own_call(client_id) {
+            if ctx.shared.connector.own().is_own_probe(client_id) {
                 return Flow::Abort(Close::Loop);
             }
             let metrics = &ctx.shared.metrics;
@@ -35,7 +35,7 @@ pub(crate) fn on_request(
         }
         // The broker answers an unreadable request itself, or closes the connection.
         Err(malformed) => {
-            tracing::debug!(client = %ctx.client.address, %malformed, "ApiVersions not understood");
+            tracing::debug!(target: "sizegate::proxy::session::requests::frames", client = %ctx.client.address, %malformed, "ApiVersions not understood");
         }
     }
     out.expect(&head, ctx.now, None);

@@ -5,7 +5,7 @@
 
 use sizegate_cluster::Cluster;
 use sizegate_protocol::wire::walk::{METADATA_TOPICS, Visitor, Walker};
-use sizegate_protocol::wire::{Malformed, Reason, addresses};
+use sizegate_protocol::wire::{Malformed, MalformedReason, addresses};
 use uuid::Uuid;
 
 use crate::pipeline::MAX_ADDRESS_BYTES;
@@ -22,7 +22,9 @@ pub(crate) fn rewrite_brokers(
     shared: &Shared,
 ) -> Result<Option<(Vec<u8>, usize)>, Malformed> {
     match addresses::rewrite_metadata_head(prefix, version, &shared.advertised)? {
-        None if prefix.len() > MAX_ADDRESS_BYTES => Err(Malformed::new("brokers", Reason::TooLong)),
+        None if prefix.len() > MAX_ADDRESS_BYTES => {
+            Err(Malformed::new("brokers", MalformedReason::TooLong))
+        }
         rewritten => Ok(rewritten),
     }
 }
@@ -72,7 +74,7 @@ impl MetadataTap {
         match self.walker.advance(bytes, &mut self.visitor) {
             Ok(_) => !self.walker.is_at_tail(),
             Err(malformed) => {
-                tracing::debug!(%malformed, "a Metadata response cannot be read to its end");
+                tracing::debug!(target: "sizegate::proxy::session::metadata_tap", %malformed, "a Metadata response cannot be read to its end");
                 false
             }
         }

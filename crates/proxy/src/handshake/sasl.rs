@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::sasl::{HIGHEST_AUTHENTICATE, Mechanism};
+use sizegate_protocol::wire::sasl::{MAX_AUTHENTICATE_VERSION, Mechanism};
 use sizegate_protocol::wire::{Malformed, api, sasl};
 
 use crate::pipeline::{Context, Flow, Outbox, Request};
@@ -31,7 +31,7 @@ pub(crate) const fn is_parsed(head: &FrameHead) -> bool {
     match head.api_key {
         // Version 0 is followed by raw tokens, which are not parsed.
         api::SASL_HANDSHAKE => head.api_version == 1,
-        _ => head.api_version >= 0 && head.api_version <= HIGHEST_AUTHENTICATE,
+        _ => head.api_version >= 0 && head.api_version <= MAX_AUTHENTICATE_VERSION,
     }
 }
 
@@ -50,7 +50,7 @@ impl SaslHandler {
     ) -> Flow {
         // The broker answers an unreadable request itself, or closes the connection.
         let identity = self.parse(&request.head, &request.frame).unwrap_or_else(|malformed| {
-            tracing::debug!(client = %ctx.client.address, %malformed, "SASL request not understood");
+            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "SASL request not understood");
             None
         });
         out.expect(&request.head, ctx.now, identity);
@@ -85,7 +85,7 @@ pub(crate) fn on_response(frame: &[u8], version: i16, identity: SaslIdentity, ct
         Ok(true) => ctx.client.learn_principal(identity.name),
         Ok(false) => {}
         Err(malformed) => {
-            tracing::debug!(client = %ctx.client.address, %malformed, "SASL response not understood");
+            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "SASL response not understood");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Predicts the verdict on a stored batch if it were produced now, without a connection.
 //!
 //! Invariant: the same code decides as for a client's request, but nothing is counted, logged, stored or forwarded. A
-//! topic is confirmed once, and the answer holds for every dry run that shares the [`SharedConfirmed`].
+//! topic is confirmed once, and the answer holds for every dry run that shares the [`ConfirmationCache`].
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use sizegate_policy::Violation;
 use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::inspect::Measures;
+use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_protocol::vocabulary::{Action, Gate};
 use sizegate_protocol::wire::Writer;
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
@@ -40,7 +40,7 @@ const MAX_PLANNED_BYTES: u64 = 256 << 20;
 
 /// The predicted verdict on a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum PredictedVerdict {
     /// The batch is within all known limits.
     Forwarded,
     /// The batch would be refused.
@@ -55,9 +55,9 @@ pub enum Fate {
 
 /// The result of a dry run for one batch.
 #[derive(Debug, Clone)]
-pub struct Tried {
+pub struct DryRunResult {
     /// The predicted verdict.
-    pub fate: Fate,
+    pub fate: PredictedVerdict,
     /// The first violation or, if the batch is only observed, all of them.
     pub over: Vec<Violation>,
     /// The gates at which the batch is within the limit but near it.
@@ -68,8 +68,8 @@ pub struct Tried {
     pub offloaded_bytes: u64,
 }
 
-impl Tried {
-    const fn of(fate: Fate) -> Self {
+impl DryRunResult {
+    const fn of(fate: PredictedVerdict) -> Self {
         Self {
             fate,
             over: Vec::new(),
@@ -82,9 +82,9 @@ impl Tried {
 
 /// A cache of confirmed topics, shared by dry runs that must apply the same limits.
 #[derive(Debug, Clone, Default)]
-pub struct SharedConfirmed(Arc<Mutex<BTreeMap<Arc<str>, Confirmation>>>);
+pub struct ConfirmationCache(Arc<Mutex<BTreeMap<Arc<str>, Confirmation>>>);
 
-impl SharedConfirmed {
+impl ConfirmationCache {
     fn get(&self, topic: &str) -> Option<Confirmation> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(topic).copied()
@@ -98,16 +98,16 @@ impl SharedConfirmed {
 }
 
 /// Evaluates batches as a connection would.
-pub struct Trial {
+pub struct DryRun {
     evaluator: Evaluator,
     ctx: Context,
-    confirmed: SharedConfirmed,
+    confirmed: ConfirmationCache,
     decoders: Decoders,
 }
 
-impl Trial {
+impl DryRun {
     /// Creates a dry run for an anonymous client.
-    pub fn new(shared: Arc<Shared>, confirmed: SharedConfirmed) -> Self {
+    pub fn new(shared: Arc<Shared>, confirmed: ConfirmationCache) -> Self {
         Self {
             evaluator: Evaluator::new(Arc::clone(&shared), None),
             ctx: Context::new(
@@ -133,8 +133,8 @@ impl Trial {
         topic: &str,
         partition: i32,
         stored: &[u8],
-        measured: Option<Measures>,
-    ) -> Tried {
+        measured: Option<BatchMaxima>,
+    ) -> DryRunResult {
         self.evaluator.measures = measured;
         let mut frame = frame(topic, partition, stored);
         let mut inputs = EvaluationInputs::default();
@@ -176,7 +176,7 @@ impl Trial {
                 Ok(Step::Query(_)) | Err(_) => break,
             }
         }
-        Tried::of(Fate::LeftToBroker)
+        DryRunResult::of(PredictedVerdict::LeftToBroker)
     }
 
     /// Plans the offload, and returns the frame with placeholders for any tickets.
@@ -217,17 +217,17 @@ impl Trial {
         rewritten.unwrap_or_else(|| frame.clone())
     }
 
-    fn tried(&self, inputs: &EvaluationInputs) -> Tried {
+    fn tried(&self, inputs: &EvaluationInputs) -> DryRunResult {
         let Some(evaluated) = self.evaluator.evaluated.first() else {
-            return Tried::of(Fate::LeftToBroker);
+            return DryRunResult::of(PredictedVerdict::LeftToBroker);
         };
         match &evaluated.outcome {
             Outcome::Within(measured) => {
                 let states = inputs.offload.as_ref().map(|offload| &offload.states);
                 let state = states.and_then(|states| states.get(&evaluated.partition_entry));
-                let mut tried = Tried::of(Fate::Forwarded);
+                let mut tried = DryRunResult::of(PredictedVerdict::Forwarded);
                 if let Some(OffloadState::Planned(planned)) = state {
-                    tried.fate = Fate::Offloaded;
+                    tried.fate = PredictedVerdict::Offloaded;
                     tried.offloaded_records = planned.plan.claims.len() as u64;
                     tried.offloaded_bytes = planned.plan.value_bytes();
                 }
@@ -236,26 +236,26 @@ impl Trial {
             }
             Outcome::Over(measured, violation) => {
                 let fate = if measured.topic.policy.action == Action::Observe {
-                    Fate::Observed
+                    PredictedVerdict::Observed
                 } else {
-                    Fate::Refused
+                    PredictedVerdict::Refused
                 };
-                Tried {
+                DryRunResult {
                     over: [violation]
                         .into_iter()
                         .chain(&measured.also)
                         .cloned()
                         .collect(),
-                    ..Tried::of(fate)
+                    ..DryRunResult::of(fate)
                 }
             }
             // The batch has an invalid ticket, or cannot be offloaded.
-            Outcome::OffloadError(..) => Tried::of(Fate::Refused),
+            Outcome::OffloadError(..) => DryRunResult::of(PredictedVerdict::Refused),
             Outcome::Pass
             | Outcome::InvalidPartition
             | Outcome::InvalidRequest
             | Outcome::NoRecords(_)
-            | Outcome::Error(..) => Tried::of(Fate::LeftToBroker),
+            | Outcome::Error(..) => DryRunResult::of(PredictedVerdict::LeftToBroker),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use sizegate_config::Decode;
-use sizegate_policy::{LingerWatch, LoopDetector, Policy};
-use sizegate_protocol::inspect::Measures;
-use sizegate_protocol::wire::produce::Layout;
+use sizegate_policy::{LingerDetector, LoopDetector, Policy};
+use sizegate_protocol::inspect::BatchMaxima;
+use sizegate_protocol::wire::produce::ProduceLayout;
 
 use super::state::{Duplicates, Evaluated, FailedBatches};
 use crate::pipeline::Context;
@@ -25,9 +25,9 @@ pub(crate) struct Evaluator {
     pub(super) decode: Decode,
     pub(super) loops: LoopDetector,
     /// Tracks the age of the connection's batches on arrival.
-    pub(super) linger: LingerWatch<Arc<TopicHandle>>,
+    pub(super) linger: LingerDetector<Arc<TopicHandle>>,
     /// The layout of the current request. Its buffers are reused.
-    pub(super) layout: Layout,
+    pub(super) layout: ProduceLayout,
     pub(super) evaluated: Vec<Evaluated>,
     pub(super) duplicates: Duplicates,
     /// The topics of the current request whose tickets are verified, each with its partition entries.
@@ -35,7 +35,7 @@ pub(crate) struct Evaluator {
     /// The batches that got a retriable error from sizegate and have not been sent again.
     pub(super) failed: FailedBatches,
     /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.
-    pub(super) measures: Option<Measures>,
+    pub(super) measures: Option<BatchMaxima>,
 }
 
 impl Evaluator {
@@ -46,8 +46,8 @@ impl Evaluator {
             shared,
             node_id,
             loops: LoopDetector::default(),
-            linger: LingerWatch::default(),
-            layout: Layout::default(),
+            linger: LingerDetector::default(),
+            layout: ProduceLayout::default(),
             evaluated: Vec::new(),
             duplicates: Duplicates::default(),
             ticket_topics: Vec::new(),
@@ -57,7 +57,7 @@ impl Evaluator {
     }
 
     /// Returns the layout of the request last evaluated.
-    pub(crate) const fn layout(&self) -> &Layout {
+    pub(crate) const fn layout(&self) -> &ProduceLayout {
         &self.layout
     }
 
@@ -74,7 +74,7 @@ impl Evaluator {
             .capacity()
             .max(self.layout.topics.capacity());
         if room.max(self.evaluated.capacity()) > MAX_RETAINED_PARTITIONS {
-            self.layout = Layout::default();
+            self.layout = ProduceLayout::default();
             self.evaluated = Vec::new();
             self.duplicates = Duplicates::default();
             self.ticket_topics = Vec::new();
@@ -91,7 +91,7 @@ impl Evaluator {
 }
 
 /// Returns the position of a partition's records in the frame, or `None` if they are null.
-pub(super) fn records_of(layout: &Layout, partition_entry: usize) -> Option<Range<usize>> {
+pub(super) fn records_of(layout: &ProduceLayout, partition_entry: usize) -> Option<Range<usize>> {
     layout.partitions.get(partition_entry)?.records.clone()
 }
 

@@ -8,12 +8,12 @@ use std::task::{self, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sizegate_policy::Arrival;
+use sizegate_policy::RequestArrival;
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
-use sizegate_protocol::wire::{Malformed, Reason, api};
+use sizegate_protocol::wire::{Malformed, MalformedReason, api};
 
 use super::commit::{Forward, Verdict};
 use super::evaluator::Evaluator;
@@ -216,8 +216,8 @@ impl ProduceHandler {
         started: Instant,
         ctx: &Context,
         out: &impl Outbox<ForwardedProduce>,
-    ) -> Arrival {
-        Arrival {
+    ) -> RequestArrival {
+        RequestArrival {
             begun: started,
             ended: ctx.now,
             in_flight: total([out.in_flight(), self.queue.len()]),
@@ -281,7 +281,7 @@ impl ProduceHandler {
         let mut close = self.apply(&head, frame, arrival.ended, verdict, ctx, out);
         out.hold(lease);
         if self.evaluator.failed.has_overflowed() {
-            let too_many = Malformed::new("partitions", Reason::TooLong);
+            let too_many = Malformed::new("partitions", MalformedReason::TooLong);
             close = Some(Close::MalformedRequest(too_many));
         } else if self.evaluator.failed.is_retry_overdue() {
             close = Some(Close::RetryOverdue);

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
-    DeepLimits, Effort, Inspection, Judgement, Over, Scratch, inspect, inspect_message_set,
+    ContentLimits, InspectOptions, InspectVerdict, Inspection, Scratch, SizeViolation, inspect,
+    inspect_message_set,
 };
 
 /// The bytes of one request that one background decode may decompress: 2.5 s of gzip.
@@ -31,7 +32,7 @@ pub(crate) struct DeferredDecode {
     pub(super) key: usize,
     pub(super) records: Range<usize>,
     pub(super) header: BatchHeader,
-    pub(super) limits: DeepLimits,
+    pub(super) limits: ContentLimits,
     pub(super) scope: InspectScope,
 }
 
@@ -54,9 +55,9 @@ impl InspectScope {
         is_over: false,
     };
 
-    pub(super) fn effort(self) -> Effort {
-        self.near_share.map_or(Effort::VERDICT, |share| {
-            Effort::VERDICT.noticing_near(share)
+    pub(super) fn effort(self) -> InspectOptions {
+        self.near_share.map_or(InspectOptions::VERDICT, |share| {
+            InspectOptions::VERDICT.with_near_share(share)
         })
     }
 }
@@ -66,7 +67,7 @@ impl InspectScope {
 pub(crate) struct Contents {
     pub(super) inspection: Inspection,
     /// One violation per gate, if all gates were checked.
-    pub(super) overs: Vec<Over>,
+    pub(super) overs: Vec<SizeViolation>,
 }
 
 /// The results of background decodes, sorted by the key in [`DeferredDecode`].
@@ -94,24 +95,24 @@ pub(crate) fn inspect_deferred(frame: &[u8], decodes: &[DeferredDecode]) -> Insp
 pub(super) fn inspect_batch(
     header: &BatchHeader,
     records: &[u8],
-    limits: &DeepLimits,
+    limits: &ContentLimits,
     scope: InspectScope,
     budget_bytes: &mut u64,
 ) -> Contents {
     with_scratch(|scratch| {
-        let mut inspect_with = |effort: Effort, scratch: &mut Scratch| {
+        let mut inspect_with = |effort: InspectOptions, scratch: &mut Scratch| {
             let effort = effort.decode_at_most(*budget_bytes);
             let inspection = inspect_once(header, records, limits, effort, scratch);
             *budget_bytes = budget_bytes.saturating_sub(inspection.spent_bytes());
             inspection
         };
         let mut inspection = inspect_with(scope.effort(), scratch);
-        let is_over = scope.is_over || matches!(inspection.finding, Judgement::Over(_));
+        let is_over = scope.is_over || matches!(inspection.finding, InspectVerdict::Over(_));
         let mut overs = Vec::new();
         if scope.all_gates && is_over && !inspection.is_cut {
-            let all = inspect_with(Effort::VERDICT.of_all_gates(), scratch);
+            let all = inspect_with(InspectOptions::VERDICT.with_all_gates(), scratch);
             inspection.is_cut = all.is_cut;
-            overs = scratch.overs().to_vec();
+            overs = scratch.violations().to_vec();
         }
         Contents { inspection, overs }
     })
@@ -121,8 +122,8 @@ pub(super) fn inspect_batch(
 fn inspect_once(
     header: &BatchHeader,
     records: &[u8],
-    limits: &DeepLimits,
-    effort: Effort,
+    limits: &ContentLimits,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
     if header.magic < 2 {

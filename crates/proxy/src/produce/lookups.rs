@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use sizegate_cluster::{Lookup, TopicName};
-use sizegate_policy::Learned;
+use sizegate_policy::LearnedBatchLimit;
 
 use super::state::{ClusterQuery, Confirmation, EvaluationInputs, MAX_LIMIT_AGE, ToConfirm};
 use crate::shared::Shared;
@@ -82,7 +82,7 @@ pub(super) async fn confirm(
     let name = TopicName::Name(&topic_to_confirm.topic);
     let found = if topic_to_confirm.is_partition_unknown {
         let named = topic_to_confirm.id.map_or(name, TopicName::Id);
-        cluster.look_again(named, node_id, MAX_LIMIT_AGE).await
+        cluster.recheck_topic(named, node_id, MAX_LIMIT_AGE).await
     } else {
         cluster.find_topic_at(name, node_id).await
     };
@@ -92,7 +92,7 @@ pub(super) async fn confirm(
         Lookup::Hidden | Lookup::Unreachable => return Confirmation::Unavailable,
     };
     match cluster.read_limits(&topic, node_id, MAX_LIMIT_AGE).await {
-        Ok(limits) => Confirmation::Exists(limits.batch_limit().map(Learned::own)),
+        Ok(limits) => Confirmation::Exists(limits.batch_limit().map(LearnedBatchLimit::own)),
         Err(_) => Confirmation::Exists(None),
     }
 }

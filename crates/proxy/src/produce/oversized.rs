@@ -8,12 +8,12 @@ use sizegate_policy::{Enforcement, Limit, Refusal, Size, TopicPartition, Violati
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::MESSAGE_TOO_LARGE;
 use sizegate_protocol::text::printable;
-use sizegate_protocol::vocabulary::{Action, Gate, Source};
+use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 use sizegate_protocol::wire::api::{FrameHead, HEAD_BYTES};
 use sizegate_protocol::wire::produce::{FIRST_FLEXIBLE_VERSION, TopicKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_protocol::wire::walk::Visitor;
-use sizegate_protocol::wire::{Malformed, Reason, Walker, Writer, produce, walk};
+use sizegate_protocol::wire::{Malformed, MalformedReason, Walker, Writer, produce, walk};
 use uuid::Uuid;
 
 use super::response::RefusedPartition;
@@ -85,10 +85,10 @@ impl OversizedFrame {
         self.walker
             .advance(chunk.get(skipped..).unwrap_or_default(), &mut self.contents)?;
         if self.contents.remembered_bytes > MAX_RETAINED_BYTES {
-            return Err(Malformed::new("partition_data", Reason::TooLong));
+            return Err(Malformed::new("partition_data", MalformedReason::TooLong));
         }
         if self.left == 0 && !self.walker.is_at_tail() {
-            return Err(Malformed::new("topic_data", Reason::Truncated));
+            return Err(Malformed::new("topic_data", MalformedReason::Truncated));
         }
         Ok(())
     }
@@ -161,7 +161,7 @@ pub(crate) fn refuse_oversized(
         let limit = Limit {
             gate: Gate::Frame,
             value: u64::from(shared.frame_bytes),
-            source: Source::Rule,
+            source: LimitSource::Rule,
             name: None,
             headroom_bytes: 0,
             member_limit: None,
@@ -179,7 +179,7 @@ pub(crate) fn refuse_oversized(
                 .as_ref()
                 .map_or(sizegate_telemetry::OTHER, |known| &known.name),
         );
-        metrics.violation(Gate::Frame, Source::Rule, action);
+        metrics.violation(Gate::Frame, LimitSource::Rule, action);
         let place = TopicPartition {
             topic: topic.into(),
             partition,

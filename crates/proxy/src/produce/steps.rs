@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_store::Failure;
-use sizegate_ticket::Class;
+use sizegate_ticket::FailureClass;
 use tokio::sync::oneshot;
 
 use super::inspect::{DeferredDecode, Inspected, inspect_deferred};
@@ -119,7 +119,7 @@ async fn plan_after(
                 None => return true,
             },
             Ok(Err(_)) | Err(_) => OffloadState::Failed(Failure::new(
-                Class::Transient,
+                FailureClass::Transient,
                 "PermissionUnknown",
                 "the broker did not report the client's permissions in time",
             )),

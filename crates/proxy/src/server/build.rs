@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use arc_swap::ArcSwap;
 use sizegate_cluster::Cluster;
 use sizegate_config::{Config, OwnAddresses};
-use sizegate_net::{Acceptor, Connector, Own};
+use sizegate_net::{Acceptor, Connector, SelfConnectionGuard};
 use sizegate_policy::findings::Commands;
-use sizegate_policy::{Policy, StuckWatch};
+use sizegate_policy::{Policy, StuckConsumerTracker};
 use sizegate_telemetry::log::{CloseLog, OffloadLog, RefusalLog};
 use sizegate_telemetry::{LiveState, Metrics};
 use tokio::sync::Semaphore;
 
-use crate::{Advertised, Budget, Claims, FamilyTurns, RefusalTopic, Shared};
+use crate::{Advertised, Budget, Claims, FamilyLock, RefusalTopic, Shared};
 
 /// The maximum number of concurrent cluster lookups for requests that set topic configs. Each lookup opens a connection
 /// to every broker.
@@ -36,7 +36,7 @@ pub enum StartError {
 /// Returns [`StartError::Config`] if the configuration refers to something unusable.
 pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let config_error = |error: &dyn std::fmt::Display| StartError::Config(error.to_string());
-    let own = Own::new(Some(OwnAddresses::new(config)));
+    let own = SelfConnectionGuard::new(Some(OwnAddresses::new(config)));
     let connector = Connector::new(&config.cluster)
         .map_err(|e| config_error(&e))?
         .with_own(own);
@@ -82,7 +82,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         record_key: config.refusals.record_key,
         close_log: CloseLog::default(),
         observed: Arc::default(),
-        stuck: StuckWatch::default(),
+        stuck: StuckConsumerTracker::default(),
         metrics,
         claims,
         offload_log: OffloadLog::default(),
@@ -96,11 +96,11 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         is_control_plane_lost: AtomicBool::new(false),
         decoding: Arc::new(Semaphore::new(max_concurrent_decodes())),
         governing: Semaphore::new(MAX_CONFIG_LOOKUPS),
-        family_turns: FamilyTurns::default(),
+        family_turns: FamilyLock::default(),
         refusal_ids: AtomicU64::new(u64::from(uuid::Uuid::new_v4().as_fields().0)),
     });
     let live_state: Arc<dyn LiveState> = shared.clone();
-    shared.metrics.ask(Arc::downgrade(&live_state));
+    shared.metrics.set_live_state(Arc::downgrade(&live_state));
     Ok(shared)
 }
 

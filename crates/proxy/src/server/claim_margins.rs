@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_cluster::Wanted;
+use sizegate_cluster::TopicSelection;
 use sizegate_policy::findings::Commands;
-use sizegate_policy::findings::claims::need;
+use sizegate_policy::findings::claims::required_retention;
 use tokio_util::sync::CancellationToken;
 
 use crate::Shared;
@@ -55,11 +55,13 @@ async fn update(shared: &Shared) -> Option<()> {
         return Some(());
     }
     let commands = Commands::default();
-    let read = shared.cluster.survey(Wanted::Named(&names), &commands);
+    let read = shared
+        .cluster
+        .survey(TopicSelection::Named(&names), &commands);
     let facts = read.await.ok()?;
     let margins = facts.topics.iter().filter_map(|topic| {
         let (_, objects) = policy.holds_tickets(&topic.name)?;
-        let need = need(&topic.kept, Duration::ZERO, objects)?;
+        let need = required_retention(&topic.kept, Duration::ZERO, objects)?;
         // Without a margin in seconds, a ticket can remain indefinitely.
         let seconds = need
             .margin_seconds()

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use sizegate_config::Unredeemed;
+use sizegate_config::UnredeemedAction;
 use sizegate_policy::{ClaimRules, TicketRule};
 use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::text::rfc3339;
-use sizegate_store::{Handle, TopicListing};
+use sizegate_store::{StoreHandle, TopicListing};
 use sizegate_ticket::{Namespace, UsedKey};
 
 use crate::shared::Shared;
@@ -44,7 +44,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
 
 struct Upkeep {
     shared: Weak<Shared>,
-    handle: Handle,
+    handle: StoreHandle,
 }
 
 impl Upkeep {
@@ -85,7 +85,7 @@ impl Upkeep {
             metrics.store_request("list", outcome, started.elapsed());
             match (&failure, is_failing) {
                 (Some(failure), false) => {
-                    let (class, code, text) = failure.told();
+                    let (class, code, text) = failure.log_fields();
                     tracing::warn!(target: "sizegate::redeem", class, code, "cannot list the object store, so all topics are inspected for tickets, which costs CPU: {text}");
                 }
                 (None, true) => {
@@ -110,7 +110,7 @@ impl Upkeep {
             marked.retain(|topic| topics.contains(&namespace, &topic.name));
             for topic in marked {
                 if let Err(failure) = topics.renew(&namespace, &topic.name).await {
-                    tracing::debug!(topic = &*topic.name, %failure, "could not renew the topic marker");
+                    tracing::debug!(target: "sizegate::proxy::claims::upkeep", topic = &*topic.name, %failure, "could not renew the topic marker");
                 }
             }
             tokio::time::sleep(INTERVAL).await;
@@ -197,7 +197,7 @@ fn warn_if_missing(used: &UsedKey, rules: &ClaimRules) {
 fn missing_fallback_topics(shared: &Shared) -> BTreeMap<String, String> {
     let policy = shared.policy.load();
     let uses_fallback = |rules: &&Arc<ClaimRules>| {
-        [rules.on_missing, rules.on_corrupt].contains(&Unredeemed::Fallback)
+        [rules.on_missing, rules.on_corrupt].contains(&UnredeemedAction::Fallback)
     };
     let Some(rules) = policy.claim_rules().filter(uses_fallback) else {
         return BTreeMap::new();

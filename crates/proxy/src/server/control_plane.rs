@@ -68,6 +68,7 @@ impl Drop for ExitGuard {
                 .is_control_plane_lost
                 .store(true, Ordering::Relaxed);
             tracing::error!(
+                target: "sizegate::run",
                 "the control plane has ended, and limits are learned no more: restart this replica; the lines before this one say why"
             );
         }

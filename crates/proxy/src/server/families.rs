@@ -73,10 +73,11 @@ impl Shared {
     fn regroup(&self) {
         if self.policy.load().looks_for_families() {
             let topics = self.topic_names();
-            self.policy.rcu(|policy| match policy.among(&topics) {
-                Some(policy) => Arc::new(policy),
-                None => Arc::clone(policy),
-            });
+            self.policy
+                .rcu(|policy| match policy.with_families_among(&topics) {
+                    Some(policy) => Arc::new(policy),
+                    None => Arc::clone(policy),
+                });
         }
     }
 
@@ -87,7 +88,7 @@ impl Shared {
         } else {
             Vec::new()
         };
-        let policy = policy.among(&topics).unwrap_or(policy);
+        let policy = policy.with_families_among(&topics).unwrap_or(policy);
         self.policy.store(Arc::new(policy));
     }
 
@@ -133,6 +134,7 @@ impl MisalignmentLog {
         let new: Vec<&Misalignment> = misalignments.iter().filter(is_new).collect();
         for misalignment in new.iter().take(MAX_LOG_LINES) {
             tracing::warn!(
+                target: "sizegate::run::families",
                 main = %misalignment.pair.0,
                 member = %misalignment.pair.1,
                 membership = %misalignment.membership,
@@ -144,11 +146,12 @@ impl MisalignmentLog {
         let is_resolved = |pair: &&(Arc<str>, Arc<str>)| !self.0.contains_key(*pair);
         let resolved: Vec<_> = before.keys().filter(is_resolved).collect();
         for (main, member) in resolved.iter().take(MAX_LOG_LINES) {
-            tracing::info!(%main, %member, "nothing keeps this member from its family any more");
+            tracing::info!(target: "sizegate::run::families", %main, %member, "nothing keeps this member from its family any more");
         }
         let untold = new.len().max(resolved.len()).saturating_sub(MAX_LOG_LINES);
         if untold > 0 {
             tracing::warn!(
+                target: "sizegate::run::families",
                 untold,
                 "more members fit or do not fit their families: see /api/v1/families"
             );

@@ -4,18 +4,23 @@
 use std::sync::Arc;
 
 use sizegate_config::families::{Alignment, Family, Member, Membership};
-use sizegate_policy::families::{Gap, Holder, gaps};
-use sizegate_policy::{Learned, Policy};
+use sizegate_policy::families::{Gap, LimitOwner, gaps};
+use sizegate_policy::{LearnedBatchLimit, Policy};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Codec, Gate, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Source};
-use sizegate_telemetry::FamilyFit;
+use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
+use sizegate_telemetry::FamilyAlignment;
 
 use super::family_view::{FamilyView, FixView, GapView, MemberView};
 use crate::Shared;
 
 impl Shared {
     fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {
-        let learned = |topic: &str| self.cluster.topic(topic)?.batch_limit().map(Learned::own);
+        let learned = |topic: &str| {
+            self.cluster
+                .topic(topic)?
+                .batch_limit()
+                .map(LearnedBatchLimit::own)
+        };
         gaps(policy, main, member, learned)
     }
 
@@ -55,13 +60,13 @@ impl Shared {
 
     /// Returns the alignment of up to `max` members for the metrics. Configured members come first, because the number
     /// of series is bounded.
-    pub(super) fn family_fits(&self, max: usize) -> Vec<FamilyFit> {
+    pub(super) fn family_fits(&self, max: usize) -> Vec<FamilyAlignment> {
         let policy = self.policy.load();
         let mut members: Vec<(&Family, &Member)> = pairs(&policy).collect();
         members.sort_by_key(|(_, member)| member.membership);
         let fit = |(family, member): (&Family, &Member)| {
             let gaps = self.gaps(&policy, &family.main, &member.topic);
-            Some(FamilyFit {
+            Some(FamilyAlignment {
                 main: Arc::clone(&family.main),
                 member: Arc::clone(&member.topic),
                 is_aligned: is_aligned(&gaps)?,
@@ -105,7 +110,7 @@ impl Shared {
             text,
             command: None,
         };
-        if gap.holder == Holder::Writer {
+        if gap.holder == LimitOwner::Writer {
             return Some(without_command(format!(
                 "raise max.request.size to {needed} in the producer that writes {topic}, and \
                  families.members[].writer_max_request_size with it (`none`: it is known to be enough)"
@@ -119,7 +124,7 @@ impl Shared {
         Some(match own {
             Some((_, source)) => {
                 let key = match source {
-                    Source::Segment => SEGMENT_BYTES,
+                    LimitSource::Segment => SEGMENT_BYTES,
                     _ => MAX_MESSAGE_BYTES,
                 };
                 let is_detected = member.membership == Membership::Detected;
@@ -200,7 +205,7 @@ fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
         missing_bytes,
     } = gap;
     match (main_bytes, missing_bytes) {
-        (Some(main), Some(missing)) if *holder == Holder::Writer => format!(
+        (Some(main), Some(missing)) if *holder == LimitOwner::Writer => format!(
             "its writer takes records of {} estimated bytes, its main topic's limits let {} pass: with {} of headroom it \
              lacks {} bytes{fix_suffix}",
             grouped(*member_bytes),

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use sizegate_config::families::{Alignment, MemberKind, Membership};
-use sizegate_policy::families::{Gap, Holder};
+use sizegate_policy::families::{Gap, LimitOwner};
 use sizegate_protocol::vocabulary::Gate;
 
 /// A topic family.
@@ -47,7 +47,7 @@ pub struct GapView {
     /// The gate.
     pub gate: Gate,
     /// The owner of the limit that is compared with the main topic's.
-    pub holder: Holder,
+    pub holder: LimitOwner,
     /// The main topic's own limit.
     pub main_bytes: Option<u64>,
     /// The limit of the member or of its writer.

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sizegate_net::NotAccepted;
+use sizegate_net::AcceptError;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -104,7 +104,7 @@ async fn accept(
                 shared.metrics.connection_opened();
                 shared.metrics.connection_closed("too_many");
                 shared.close_log.log_close(address, "", "too_many", "", || {
-                    tracing::warn!(client = %address, max_connections = bound.max_connections, "connection refused: listener.max_connections are open, or as many as the limit on open files allows");
+                    tracing::warn!(target: "sizegate::proxy::listener", client = %address, max_connections = bound.max_connections, "connection refused: listener.max_connections are open, or as many as the limit on open files allows");
                 });
             }
             Ok((stream, address)) => {
@@ -124,7 +124,7 @@ async fn accept(
             }
             Err(error) => {
                 // The process has probably run out of file descriptors, so wait for connections to close.
-                tracing::warn!(%error, "accepting a connection failed");
+                tracing::warn!(target: "sizegate::proxy::listener", %error, "accepting a connection failed");
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
         }
@@ -143,7 +143,7 @@ async fn run(
     let stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::warn!(client = %address, %error, "a connection could not be moved to its worker");
+            tracing::warn!(target: "sizegate::proxy::listener", client = %address, %error, "a connection could not be moved to its worker");
             return;
         }
     };
@@ -168,9 +168,9 @@ async fn serve(
     };
     let client = match shared.acceptor.accept(stream).await {
         Ok(client) => client,
-        Err(NotAccepted::Plaintext(protocol)) => return (client_info, Close::Plaintext(protocol)),
-        Err(NotAccepted::Tls(reason)) => return (client_info, Close::NoTls(reason)),
-        Err(NotAccepted::Io(error)) => return (client_info, Close::Downstream(error)),
+        Err(AcceptError::Plaintext(protocol)) => return (client_info, Close::Plaintext(protocol)),
+        Err(AcceptError::Tls(reason)) => return (client_info, Close::NoTls(reason)),
+        Err(AcceptError::Io(error)) => return (client_info, Close::Downstream(error)),
     };
     let route = match route {
         Route::Node(_) => Some(route),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_cluster::Topic;
-use sizegate_policy::{Learned, Limit, TopicPolicy};
-use sizegate_telemetry::{FamilyFit, LiveState};
+use sizegate_policy::{LearnedBatchLimit, Limit, TopicPolicy};
+use sizegate_telemetry::{FamilyAlignment, LiveState};
 
 use crate::Shared;
 
@@ -18,7 +18,7 @@ impl LiveState for Shared {
         self.limits_in_force(topic, self.cluster.topic(topic).as_ref())
     }
 
-    fn families(&self, max: usize) -> Vec<FamilyFit> {
+    fn families(&self, max: usize) -> Vec<FamilyAlignment> {
         self.family_fits(max)
     }
 
@@ -59,7 +59,9 @@ impl Shared {
 
     /// Returns the effective limits of a topic under an already resolved policy, starting with the batch limit.
     pub fn limits_under(&self, policy: &TopicPolicy, known: Option<&Topic>) -> Vec<Limit> {
-        let own = known.and_then(Topic::batch_limit).map(Learned::own);
+        let own = known
+            .and_then(Topic::batch_limit)
+            .map(LearnedBatchLimit::own);
         let learned = policy.tightest(own, |at| {
             let member = self.cluster.topic(&policy.members.get(at)?.topic)?;
             member.batch_limit().map(|(bytes, _)| bytes)

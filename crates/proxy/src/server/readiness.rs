@@ -23,7 +23,7 @@ impl Shared {
     /// fault that all replicas share and that affects only some traffic, such as a store outage, does not count.
     pub fn readiness(&self) -> Readiness {
         // The health check connects the way sessions do. A failure of the control plane alone is only a note.
-        let unreachable = match self.cluster.unusable() {
+        let unreachable = match self.cluster.health_error() {
             Some(why) => Some(why.to_string()),
             None if self.cluster.is_catching_up() => {
                 Some("the control plane is reconnecting".to_owned())

@@ -64,7 +64,7 @@ impl Shared {
             }
             let namespace = claims.namespace(&self.cluster);
             let namespace = namespace.ok_or(VerifyError::Unavailable)?;
-            let room = claims.room(decoded_bytes, deadline).await;
+            let room = claims.reserve_offload_memory(decoded_bytes, deadline).await;
             let room = room.ok_or(VerifyError::Unavailable)?;
             let (topic, keys) = (Arc::clone(topic), Arc::clone(keys));
             let checking = self.run_blocking(move || {

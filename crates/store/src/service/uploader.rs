@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::digests::KnownDigest;
 use crate::failure::Failure;
-use crate::store::{Put, Store};
+use crate::store::{PutOutcome, Store};
 use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent uploads. More would only queue at the store.
@@ -57,7 +57,7 @@ pub struct Uploaded {
     /// The object's key.
     pub place: ObjectKey,
     /// Whether the object was created, found or renewed.
-    pub put: Put,
+    pub put: PutOutcome,
 }
 
 /// The result of [`Handle::offload`](crate::Handle::offload).
@@ -91,7 +91,7 @@ impl Drop for NewObject {
 }
 
 /// The result of writing one object.
-type WriteResult = Result<(Put, Option<Arc<NewObject>>), Failure>;
+type WriteResult = Result<(PutOutcome, Option<Arc<NewObject>>), Failure>;
 /// The uploads that have joined another upload of the same object.
 type Waiters = Vec<oneshot::Sender<WriteResult>>;
 
@@ -151,7 +151,7 @@ impl Uploader {
         let name = (&digest, event_id(record, &digest));
         let place = issuer
             .namespace
-            .place_of_event(&issuer.topic, issuer.layout, form, name, now);
+            .key_for_event(&issuer.topic, issuer.layout, form, name, now);
         let object_bytes = object.len() as u64;
         let (put, new_object) = if let Some(writer) = self.join(&place) {
             // Retries of a slow upload must not add up in memory.
@@ -220,7 +220,7 @@ impl Uploader {
         self.metrics
             .store_request("put", outcome, started.elapsed());
         let written = put.map(|put| {
-            let new_object = (put == Put::Created).then(|| NewObject {
+            let new_object = (put == PutOutcome::Created).then(|| NewObject {
                 counts: self.metrics.topic(topic),
                 has_ticket: AtomicBool::new(false),
             });

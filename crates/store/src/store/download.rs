@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use object_store::path::Path;
 use object_store::{GetResult, GetResultPayload, ObjectStoreExt};
-use sizegate_ticket::{Class, ObjectKey};
+use sizegate_ticket::{FailureClass, ObjectKey};
 
 use super::{Store, unless_missing};
 use crate::failure::Failure;
@@ -20,7 +20,7 @@ impl Store {
     /// Reads an object that must have this many bytes. An object of another size is not read.
     ///
     /// # Errors
-    /// [`Class::Corrupt`] is certain at the first attempt; [`Class::Missing`] is the result of one request.
+    /// [`FailureClass::Corrupt`] is certain at the first attempt; [`FailureClass::Missing`] is the result of one request.
     pub async fn get(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
         self.get_and_map(key, bytes, |object| object).await
     }
@@ -33,8 +33,9 @@ impl Store {
         map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
     ) -> Result<T, Failure> {
         let path = self.path(key.key());
-        let expected = usize::try_from(bytes)
-            .map_err(|_| Failure::new(Class::Corrupt, "SizeMismatch", "larger than memory"))?;
+        let expected = usize::try_from(bytes).map_err(|_| {
+            Failure::new(FailureClass::Corrupt, "SizeMismatch", "larger than memory")
+        })?;
         self.retry_policy
             .run(0, || self.get_once(&path, expected, map_object.clone()))
             .await
@@ -74,12 +75,12 @@ impl Store {
         };
         match is_confirmed {
             Ok(true) => Failure::new(
-                Class::Corrupt,
+                FailureClass::Corrupt,
                 "SizeMismatch",
                 format_args!("{found} bytes, not {expected}"),
             ),
             Ok(false) => Failure::new(
-                Class::Config,
+                FailureClass::Config,
                 "UnexpectedResponse",
                 format_args!(
                     "the response has {found} bytes instead of {expected}, but the store lists no object of that size"
@@ -119,7 +120,7 @@ fn read_file(file: &File, expected: usize, attempt: &Attempt) -> Result<Bytes, F
     let mut file = file.take(expected as u64);
     while content.len() < expected {
         let read = (&mut file).take(FILE_CHUNK_BYTES).read_to_end(&mut content);
-        if read.map_err(|error| Failure::new(Class::Transient, "FileNotRead", error))? == 0 {
+        if read.map_err(|error| Failure::new(FailureClass::Transient, "FileNotRead", error))? == 0 {
             break;
         }
         attempt.record_progress();
@@ -138,7 +139,7 @@ async fn read_body(
         && let Some(chunk) = chunks.next().await
     {
         let chunk = chunk.map_err(|error| Failure {
-            class: Class::Transient,
+            class: FailureClass::Transient,
             ..Failure::of(&error)
         })?;
         attempt.record_progress();
@@ -151,7 +152,7 @@ async fn read_body(
 fn complete(content: Vec<u8>, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
     if content.len() != expected {
         let text = format!("{} of {expected} bytes", content.len());
-        return Err(Failure::new(Class::Transient, "ShortBody", text));
+        return Err(Failure::new(FailureClass::Transient, "ShortBody", text));
     }
     attempt.finish_transfer();
     Ok(content.into())

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use sizegate_ticket::Class;
+use sizegate_ticket::FailureClass;
 
-use super::{Listed, Store};
+use super::{ObjectInfo, Store};
 use crate::failure::Failure;
 
 /// One page of a listing in S3, Azure and Google Cloud Storage.
@@ -18,7 +18,11 @@ impl Store {
     ///
     /// # Errors
     /// The listing is incomplete.
-    pub async fn list(&self, prefix: &str, mut visit: impl FnMut(Listed)) -> Result<(), Failure> {
+    pub async fn list(
+        &self,
+        prefix: &str,
+        mut visit: impl FnMut(ObjectInfo),
+    ) -> Result<(), Failure> {
         let (client, prefix) = (self.client(), self.path(prefix));
         let mut open = None;
         let mut last: Option<Path> = None;
@@ -79,7 +83,7 @@ impl Store {
 
 fn not_resumable() -> Failure {
     Failure::new(
-        Class::Transient,
+        FailureClass::Transient,
         "ListingInterrupted",
         "the listing failed, and this store cannot resume a listing; run the command again",
     )

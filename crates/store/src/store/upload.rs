@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
-use sizegate_ticket::{Class, ObjectKey};
+use sizegate_ticket::{FailureClass, ObjectKey};
 
-use super::{Put, Store};
+use super::{PutOutcome, Store};
 use crate::failure::{ErrorDetails, Failure};
 
 /// For larger objects, a HEAD request costs little compared with a needless upload.
@@ -46,7 +46,7 @@ impl Store {
         key: &ObjectKey,
         object: &Bytes,
         renew_after: Duration,
-    ) -> Result<Put, Failure> {
+    ) -> Result<PutOutcome, Failure> {
         let put = PendingPut {
             path: self.path(key.key()),
             object,
@@ -62,7 +62,7 @@ impl Store {
             .await
     }
 
-    async fn put_once(&self, put: &PendingPut<'_>) -> Result<Put, Failure> {
+    async fn put_once(&self, put: &PendingPut<'_>) -> Result<PutOutcome, Failure> {
         let backend = self.backend.load_full();
         let is_conditional = !backend.lacks_conditional_put.load(Relaxed);
         if (put.checks_first.load(Relaxed) || !is_conditional)
@@ -71,10 +71,10 @@ impl Store {
             return self.renew(put, &existing).await;
         }
         if !is_conditional {
-            return self.overwrite(put).await.map(|()| Put::Created);
+            return self.overwrite(put).await.map(|()| PutOutcome::Created);
         }
         let Err(error) = self.write(&put.path, put.object, PutMode::Create).await else {
-            return Ok(Put::Created);
+            return Ok(PutOutcome::Created);
         };
         let (failure, details) = (Failure::of(&error), ErrorDetails::of(&error));
         let is_unsupported = details.is_not_implemented(&error);
@@ -93,7 +93,7 @@ impl Store {
         backend
             .lacks_conditional_put
             .fetch_or(is_unsupported, Relaxed);
-        Ok(Put::Created)
+        Ok(PutOutcome::Created)
     }
 
     /// Returns `None` unless the object is known to exist. Writing it is harmless in every other case, including the
@@ -102,17 +102,21 @@ impl Store {
         match self.client().head(path).await {
             Ok(existing) => Ok(Some(existing)),
             Err(error) => match Failure::of(&error) {
-                failure if failure.class == Class::Transient => Err(failure),
+                failure if failure.class == FailureClass::Transient => Err(failure),
                 _ => Ok(None),
             },
         }
     }
 
-    async fn renew(&self, put: &PendingPut<'_>, existing: &ObjectMeta) -> Result<Put, Failure> {
+    async fn renew(
+        &self,
+        put: &PendingPut<'_>,
+        existing: &ObjectMeta,
+    ) -> Result<PutOutcome, Failure> {
         if put.is_satisfied_by(existing) {
-            return Ok(Put::There);
+            return Ok(PutOutcome::There);
         }
-        self.overwrite(put).await.map(|()| Put::Renewed)
+        self.overwrite(put).await.map(|()| PutOutcome::Renewed)
     }
 
     async fn overwrite(&self, put: &PendingPut<'_>) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sizegate_protocol::backoff::{Backoff, Jitter};
-use sizegate_ticket::{Class, ObjectKey, prefix_of};
+use sizegate_ticket::{FailureClass, ObjectKey, prefix_of};
 use tokio::sync::Notify;
 
 use crate::code::StoreCode;
@@ -39,7 +39,7 @@ enum Scope {
 }
 
 fn failure_scope(failure: &Failure) -> Scope {
-    if failure.class != Class::Config {
+    if failure.class != FailureClass::Config {
         return Scope::Object;
     }
     match StoreCode::parse(&failure.code) {
@@ -155,7 +155,7 @@ impl CircuitBreaker {
                 was_open
             }
             // A transient failure does not show whether the cause has been fixed.
-            _ if failure.is_some_and(|failure| failure.class == Class::Transient) => {
+            _ if failure.is_some_and(|failure| failure.class == FailureClass::Transient) => {
                 for scope in [STORE, prefix(key)] {
                     if let Some(circuit) = circuits.get_mut(scope) {
                         circuit.release_probe();
@@ -232,15 +232,15 @@ fn prefix(key: &ObjectKey) -> &str {
 mod tests {
     use std::time::SystemTime;
 
-    use sizegate_ticket::{Digest, Layout, Namespace, ObjectForm};
+    use sizegate_ticket::{Digest, KeyLayout, Namespace, ObjectForm};
 
     use super::*;
 
     fn key(topic: &str, n: u8) -> ObjectKey {
         let namespace = Namespace::new("s3://b", "c");
-        namespace.place(
+        namespace.key_for_value(
             topic,
-            Layout::Content,
+            KeyLayout::Content,
             ObjectForm::Plain,
             &Digest::of(&[n]),
             SystemTime::UNIX_EPOCH,
@@ -248,7 +248,7 @@ mod tests {
     }
 
     fn failure(code: &str) -> Failure {
-        Failure::new(Class::Config, code, "x")
+        Failure::new(FailureClass::Config, code, "x")
     }
 
     #[tokio::test]
@@ -318,7 +318,7 @@ mod tests {
             assert_eq!(breaker.check(&key("a", 2), now), None, "{code}");
         }
         breaker.record(&key("a", 1), Some(&failure("InvalidAccessKeyId")), now);
-        let slow = Failure::new(Class::Transient, "SlowDown", "x");
+        let slow = Failure::new(FailureClass::Transient, "SlowDown", "x");
         breaker.record(&key("a", 1), Some(&slow), now);
         assert!(breaker.check(&key("a", 2), now).is_some());
     }

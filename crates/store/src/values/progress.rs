@@ -16,7 +16,7 @@ const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
 /// The state of a read.
 #[derive(Debug, Clone)]
-pub enum Progress {
+pub enum ReadProgress {
     /// The first attempt is running.
     Begun,
     /// The last attempt failed, and the read will be retried.
@@ -29,8 +29,8 @@ pub enum Progress {
 
 /// A subscription to the read of one value.
 #[derive(Debug, Clone)]
-pub struct Waiting {
-    pub(super) progress: watch::Receiver<Progress>,
+pub struct PendingValue {
+    pub(super) progress: watch::Receiver<ReadProgress>,
     is_collected: Arc<AtomicBool>,
     pins: Weak<()>,
 }
@@ -41,21 +41,21 @@ pub struct ValuePin {
     _counted: Arc<()>,
 }
 
-impl Waiting {
+impl PendingValue {
     /// Pins the value, unless it has already been evicted.
     pub fn pin(&self) -> Option<ValuePin> {
         self.pins.upgrade().map(|_counted| ValuePin { _counted })
     }
 
     /// Returns the current state of the read.
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> ReadProgress {
         self.progress.borrow().clone()
     }
 
     /// Returns the last failure if the read is being retried.
-    pub fn failing(&self) -> Option<Failure> {
+    pub fn last_failure(&self) -> Option<Failure> {
         match &*self.progress.borrow() {
-            Progress::Again(failure) => Some(failure.clone()),
+            ReadProgress::Again(failure) => Some(failure.clone()),
             _ => None,
         }
     }
@@ -65,14 +65,15 @@ impl Waiting {
     /// # Errors
     /// The value is lost, or the read was abandoned.
     pub async fn outcome(&mut self) -> Result<Bytes, Failure> {
-        let is_over =
-            |progress: &Progress| matches!(progress, Progress::Here(_) | Progress::Lost(_));
+        let is_over = |progress: &ReadProgress| {
+            matches!(progress, ReadProgress::Here(_) | ReadProgress::Lost(_))
+        };
         match self.progress.wait_for(is_over).await.as_deref() {
-            Ok(Progress::Here(value)) => {
+            Ok(ReadProgress::Here(value)) => {
                 self.is_collected.store(true, Ordering::Relaxed);
                 Ok(value.clone())
             }
-            Ok(Progress::Lost(failure)) => Err(failure.clone()),
+            Ok(ReadProgress::Lost(failure)) => Err(failure.clone()),
             _ => Err(Failure::stopped("nobody asks any more")),
         }
     }
@@ -81,7 +82,7 @@ impl Waiting {
 /// The state of one value's read, shared by its task, the cache and its subscribers.
 #[derive(Debug)]
 pub(super) struct ReadState {
-    pub(super) progress: watch::Sender<Progress>,
+    pub(super) progress: watch::Sender<ReadProgress>,
     requested_at: Mutex<Instant>,
     /// A response has taken the value.
     pub(super) is_collected: Arc<AtomicBool>,
@@ -95,7 +96,7 @@ pub(super) struct ReadState {
 impl ReadState {
     pub(super) fn new(ticket: &Ticket) -> Self {
         Self {
-            progress: watch::Sender::new(Progress::Begun),
+            progress: watch::Sender::new(ReadProgress::Begun),
             requested_at: Mutex::new(Instant::now()),
             is_collected: Arc::default(),
             pins: Arc::default(),
@@ -107,7 +108,7 @@ impl ReadState {
     pub(super) fn admits(&self, ticket: &Ticket) -> bool {
         let at_ms = ticket.at_ms.unwrap_or(0);
         let is_newer = at_ms > self.newest_ticket_ms.fetch_max(at_ms, Ordering::Relaxed);
-        !(is_newer && matches!(&*self.progress.borrow(), Progress::Lost(_)))
+        !(is_newer && matches!(&*self.progress.borrow(), ReadProgress::Lost(_)))
     }
 
     /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if that is absent or in
@@ -134,9 +135,9 @@ impl ReadState {
         requested_at.elapsed() >= ABANDON_AFTER
     }
 
-    pub(super) fn subscribe(&self) -> Waiting {
+    pub(super) fn subscribe(&self) -> PendingValue {
         self.touch();
-        Waiting {
+        PendingValue {
             progress: self.progress.subscribe(),
             is_collected: Arc::clone(&self.is_collected),
             pins: Arc::downgrade(&self.pins),

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
-use sizegate_ticket::{Class, ObjectKey, Refuted, held};
+use sizegate_ticket::{FailureClass, ObjectKey, TicketVerifyError, attach_permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::cache::{Cache, Pinned};
 use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
-use super::progress::{Progress, ReadState};
+use super::progress::{ReadProgress, ReadState};
 use super::wanted::{ValueKey, WantedValue};
 use crate::failure::Failure;
 use crate::store::Store;
@@ -132,7 +132,7 @@ impl Reader {
             while let Some(failure) = self.circuit_breaker.check(&wanted.place, Instant::now()) {
                 // Release the memory for other reads while this one waits.
                 memory = None;
-                read.progress.send_replace(Progress::Again(failure));
+                read.progress.send_replace(ReadProgress::Again(failure));
                 self.circuit_breaker.changed(&wanted.place).await;
                 if read.is_abandoned() {
                     self.lock().remove_pending(&key, read);
@@ -159,26 +159,26 @@ impl Reader {
             drop(reservation);
             wanted.counts.redeem_failed(failure.class.label());
             let is_lost = match failure.class {
-                Class::Corrupt => true,
-                Class::Missing if wanted.unverified.is_some() => true,
-                Class::Missing => {
+                FailureClass::Corrupt => true,
+                FailureClass::Missing if wanted.unverified.is_some() => true,
+                FailureClass::Missing => {
                     let (since, attempts) = missed.get_or_insert((Instant::now(), 0u32));
                     *attempts = attempts.saturating_add(1);
                     *attempts >= 2 && read.is_past_grace(wanted.grace, *since)
                 }
-                Class::Transient | Class::Config => false,
+                FailureClass::Transient | FailureClass::Config => false,
             };
             if is_lost {
                 self.lock().mark_lost(&key, read, wanted.lost_for);
-                read.progress.send_replace(Progress::Lost(failure));
+                read.progress.send_replace(ReadProgress::Lost(failure));
                 return;
             }
             let jitter = match failure.class {
                 // Half jitter makes each delay longer than the previous one.
-                Class::Missing => Jitter::Half,
+                FailureClass::Missing => Jitter::Half,
                 _ => Jitter::Full,
             };
-            read.progress.send_replace(Progress::Again(failure));
+            read.progress.send_replace(ReadProgress::Again(failure));
             tokio::time::sleep(backoff.next_jittered(jitter)).await;
             if read.is_abandoned() {
                 self.lock().remove_pending(&key, read);
@@ -195,7 +195,7 @@ impl Reader {
         }
         let mut value = self.store.value(&wanted.ticket, &wanted.place).await;
         if let Err(Failure {
-            class: Class::Missing | Class::Corrupt,
+            class: FailureClass::Missing | FailureClass::Corrupt,
             ..
         }) = value
         {
@@ -213,19 +213,19 @@ impl Reader {
         value
     }
 
-    async fn check_unverified(&self, place: &ObjectKey, reason: Refuted) -> Failure {
-        let (class, text) = match (self.store.look(place).await, reason) {
+    async fn check_unverified(&self, place: &ObjectKey, reason: TicketVerifyError) -> Failure {
+        let (class, text) = match (self.store.locate(place).await, reason) {
             (Err(failure), _) => return failure,
             (Ok(None), _) => (
-                Class::Missing,
+                FailureClass::Missing,
                 "the ticket's signature is not valid, and its object does not exist",
             ),
-            (Ok(Some(_)), Refuted::UnknownKey) => (
-                Class::Config,
+            (Ok(Some(_)), TicketVerifyError::UnknownKey) => (
+                FailureClass::Config,
                 "the ticket was signed with a key that is not in claim_check.keys: add that key again",
             ),
             (Ok(Some(_)), _) => (
-                Class::Config,
+                FailureClass::Config,
                 "the ticket's signature does not match the key of that id: if the key's secret was changed, restore \
                  it and add the new secret under a new id",
             ),
@@ -247,9 +247,9 @@ impl Reader {
         if let Some(spare) = memory.num_permits().checked_sub(units) {
             drop(memory.split(spare));
         }
-        let value = held(value, memory);
+        let value = attach_permit(value, memory);
         let bytes = value.len() as u64;
-        read.progress.send_replace(Progress::Here(value));
+        read.progress.send_replace(ReadProgress::Here(value));
         self.update_cache(|cache| cache.insert_value(key, read, bytes));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sizegate_ticket::{Class, Digest, Layout, Namespace, ObjectForm, Ticket};
+use sizegate_ticket::{Digest, FailureClass, KeyLayout, Namespace, ObjectForm, Ticket};
 
 use super::*;
 
@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 struct Fixture {
     store: Store,
-    values: Values,
+    values: ValueReader,
     folder: tempfile::TempDir,
 }
 
@@ -25,7 +25,7 @@ impl Fixture {
         let metrics = Arc::new(ClaimMetrics::new(1));
         let runtime = runtime::Handle::current();
         Self {
-            values: Values::new(store.clone(), topics, metrics, runtime, bytes),
+            values: ValueReader::new(store.clone(), topics, metrics, runtime, bytes),
             store,
             folder,
         }
@@ -35,7 +35,8 @@ impl Fixture {
         let value = Bytes::from(vec![7; bytes]);
         let (sha256, form) = (Digest::of(&value), ObjectForm::Plain);
         let namespace = Namespace::new("file:///claims", "c");
-        let place = namespace.place("t", Layout::Content, form, &sha256, SystemTime::now());
+        let place =
+            namespace.key_for_value("t", KeyLayout::Content, form, &sha256, SystemTime::now());
         self.store.put(&place, &value, LIMIT).await.unwrap();
         let ticket = Ticket {
             uri: namespace.uri(&place),
@@ -83,7 +84,7 @@ async fn a_value_that_is_uploaded_again_is_not_lost_for_its_new_ticket() {
     let object = fixture.folder.path().join(old.place.key());
     std::fs::write(&object, "damaged").unwrap();
     let lost = fixture.values.begin(&old, true).unwrap().outcome().await;
-    assert_eq!(lost.unwrap_err().class, Class::Corrupt);
+    assert_eq!(lost.unwrap_err().class, FailureClass::Corrupt);
 
     std::fs::remove_file(object).unwrap();
     let new = written_at(fixture.stored(1024).await, 2);
@@ -115,11 +116,11 @@ async fn a_value_too_large_for_the_cache_is_kept_until_a_response_collects_it() 
     let mut first = fixture.values.begin(&wanted, true).unwrap();
     let arrived = first
         .progress
-        .wait_for(|now| matches!(now, Progress::Here(_)));
+        .wait_for(|now| matches!(now, ReadProgress::Here(_)));
     drop(arrived.await.unwrap());
     drop(first);
     let mut second = fixture.values.begin(&wanted, true).unwrap();
-    assert!(matches!(second.progress(), Progress::Here(_)));
+    assert!(matches!(second.progress(), ReadProgress::Here(_)));
     second.outcome().await.unwrap();
     fixture.values.trim();
     assert_eq!(fixture.values.reader.lock().bytes(), 0);

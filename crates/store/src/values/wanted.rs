@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_telemetry::ClaimCounts;
-use sizegate_ticket::{Digest, ObjectKey, Refuted, Ticket};
+use sizegate_ticket::{Digest, ObjectKey, Ticket, TicketVerifyError};
 
 /// A value that a consumer waits for.
 #[derive(Debug, Clone)]
@@ -21,7 +21,7 @@ pub struct WantedValue {
     pub counts: Arc<ClaimCounts>,
     /// Set if the ticket's signature could not be verified. The value is then never read. If the object exists, the
     /// ticket is taken for a real one whose key is missing and stays pending; otherwise it is reported as lost.
-    pub unverified: Option<Refuted>,
+    pub unverified: Option<TicketVerifyError>,
 }
 
 /// Two tickets with the same key have the same value.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sizegate_store::{Patience, Put, Service, Store, Upload};
+use sizegate_store::{PutOutcome, RetryPolicy, Store, StoreService, Upload};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::files_below;
 use sizegate_ticket::{
-    Class, ContentType, Digest, Issuer, Keys, Layout, Namespace, ObjectForm, ObjectKey, SigningKey,
-    Ticket,
+    ContentType, Digest, FailureClass, Issuer, KeyLayout, Keys, Namespace, ObjectForm, ObjectKey,
+    SigningKey, Ticket,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -24,7 +24,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-fn store_on(s3: &S3, patience: Patience) -> Store {
+fn store_on(s3: &S3, patience: RetryPolicy) -> Store {
     let option = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     let options = [
         option("endpoint", &format!("http://127.0.0.1:{}", s3.port)),
@@ -35,17 +35,17 @@ fn store_on(s3: &S3, patience: Patience) -> Store {
     ];
     Store::open(&"s3://bucket/claims".parse().unwrap(), &options)
         .unwrap()
-        .with_patience(patience)
+        .with_retry_policy(patience)
 }
 
 /// Pauses that cost a test nothing; an attempt may take as long as a slow machine needs.
-fn quick() -> Patience {
-    Patience {
+fn quick() -> RetryPolicy {
+    RetryPolicy {
         attempts: 4,
         first_pause: Duration::from_millis(1),
         longest_pause: Duration::from_millis(2),
         attempt: Duration::from_secs(30),
-        ..Patience::default()
+        ..RetryPolicy::default()
     }
 }
 
@@ -54,9 +54,9 @@ fn namespace(base: &str) -> Namespace {
 }
 
 fn place(topic: &str, value: &[u8]) -> ObjectKey {
-    namespace("x://y").place(
+    namespace("x://y").key_for_value(
         topic,
-        Layout::Content,
+        KeyLayout::Content,
         ObjectForm::Plain,
         &Digest::of(value),
         SystemTime::now(),
@@ -69,7 +69,7 @@ fn folder_store(folder: &Path) -> Store {
     let uri = format!("file://{}", folder.display());
     Store::open(&uri.parse().unwrap(), &[])
         .unwrap()
-        .with_patience(quick())
+        .with_retry_policy(quick())
 }
 
 #[test]
@@ -84,15 +84,15 @@ fn a_folder_keeps_what_was_put_and_gives_it_back() {
         let missing = store.get(&at, 300_000).await.unwrap_err();
         assert_eq!(
             (missing.class, missing.code.as_str()),
-            (Class::Missing, "NotFound")
+            (FailureClass::Missing, "NotFound")
         );
-        assert_eq!(store.put(&at, &value, DAY).await, Ok(Put::Created));
-        assert_eq!(store.put(&at, &value, DAY).await, Ok(Put::There));
+        assert_eq!(store.put(&at, &value, DAY).await, Ok(PutOutcome::Created));
+        assert_eq!(store.put(&at, &value, DAY).await, Ok(PutOutcome::There));
         // As if every object were too old.
         std::thread::sleep(Duration::from_millis(5));
         assert_eq!(
             store.put(&at, &value, Duration::ZERO).await,
-            Ok(Put::Renewed)
+            Ok(PutOutcome::Renewed)
         );
         assert_eq!(store.get(&at, 300_000).await, Ok(value.clone()));
         let there = store.head(&at).await.unwrap().unwrap();
@@ -100,7 +100,7 @@ fn a_folder_keeps_what_was_put_and_gives_it_back() {
         let other = store.get(&at, 299_999).await.unwrap_err();
         assert_eq!(
             (other.class, other.code.as_str()),
-            (Class::Corrupt, "SizeMismatch")
+            (FailureClass::Corrupt, "SizeMismatch")
         );
         let mut listed = Vec::new();
         store
@@ -141,7 +141,7 @@ fn nothing_leaves_the_folder_whatever_a_topic_is_called() {
             let at = place(topic, &value);
             assert_eq!(
                 store.put(&at, &value, DAY).await,
-                Ok(Put::Created),
+                Ok(PutOutcome::Created),
                 "{topic:?}"
             );
             assert_eq!(store.get(&at, 5).await, Ok(value.clone()), "{topic:?}");
@@ -162,7 +162,7 @@ fn a_folder_that_cannot_be_written_is_a_matter_of_configuration() {
     let value = Bytes::from_static(b"value");
     let at = place("orders", &value);
     let failure = runtime().block_on(store.put(&at, &value, DAY)).unwrap_err();
-    assert_eq!(failure.class, Class::Config, "{failure}");
+    assert_eq!(failure.class, FailureClass::Config, "{failure}");
     let beneath = format!("file://{}/cluster-1/x", folder.display());
     assert!(Store::open(&beneath.parse().unwrap(), &[]).is_err());
 }
@@ -187,7 +187,7 @@ fn what_passes_is_tried_again_and_the_object_is_there() {
         let value = Bytes::from_static(VALUE);
         s3.script("PUT", [fault.clone(), fault.clone()]);
         let put = runtime().block_on(store_on(&s3, quick()).put(&at, &value, DAY));
-        assert_eq!(put, Ok(Put::Created), "{fault:?}");
+        assert_eq!(put, Ok(PutOutcome::Created), "{fault:?}");
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
         assert_eq!(s3.seen("PUT"), 3, "{fault:?}");
         // After a lost connection the object may exist, so each retry looks for it first.
@@ -210,7 +210,7 @@ fn attempts_are_bounded() {
     let failure = put.unwrap_err();
     assert_eq!(
         (failure.class, failure.code.as_str()),
-        (Class::Transient, "SlowDown")
+        (FailureClass::Transient, "SlowDown")
     );
     assert_eq!(s3.seen("PUT"), 4);
 }
@@ -238,7 +238,7 @@ fn what_somebody_must_mend_is_tried_once() {
         for failure in [put.unwrap_err(), got.unwrap_err()] {
             assert_eq!(
                 (failure.class, failure.code.as_str()),
-                (Class::Config, code)
+                (FailureClass::Config, code)
             );
         }
         assert_eq!((s3.seen("PUT"), s3.seen("GET")), (1, 1), "{code}");
@@ -252,7 +252,7 @@ fn a_missing_object_is_told_from_a_missing_bucket() {
     let failure = got.unwrap_err();
     assert_eq!(
         (failure.class, failure.code.as_str()),
-        (Class::Missing, "NoSuchKey")
+        (FailureClass::Missing, "NoSuchKey")
     );
 }
 
@@ -262,7 +262,7 @@ fn a_put_that_was_done_and_not_answered_is_found_to_be_there() {
     let at = place("orders", VALUE);
     s3.script("PUT", [Fault::DoneAndReset]);
     let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
-    assert_eq!(put, Ok(Put::There));
+    assert_eq!(put, Ok(PutOutcome::There));
     assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (1, 1));
 }
 
@@ -270,9 +270,9 @@ fn a_put_that_was_done_and_not_answered_is_found_to_be_there() {
 fn what_is_there_is_looked_at_before_it_counts() {
     let old = SystemTime::now() - 3 * DAY;
     for (object, written, expected) in [
-        (VALUE, SystemTime::now(), Put::There),
-        (VALUE, old, Put::Renewed),
-        (&VALUE[1..], SystemTime::now(), Put::Renewed),
+        (VALUE, SystemTime::now(), PutOutcome::There),
+        (VALUE, old, PutOutcome::Renewed),
+        (&VALUE[1..], SystemTime::now(), PutOutcome::Renewed),
     ] {
         let s3 = S3::start();
         let at = place("orders", VALUE);
@@ -288,7 +288,7 @@ fn what_is_there_is_looked_at_before_it_counts() {
     let at = place("orders", VALUE);
     s3.script("PUT", [Fault::Error(412, "PreconditionFailed")]);
     let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
-    assert_eq!(put, Ok(Put::Created));
+    assert_eq!(put, Ok(PutOutcome::Created));
     assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (2, 1));
 }
 
@@ -296,19 +296,19 @@ fn what_is_there_is_looked_at_before_it_counts() {
 fn silence_ends_and_is_tried_again() {
     let s3 = S3::start();
     let at = place("orders", VALUE);
-    let patience = Patience {
+    let patience = RetryPolicy {
         attempt: Duration::from_secs(2),
         ..quick()
     };
     s3.script("PUT", [Fault::Silence]);
     let put = runtime().block_on(store_on(&s3, patience).put(&at, &Bytes::from_static(VALUE), DAY));
-    assert_eq!(put, Ok(Put::Created));
+    assert_eq!(put, Ok(PutOutcome::Created));
     s3.script("GET", vec![Fault::Silence; 4]);
     let got = runtime().block_on(store_on(&s3, patience).get(&at, VALUE.len() as u64));
     let failure = got.unwrap_err();
     assert_eq!(
         (failure.class, failure.code.as_str()),
-        (Class::Transient, "Timeout")
+        (FailureClass::Transient, "Timeout")
     );
     assert_eq!(s3.seen("GET"), 4);
 }
@@ -324,7 +324,7 @@ fn a_body_cut_short_is_read_again_and_another_size_is_not() {
     assert_eq!(got.as_deref(), Ok(VALUE));
     assert_eq!(s3.seen("GET"), 3);
     let got = runtime().block_on(store.get(&at, VALUE.len() as u64 + 1));
-    assert_eq!(got.unwrap_err().class, Class::Corrupt);
+    assert_eq!(got.unwrap_err().class, FailureClass::Corrupt);
     assert_eq!(s3.seen("GET"), 4);
 }
 
@@ -333,7 +333,7 @@ fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
     let issuer = issuer("s3://bucket/claims");
     let digest = Digest::of(value);
     let now = SystemTime::now();
-    let place = issuer.place(&digest, form, now);
+    let place = issuer.object_key(&digest, form, now);
     let object = match form {
         ObjectForm::Plain => value.to_vec(),
         ObjectForm::Zstd => sizegate_test_support::batch::compress(
@@ -359,7 +359,11 @@ fn a_value_comes_back_right_or_not_at_all() {
         let corrupt = |ticket: &Ticket, why: &str| {
             let before = s3.seen("GET");
             let failure = value(ticket).unwrap_err();
-            assert_eq!(failure.class, Class::Corrupt, "{form:?} {why}: {failure}");
+            assert_eq!(
+                failure.class,
+                FailureClass::Corrupt,
+                "{form:?} {why}: {failure}"
+            );
             assert!(s3.seen("GET") <= before + 1, "{form:?} {why}");
         };
         s3.script("GET", [Fault::Tampered]);
@@ -385,7 +389,7 @@ fn issuer(base: &str) -> Arc<Issuer> {
         topic: "orders".into(),
         namespace: Arc::new(namespace(base)),
         keys: Arc::new(Keys::new([SigningKey::new("k1", &[7; 32]).unwrap()]).unwrap()),
-        layout: Layout::Content,
+        layout: KeyLayout::Content,
     })
 }
 
@@ -405,12 +409,13 @@ fn one_object_that_many_want_at_a_time_is_written_once() {
     let s3 = S3::start();
     // The first attempt hangs until all have asked.
     s3.script("PUT", [Fault::Silence]);
-    let patience = Patience {
+    let patience = RetryPolicy {
         attempt: Duration::from_secs(2),
         ..quick()
     };
     let metrics = Arc::new(ClaimMetrics::new(10));
-    let service = Service::start(store_on(&s3, patience), Arc::clone(&metrics), 1 << 20).unwrap();
+    let service =
+        StoreService::start(store_on(&s3, patience), Arc::clone(&metrics), 1 << 20).unwrap();
     let value = Bytes::from_static(VALUE);
     let handle = service.handle();
     let asked: Vec<_> = (0..20)
@@ -418,7 +423,7 @@ fn one_object_that_many_want_at_a_time_is_written_once() {
         .collect();
     for response in asked {
         let uploaded = response.blocking_recv().unwrap().unwrap();
-        assert_eq!(uploaded.put, Put::Created);
+        assert_eq!(uploaded.put, PutOutcome::Created);
         assert_eq!(uploaded.place, place("orders", VALUE));
     }
     assert_eq!(s3.seen("PUT"), 2);
@@ -433,7 +438,7 @@ fn one_object_that_many_want_at_a_time_is_written_once() {
 fn an_upload_outlives_who_asked_and_keeps_its_lease_until_it_is_over() {
     let s3 = S3::start();
     s3.script("PUT", [Fault::Error(503, "SlowDown"), Fault::Reset]);
-    let service = Service::start(
+    let service = StoreService::start(
         store_on(&s3, quick()),
         Arc::new(ClaimMetrics::new(1)),
         1 << 20,
@@ -455,7 +460,7 @@ fn an_upload_outlives_who_asked_and_keeps_its_lease_until_it_is_over() {
 #[test]
 fn objects_of_compressed_batches_lie_compressed_if_that_makes_them_smaller() {
     let s3 = S3::start();
-    let service = Service::start(
+    let service = StoreService::start(
         store_on(&s3, quick()),
         Arc::new(ClaimMetrics::new(1)),
         1 << 20,

@@ -225,13 +225,13 @@ mod tests {
         let position = ("loans".into(), 2, 7);
         assert!(metrics.hold(position.clone()) && !metrics.hold(position.clone()));
         request("transient");
-        metrics.topic("loans").fell_back("missing");
+        metrics.topic("loans").count_fallback("missing");
         let view = metrics.view(|_| None);
         assert_eq!((view.held[0].partition, view.held[0].offset), (2, 7));
         assert_eq!(view.store[0].failing, Some("transient"));
         assert_eq!(view.topics[0].fallback_records, [("missing", 1)].into());
         assert!(view.topics[0].fallback_age_seconds.is_some());
-        assert!(metrics.let_go(&position));
+        assert!(metrics.release_hold(&position));
         // A missing object shows that the store is responding.
         request("missing");
         let view = metrics.view(|_| None);

@@ -67,7 +67,7 @@ impl RedeemLog {
     }
 
     /// Logs that a held partition was released.
-    pub fn log_let_go(&self, (topic, partition, offset): Position<'_>) {
+    pub fn log_released(&self, (topic, partition, offset): Position<'_>) {
         info!(target: "sizegate::redeem", topic, partition, offset, "consumers of the partition go on");
     }
 

@@ -60,7 +60,7 @@ impl RefusalLog {
     }
 
     /// Like [`RefusalLog::log_refusal`], for a further gate that an already logged batch violates.
-    pub fn log_beside(&self, refusal: &RefusalRecord) {
+    pub fn log_additional(&self, refusal: &RefusalRecord) {
         self.log(Key::of(refusal, true), refusal);
     }
 

@@ -15,7 +15,7 @@ pub trait LiveState: Send + Sync {
     fn limits(&self, topic: &str) -> Vec<Limit>;
 
     /// Returns the alignment of at most `max_members` family members, configured ones first.
-    fn families(&self, max_members: usize) -> Vec<FamilyFit>;
+    fn families(&self, max_members: usize) -> Vec<FamilyAlignment>;
 
     /// Returns whether the last attempt to read topics and limits from the cluster succeeded.
     fn is_control_plane_up(&self) -> bool;
@@ -42,7 +42,7 @@ pub trait LiveState: Send + Sync {
 
 /// The alignment of one family member with its main topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FamilyFit {
+pub struct FamilyAlignment {
     /// The main topic.
     pub main: Arc<str>,
     /// The retry or dead-letter topic.

@@ -46,7 +46,7 @@ impl ProcessCounters {
     #[inline]
     pub(super) fn inspection(&self, proof: &str, codec: Codec) -> &Counter {
         let [header, bound, walk, decode, sampled, other] = &self.inspections;
-        codec.of_each(match proof {
+        codec.select(match proof {
             "header" => header,
             "bound" => bound,
             "walk" => walk,

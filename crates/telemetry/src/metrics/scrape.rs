@@ -216,7 +216,7 @@ fn process(counters: &ProcessCounters) -> Vec<MetricFamily> {
             let count = counters.inspection(proof, codec).get();
             inspection.counter_if_used(&[proof, codec.label()], count);
         }
-        let seconds = codec.of_each(&counters.inspection_seconds);
+        let seconds = codec.select(&counters.inspection_seconds);
         inspection_seconds.histogram(&[codec.label()], &seconds.snapshot());
     }
     let mut request = MetricFamily::histograms(specs::REQUEST_SECONDS);

@@ -16,9 +16,9 @@ use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::{Record, batch, compress, random};
 use sizegate_ticket::{
-    ContentType, Digest, Fit, Issuer, Keys, Layout, Namespace, OpenBatch, Plan, Planned, Refuted,
-    RewriteError, SignedTicket, SigningKey, Ticket, Unopened, allowance, offload, plan_offload,
-    redeem, tickets,
+    ContentType, Digest, Issuer, KeyLayout, Keys, Namespace, OffloadLimits, OpenBatch,
+    OpenBatchError, Plan, PlanOutcome, RewriteError, SignedTicket, SigningKey, Ticket,
+    TicketVerifyError, compression_margin_bytes, offload, plan_offload, redeem, tickets,
 };
 
 const TOPIC: &str = "library.loan.created";
@@ -29,7 +29,7 @@ fn keys(id: &str) -> Keys {
     Keys::new([SigningKey::new(id, b"a secret of thirty-two bytes, yes").unwrap()]).unwrap()
 }
 
-pub fn issuer(layout: Layout) -> Issuer {
+pub fn issuer(layout: KeyLayout) -> Issuer {
     Issuer {
         topic: TOPIC.into(),
         namespace: Arc::new(Namespace::new("s3://bucket/claims", "cluster-1")),
@@ -61,7 +61,7 @@ pub fn store(
         // One after the other.
         let now = now() + Duration::from_millis(u64::from(record) * 13);
         let digest = Digest::of(&value);
-        let place = issuer.place(&digest, plan.form, now);
+        let place = issuer.object_key(&digest, plan.form, now);
         let ticket = issuer.ticket(
             &place,
             digest,
@@ -241,7 +241,7 @@ fn redeeming_is_the_inverse_of_offloading() {
     });
     let offloaded = Cell::new(0);
     let ran = runner.run(
-        &(kept(), prop::sample::select(Layout::ALL.to_vec())),
+        &(kept(), prop::sample::select(KeyLayout::ALL.to_vec())),
         |(kept, layout)| {
             let is_offloaded = there_and_back(&kept, layout);
             offloaded.set(offloaded.get() + u32::from(is_offloaded));
@@ -257,16 +257,16 @@ fn redeeming_is_the_inverse_of_offloading() {
 }
 
 /// False: nothing was to be offloaded.
-fn there_and_back(kept: &Kept, layout: Layout) -> bool {
+fn there_and_back(kept: &Kept, layout: KeyLayout) -> bool {
     let issuer = issuer(layout);
     let original = kept.build();
     let opened = open(&original);
-    let planned = plan_offload(&opened, 450, &Fit::default(), &issuer);
+    let planned = plan_offload(&opened, 450, &OffloadLimits::default(), &issuer);
     let above =
         |(record, _): &(Record, i32)| record.value.as_ref().is_some_and(|value| value.len() > 450);
     let expected = kept.records.iter().filter(|record| above(record)).count();
-    let Planned::Offload(plan) = planned else {
-        assert_eq!((planned, expected), (Planned::Nothing, 0));
+    let PlanOutcome::Offload(plan) = planned else {
+        assert_eq!((planned, expected), (PlanOutcome::Nothing, 0));
         return false;
     };
     assert_eq!(plan.claims.len(), expected);
@@ -305,8 +305,8 @@ fn there_and_back(kept: &Kept, layout: Layout) -> bool {
     }
 
     // A second proxy, or the same one when the client asks again: what is a ticket already stays one.
-    let again = plan_offload(&reopened, 100, &Fit::default(), &issuer);
-    if let Planned::Offload(again) = again {
+    let again = plan_offload(&reopened, 100, &OffloadLimits::default(), &issuer);
+    if let PlanOutcome::Offload(again) = again {
         let marked = |record| plan.claims.iter().any(|claim| claim.record == record);
         assert!(!again.claims.iter().any(|claim| marked(claim.record)));
     }
@@ -326,10 +326,10 @@ fn there_and_back(kept: &Kept, layout: Layout) -> bool {
     true
 }
 
-fn planned(built: &Bytes, above: u64, fit: &Fit) -> Vec<u32> {
-    match plan_offload(&open(built), above, fit, &issuer(Layout::Day)) {
-        Planned::Offload(plan) => plan.claims.iter().map(|claim| claim.record).collect(),
-        Planned::Nothing => Vec::new(),
+fn planned(built: &Bytes, above: u64, fit: &OffloadLimits) -> Vec<u32> {
+    match plan_offload(&open(built), above, fit, &issuer(KeyLayout::Day)) {
+        PlanOutcome::Offload(plan) => plan.claims.iter().map(|claim| claim.record).collect(),
+        PlanOutcome::Nothing => Vec::new(),
         forged => panic!("{forged:?}"),
     }
 }
@@ -337,28 +337,32 @@ fn planned(built: &Bytes, above: u64, fit: &Fit) -> Vec<u32> {
 #[test]
 fn a_value_above_the_threshold_is_offloaded_and_its_neighbours_are_not() {
     let built = batch([4_999, 5_000, 5_001, 100, 70_000].map(Record::of_a)).build();
-    assert_eq!(planned(&built, 5_000, &Fit::default()), [2, 4]);
-    assert_eq!(planned(&built, 70_000, &Fit::default()), NONE);
+    assert_eq!(planned(&built, 5_000, &OffloadLimits::default()), [2, 4]);
+    assert_eq!(planned(&built, 70_000, &OffloadLimits::default()), NONE);
 }
 
 #[test]
 fn what_a_ticket_would_not_make_shorter_stays() {
     // A ticket of this issuer for a value of three digits, and its header.
     let opened = open(&batch([Record::of_a(900)]).build());
-    let issuer = issuer(Layout::Day);
-    let Planned::Offload(plan) = plan_offload(&opened, 0, &Fit::default(), &issuer) else {
+    let issuer = issuer(KeyLayout::Day);
+    let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
+    else {
         panic!("not planned");
     };
-    let tickets = plan.stand_ins(&issuer);
+    let tickets = plan.placeholders(&issuer);
     let small = joined(offload(&opened, &plan, &tickets).unwrap());
     let grown = small.len() as u64 - 61;
     let record_of = |value_bytes| Record::of_a(value_bytes).encode(0).len() as u64;
     let value = (0..900).find(|bytes| record_of(*bytes) == grown).unwrap();
     let one = |bytes| batch([Record::of_a(bytes)]).build();
-    assert_eq!(planned(&one(value), 0, &Fit::default()), NONE);
-    assert_eq!(planned(&one(value + 1), 0, &Fit::default()), [0]);
+    assert_eq!(planned(&one(value), 0, &OffloadLimits::default()), NONE);
+    assert_eq!(planned(&one(value + 1), 0, &OffloadLimits::default()), [0]);
     for never in [Record::default(), Record::value(""), Record::value("x")] {
-        assert_eq!(planned(&batch([never]).build(), 0, &Fit::default()), NONE);
+        assert_eq!(
+            planned(&batch([never]).build(), 0, &OffloadLimits::default()),
+            NONE
+        );
     }
 }
 
@@ -372,7 +376,7 @@ fn gates_of_one_record_offload_that_record() {
         .1
         .sizes;
     let built = batch([Record::of_a(1_500), record]).build();
-    type Set = fn(&mut Fit) -> &mut Option<u64>;
+    type Set = fn(&mut OffloadLimits) -> &mut Option<u64>;
     let gates: [(u64, Set); 3] = [
         (sizes.value_bytes, |fit| &mut fit.value_bytes),
         (sizes.record_bytes, |fit| &mut fit.record_bytes),
@@ -380,7 +384,7 @@ fn gates_of_one_record_offload_that_record() {
     ];
     for (size, set) in gates {
         for (limit, expected) in [(size, vec![]), (size - 1, vec![1])] {
-            let mut fit = Fit::default();
+            let mut fit = OffloadLimits::default();
             *set(&mut fit) = Some(limit);
             assert_eq!(planned(&built, 1 << 20, &fit), expected);
         }
@@ -392,11 +396,11 @@ fn gates_of_the_batch_offload_the_largest_first_and_no_more_than_needed() {
     let built = batch([3_000, 9_000, 5_000, 7_000].map(Record::of_a)).build();
     let total = built.len() as u64;
     for set in [
-        (|fit, limit| fit.batch_bytes = Some(limit)) as fn(&mut Fit, u64),
+        (|fit, limit| fit.batch_bytes = Some(limit)) as fn(&mut OffloadLimits, u64),
         |fit, limit| fit.uncompressed_bytes = Some(limit),
     ] {
         let with = |limit| {
-            let mut fit = Fit::default();
+            let mut fit = OffloadLimits::default();
             set(&mut fit, limit);
             planned(&built, 1 << 20, &fit)
         };
@@ -414,18 +418,18 @@ fn a_compressed_batch_is_measured_as_it_will_travel() {
         let records = (0..6).map(|i| Record::of_random(20_000 + i, i as u64));
         let built = batch(records).codec(codec).build();
         let opened = open(&built);
-        let issuer = issuer(Layout::Day);
+        let issuer = issuer(KeyLayout::Day);
         for limit in [built.len() as u64, 100_000, 62_000, 30_000, 4_000] {
-            let fit = Fit {
+            let fit = OffloadLimits {
                 batch_bytes: Some(limit),
-                ..Fit::default()
+                ..OffloadLimits::default()
             };
             let claims = match plan_offload(&opened, 1 << 20, &fit, &issuer) {
-                Planned::Nothing => {
+                PlanOutcome::Nothing => {
                     assert!(built.len() as u64 <= limit);
                     continue;
                 }
-                Planned::Offload(plan) => {
+                PlanOutcome::Offload(plan) => {
                     let signed = store(&opened, &plan, &issuer, &mut HashMap::new());
                     let small = joined(offload(&opened, &plan, &signed).unwrap());
                     assert!(
@@ -453,7 +457,7 @@ fn a_compressed_batch_is_measured_as_it_will_travel() {
 fn true_tickets_are_no_longer_than_their_stand_ins_and_what_is_allowed_for() {
     let compressing = Codec::ALL.iter().filter(|codec| **codec != Codec::None);
     for codec in compressing {
-        for layout in [Layout::Day, Layout::Event] {
+        for layout in [KeyLayout::Day, KeyLayout::Event] {
             let issuer = issuer(layout);
             for count in [1usize, 2, 3, 10, 50, 200] {
                 for seed in 0..(2_000 / count as u64).min(200) {
@@ -463,17 +467,17 @@ fn true_tickets_are_no_longer_than_their_stand_ins_and_what_is_allowed_for() {
                     };
                     let built = batch((0..count).map(record)).codec(*codec).build();
                     let batch = open(&built);
-                    let planned = plan_offload(&batch, 900, &Fit::default(), &issuer);
-                    let Planned::Offload(plan) = planned else {
+                    let planned = plan_offload(&batch, 900, &OffloadLimits::default(), &issuer);
+                    let PlanOutcome::Offload(plan) = planned else {
                         panic!("{planned:?}");
                     };
                     assert_eq!(plan.claims.len(), count);
                     let length = |tickets: &[SignedTicket]| {
                         joined(offload(&batch, &plan, tickets).unwrap()).len() as u64
                     };
-                    let stand_in = length(&plan.stand_ins(&issuer));
+                    let stand_in = length(&plan.placeholders(&issuer));
                     let real = length(&store(&batch, &plan, &issuer, &mut HashMap::new()));
-                    let allowed = allowance(count);
+                    let allowed = compression_margin_bytes(count);
                     assert!(
                         real <= stand_in + allowed,
                         "{codec} {layout}, {count}, seed {seed}: {real} after {stand_in} + {allowed}"
@@ -486,14 +490,15 @@ fn true_tickets_are_no_longer_than_their_stand_ins_and_what_is_allowed_for() {
 
 #[test]
 fn a_record_with_a_ticket_that_is_not_ours_is_forged() {
-    let issuer = issuer(Layout::Day);
+    let issuer = issuer(KeyLayout::Day);
     let opened = open(&batch([Record::of_a(9_000)]).build());
-    let Planned::Offload(plan) = plan_offload(&opened, 0, &Fit::default(), &issuer) else {
+    let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
+    else {
         panic!("not planned");
     };
     let marked = |change: &dyn Fn(&mut Ticket), keys: &Keys, topic: &str| {
         let digest = Digest::of(b"value");
-        let place = issuer.place(&digest, plan.form, now());
+        let place = issuer.object_key(&digest, plan.form, now());
         let kind = ContentType::default();
         let mut ticket = issuer.ticket(&place, digest, 9_000, &kind, (plan.form, 9_000), now());
         change(&mut ticket);
@@ -504,44 +509,53 @@ fn a_record_with_a_ticket_that_is_not_ours_is_forged() {
     let sound = marked(&|_| {}, &ours, TOPIC);
     let judge = |record: Record| {
         let opened = open(&batch([Record::of_a(10), record]).build());
-        plan_offload(&opened, 0, &Fit::default(), &issuer)
+        plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     };
-    assert_eq!(judge(sound.clone()), Planned::Nothing);
+    assert_eq!(judge(sound.clone()), PlanOutcome::Nothing);
     // Headers that somebody added behind it are no forgery.
     assert_eq!(
         judge(sound.clone().header("x-retries", "1")),
-        Planned::Nothing
+        PlanOutcome::Nothing
     );
     let stranger = Keys::new([SigningKey::new("k1", &[9; 32]).unwrap()]).unwrap();
     let plain = Record::value("hello");
     for (record, expected) in [
-        (marked(&|_| {}, &stranger, TOPIC), Refuted::WrongMac),
-        (marked(&|_| {}, &keys("k2"), TOPIC), Refuted::UnknownKey),
-        (marked(&|_| {}, &ours, "another"), Refuted::WrongMac),
+        (
+            marked(&|_| {}, &stranger, TOPIC),
+            TicketVerifyError::WrongMac,
+        ),
+        (
+            marked(&|_| {}, &keys("k2"), TOPIC),
+            TicketVerifyError::UnknownKey,
+        ),
+        (
+            marked(&|_| {}, &ours, "another"),
+            TicketVerifyError::WrongMac,
+        ),
         (
             marked(
                 &|ticket| ticket.uri = "s3://bucket/claims/cluster-1/x/y".into(),
                 &ours,
                 TOPIC,
             ),
-            Refuted::ForeignUri,
+            TicketVerifyError::ForeignUri,
         ),
         (
             plain
                 .clone()
                 .header("x-claim-check", "1;k1;AAAAAAAAAAAAAAAAAAAAAA"),
-            Refuted::NotATicket,
+            TicketVerifyError::NotATicket,
         ),
         (
             Record::default().header("x-claim-check", "1"),
-            Refuted::NotATicket,
+            TicketVerifyError::NotATicket,
         ),
         (
             sound.clone().header("x-claim-check", "1"),
-            Refuted::Malformed,
+            TicketVerifyError::Malformed,
         ),
     ] {
-        let forged = Planned::Forged {
+        let forged = PlanOutcome::Forged {
             record: 1,
             why: expected,
         };
@@ -563,49 +577,52 @@ fn what_cannot_be_trusted_stays_closed() {
     let open = |batch: &Bytes| OpenBatch::open(batch, ANY_SIZE, &mut Decoders::new()).map(|_| ());
     let built = sound.clone().build();
     for cut in 0..built.len() {
-        assert_eq!(open(&built.slice(..cut)), Err(Unopened::NotOneBatch));
+        assert_eq!(open(&built.slice(..cut)), Err(OpenBatchError::NotOneBatch));
     }
     assert_eq!(
         open(&[&built[..], b"x"].concat().into()),
-        Err(Unopened::NotOneBatch)
+        Err(OpenBatchError::NotOneBatch)
     );
     assert_eq!(
         open(&[&built[..], &built].concat().into()),
-        Err(Unopened::NotOneBatch)
+        Err(OpenBatchError::NotOneBatch)
     );
     for magic in [-1, 0, 1, 3] {
         assert_eq!(
             open(&sound.clone().magic(magic).build()),
-            Err(Unopened::NotOneBatch)
+            Err(OpenBatchError::NotOneBatch)
         );
     }
     assert_eq!(
         open(&sound.clone().crc_wrong().build()),
-        Err(Unopened::BadCrc)
+        Err(OpenBatchError::BadCrc)
     );
     for byte in 21..built.len() {
         let mut damaged = built.to_vec();
         damaged[byte] ^= 0x04;
         let opened = open(&damaged.into());
         assert!(
-            matches!(opened, Err(Unopened::BadCrc | Unopened::UnknownCodec)),
+            matches!(
+                opened,
+                Err(OpenBatchError::BadCrc | OpenBatchError::UnknownCodec)
+            ),
             "{byte}"
         );
     }
     assert_eq!(
         open(&sound.clone().attributes(0x20).build()),
-        Err(Unopened::Control)
+        Err(OpenBatchError::Control)
     );
     for count in [-1, 0] {
         assert_eq!(
             open(&sound.clone().count(count).build()),
-            Err(Unopened::NoRecords)
+            Err(OpenBatchError::NoRecords)
         );
     }
     for count in [1, 3, i32::MAX] {
         let opened = open(&sound.clone().count(count).build());
         assert!(
-            matches!(opened, Err(Unopened::Records(_))),
+            matches!(opened, Err(OpenBatchError::Records(_))),
             "{count}: {opened:?}"
         );
     }
@@ -615,7 +632,7 @@ fn what_cannot_be_trusted_stays_closed() {
     {
         let opened = open(&sound.clone().codec(codec).count(count).build());
         assert!(
-            matches!(opened, Err(Unopened::Records(_))),
+            matches!(opened, Err(OpenBatchError::Records(_))),
             "{codec:?} {count}: {opened:?}"
         );
         let opened = open(
@@ -630,7 +647,7 @@ fn what_cannot_be_trusted_stays_closed() {
     for id in 5..8 {
         assert_eq!(
             open(&sound.clone().attributes(id).build()),
-            Err(Unopened::UnknownCodec)
+            Err(OpenBatchError::UnknownCodec)
         );
     }
 }
@@ -645,7 +662,7 @@ fn no_more_is_uncompressed_than_may_be_held() {
         assert_eq!(open(records_bytes), Ok(()), "{codec:?}");
         assert_eq!(
             open(records_bytes - 1),
-            Err(Unopened::TooLarge),
+            Err(OpenBatchError::TooLarge),
             "{codec:?}"
         );
     }
@@ -653,12 +670,13 @@ fn no_more_is_uncompressed_than_may_be_held() {
 
 #[test]
 fn tickets_go_where_they_were_planned_and_originals_where_tickets_are() {
-    let issuer = issuer(Layout::Day);
+    let issuer = issuer(KeyLayout::Day);
     let opened = open(&batch([900, 5, 900].map(Record::of_a)).build());
-    let Planned::Offload(plan) = plan_offload(&opened, 800, &Fit::default(), &issuer) else {
+    let PlanOutcome::Offload(plan) = plan_offload(&opened, 800, &OffloadLimits::default(), &issuer)
+    else {
         panic!("not planned");
     };
-    let signed = plan.stand_ins(&issuer);
+    let signed = plan.placeholders(&issuer);
     let mismatch = Err(RewriteError::Mismatch);
     assert_eq!(offload(&opened, &plan, &signed[..1]), mismatch);
     let value = Bytes::from_static(b"value");
@@ -697,10 +715,10 @@ proptest! {
         let payload = if compressed { compress(codec, &payload) } else { payload };
         let built = batch([]).codec(codec).count(count).payload(payload).build();
         if let Ok(opened) = OpenBatch::open(&built, 1 << 20, &mut Decoders::new()) {
-            let issuer = issuer(Layout::Event);
-            let fit = Fit { batch_bytes: Some(100), ..Fit::default() };
-            if let Planned::Offload(plan) = plan_offload(&opened, 0, &fit, &issuer) {
-                let tickets = plan.stand_ins(&issuer);
+            let issuer = issuer(KeyLayout::Event);
+            let fit = OffloadLimits { batch_bytes: Some(100), ..OffloadLimits::default() };
+            if let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &fit, &issuer) {
+                let tickets = plan.placeholders(&issuer);
                 prop_assert!(offload(&opened, &plan, &tickets).is_ok());
             }
         }

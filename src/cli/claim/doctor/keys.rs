@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sizegate_ticket::{Class, Namespace, SigningKey};
+use sizegate_ticket::{FailureClass, Namespace, SigningKey};
 
 use super::{Checks, ClaimContext, Diagnosis};
 use crate::cli::claim::audit::Audit;
@@ -93,7 +93,7 @@ async fn redeem(
             Diagnosis::Fine,
             format!("{signed}, and its value is intact"),
         ),
-        Err(failure) if matches!(failure.class, Class::Missing | Class::Corrupt) => {
+        Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
             let message = format!("{signed}, but its object is lost: {failure}");
             let remedy = format!(
                 "Run `sizegate claim verify {}`, and check the store's lifecycle rules",

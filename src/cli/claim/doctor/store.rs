@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sizegate_store::Put;
-use sizegate_ticket::{Class, Namespace, ObjectKey};
+use sizegate_store::PutOutcome;
+use sizegate_ticket::{FailureClass, Namespace, ObjectKey};
 
 use super::{Checks, ClaimContext, Diagnosis, remedy};
 
@@ -163,7 +163,7 @@ async fn rewrite(
     checks: &mut Checks,
 ) {
     match context.store.put(object_key, object, Duration::MAX).await {
-        Ok(Put::There) => checks.add("again", Diagnosis::Fine, "an object that is there is not written twice"),
+        Ok(PutOutcome::There) => checks.add("again", Diagnosis::Fine, "an object that is there is not written twice"),
         Ok(put) => checks.push(
             "again",
             Diagnosis::Warning,
@@ -178,7 +178,7 @@ async fn rewrite(
 /// would look like a missing permission.
 async fn missing(context: &ClaimContext<'_>, absent_key: &ObjectKey, checks: &mut Checks) {
     match context.store.get(absent_key, 1).await {
-        Err(failure) if failure.class == Class::Missing => {
+        Err(failure) if failure.class == FailureClass::Missing => {
             let message = format!(
                 "an object that is not there is said to be missing ({})",
                 failure.code

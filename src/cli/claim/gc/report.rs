@@ -35,7 +35,7 @@ impl GcReport {
             counts
         });
         let failures = self.failures.iter().map(|(key, failure)| {
-            let (class, code, text) = failure.told();
+            let (class, code, text) = failure.log_fields();
             json!({"key": key, "class": class, "code": code, "text": text})
         });
         let is_left = self.is_truncated || (is_any && !args.apply);

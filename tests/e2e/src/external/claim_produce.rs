@@ -19,7 +19,7 @@ use sizegate_test_support::{
     Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually, number_from,
 };
 use sizegate_ticket::{
-    Digest, Keys, MarkedRecord, Namespace, OpenBatch, SigningKey, redeem, tickets,
+    Digest, Keys, Namespace, OpenBatch, SigningKey, TicketRecord, redeem, tickets,
 };
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
@@ -109,7 +109,7 @@ pub fn stored(kafka: &Kafka, topic: &Topic, partition: i32) -> Vec<Stored> {
 }
 
 /// The tickets of a batch; all of them valid.
-fn found(kafka: &Kafka, folder: &Folder, topic: &Topic, batch: &OpenBatch) -> Vec<MarkedRecord> {
+fn found(kafka: &Kafka, folder: &Folder, topic: &Topic, batch: &OpenBatch) -> Vec<TicketRecord> {
     let keys = Keys::new([SigningKey::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
     let cluster = cluster_id(kafka);
     let namespace = Namespace::new(&format!("file://{}", folder.0.display()), &cluster);

@@ -13,7 +13,7 @@ use regex::Regex;
 use serde_json::{Value, json};
 use sizegate::cli::Cli;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_telemetry::{FetchSetting, OversizedFetch, Peer, Stuck};
+use sizegate_telemetry::{FetchSetting, OversizedFetch, Peer, StuckConsumer};
 use sizegate_test_support::certs::Certs;
 use sizegate_test_support::claims::{Claims, LOANS, RETURNS};
 use sizegate_test_support::client::text;
@@ -335,7 +335,7 @@ fn list_observations(entries: &mut Entries) {
         setting_bytes: 1,
         note: "",
     });
-    state.observed.stuck.record(Stuck {
+    state.observed.stuck.record(StuckConsumer {
         topic,
         partition: 0,
         offset: 0,

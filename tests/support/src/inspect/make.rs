@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{DeepLimits, Effort, Inspection, Scratch, inspect};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 
 /// The codecs that compress.
@@ -215,19 +215,19 @@ pub fn noise(seed: u64, len: usize) -> Vec<u8> {
 }
 
 /// Inspects with a scratch of its own.
-pub fn look(batch: &[u8], limits: &DeepLimits, effort: Effort) -> Inspection {
+pub fn look(batch: &[u8], limits: &ContentLimits, effort: InspectOptions) -> Inspection {
     let header = BatchHeader::read(batch).unwrap();
     inspect(&header, batch, limits, effort, &mut Scratch::new())
 }
 
 /// Inspects for a verdict.
-pub fn judge(batch: &[u8], limits: &DeepLimits) -> Inspection {
-    look(batch, limits, Effort::VERDICT)
+pub fn judge(batch: &[u8], limits: &ContentLimits) -> Inspection {
+    look(batch, limits, InspectOptions::VERDICT)
 }
 
 /// All measures, no limits.
 pub fn measure(batch: &[u8]) -> Inspection {
-    look(batch, &DeepLimits::NONE, Effort::MEASURES)
+    look(batch, &ContentLimits::NONE, InspectOptions::MEASURES)
 }
 
 /// An lz4 frame whose declared content size is `claim`, its header checksum right.

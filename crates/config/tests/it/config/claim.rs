@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sizegate_config::{Redeem, StoreFailure, Unredeemed};
+use sizegate_config::{Redeem, StoreFailureAction, UnredeemedAction};
 
 use super::{MINIMAL, load, with};
 
@@ -27,11 +27,11 @@ fn the_least_that_is_needed_has_the_defaults_of_the_contract() {
     assert_eq!(claim.retention, Duration::from_secs(16 * 86_400));
     assert_eq!(claim.grace, Duration::from_secs(600));
     assert_eq!(claim.fallback.topic, "{topic}.claim.missing");
-    assert_eq!(claim.fallback.on_missing, Unredeemed::Fallback);
-    assert_eq!(claim.fallback.on_corrupt, Unredeemed::Fallback);
+    assert_eq!(claim.fallback.on_missing, UnredeemedAction::Fallback);
+    assert_eq!(claim.fallback.on_corrupt, UnredeemedAction::Fallback);
     let offload = config.rules[0].offload.clone().unwrap();
     assert_eq!(offload.above_bytes, 64 * 1024);
-    assert_eq!(offload.on_store_failure, StoreFailure::Refuse);
+    assert_eq!(offload.on_store_failure, StoreFailureAction::Refuse);
     assert_eq!(offload.redeem, Redeem::Nobody);
     assert_eq!(with("").claim_check, None);
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use sizegate_config::{
-    Advertise, BatchLimit, Decode, Env, InsideLimit, LogFormat, LogLevel, Mode, Overrides,
+    Advertise, BatchLimit, ConfiguredLimit, Decode, Env, LogFormat, LogLevel, Mode, Overrides,
     SaslMechanism, TopicPattern,
 };
 use sizegate_protocol::vocabulary::{Action, ErrorCode, FindingRule};
@@ -156,19 +156,19 @@ fn every_key_is_read() {
     );
     let limits = sizegate_config::Limits {
         batch_bytes: Some(BatchLimit::Bytes(1_048_588)),
-        uncompressed_bytes: Some(InsideLimit::At(4 << 20)),
-        record_bytes: Some(InsideLimit::At(65_536)),
-        estimate_bytes: Some(InsideLimit::At(1_000_000)),
-        key_bytes: Some(InsideLimit::At(1)),
-        value_bytes: Some(InsideLimit::At(2)),
-        headers_bytes: Some(InsideLimit::At(3)),
-        ratio: Some(InsideLimit::At(99.5)),
+        uncompressed_bytes: Some(ConfiguredLimit::At(4 << 20)),
+        record_bytes: Some(ConfiguredLimit::At(65_536)),
+        estimate_bytes: Some(ConfiguredLimit::At(1_000_000)),
+        key_bytes: Some(ConfiguredLimit::At(1)),
+        value_bytes: Some(ConfiguredLimit::At(2)),
+        headers_bytes: Some(ConfiguredLimit::At(3)),
+        ratio: Some(ConfiguredLimit::At(99.5)),
     };
     assert_eq!(rule.limits, limits);
     let lifted = sizegate_config::Limits {
         batch_bytes: Some(BatchLimit::None),
-        record_bytes: Some(InsideLimit::None),
-        ratio: Some(InsideLimit::None),
+        record_bytes: Some(ConfiguredLimit::None),
+        ratio: Some(ConfiguredLimit::None),
         ..sizegate_config::Limits::default()
     };
     assert_eq!(sizegate_config.rules[1].limits, lifted);
@@ -182,7 +182,10 @@ fn every_key_is_read() {
         [TopicPattern::Exact("{main}-dlt".to_owned())]
     );
     assert!(!family.enforce && !sizegate_config.families.detect);
-    assert_eq!(family.writer_max_request_size, InsideLimit::At(2_000_000));
+    assert_eq!(
+        family.writer_max_request_size,
+        ConfiguredLimit::At(2_000_000)
+    );
     let ignored = |finding, topic: Option<&str>, reason: &str| sizegate_config::Ignore {
         finding,
         topic: topic.map(|glob| TopicPattern::Glob(glob.to_owned())),

@@ -1,7 +1,7 @@
 //! The files in `config/`.
 
 use saphyr_parser::{Event, Parser};
-use sizegate_config::{BatchLimit, InsideLimit, Overrides};
+use sizegate_config::{BatchLimit, ConfiguredLimit, Overrides};
 use sizegate_test_support::programs::repo;
 
 use super::{load, load_with};
@@ -116,7 +116,7 @@ fn the_worked_example_holds_events_to_64_kib() {
     let config = load(&read("libraryd.yaml")).expect("the worked example");
     assert_eq!(
         config.rules[0].limits.value_bytes,
-        Some(InsideLimit::At(65_536))
+        Some(ConfiguredLimit::At(65_536))
     );
     assert_eq!(
         config.rules[0].limits.batch_bytes,

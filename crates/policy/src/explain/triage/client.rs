@@ -5,7 +5,7 @@ use sizegate_protocol::vocabulary::{
     ErrorCode, MAX_DECOMPRESSED_MESSAGE_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES,
 };
 
-use super::{Advice, State, Triage, advice};
+use super::{Advice, AdviceState, Triage, advice};
 use crate::explain::checks::{Check, CheckOutcome, Party};
 use crate::explain::clients::{
     BUFFER_MEMORY, SendError, closed_connection_text, error_text, own_error_text,
@@ -28,7 +28,7 @@ impl Triage<'_> {
                 ErrorCode::PolicyViolation => SendError::Policy,
                 ErrorCode::InvalidRecord => SendError::Invalid,
             };
-            let shown = if library.shows_texts() {
+            let shown = if library.shows_error_message() {
                 format!(
                     "“sizegate refused {}-…” are sizegate's words ({}); a client that shows no error message shows code {}.",
                     self.question.topic,
@@ -57,7 +57,7 @@ impl Triage<'_> {
                      until its time is up. Nothing speaks of a size.",
                     closed_connection_text(library)
                 ),
-                _ if library.shows_texts() => format!(
+                _ if library.shows_error_message() => format!(
                     "“{}” are the broker's words (code {}), or “sizegate let … pass, the broker refused it” with \
                      sizegate's ({}).",
                     error_text(library, error),
@@ -81,9 +81,9 @@ impl Triage<'_> {
             .iter()
             .any(|check| check.outcome == CheckOutcome::Refuses)
         {
-            State::Fine
+            AdviceState::Fine
         } else {
-            State::Look
+            AdviceState::Look
         };
         advice(STEP, state, text, None)
     }
@@ -95,8 +95,8 @@ impl Triage<'_> {
         let framework = self.question.framework();
         let prefix = framework.map_or("", Framework::settings_prefix);
         let settings = settings.map(|check| format!("{prefix}{}={}", check.what, check.size_bytes));
-        let location =
-            framework.map(|framework| format!(" {}.", framework.place_of(check.what.as_str())));
+        let location = framework
+            .map(|framework| format!(" {}.", framework.setting_location(check.what.as_str())));
         let location = location.unwrap_or_default();
         let command = settings.collect::<Vec<_>>().join("\n");
         if check.what == BUFFER_MEMORY {
@@ -106,7 +106,7 @@ impl Triage<'_> {
                  {BUFFER_MEMORY} to {} or more in this producer, and give its process the memory.{location}",
                 grouped(size)
             );
-            return advice(step, State::Change, text, Some(command));
+            return advice(step, AdviceState::Change, text, Some(command));
         }
         let others = match self.question.known_library() {
             None => {
@@ -130,7 +130,7 @@ impl Triage<'_> {
             check.what,
             grouped(size)
         );
-        advice(step, State::Change, text, Some(command))
+        advice(step, AdviceState::Change, text, Some(command))
     }
 
     fn client_limit_note(&self, library: Library) -> String {

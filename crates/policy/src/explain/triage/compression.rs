@@ -5,7 +5,7 @@ use sizegate_protocol::vocabulary::{
     MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
 };
 
-use super::{Advice, State, Triage, advice};
+use super::{Advice, AdviceState, Triage, advice};
 use crate::explain::checks::{Check, CheckOutcome, Party};
 
 impl Triage<'_> {
@@ -31,27 +31,27 @@ impl Triage<'_> {
         });
         let (state, text) = match smallest {
             _ if others => (
-                State::Fine,
+                AdviceState::Fine,
                 "It does not help: a limit that this record breaks is compared with sizes before compression.".to_owned(),
             ),
             None if self.refusals(Party::Client).next().is_some() => (
-                State::Fine,
+                AdviceState::Fine,
                 format!(
                     "It does not help: {} is compared before compression. (After it, sizes that travel are compared.)",
                     self.refusals(Party::Client).next().map_or("its limit", |check| &check.what)
                 ),
             ),
             None if self.with_ticket.is_some() && refusing.is_empty() => (
-                State::Fine,
+                AdviceState::Fine,
                 "Not needed: the value is offloaded, and consumers receive it uncompressed.".to_owned(),
             ),
-            None => (State::Fine, "Nothing to gain: the batch fits as it is.".to_owned()),
+            None => (AdviceState::Fine, "Nothing to gain: the batch fits as it is.".to_owned()),
             Some(_) if self.with_ticket.is_some() => (
-                State::Fine,
+                AdviceState::Fine,
                 "It does not help: the value is offloaded, and the rest of the record is still too large.".to_owned(),
             ),
             Some(limit) if record.is_compressed => (
-                State::Fine,
+                AdviceState::Fine,
                 format!(
                     "Compressed, it is still above: {} of {} bytes ({:.1} : 1), and {} are allowed.",
                     grouped(record.batch_bytes),
@@ -61,7 +61,7 @@ impl Triage<'_> {
                 ),
             ),
             Some(limit) => (
-                State::Look,
+                AdviceState::Look,
                 format!(
                     "Not compressed. With compression.type set in the producer it passes from a ratio of {:.1} : 1 on: text \
                      and JSON reach 3 to 10, images and random bytes nothing. If you believe it is compressed: the \

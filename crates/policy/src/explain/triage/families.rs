@@ -5,11 +5,11 @@
 use sizegate_config::Redeem;
 use sizegate_config::families::Membership;
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Gate, LIMITS, Source};
+use sizegate_protocol::vocabulary::{Gate, LIMITS, LimitSource};
 
-use super::{Advice, State, Triage, advice};
-use crate::families::{MemberRecords, Reach};
-use crate::findings::side_kind;
+use super::{Advice, AdviceState, Triage, advice};
+use crate::families::{MemberRecords, ReachableMember};
+use crate::findings::internal_topic_owner;
 use crate::{Limit, MemberLimit};
 
 impl Triage<'_> {
@@ -29,9 +29,9 @@ impl Triage<'_> {
                      written by another producer with a max.request.size and a compression of its own.",
                     of.join(", ")
                 );
-                return advice(STEP, State::Look, text, None);
+                return advice(STEP, AdviceState::Look, text, None);
             }
-            let text = match side_kind(topic, false) {
+            let text = match internal_topic_owner(topic, false) {
                 Some(side) => format!(
                     "{topic} is one of {} topics: whoever writes it cannot leave a record out.",
                     side.label()
@@ -41,10 +41,10 @@ impl Triage<'_> {
                      room for more headers."
                 ),
             };
-            return advice(STEP, State::Look, text, None);
+            return advice(STEP, AdviceState::Look, text, None);
         }
         let headroom = families.headroom_bytes();
-        let reached = self.facts.policy.reached(topic, |_, _| true);
+        let reached = self.facts.policy.reachable_members(topic, |_, _| true);
         let fits: Vec<MemberFit> = reached
             .iter()
             .map(|reach| self.check_member(reach))
@@ -70,7 +70,7 @@ impl Triage<'_> {
                 "Its retry and dead-letter topics take it too, with {} bytes of headers.",
                 grouped(headroom)
             );
-            return advice(STEP, State::Fine, text, None);
+            return advice(STEP, AdviceState::Fine, text, None);
         }
         let is_small = |fit: &&MemberFit| fit.broker_limit.is_some();
         let command = fits.iter().any(|fit| is_small(&fit)).then(|| {
@@ -78,9 +78,9 @@ impl Triage<'_> {
                 .align(fits.iter().filter(is_small).any(|fit| fit.is_detected))
         });
         let state = if is_change {
-            State::Change
+            AdviceState::Change
         } else {
-            State::Look
+            AdviceState::Look
         };
         advice(STEP, state, text.join(" "), command)
     }
@@ -88,7 +88,7 @@ impl Triage<'_> {
     /// Returns the limit in force at a gate, if it is derived from a family member.
     pub(super) fn family_limit(&self, gate: Gate) -> Option<&Limit> {
         let mut all = self.policy.inside_limits().iter().chain(&self.family_batch);
-        all.find(|limit| limit.gate == gate && limit.source == Source::Family)
+        all.find(|limit| limit.gate == gate && limit.source == LimitSource::Family)
     }
 
     /// Describes the member that a family limit is derived from and how to raise it. Also returns a command, if there
@@ -129,11 +129,14 @@ impl Triage<'_> {
     }
 
     /// Checks whether a family member accepts the record as a retry or dead letter.
-    fn check_member(&self, reach: &Reach<'_>) -> MemberFit {
+    fn check_member(&self, reach: &ReachableMember<'_>) -> MemberFit {
         let (policy, member) = (self.facts.policy, &reach.member.topic);
         let topic = &self.question.topic;
         // The member stores a ticket if it offloads too, or if its writer is given tickets.
-        let stores_ticket = matches!(policy.written(topic, member), MemberRecords::Tickets { .. });
+        let stores_ticket = matches!(
+            policy.member_records(topic, member),
+            MemberRecords::Tickets { .. }
+        );
         let record = self
             .with_ticket
             .filter(|_| stores_ticket)
@@ -146,7 +149,7 @@ impl Triage<'_> {
         let member_limit = (self.facts.batch_limit_of)(member);
         let wire_bytes = record.batch_bytes.saturating_add(headroom);
         let broker_limit = member_limit.filter(|member_limit| *member_limit < wire_bytes);
-        let own = self.facts.policy.own(member);
+        let own = self.facts.policy.base_policy(member);
         let over = |limit: &&Limit| {
             let headroom = if limit.gate.grows() { headroom } else { 0 };
             limit.gate != Gate::Ratio

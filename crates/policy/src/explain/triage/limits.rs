@@ -2,15 +2,15 @@
 
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Gate, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
-    SOCKET_REQUEST_MAX_BYTES, Source,
+    Gate, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
+    SOCKET_REQUEST_MAX_BYTES,
 };
 
-use super::{Advice, State, Triage, advice};
+use super::{Advice, AdviceState, Triage, advice};
 use crate::explain::checks::{CheckOutcome, Party};
-use crate::explain::limits::Role;
+use crate::explain::limits::CandidateRole;
 use crate::explain::text::{fewer_records, is_too_many_records};
-use crate::setting_for;
+use crate::producer_codec_setting;
 
 impl Triage<'_> {
     /// Advises on the topic's own settings and on its rule.
@@ -18,7 +18,7 @@ impl Triage<'_> {
         const STEP: &str = "the topic's limits";
         let topic = &self.question.topic;
         if let Some(text) = self.many_records_advice() {
-            return advice(STEP, State::Look, text, None);
+            return advice(STEP, AdviceState::Look, text, None);
         }
         if let Some(text) = self.configured_limit_advice() {
             return text;
@@ -44,12 +44,12 @@ impl Triage<'_> {
                 .any(|check| check.outcome == CheckOutcome::Unknown);
             let (state, text) = if unknown {
                 (
-                    State::Look,
+                    AdviceState::Look,
                     format!("The limits of {topic} at the broker are not known here."),
                 )
             } else if self.with_ticket.is_some() {
                 (
-                    State::Fine,
+                    AdviceState::Fine,
                     format!(
                         "{topic} takes a record of these sizes: its {}-byte value goes to the object store.",
                         grouped(self.record.value_bytes.unwrap_or(0))
@@ -57,7 +57,7 @@ impl Triage<'_> {
                 )
             } else {
                 (
-                    State::Fine,
+                    AdviceState::Fine,
                     format!("{topic} takes a record of these sizes."),
                 )
             };
@@ -73,7 +73,7 @@ impl Triage<'_> {
         );
         advice(
             STEP,
-            State::Change,
+            AdviceState::Change,
             text,
             Some(self.commands.set_topic(topic, &configs)),
         )
@@ -121,20 +121,25 @@ impl Triage<'_> {
             })
         });
         let set = over
-            .filter(|limit| matches!(limit.source, Some(Source::Rule | Source::Family)))
+            .filter(|limit| matches!(limit.source, Some(LimitSource::Rule | LimitSource::Family)))
             .collect::<Vec<_>>();
         let first = set.first()?;
         let what: Vec<String> = set
             .iter()
-            .flat_map(|limit| limit.chain.iter().filter(|part| part.role == Role::InForce))
+            .flat_map(|limit| {
+                limit
+                    .chain
+                    .iter()
+                    .filter(|part| part.role == CandidateRole::InForce)
+            })
             .map(|part| format!("{} ({})", part.what, grouped(part.bytes)))
             .collect();
         let mut text = format!("The limit is sizegate's: {}.", what.join("; "));
         let mut command = None;
-        if first.source == Some(Source::Family) {
+        if first.source == Some(LimitSource::Family) {
             let kept = set
                 .iter()
-                .filter(|limit| limit.source == Some(Source::Family));
+                .filter(|limit| limit.source == Some(LimitSource::Family));
             for limit in kept.filter_map(|gate| self.family_limit(gate.gate)) {
                 let (part, align) = self.describe_family_limit(limit);
                 text.push_str(&part);
@@ -150,7 +155,7 @@ impl Triage<'_> {
         } else if self.policy.remedy.is_none() {
             match &self.policy.codecs {
                 Some(rule) if first.gate == Gate::Codec => {
-                    let setting = setting_for("", rule.proposed());
+                    let setting = producer_codec_setting("", rule.proposed());
                     text.push_str(&format!(" Set {setting} in the producer."));
                 }
                 _ => text
@@ -162,7 +167,7 @@ impl Triage<'_> {
             text.push_str(" Its remedy: ");
             text.push_str(remedy);
         }
-        Some(advice(STEP, State::Change, text, command))
+        Some(advice(STEP, AdviceState::Change, text, command))
     }
 
     /// Advises on the brokers' socket limit and on their default for topics.
@@ -178,23 +183,23 @@ impl Triage<'_> {
                  size.",
                 grouped(socket.size_bytes.saturating_add(1024))
             );
-            return advice(STEP, State::Change, text, None);
+            return advice(STEP, AdviceState::Change, text, None);
         }
         let setting = self
             .facts
             .topic
             .and_then(|topic| topic.max_message_bytes.as_ref());
         let (state, text) = match setting {
-            None => (State::Look, "It is not known here.".to_owned()),
+            None => (AdviceState::Look, "It is not known here.".to_owned()),
             Some(setting) if setting.is_override() => (
-                State::Fine,
+                AdviceState::Fine,
                 format!(
                     "message.max.bytes does not count here: the topic's own {MAX_MESSAGE_BYTES} stands over it, larger or \
                      smaller."
                 ),
             ),
             Some(setting) => (
-                State::Fine,
+                AdviceState::Fine,
                 format!(
                     "The topic inherits {} ({}). It is every topic's default: leave it, and give this topic a value of its \
                      own where it needs one.",

@@ -4,17 +4,17 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::Source;
+use sizegate_protocol::vocabulary::LimitSource;
 
-use super::{OpenedGap, Opening, TopicChange};
+use super::{GapKind, OpenedGap, TopicChange};
 use crate::topic_config::{TailFields, finish_refusal, key_name, message_prefix};
-use crate::{Change, ConfigValue, Enforcement, GovernedKey, Manner, Refusal};
+use crate::{ConfigChange, ConfigRequestKind, ConfigValue, Enforcement, GovernedKey, Refusal};
 
 /// Builds the refusal for a change that would open gaps. Returns `None` if `opened` is empty.
 pub fn refusal(
     id: String,
     enforcement: Enforcement,
-    change: &Change,
+    change: &ConfigChange,
     step: &TopicChange,
     opened: &[OpenedGap],
     headroom_bytes: u64,
@@ -24,7 +24,7 @@ pub fn refusal(
     let is_main = first.main == step.topic;
     let other = if is_main { &first.member } else { &first.main };
     let (key, value, limit_bytes) = match &first.kind {
-        Opening::Codec { main, member } => {
+        GapKind::Codec { main, member } => {
             codec_sentence(&mut text, first, is_main, main, member);
             let own = if is_main { main } else { member };
             (
@@ -33,7 +33,7 @@ pub fn refusal(
                 None,
             )
         }
-        Opening::Size {
+        GapKind::Size {
             main_bytes,
             member_bytes,
             needed_bytes,
@@ -66,7 +66,7 @@ pub fn refusal(
         key: key_name(change, key),
         value: Some(&value),
         limit_bytes,
-        source: Source::Family,
+        source: LimitSource::Family,
         extra: format!(
             "{}={other} headroom_bytes={headroom_bytes}",
             if is_main { "member" } else { "main" }
@@ -97,7 +97,7 @@ fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &s
 }
 
 struct Sentence<'a> {
-    change: &'a Change,
+    change: &'a ConfigChange,
     key: &'static str,
     headroom_bytes: u64,
 }
@@ -125,8 +125,8 @@ impl Sentence<'_> {
             grouped(*headroom_bytes),
         );
         let sizes = opened.iter().filter_map(|opened| match opened.kind {
-            Opening::Size { needed_bytes, .. } => Some((&opened.member, needed_bytes)),
-            Opening::Codec { .. } => None,
+            GapKind::Size { needed_bytes, .. } => Some((&opened.member, needed_bytes)),
+            GapKind::Codec { .. } => None,
         });
         for (index, (member, needed)) in sizes.enumerate() {
             let and = if index == 0 { "" } else { ", " };
@@ -156,7 +156,7 @@ impl Sentence<'_> {
         );
         let max_main_bytes = member_bytes.saturating_sub(*headroom_bytes);
         let _ = match change.manner {
-            Manner::Create => write!(text, " Create it with {key}={needed}."),
+            ConfigRequestKind::Create => write!(text, " Create it with {key}={needed}."),
             _ if max_main_bytes == 0 => write!(text, " Set {key} to {needed} at least."),
             _ => write!(
                 text,

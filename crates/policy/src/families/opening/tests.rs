@@ -1,7 +1,7 @@
 //! Tests requests that change one, two or three topics of a family.
 
 use super::*;
-use crate::{Change, Enforcement, Manner, testing};
+use crate::{ConfigChange, ConfigRequestKind, Enforcement, testing};
 
 /// The main topic's limit, unless a test says otherwise.
 const MAIN: u64 = 1_000_000;
@@ -15,25 +15,25 @@ fn policy(alignment: &str) -> Policy {
          alignment: {alignment}}}]}}\n"
     ));
     let topics = ["orders", "orders-retry", "orders-dlt"].map(Arc::from);
-    policy.among(&topics).unwrap()
+    policy.with_families_among(&topics).unwrap()
 }
 
-fn with_limit(bytes: u64) -> InForce {
-    InForce {
+fn with_limit(bytes: u64) -> BatchSettings {
+    BatchSettings {
         batch_bytes: Some(bytes),
         compression: Some("producer".to_owned()),
-        ..InForce::default()
+        ..BatchSettings::default()
     }
 }
 
-fn with_codec(word: &str) -> InForce {
-    InForce {
+fn with_codec(word: &str) -> BatchSettings {
+    BatchSettings {
         compression: Some(word.to_owned()),
         ..with_limit(NEEDED)
     }
 }
 
-fn changed(topic: &str, before: InForce, after: InForce) -> TopicChange {
+fn changed(topic: &str, before: BatchSettings, after: BatchSettings) -> TopicChange {
     TopicChange {
         topic: topic.into(),
         before: Some(before),
@@ -41,7 +41,7 @@ fn changed(topic: &str, before: InForce, after: InForce) -> TopicChange {
     }
 }
 
-fn created(topic: &str, after: InForce) -> TopicChange {
+fn created(topic: &str, after: BatchSettings) -> TopicChange {
     TopicChange {
         topic: topic.into(),
         before: None,
@@ -50,7 +50,7 @@ fn created(topic: &str, after: InForce) -> TopicChange {
 }
 
 /// Returns the settings of topics that no step changes: the main topic's limit, and just enough for its members.
-fn aligned(topic: &str) -> Option<InForce> {
+fn aligned(topic: &str) -> Option<BatchSettings> {
     match topic {
         "orders" => Some(with_limit(MAIN)),
         "orders-retry" | "orders-dlt" => Some(with_limit(NEEDED)),
@@ -174,7 +174,7 @@ fn a_member_keeps_its_main_topics_codec_and_a_main_topic_goes_first() {
     let main = changed(
         "orders",
         with_limit(MAIN),
-        InForce {
+        BatchSettings {
             compression: Some("zstd".to_owned()),
             ..with_limit(MAIN)
         },
@@ -186,16 +186,16 @@ fn a_member_keeps_its_main_topics_codec_and_a_main_topic_goes_first() {
 
 #[test]
 fn nothing_is_said_of_what_is_not_known_or_of_no_family() {
-    let unknown = changed("orders-dlt", with_limit(NEEDED), InForce::default());
+    let unknown = changed("orders-dlt", with_limit(NEEDED), BatchSettings::default());
     assert_eq!(judged("enforce", &[unknown]), [vec![], vec![]]);
     let unrelated = changed("payments-dlt", with_limit(NEEDED), with_limit(1));
     assert_eq!(judged("enforce", &[unrelated]), [vec![], vec![]]);
 }
 
-fn refusal_text(step: &TopicChange, manner: Manner) -> Option<String> {
+fn refusal_text(step: &TopicChange, manner: ConfigRequestKind) -> Option<String> {
     let policy = policy("enforce");
     let verdict = judge(&policy, std::slice::from_ref(step), &aligned);
-    let change = Change {
+    let change = ConfigChange {
         name: Arc::clone(&step.topic),
         is_broker: false,
         manner,
@@ -209,7 +209,7 @@ fn refusal_text(step: &TopicChange, manner: Manner) -> Option<String> {
 #[test]
 fn the_text_has_every_number_and_the_order_that_works() {
     let step = changed("orders", with_limit(MAIN), with_limit(2 * MAIN));
-    let text = refusal_text(&step, Manner::Change).unwrap();
+    let text = refusal_text(&step, ConfigRequestKind::Change).unwrap();
     for part in [
         "with max.message.bytes=2,000,000 it would take what orders-dlt, a member of its family, does not: that takes \
          1,065,536, less 65,536 of headroom.",
@@ -221,7 +221,7 @@ fn the_text_has_every_number_and_the_order_that_works() {
         assert!(text.contains(part), "{part}\n{text}");
     }
     let lowered = changed("orders-dlt", with_limit(NEEDED), with_limit(NEEDED - 1));
-    let text = refusal_text(&lowered, Manner::Change).unwrap();
+    let text = refusal_text(&lowered, ConfigRequestKind::Change).unwrap();
     assert!(
         text.contains(
             "Set max.message.bytes to 1065536 at least; or first lower max.message.bytes of orders to 999999, then this."
@@ -230,33 +230,36 @@ fn the_text_has_every_number_and_the_order_that_works() {
     );
     // The member leaves no room beyond the headroom, so lowering the main topic is not an option.
     let tiny = changed("orders-dlt", with_limit(NEEDED), with_limit(HEADROOM));
-    let text = refusal_text(&tiny, Manner::Change).unwrap();
+    let text = refusal_text(&tiny, ConfigRequestKind::Change).unwrap();
     assert!(
         text.contains("Set max.message.bytes to 1065536 at least."),
         "{text}"
     );
     assert!(!text.contains("or first lower"), "{text}");
     let new = created("orders-dlt", with_limit(1000));
-    let text = refusal_text(&new, Manner::Create).unwrap();
+    let text = refusal_text(&new, ConfigRequestKind::Create).unwrap();
     assert!(
         text.contains("Create it with max.message.bytes=1065536."),
         "{text}"
     );
     assert_eq!(
-        refusal_text(&created("orders-dlt", with_limit(NEEDED)), Manner::Create),
+        refusal_text(
+            &created("orders-dlt", with_limit(NEEDED)),
+            ConfigRequestKind::Create
+        ),
         None
     );
 }
 
 #[test]
 fn a_limit_that_segments_set_is_named_by_their_key() {
-    let short = InForce {
+    let short = BatchSettings {
         by_segment: true,
         ..with_limit(NEEDED - 1)
     };
     let text = refusal_text(
         &changed("orders-dlt", with_limit(NEEDED), short),
-        Manner::Change,
+        ConfigRequestKind::Change,
     )
     .unwrap();
     assert!(

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use sizegate_protocol::text::rfc3339;
-use sizegate_ticket::{Keys, Refuted, UsedKey};
+use sizegate_ticket::{Keys, TicketVerifyError, UsedKey};
 
-use super::{Holder, holders};
-use crate::findings::{Comparison, Finding, FindingRule, Severity, Stay, Value};
+use super::{TicketHolder, holders};
+use crate::findings::{ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, Severity};
 
 /// The maximum time for which a key may have kept signing after the time in its marker.
 const MARKER_LAG: Duration = Duration::from_secs(2 * 3_600);
@@ -24,7 +24,7 @@ pub struct SeenTicket {
     /// The id of the key that its signature names.
     pub key_id: String,
     /// The result of verifying it; `None` if there are no keys.
-    pub verified: Option<Result<(), Refuted>>,
+    pub verified: Option<Result<(), TicketVerifyError>>,
 }
 
 impl SeenTicket {
@@ -32,7 +32,9 @@ impl SeenTicket {
     pub const fn is_key_wrong(&self) -> bool {
         matches!(
             self.verified,
-            Some(Err(Refuted::UnknownKey | Refuted::WrongMac))
+            Some(Err(
+                TicketVerifyError::UnknownKey | TicketVerifyError::WrongMac
+            ))
         )
     }
 
@@ -46,13 +48,17 @@ impl SeenTicket {
 }
 
 /// Reports the tickets that cannot be verified, with one finding for each key.
-pub fn of_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec<Finding> {
+pub fn find_in_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec<Finding> {
     let mut groups: BTreeMap<(FindingRule, &str), Vec<&SeenTicket>> = BTreeMap::new();
     for ticket in tickets {
         let group = match ticket.verified {
             None => (FindingRule::ClaimCheckMissing, ""),
-            Some(Err(Refuted::UnknownKey)) => (FindingRule::ClaimKeyMissing, &*ticket.key_id),
-            Some(Err(Refuted::WrongMac)) => (FindingRule::ClaimKeyChanged, &*ticket.key_id),
+            Some(Err(TicketVerifyError::UnknownKey)) => {
+                (FindingRule::ClaimKeyMissing, &*ticket.key_id)
+            }
+            Some(Err(TicketVerifyError::WrongMac)) => {
+                (FindingRule::ClaimKeyChanged, &*ticket.key_id)
+            }
             Some(_) => continue,
         };
         groups.entry(group).or_default().push(ticket);
@@ -79,7 +85,7 @@ pub fn of_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec<Find
             severity: Severity::Error,
             rule,
             topics: topics.into_iter().cloned().collect(),
-            values: vec![Value::new(position, "signed by", id.as_str(), "topic")],
+            values: vec![ComparedValue::new(position, "signed by", id.as_str(), "topic")],
             why,
             fix: fix(rule, id),
             also: None,
@@ -90,7 +96,7 @@ pub fn of_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec<Find
 
 /// Reports the keys that are no longer configured although, by the store's markers, their tickets may still exist.
 /// `marked` lists the topics that have held tickets.
-pub fn of_markers(
+pub fn find_in_markers(
     comparison: &Comparison<'_>,
     keys: &Keys,
     (used, marked): (&[UsedKey], &BTreeSet<String>),
@@ -115,7 +121,7 @@ pub fn of_markers(
             severity: Severity::Warning,
             rule,
             topics: Vec::new(),
-            values: vec![Value::new(format!("key {id}"), "fingerprint", used.fingerprint.as_str(), "store")],
+            values: vec![ComparedValue::new(format!("key {id}"), "fingerprint", used.fingerprint.as_str(), "store")],
             why: format!(
                 "Key `{id}` was still signing tickets at {}, but it {state}. Its tickets may exist until {} and cannot \
                  be redeemed.",
@@ -137,11 +143,11 @@ fn ticket_lifetime(comparison: &Comparison<'_>, marked: &BTreeSet<String>) -> Op
         .flat_map(|topic| [topic.clone(), claim.fallback_of(topic)]);
     let of_marked = names.filter_map(|name| Some(&comparison.topic(&name)?.kept));
     let of_rules = holders(comparison, Duration::ZERO);
-    let kept = of_marked.chain(of_rules.iter().map(|Holder { kept, .. }| *kept));
+    let kept = of_marked.chain(of_rules.iter().map(|TicketHolder { kept, .. }| *kept));
     let stays = kept.map(|kept| match kept.longest() {
-        Some(Stay::AtMost(time)) => time,
+        Some(MaxRecordAge::AtMost(time)) => time,
         // After this time the object may have been deleted anyway.
-        Some(Stay::ForEver) | None => claim.retention,
+        Some(MaxRecordAge::ForEver) | None => claim.retention,
     });
     stays.max()
 }

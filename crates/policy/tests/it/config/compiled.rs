@@ -2,24 +2,26 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{Learned, Policy};
-use sizegate_protocol::vocabulary::Source;
+use sizegate_policy::{LearnedBatchLimit, Policy};
+use sizegate_protocol::vocabulary::LimitSource;
 
 use super::with;
 
 /// In a cluster with the topics `a` and `dlt`.
 fn policy(text: &str) -> Policy {
     let policy = Policy::compile(&with(text)).unwrap();
-    policy.among(&["a", "dlt"].map(Arc::from)).unwrap_or(policy)
+    policy
+        .with_families_among(&["a", "dlt"].map(Arc::from))
+        .unwrap_or(policy)
 }
 
 #[test]
 fn the_smaller_of_a_configured_and_a_learned_limit_counts_and_none_leaves_both_out() {
-    let learned = Some(Learned::own((1_000, Source::Topic)));
+    let learned = Some(LearnedBatchLimit::own((1_000, LimitSource::Topic)));
     for (batch_bytes, expected) in [
-        ("999", Some((999, Source::Rule))),
-        ("1000", Some((1_000, Source::Rule))),
-        ("1001", Some((1_000, Source::Topic))),
+        ("999", Some((999, LimitSource::Rule))),
+        ("1000", Some((1_000, LimitSource::Rule))),
+        ("1001", Some((1_000, LimitSource::Topic))),
         ("none", None),
     ] {
         let policy = policy(&format!("limits: {{batch_bytes: {batch_bytes}}}"));

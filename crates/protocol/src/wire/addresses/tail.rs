@@ -6,7 +6,7 @@
 //! these adjustments.
 
 use super::{AddressMap, FieldCopier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
-use crate::wire::{Malformed, Reader, Reason, Writer};
+use crate::wire::{Malformed, MalformedReason, Reader, Writer};
 
 /// The format of a response's tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +167,7 @@ const fn varint_bytes(n: u32) -> usize {
 /// Writes `n` as a varint of exactly `bytes` bytes, at most five.
 fn write_padded_varint(w: &mut Writer, n: u32, bytes: usize) -> Result<(), Malformed> {
     if bytes > 5 {
-        return Err(Malformed::new("tags", Reason::InvalidValue));
+        return Err(Malformed::new("tags", MalformedReason::InvalidValue));
     }
     let last = bytes.saturating_sub(1);
     let mut rest = n;

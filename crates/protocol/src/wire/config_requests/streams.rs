@@ -3,10 +3,12 @@
 //! Source: StreamsGroupHeartbeatRequest.json and StreamsGroupHeartbeatResponse.json of Apache Kafka 4.4.0, versions 0
 //! and 1. Both are flexible.
 
-use super::{ConfigApi, Layout, MOST_ENTRIES, RESOURCE_TOPIC, Resource, count, read_config};
-use crate::wire::{Malformed, Reader, Reason, Writer, api};
+use super::{
+    ConfigApi, ConfigRequestLayout, MAX_ENTRIES, RESOURCE_TOPIC, Resource, count, read_config,
+};
+use crate::wire::{Malformed, MalformedReason, Reader, Writer, api};
 
-impl Layout {
+impl ConfigRequestLayout {
     /// Lays out the changelog and repartition topics of a whole StreamsGroupHeartbeat frame as topics to be created. Most
     /// heartbeats have no topology, and so no topics. The result cannot be spliced: a topology is one unit.
     pub fn read_streams_heartbeat(frame: &[u8], version: i16) -> Result<Self, Malformed> {
@@ -90,8 +92,8 @@ impl Layout {
     }
 
     fn check_entries(&self, field: &'static str) -> Result<(), Malformed> {
-        if self.resources.len().saturating_add(self.configs.len()) > MOST_ENTRIES {
-            return Err(Malformed::new(field, Reason::TooLong));
+        if self.resources.len().saturating_add(self.configs.len()) > MAX_ENTRIES {
+            return Err(Malformed::new(field, MalformedReason::TooLong));
         }
         Ok(())
     }

@@ -1,15 +1,15 @@
 //! Parses an incomplete Produce request and determines whether its layout is certain before the last batch's records
 //! arrive.
 //!
-//! Invariant: a request reported as [`Ahead::Known`] has only one valid parse, whatever the remaining bytes are. The
+//! Invariant: a request reported as [`PartialParse::Known`] has only one valid parse, whatever the remaining bytes are. The
 //! last batch is followed by exactly enough bytes for empty tagged-field sections. Any other bytes in their place are
 //! malformed and make the broker close the connection.
 
 use std::ops::Range;
 
-use super::{FIRST_FLEXIBLE_VERSION, Layout, PartitionEntry, TopicEntry, read_key};
+use super::{FIRST_FLEXIBLE_VERSION, PartitionEntry, ProduceLayout, TopicEntry, read_key};
 use crate::wire::record_batch::BATCH_HEADER_BYTES;
-use crate::wire::{Malformed, Reader, Reason};
+use crate::wire::{Malformed, MalformedReason, Reader};
 
 /// Returns the empty tagged-field sections of the last partition, its topic and the request, which take one byte each.
 #[inline]
@@ -27,7 +27,7 @@ const MAX_PARTITIONS: usize = 1_000;
 
 /// The result of parsing an incomplete request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ahead {
+pub enum PartialParse {
     /// The layout is complete. Only bytes of the last batch's records and the empty tagged fields are missing.
     Known,
     /// The result is unknown until at least this many bytes of the frame have arrived.
@@ -36,15 +36,15 @@ pub enum Ahead {
     Never,
 }
 
-impl Layout {
+impl ProduceLayout {
     /// Parses `input`, the start of a frame of `frame_bytes`, into this layout.
-    pub fn read_ahead(&mut self, input: &[u8], frame_bytes: usize, version: i16) -> Ahead {
+    pub fn read_ahead(&mut self, input: &[u8], frame_bytes: usize, version: i16) -> PartialParse {
         match self.parse_partial(input, frame_bytes, version) {
             Ok(ahead) => ahead,
-            Err(malformed) if malformed.reason == Reason::Truncated => {
-                Ahead::Later(input.len().saturating_add(1))
+            Err(malformed) if malformed.reason == MalformedReason::Truncated => {
+                PartialParse::Later(input.len().saturating_add(1))
             }
-            Err(_) => Ahead::Never,
+            Err(_) => PartialParse::Never,
         }
     }
 
@@ -53,7 +53,7 @@ impl Layout {
         input: &[u8],
         frame_bytes: usize,
         version: i16,
-    ) -> Result<Ahead, Malformed> {
+    ) -> Result<PartialParse, Malformed> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let r = &mut Reader::new(input);
         self.read_start(r, version)?;
@@ -68,7 +68,7 @@ impl Layout {
                 let entry_at = r.position();
                 let index = r.int32("index")?;
                 let Some(bytes) = r.length(flexible, "records")? else {
-                    return Ok(Ahead::Never);
+                    return Ok(PartialParse::Never);
                 };
                 let records = r.position()..r.position().saturating_add(bytes);
                 let is_last = topic == topics && partition == partitions;
@@ -87,14 +87,16 @@ impl Layout {
                 }
                 if records.end > input.len() {
                     // At least the next batch's header is needed too.
-                    return Ok(Ahead::Later(records.end.saturating_add(BATCH_HEADER_BYTES)));
+                    return Ok(PartialParse::Later(
+                        records.end.saturating_add(BATCH_HEADER_BYTES),
+                    ));
                 }
                 r.take(bytes, "records")?;
                 self.end_partition(r, flexible, (index, entry_at, Some(records)))?;
             }
             self.end_topic(r, flexible, (key, first))?;
         }
-        Ok(Ahead::Never)
+        Ok(PartialParse::Never)
     }
 
     /// Checks that the frame ends with the last partition's records, and that their batch header has arrived.
@@ -103,18 +105,18 @@ impl Layout {
         last: &Range<usize>,
         input_bytes: usize,
         frame_bytes: usize,
-    ) -> Ahead {
+    ) -> PartialParse {
         let tags_bytes = empty_tags(self.version).len();
         let head_end = last.start.saturating_add(BATCH_HEADER_BYTES);
         if last.end.saturating_add(tags_bytes) != frame_bytes
             || head_end > last.end
             || self.has_many_tags
         {
-            Ahead::Never
+            PartialParse::Never
         } else if head_end > input_bytes {
-            Ahead::Later(head_end)
+            PartialParse::Later(head_end)
         } else {
-            Ahead::Known
+            PartialParse::Known
         }
     }
 
@@ -128,12 +130,12 @@ impl Layout {
         let flexible = self.version >= FIRST_FLEXIBLE_VERSION;
         let count = r
             .length(flexible, field)?
-            .ok_or(Malformed::new(field, Reason::NegativeLength))?;
+            .ok_or(Malformed::new(field, MalformedReason::NegativeLength))?;
         if count > frame_bytes.saturating_sub(r.position()) {
-            return Err(Malformed::new(field, Reason::ImpossibleCount));
+            return Err(Malformed::new(field, MalformedReason::ImpossibleCount));
         }
         if self.partitions.len().saturating_add(count) > MAX_PARTITIONS {
-            return Err(Malformed::new(field, Reason::TooLong));
+            return Err(Malformed::new(field, MalformedReason::TooLong));
         }
         Ok(count)
     }
@@ -183,25 +185,25 @@ mod tests {
         for version in [3, 8, 9, 12, 13] {
             for sizes in [[&[70, 300][..], &[61, 200, 500]], [&[100], &[61]]] {
                 let frame = frame(version, sizes);
-                let (mut whole, mut ahead) = (Layout::default(), Layout::default());
+                let (mut whole, mut ahead) = (ProduceLayout::default(), ProduceLayout::default());
                 whole.read(&frame, version).unwrap();
                 let last = whole.partitions.last().unwrap().records.clone().unwrap();
                 for received in 0..frame.len() {
                     match ahead.read_ahead(&frame[..received], frame.len(), version) {
-                        Ahead::Known => {
+                        PartialParse::Known => {
                             assert!(
                                 received >= last.start + BATCH_HEADER_BYTES,
                                 "{version} {received}"
                             );
                             let key =
                                 |topic: &TopicEntry| (topic.key.clone(), topic.partitions.clone());
-                            let keys = |layout: &Layout| -> Vec<_> {
+                            let keys = |layout: &ProduceLayout| -> Vec<_> {
                                 layout.topics.iter().map(key).collect()
                             };
                             assert_eq!(keys(&ahead), keys(&whole));
                             let position =
                                 |entry: &PartitionEntry| (entry.index, entry.records.clone());
-                            let positions = |layout: &Layout| -> Vec<_> {
+                            let positions = |layout: &ProduceLayout| -> Vec<_> {
                                 layout.partitions.iter().map(position).collect()
                             };
                             assert_eq!(positions(&ahead), positions(&whole));
@@ -210,7 +212,7 @@ mod tests {
                                 (whole.acks, &whole.client_id)
                             );
                         }
-                        Ahead::Later(bytes) => {
+                        PartialParse::Later(bytes) => {
                             assert!(
                                 received < last.start + BATCH_HEADER_BYTES,
                                 "{version} {received}"
@@ -220,7 +222,7 @@ mod tests {
                                 "{version} {received} {bytes}"
                             );
                         }
-                        Ahead::Never => panic!("{version}: {received} bytes"),
+                        PartialParse::Never => panic!("{version}: {received} bytes"),
                     }
                 }
             }
@@ -231,18 +233,22 @@ mod tests {
     fn a_request_that_ends_in_another_way_is_never_known_ahead() {
         for version in [8, 13] {
             let valid = frame(version, [&[100], &[200]]);
-            let mut layout = Layout::default();
+            let mut layout = ProduceLayout::default();
             let mut ahead = |frame: &[u8], bytes| layout.read_ahead(&frame[..250], bytes, version);
-            assert_eq!(ahead(&valid, valid.len()), Ahead::Known);
+            assert_eq!(ahead(&valid, valid.len()), PartialParse::Known);
             for bytes in [valid.len() - 1, valid.len() + 1, valid.len() + 100] {
-                assert_eq!(ahead(&valid, bytes), Ahead::Never, "{version} {bytes}");
+                assert_eq!(
+                    ahead(&valid, bytes),
+                    PartialParse::Never,
+                    "{version} {bytes}"
+                );
             }
             let short = frame(version, [&[200], &[60]]);
-            let mut layout = Layout::default();
+            let mut layout = ProduceLayout::default();
             for received in 0..=short.len() {
                 let ahead = layout.read_ahead(&short[..received], short.len(), version);
                 assert!(
-                    matches!(ahead, Ahead::Later(_) | Ahead::Never),
+                    matches!(ahead, PartialParse::Later(_) | PartialParse::Never),
                     "{version} {received}"
                 );
             }
@@ -256,7 +262,10 @@ mod tests {
             for byte in 1..=u8::MAX {
                 let mut frame = valid.clone();
                 frame[at] = byte;
-                assert!(Layout::default().read(&frame, 13).is_err(), "{at} {byte}");
+                assert!(
+                    ProduceLayout::default().read(&frame, 13).is_err(),
+                    "{at} {byte}"
+                );
             }
         }
     }

@@ -4,10 +4,10 @@
 //! bytes are the request's *shape*. Only the shape is cached, never a verdict, so a changed rule or limit has nothing
 //! to invalidate.
 //!
-//! Invariant: [`Layout::read`] would give the same result. Every byte that it depends on is compared or read here.
+//! Invariant: [`ProduceLayout::read`] would give the same result. Every byte that it depends on is compared or read here.
 
 use super::partial::empty_tags;
-use super::{FIRST_FLEXIBLE_VERSION, Layout};
+use super::{FIRST_FLEXIBLE_VERSION, ProduceLayout};
 use crate::wire::Reader;
 use crate::wire::api::{self, FrameHead};
 
@@ -26,7 +26,7 @@ pub struct SameShape<'a> {
     pub records: &'a [u8],
 }
 
-impl Layout {
+impl ProduceLayout {
     /// Caches the shape of `frame`, which was parsed last, if it has a single partition. The next parse clears the
     /// cache.
     #[inline]
@@ -90,8 +90,8 @@ mod tests {
         [&(body.len() as u32).to_be_bytes()[..], &body].concat()
     }
 
-    fn kept(frame: &[u8], version: i16) -> Layout {
-        let mut layout = Layout::default();
+    fn kept(frame: &[u8], version: i16) -> ProduceLayout {
+        let mut layout = ProduceLayout::default();
         layout.read(frame, version).unwrap();
         layout.keep_shape(frame);
         layout

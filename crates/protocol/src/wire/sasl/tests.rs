@@ -94,7 +94,7 @@ fn names_are_read_whole_or_not_at_all() {
             None,
         ),
     ] {
-        for version in 0..=HIGHEST_AUTHENTICATE {
+        for version in 0..=MAX_AUTHENTICATE_VERSION {
             let found = claimed_name(&token(message.as_bytes(), version), version, mechanism);
             assert_eq!(found, Ok(name.map(str::to_owned)), "{message:?}");
         }
@@ -112,7 +112,7 @@ fn only_the_brokers_last_word_proves_a_name() {
         (Scram, 58, "v=rmF9pqV8S7suAoZWja4dJRkFsKQ=", false),
         (Scram, 0, "e=invalid-proof", false),
     ] {
-        for version in 0..=HIGHEST_AUTHENTICATE {
+        for version in 0..=MAX_AUTHENTICATE_VERSION {
             let frame = response(error_code, message.as_bytes(), version);
             assert_eq!(
                 is_authenticated(&frame, version, mechanism),

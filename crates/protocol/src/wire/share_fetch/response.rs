@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use super::{ShareRefusal, ShareTopic, write_refusal};
-use crate::wire::produce::MOST_ENTRIES;
-use crate::wire::{Malformed, Reader, Reason, Writer, api};
+use crate::wire::produce::MAX_ENTRIES;
+use crate::wire::{Malformed, MalformedReason, Reader, Writer, api};
 
 /// One topic entry of a response.
 #[derive(Debug)]
@@ -45,8 +45,8 @@ impl ShareResponse {
             let id = r.array("topic_id")?;
             let count = r.count(true, "partitions")?.unwrap_or(0);
             entries = entries.saturating_add(count).saturating_add(1);
-            if entries > MOST_ENTRIES {
-                return Err(Malformed::new("responses", Reason::TooLong));
+            if entries > MAX_ENTRIES {
+                return Err(Malformed::new("responses", MalformedReason::TooLong));
             }
             let (mut partitions, mut records) = (Vec::new(), Vec::new());
             for _ in 0..count {

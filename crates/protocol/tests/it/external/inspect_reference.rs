@@ -8,8 +8,8 @@ use std::fs;
 use std::ops::ControlFlow;
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordStream, walk_records};
-use sizegate_protocol::codec::{Decoders, End, Output, scanned_bound, upper_bound};
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_bound, upper_bound};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
     COMPRESSED, Record, XERIAL_HEADER, batch_of, compress, gzip, lz4, lz4_claiming, lz4_with,
@@ -47,7 +47,7 @@ impl Ours {
     }
 }
 
-impl Output for Ours {
+impl DecodeSink for Ours {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         let sizes = &mut self.sizes;
         let fed = self.stream.feed(bytes, |record| {
@@ -111,12 +111,12 @@ fn ours(batch: &[u8], decoders: &mut Decoders) -> Result<Sizes, String> {
         .map_err(|e| e.to_string())?;
     match (out.error, end) {
         (Some(error), _) => Err(error),
-        (None, End::Complete | End::Stopped) => out
+        (None, DecodeOutcome::Complete | DecodeOutcome::Stopped) => out
             .stream
             .finish()
             .map(|()| out.sizes)
             .map_err(|e| e.to_string()),
-        (None, End::OverCap) => Err("over cap".into()),
+        (None, DecodeOutcome::OverCap) => Err("over cap".into()),
     }
 }
 
@@ -535,7 +535,7 @@ fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<S
     let header = BatchHeader::read(batch).unwrap();
     let largest = |at: usize| sizes.iter().map(|sizes| sizes[at]).max().unwrap_or(0);
     let uncompressed = 61 + sizes.iter().map(|sizes| sizes[0]).sum::<u64>();
-    type Set = fn(&mut DeepLimits) -> &mut Option<u64>;
+    type Set = fn(&mut ContentLimits) -> &mut Option<u64>;
     let limits: [(u64, Set); 6] = [
         (uncompressed, |limits| &mut limits.uncompressed_bytes),
         (largest(0), |limits| &mut limits.record_bytes),
@@ -549,12 +549,13 @@ fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<S
         .enumerate()
         .find_map(|(gate, (size, set))| {
             (size.saturating_sub(1)..=size + 1).find_map(|limit| {
-                let mut limits = DeepLimits::NONE;
+                let mut limits = ContentLimits::NONE;
                 *set(&mut limits) = Some(limit);
-                let found = inspect(&header, batch, &limits, Effort::VERDICT, scratch).finding;
+                let found =
+                    inspect(&header, batch, &limits, InspectOptions::VERDICT, scratch).finding;
                 let is_right = match found {
-                    Judgement::Over(over) => size > limit && over.size.bytes() <= size,
-                    Judgement::Within => size <= limit,
+                    InspectVerdict::Over(over) => size > limit && over.size.bytes() <= size,
+                    InspectVerdict::Within => size <= limit,
                     _ => false,
                 };
                 (!is_right).then(|| format!("gate {gate}, {size} at a limit of {limit}: {found:?}"))

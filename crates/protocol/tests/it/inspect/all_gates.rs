@@ -1,7 +1,9 @@
 //! Several gates and several records at once: which is named where more than one is over.
 
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Over, Scratch, inspect};
+use sizegate_protocol::inspect::{
+    ContentLimits, InspectOptions, InspectVerdict, Scratch, SizeViolation, inspect,
+};
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::make::{
     COMPRESSED, Record, batch, judge, look, records, text, value,
@@ -17,7 +19,7 @@ fn keyed(key_bytes: usize, value_bytes: usize) -> Record {
 }
 
 /// Gate, size and the record's index.
-pub fn told(over: &Over) -> (Gate, Size, Option<u32>) {
+pub fn told(over: &SizeViolation) -> (Gate, Size, Option<u32>) {
     (over.gate, over.size, over.record.map(|record| record.index))
 }
 
@@ -35,25 +37,29 @@ fn of_each_gate_the_first_record_that_is_over_is_noted_with_its_whole_size() {
         let batch = batch(codec, &content);
         let header = BatchHeader::read(&batch).unwrap();
         let overs = |uncompressed_bytes, effort| {
-            let limits = DeepLimits {
+            let limits = ContentLimits {
                 key_bytes: Some(10),
                 value_bytes: Some(1_000),
                 uncompressed_bytes: Some(uncompressed_bytes),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             };
             let mut scratch = Scratch::new();
             inspect(&header, &batch, &limits, effort, &mut scratch);
-            scratch.overs().iter().map(told).collect::<Vec<_>>()
+            scratch.violations().iter().map(told).collect::<Vec<_>>()
         };
         let all = [
             (Gate::Value, Size::Exact(700_000), Some(1)),
             (Gate::Key, Size::Exact(11), Some(2)),
             (Gate::Uncompressed, Size::Exact(uncompressed), None),
         ];
-        let effort = Effort::VERDICT.of_all_gates();
+        let effort = InspectOptions::VERDICT.with_all_gates();
         assert_eq!(overs(uncompressed - 1, effort), all, "{codec}");
         assert_eq!(overs(uncompressed, effort), all[..2], "{codec}");
-        assert_eq!(overs(uncompressed, Effort::VERDICT), [], "nobody asked");
+        assert_eq!(
+            overs(uncompressed, InspectOptions::VERDICT),
+            [],
+            "nobody asked"
+        );
     }
 }
 
@@ -62,7 +68,7 @@ fn a_verdict_names_the_first_record_that_is_over_and_not_a_larger_one_behind_it(
     let content = [keyed(0, 10), keyed(0, 1_001), keyed(0, 700_000)];
     for &codec in Codec::ALL {
         let found = judge(&batch(codec, &content), &limit(Gate::Value, 1_000));
-        let Judgement::Over(over) = found.finding else {
+        let InspectVerdict::Over(over) = found.finding else {
             panic!("{codec}: {found:?}")
         };
         assert_eq!(told(&over), (Gate::Value, Size::Exact(1_001), Some(1)));
@@ -87,7 +93,7 @@ fn of_a_batch_that_is_not_read_to_its_end_the_largest_record_that_began_is_seen(
 fn two_records_near_one_gate_are_near_it() {
     let content = [keyed(0, 900), keyed(0, 950)];
     for codec in COMPRESSED {
-        let effort = Effort::VERDICT.noticing_near(0.5);
+        let effort = InspectOptions::VERDICT.with_near_share(0.5);
         let found = look(&batch(codec, &content), &limit(Gate::Value, 1_000), effort);
         assert_eq!(found.near.gates().collect::<Vec<_>>(), [Gate::Value]);
     }

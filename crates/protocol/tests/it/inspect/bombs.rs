@@ -1,6 +1,6 @@
 //! A gibibyte of zeros in every codec, stopped at the limit.
 
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Undecodable};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::bomb::{small_bombs, snappy_bombs};
 use sizegate_test_support::inspect::make::{XERIAL_HEADER, batch_of, judge, look};
@@ -12,21 +12,21 @@ fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
         for (gate, limits) in [
             (
                 Gate::Uncompressed,
-                DeepLimits {
+                ContentLimits {
                     uncompressed_bytes: Some(16 << 20),
-                    ..DeepLimits::NONE
+                    ..ContentLimits::NONE
                 },
             ),
             (
                 Gate::Record,
-                DeepLimits {
+                ContentLimits {
                     record_bytes: Some(64 << 10),
-                    ..DeepLimits::NONE
+                    ..ContentLimits::NONE
                 },
             ),
         ] {
             let found = judge(&batch, &limits);
-            let Judgement::Over(over) = found.finding else {
+            let InspectVerdict::Over(over) = found.finding else {
                 panic!("{codec} {gate}: {found:?}")
             };
             assert_eq!(over.gate, gate, "{codec}");
@@ -35,12 +35,12 @@ fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
         }
         let bounded = look(
             &batch,
-            &DeepLimits::NONE,
-            Effort::MEASURES.decode_at_most(1 << 20),
+            &ContentLimits::NONE,
+            InspectOptions::MEASURES.decode_at_most(1 << 20),
         );
         assert_eq!(
             (bounded.finding, bounded.decoded_bytes),
-            (Judgement::Within, (1 << 20) + 1),
+            (InspectVerdict::Within, (1 << 20) + 1),
             "{codec}"
         );
     }
@@ -53,15 +53,15 @@ fn xerial_chunks_that_claim_fifty_megabytes_and_hold_nothing_are_undecodable() {
     for _ in 0..1_000 {
         payload.extend([0, 0, 0, 4, 0x80, 0xe1, 0xeb, 0x17]);
     }
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(64 << 10),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     let found = judge(&batch_of(Codec::Snappy, &payload, 1), &limits);
     assert!(
         matches!(
             found.finding,
-            Judgement::Undecodable(Undecodable::Payload(_))
+            InspectVerdict::Undecodable(Undecodable::Payload(_))
         ),
         "{found:?}"
     );

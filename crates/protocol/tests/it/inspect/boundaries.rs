@@ -2,7 +2,8 @@
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
-    DeepLimits, Effort, Judgement, Over, RecordAt, Scratch, inspect, within_by_header,
+    ContentLimits, InspectOptions, InspectVerdict, RecordSummary, Scratch, SizeViolation, inspect,
+    within_by_header,
 };
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::make::{
@@ -43,32 +44,32 @@ pub fn sizes() -> [(Gate, u64); 5] {
     ]
 }
 
-pub fn limit(gate: Gate, bytes: u64) -> DeepLimits {
+pub fn limit(gate: Gate, bytes: u64) -> ContentLimits {
     let bytes = Some(bytes);
     match gate {
-        Gate::Uncompressed => DeepLimits {
+        Gate::Uncompressed => ContentLimits {
             uncompressed_bytes: bytes,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         },
-        Gate::Record => DeepLimits {
+        Gate::Record => ContentLimits {
             record_bytes: bytes,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         },
-        Gate::Estimate => DeepLimits {
+        Gate::Estimate => ContentLimits {
             estimate_bytes: bytes,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         },
-        Gate::Key => DeepLimits {
+        Gate::Key => ContentLimits {
             key_bytes: bytes,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         },
-        Gate::Value => DeepLimits {
+        Gate::Value => ContentLimits {
             value_bytes: bytes,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         },
-        Gate::Headers => DeepLimits {
+        Gate::Headers => ContentLimits {
             headers_bytes: bytes,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         },
         Gate::Batch | Gate::Ratio | Gate::Frame | Gate::Codec | Gate::Config => {
             panic!("{gate} is no limit in bytes inside a batch")
@@ -84,11 +85,11 @@ fn a_record_passes_each_gate_at_its_size_and_not_one_byte_below() {
             for within in [size, size + 1] {
                 assert_eq!(
                     judge(&batch, &limit(gate, within)).finding,
-                    Judgement::Within,
+                    InspectVerdict::Within,
                     "{codec} {gate}"
                 );
             }
-            let Judgement::Over(over) = judge(&batch, &limit(gate, size - 1)).finding else {
+            let InspectVerdict::Over(over) = judge(&batch, &limit(gate, size - 1)).finding else {
                 panic!("{codec} {gate}")
             };
             assert_eq!(
@@ -97,7 +98,7 @@ fn a_record_passes_each_gate_at_its_size_and_not_one_byte_below() {
                 "{codec}"
             );
             let [(_, record_bytes), ..] = sizes();
-            let guilty = RecordAt {
+            let guilty = RecordSummary {
                 index: 1,
                 record_bytes,
                 key_bytes: 200,
@@ -115,10 +116,14 @@ fn a_batch_passes_the_uncompressed_gate_at_its_size_and_not_one_byte_below() {
         let batch = batch(codec, &content());
         for within in [uncompressed, uncompressed + 1] {
             let limits = limit(Gate::Uncompressed, within);
-            assert_eq!(judge(&batch, &limits).finding, Judgement::Within, "{codec}");
+            assert_eq!(
+                judge(&batch, &limits).finding,
+                InspectVerdict::Within,
+                "{codec}"
+            );
         }
         let found = judge(&batch, &limit(Gate::Uncompressed, uncompressed - 1));
-        let Judgement::Over(over) = found.finding else {
+        let InspectVerdict::Over(over) = found.finding else {
             panic!("{codec}")
         };
         assert_eq!(
@@ -134,7 +139,7 @@ fn a_decode_that_stops_at_the_limit_says_at_least_and_never_an_exact_size() {
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 3_000_000))]);
         let found = judge(&batch, &limit(Gate::Uncompressed, 1_000_000));
-        let Judgement::Over(Over {
+        let InspectVerdict::Over(SizeViolation {
             size: Size::AtLeast(bytes),
             ..
         }) = found.finding
@@ -157,7 +162,7 @@ fn a_record_far_over_its_limit_is_said_to_be_at_least_as_large_as_was_seen() {
         let whole = 20_000_000;
         let batch = batch(codec, &[value("small"), value(vec![b'A'; whole])]);
         let found = judge(&batch, &limit(Gate::Record, 65_536));
-        let Judgement::Over(over) = found.finding else {
+        let InspectVerdict::Over(over) = found.finding else {
             panic!("{codec}: {found:?}")
         };
         let Size::AtLeast(bytes) = over.size else {
@@ -176,9 +181,9 @@ fn a_record_far_over_its_limit_is_said_to_be_at_least_as_large_as_was_seen() {
 
 #[test]
 fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
-    let ratio = |ratio| DeepLimits {
+    let ratio = |ratio| ContentLimits {
         ratio: Some(ratio),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     for codec in COMPRESSED {
         // 61 + a record of value, three bytes of varints around it and five of its own.
@@ -190,11 +195,11 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
         );
         assert_eq!(
             judge(&mebibyte, &ratio(2.0)).finding,
-            Judgement::Within,
+            InspectVerdict::Within,
             "{codec}"
         );
         let one_more = batch(codec, &[value(vec![b'A'; 1024 * 1024 - 61 - 10])]);
-        let Judgement::Over(over) = judge(&one_more, &ratio(2.0)).finding else {
+        let InspectVerdict::Over(over) = judge(&one_more, &ratio(2.0)).finding else {
             panic!("{codec}")
         };
         assert_eq!(
@@ -206,25 +211,25 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
         let exact = (1024.0 * 1024.0 + 1.0) / wire;
         assert_eq!(
             judge(&one_more, &ratio(exact + 0.001)).finding,
-            Judgement::Within,
+            InspectVerdict::Within,
             "{codec}"
         );
     }
     let plain = batch(Codec::None, &[value(noise(1, 2_000_000))]);
-    assert_eq!(judge(&plain, &ratio(1.0)).finding, Judgement::Within);
+    assert_eq!(judge(&plain, &ratio(1.0)).finding, InspectVerdict::Within);
 }
 
 #[test]
 fn of_two_limits_on_the_whole_batch_the_smaller_names_the_gate() {
     let batch = batch(Codec::Zstd, &[value(vec![b'A'; 3_000_000])]);
     let both = |uncompressed, ratio| {
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             uncompressed_bytes: Some(uncompressed),
             ratio: Some(ratio),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
         match judge(&batch, &limits).finding {
-            Judgement::Over(over) => over.gate,
+            InspectVerdict::Over(over) => over.gate,
             other => panic!("{other:?}"),
         }
     };
@@ -242,7 +247,7 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
     let found = judge(&batch, &limit(Gate::Uncompressed, 32_768));
     assert!(matches!(
         found.finding,
-        Judgement::Over(Over {
+        InspectVerdict::Over(SizeViolation {
             gate: Gate::Uncompressed,
             record: None,
             ..
@@ -256,11 +261,11 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
 }
 
 /// Every gate that the batch is over, with its size.
-fn all_overs(batch: &[u8], limits: &DeepLimits) -> Vec<(Gate, Size)> {
+fn all_overs(batch: &[u8], limits: &ContentLimits) -> Vec<(Gate, Size)> {
     let (header, mut scratch) = (BatchHeader::read(batch).unwrap(), Scratch::new());
-    let effort = Effort::VERDICT.of_all_gates();
+    let effort = InspectOptions::VERDICT.with_all_gates();
     inspect(&header, batch, limits, effort, &mut scratch);
-    let overs = scratch.overs().iter();
+    let overs = scratch.violations().iter();
     overs.map(|over| (over.gate, over.size)).collect()
 }
 
@@ -277,7 +282,7 @@ fn of_all_gates_each_is_named_that_is_exceeded_also_far_behind_the_batchs_limit(
     for &codec in Codec::ALL {
         let batch = batch(codec, &content);
         let overs = |uncompressed_bytes| {
-            let limits = DeepLimits {
+            let limits = ContentLimits {
                 key_bytes: Some(199),
                 ..limit(Gate::Uncompressed, uncompressed_bytes)
             };
@@ -293,7 +298,12 @@ fn of_all_gates_each_is_named_that_is_exceeded_also_far_behind_the_batchs_limit(
 fn a_header_alone_lets_a_plain_batch_pass_up_to_its_size_and_no_compressed_one() {
     let by_header = |batch: &[u8], bytes| {
         let header = BatchHeader::read(batch).unwrap();
-        within_by_header(&header, &limit(Gate::Uncompressed, bytes), Effort::VERDICT).is_some()
+        within_by_header(
+            &header,
+            &limit(Gate::Uncompressed, bytes),
+            InspectOptions::VERDICT,
+        )
+        .is_some()
     };
     let plain = batch(Codec::None, &content());
     let bytes = plain.len() as u64;

@@ -5,8 +5,8 @@ use std::fs;
 use std::ops::ControlFlow;
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordStream};
-use sizegate_protocol::codec::{Decoders, End, Output, scanned_bound};
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_bound};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{judge, measure};
 use sizegate_test_support::programs::repo;
@@ -49,8 +49,8 @@ fn every_clients_batch_measures_exactly_as_recorded() {
         let found = inspect(
             header,
             batch,
-            &DeepLimits::NONE,
-            Effort::MEASURES,
+            &ContentLimits::NONE,
+            InspectOptions::MEASURES,
             &mut scratch,
         );
         assert_eq!(
@@ -65,7 +65,7 @@ fn every_clients_batch_measures_exactly_as_recorded() {
             "{}",
             expected.file
         );
-        assert_eq!(found.finding, Judgement::Within, "{}", expected.file);
+        assert_eq!(found.finding, InspectVerdict::Within, "{}", expected.file);
         assert_eq!(
             found.uncompressed,
             Some(Size::Exact(expected.uncompressed_bytes)),
@@ -106,7 +106,7 @@ struct Pieces {
     sizes: Vec<[u64; 4]>,
 }
 
-impl Output for Pieces {
+impl DecodeSink for Pieces {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         for piece in bytes.chunks(self.piece_bytes) {
             let sizes = &mut self.sizes;
@@ -149,7 +149,7 @@ fn every_record_of_every_client_is_found_whatever_the_pieces() {
             let end = decoders
                 .decoder(header.codec().unwrap(), u64::MAX)
                 .decode(&batch[BATCH_HEADER_BYTES..], &mut pieces);
-            assert_eq!(end, Ok(End::Complete), "{}", expected.file);
+            assert_eq!(end, Ok(DecodeOutcome::Complete), "{}", expected.file);
             assert_eq!(pieces.stream.finish(), Ok(()));
             assert_eq!(
                 pieces.sizes, recorded,
@@ -164,37 +164,37 @@ fn every_record_of_every_client_is_found_whatever_the_pieces() {
 fn limits_of_exactly_the_measured_sizes_pass_every_client_and_one_less_refuses() {
     each_batch(|expected, batch, _| {
         let most = |sizes: &[u64]| *sizes.iter().max().unwrap();
-        let exact = DeepLimits {
+        let exact = ContentLimits {
             uncompressed_bytes: Some(expected.uncompressed_bytes),
             record_bytes: Some(most(&expected.record_bytes)),
             key_bytes: Some(most(&expected.key_bytes)),
             value_bytes: Some(most(&expected.value_bytes)),
             headers_bytes: Some(most(&expected.headers_bytes)),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
         assert_eq!(
             judge(batch, &exact).finding,
-            Judgement::Within,
+            InspectVerdict::Within,
             "{}",
             expected.file
         );
         let one_less = |limit: Option<u64>| limit.map(|limit| limit - 1);
         for tight in [
-            DeepLimits {
+            ContentLimits {
                 uncompressed_bytes: one_less(exact.uncompressed_bytes),
                 ..exact
             },
-            DeepLimits {
+            ContentLimits {
                 record_bytes: one_less(exact.record_bytes),
                 ..exact
             },
-            DeepLimits {
+            ContentLimits {
                 value_bytes: one_less(exact.value_bytes),
                 ..exact
             },
         ] {
             assert!(
-                matches!(judge(batch, &tight).finding, Judgement::Over(_)),
+                matches!(judge(batch, &tight).finding, InspectVerdict::Over(_)),
                 "{}: {tight:?}",
                 expected.file
             );
@@ -204,13 +204,13 @@ fn limits_of_exactly_the_measured_sizes_pass_every_client_and_one_less_refuses()
 
 #[test]
 fn what_every_client_compresses_is_bounded_to_the_byte_without_a_decode() {
-    let roomy = DeepLimits {
+    let roomy = ContentLimits {
         uncompressed_bytes: Some(4 << 20),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     each_batch(|expected, batch, header| {
         let found = judge(batch, &roomy);
-        assert_eq!(found.finding, Judgement::Within, "{}", expected.file);
+        assert_eq!(found.finding, InspectVerdict::Within, "{}", expected.file);
         assert_eq!(found.decoded_bytes, 0, "{}", expected.file);
         let codec = header.codec().unwrap();
         let records_bytes = expected.uncompressed_bytes - 61;
@@ -234,19 +234,19 @@ fn a_wrong_checksum_is_never_refused_and_never_changes_what_passes() {
     each_batch(|expected, batch, _| {
         let mut wrong = batch.to_vec();
         wrong[17] ^= 1;
-        let tight = DeepLimits {
+        let tight = ContentLimits {
             record_bytes: Some(1),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
         assert_eq!(
             judge(&wrong, &tight).finding,
-            Judgement::BadCrc,
+            InspectVerdict::BadCrc,
             "{}",
             expected.file
         );
         assert_eq!(
             measure(&wrong).finding,
-            Judgement::Within,
+            InspectVerdict::Within,
             "{}",
             expected.file
         );

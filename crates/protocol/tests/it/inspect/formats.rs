@@ -4,7 +4,7 @@ use std::io::Write;
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameInfo};
 use sizegate_protocol::codec::{DecodeError, scanned_bound};
-use sizegate_protocol::inspect::{DeepLimits, Judgement, Undecodable};
+use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{
     XERIAL_HEADER, batch_of, gzip, judge, lz4_claiming, lz4_with, measure, noise, records,
@@ -12,10 +12,10 @@ use sizegate_test_support::inspect::make::{
 };
 
 /// Needs a decode whatever the payload's headers say.
-const DEEP: DeepLimits = DeepLimits {
+const DEEP: ContentLimits = ContentLimits {
     record_bytes: Some(1_000_000),
     key_bytes: Some(0),
-    ..DeepLimits::NONE
+    ..ContentLimits::NONE
 };
 
 /// Records whose size a decode must find.
@@ -32,7 +32,7 @@ fn reads(codec: Codec, payload: &[u8]) {
         Some(Size::Exact(61 + content.len() as u64))
     );
     assert_eq!(measure(&batch).records, Some(300));
-    assert_eq!(judge(&batch, &DEEP).finding, Judgement::Within);
+    assert_eq!(judge(&batch, &DEEP).finding, InspectVerdict::Within);
 }
 
 fn fails(codec: Codec, payload: &[u8], why: DecodeError) {
@@ -40,7 +40,7 @@ fn fails(codec: Codec, payload: &[u8], why: DecodeError) {
     let found = judge(&batch_of(codec, payload, count), &DEEP);
     assert_eq!(
         found.finding,
-        Judgement::Undecodable(Undecodable::Payload(why))
+        InspectVerdict::Undecodable(Undecodable::Payload(why))
     );
 }
 

@@ -1,7 +1,9 @@
 //! Which rung decides, and that nothing below it is climbed.
 
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Proof, Scratch, inspect};
+use sizegate_protocol::inspect::{
+    ContentLimits, InspectOptions, InspectVerdict, Proof, Scratch, inspect,
+};
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{
     COMPRESSED, batch, batch_of, judge, look, measure, records, text, value, xerial, zstd_sized,
@@ -9,31 +11,31 @@ use sizegate_test_support::inspect::make::{
 
 const MEBIBYTE: u64 = 1024 * 1024;
 
-const UNCOMPRESSED_4_MIB: DeepLimits = DeepLimits {
+const UNCOMPRESSED_4_MIB: ContentLimits = ContentLimits {
     uncompressed_bytes: Some(4 * MEBIBYTE),
-    ..DeepLimits::NONE
+    ..ContentLimits::NONE
 };
 
 #[test]
 fn without_limits_nothing_is_read() {
     for codec in COMPRESSED {
-        let found = judge(&batch_of(codec, b"rubbish", 1), &DeepLimits::NONE);
+        let found = judge(&batch_of(codec, b"rubbish", 1), &ContentLimits::NONE);
         assert_eq!(
             (found.finding, found.proof, found.decoded_bytes),
-            (Judgement::Within, Proof::Header, 0)
+            (InspectVerdict::Within, Proof::Header, 0)
         );
         assert_eq!(found.uncompressed, None);
     }
-    let plain = judge(&batch(Codec::None, &[value("x")]), &DeepLimits::NONE);
+    let plain = judge(&batch(Codec::None, &[value("x")]), &ContentLimits::NONE);
     assert_eq!(plain.uncompressed, Some(Size::Exact(61 + 8)));
 }
 
 #[test]
 fn an_uncompressed_batch_within_every_limit_by_its_header_is_not_walked() {
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(100),
         estimate_bytes: Some(178),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     assert_eq!(
         judge(&batch_of(Codec::None, &[0xff; 100], 1), &limits).proof,
@@ -53,7 +55,7 @@ fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode() {
             let found = judge(&batch(codec, &content), &UNCOMPRESSED_4_MIB);
             assert_eq!(
                 (found.finding, found.proof, found.decoded_bytes),
-                (Judgement::Within, Proof::UpperBound, 0)
+                (InspectVerdict::Within, Proof::UpperBound, 0)
             );
         }
     }
@@ -73,30 +75,33 @@ fn a_gzip_batch_is_decided_by_its_symbols_where_1032_times_its_size_is_too_much(
     let cost = 2 * (large.len() as u64 - 61);
     assert_eq!(found.scanned_bytes, cost);
     // What scanning costs counts, where little may be spent.
-    let little = Effort::VERDICT.decode_at_most(cost - 1);
+    let little = InspectOptions::VERDICT.decode_at_most(cost - 1);
     assert_eq!(
         look(&large, &UNCOMPRESSED_4_MIB, little).finding,
-        Judgement::Unfinished
+        InspectVerdict::Unfinished
     );
     // As tight as can be: no rest to be estimated is left.
     let exact = 61 + records(&content).len() as u64;
     let limited_to = |bytes| {
         judge(
             &large,
-            &DeepLimits {
+            &ContentLimits {
                 uncompressed_bytes: Some(bytes),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             },
         )
     };
     let found = limited_to(exact);
     assert_eq!(
         (found.finding, found.proof),
-        (Judgement::Within, Proof::UpperBound)
+        (InspectVerdict::Within, Proof::UpperBound)
     );
     assert_eq!(found.uncompressed, Some(Size::Exact(exact)));
     let found = limited_to(exact - 1);
-    assert!(matches!(found.finding, Judgement::Over(_)), "{found:?}");
+    assert!(
+        matches!(found.finding, InspectVerdict::Over(_)),
+        "{found:?}"
+    );
     assert_eq!(found.proof, Proof::Decode);
 }
 
@@ -141,7 +146,7 @@ fn measures_change_no_verdict_and_no_proof() {
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 3_000)), value("")]);
         let verdict = judge(&batch, &UNCOMPRESSED_4_MIB);
-        let measured = look(&batch, &UNCOMPRESSED_4_MIB, Effort::MEASURES);
+        let measured = look(&batch, &UNCOMPRESSED_4_MIB, InspectOptions::MEASURES);
         assert_eq!(
             (verdict.finding, verdict.proof),
             (measured.finding, measured.proof),
@@ -155,12 +160,12 @@ fn measures_change_no_verdict_and_no_proof() {
         // What cannot be read is no reason to refuse what no limit needs.
         let rubbish = look(
             &batch_of(codec, b"rubbish", 1),
-            &DeepLimits::NONE,
-            Effort::MEASURES,
+            &ContentLimits::NONE,
+            InspectOptions::MEASURES,
         );
         assert_eq!(
             (rubbish.finding, rubbish.records),
-            (Judgement::Within, None),
+            (InspectVerdict::Within, None),
             "{codec}"
         );
     }
@@ -168,25 +173,33 @@ fn measures_change_no_verdict_and_no_proof() {
 
 #[test]
 fn a_decode_that_may_not_take_long_ends_unfinished_and_can_be_repeated() {
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(MEBIBYTE),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
     for codec in COMPRESSED {
         let content: Vec<_> = (0..50).map(|i| value(text(i, 100_000))).collect();
         let batch = batch(codec, &content);
-        let short = look(&batch, &limits, Effort::VERDICT.decode_at_most(256 * 1024));
-        assert_eq!(short.finding, Judgement::Unfinished, "{codec}");
+        let short = look(
+            &batch,
+            &limits,
+            InspectOptions::VERDICT.decode_at_most(256 * 1024),
+        );
+        assert_eq!(short.finding, InspectVerdict::Unfinished, "{codec}");
         assert!(short.decoded_bytes <= 256 * 1024 + 1, "{codec}");
-        assert_eq!(judge(&batch, &limits).finding, Judgement::Within, "{codec}");
+        assert_eq!(
+            judge(&batch, &limits).finding,
+            InspectVerdict::Within,
+            "{codec}"
+        );
         let measured = look(
             &batch,
-            &DeepLimits::NONE,
-            Effort::MEASURES.decode_at_most(256 * 1024),
+            &ContentLimits::NONE,
+            InspectOptions::MEASURES.decode_at_most(256 * 1024),
         );
         assert_eq!(
             (measured.finding, measured.records),
-            (Judgement::Within, None),
+            (InspectVerdict::Within, None),
             "{codec}"
         );
         let expected = if codec == Codec::Snappy {
@@ -202,7 +215,7 @@ fn a_decode_that_may_not_take_long_ends_unfinished_and_can_be_repeated() {
 #[test]
 fn sizes_are_gathered_for_all_records_or_for_none() {
     let mut scratch = Scratch::new();
-    let mut run = |batch: &[u8], limits: &DeepLimits, effort| {
+    let mut run = |batch: &[u8], limits: &ContentLimits, effort| {
         let header = BatchHeader::read(batch).unwrap();
         let found = inspect(&header, batch, limits, effort, &mut scratch);
         (
@@ -216,20 +229,20 @@ fn sizes_are_gathered_for_all_records_or_for_none() {
         let batch = batch(codec, &content);
         let total = records(&content).len() as u64;
         assert_eq!(
-            run(&batch, &DeepLimits::NONE, Effort::MEASURES),
+            run(&batch, &ContentLimits::NONE, InspectOptions::MEASURES),
             (Some(2), 2, total),
             "{codec}"
         );
         assert_eq!(
-            run(&batch, &DeepLimits::NONE, Effort::VERDICT),
+            run(&batch, &ContentLimits::NONE, InspectOptions::VERDICT),
             (None, 0, 0),
             "{codec}"
         );
-        let stopped = DeepLimits {
+        let stopped = ContentLimits {
             uncompressed_bytes: Some(1_000_000),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
-        let (records, count, _) = run(&batch, &stopped, Effort::MEASURES);
+        let (records, count, _) = run(&batch, &stopped, InspectOptions::MEASURES);
         if codec == Codec::None {
             assert_eq!((records, count), (Some(2), 2));
         } else {

@@ -2,7 +2,7 @@
 
 use sizegate_protocol::batch::RecordError;
 use sizegate_protocol::codec::DecodeError;
-use sizegate_protocol::inspect::{DeepLimits, Judgement, Undecodable};
+use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_test_support::inspect::make::{
     COMPRESSED, XERIAL_HEADER, batch, batch_of, body, compress, encode, judge, measure, records,
@@ -10,15 +10,15 @@ use sizegate_test_support::inspect::make::{
 };
 
 /// Needs a decode whatever the payload's headers say.
-const DEEP: DeepLimits = DeepLimits {
+const DEEP: ContentLimits = ContentLimits {
     record_bytes: Some(1_000_000),
     key_bytes: Some(0),
-    ..DeepLimits::NONE
+    ..ContentLimits::NONE
 };
 
 fn reason(batch: &[u8]) -> Undecodable {
     match judge(batch, &DEEP).finding {
-        Judgement::Undecodable(reason) => reason,
+        InspectVerdict::Undecodable(reason) => reason,
         other => panic!("{other:?}"),
     }
 }
@@ -93,7 +93,10 @@ fn a_record_that_claims_more_than_there_is_is_not_refused_for_its_claim() {
 fn a_batch_shorter_than_its_length_is_undecodable() {
     let mut batch = batch(Codec::Zstd, &[value(text(1, 100))]);
     batch.pop();
-    assert!(matches!(judge(&batch, &DEEP).finding, Judgement::BadCrc));
+    assert!(matches!(
+        judge(&batch, &DEEP).finding,
+        InspectVerdict::BadCrc
+    ));
 }
 
 #[test]
@@ -104,8 +107,11 @@ fn codec_ids_of_nobody_are_undecodable_where_a_limit_needs_the_decode() {
         seal(&mut batch);
         assert_eq!(reason(&batch), Undecodable::UnknownCodec);
         assert_eq!(reason(&batch).label(), "unknown_codec");
-        assert_eq!(judge(&batch, &DeepLimits::NONE).finding, Judgement::Within);
-        assert_eq!(measure(&batch).finding, Judgement::Within);
+        assert_eq!(
+            judge(&batch, &ContentLimits::NONE).finding,
+            InspectVerdict::Within
+        );
+        assert_eq!(measure(&batch).finding, InspectVerdict::Within);
     }
 }
 
@@ -167,11 +173,12 @@ fn gzip_cannot_hide_its_size_behind_the_trailer_it_ends_with() {
     // Ten megabytes, and behind them bytes that look like a trailer of ten.
     let mut payload = compress(Codec::Gzip, &encode(&value(vec![b'A'; 10_000_000]), 0));
     payload.extend([1, 2, 3, 4, 10, 0, 0, 0]);
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         uncompressed_bytes: Some(1 << 20),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
-    let Judgement::Over(over) = judge(&batch_of(Codec::Gzip, &payload, 1), &limits).finding else {
+    let InspectVerdict::Over(over) = judge(&batch_of(Codec::Gzip, &payload, 1), &limits).finding
+    else {
         panic!()
     };
     assert_eq!(over.gate, Gate::Uncompressed);
@@ -183,7 +190,7 @@ fn empty_payloads_hold_no_records_in_any_codec() {
         let found = measure(&batch_of(codec, &[], 1));
         assert_eq!(
             (found.finding, found.records),
-            (Judgement::Within, None),
+            (InspectVerdict::Within, None),
             "{codec}"
         );
     }
@@ -196,7 +203,11 @@ fn bytes_behind_the_batchs_own_end_are_not_looked_at() {
         let before = measure(&batch);
         batch.extend([0xab; 16]);
         assert_eq!(measure(&batch), before, "{codec}");
-        assert_eq!(judge(&batch, &DEEP).finding, Judgement::Within, "{codec}");
+        assert_eq!(
+            judge(&batch, &DEEP).finding,
+            InspectVerdict::Within,
+            "{codec}"
+        );
     }
 }
 
@@ -206,11 +217,11 @@ fn the_largest_of_a_hundred_thousand_tiny_records_is_found() {
     content[77_777] = value(text(1, 500));
     for &codec in Codec::ALL {
         let batch = batch(codec, &content);
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             value_bytes: Some(499),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
-        let Judgement::Over(over) = judge(&batch, &limits).finding else {
+        let InspectVerdict::Over(over) = judge(&batch, &limits).finding else {
             panic!("{codec}")
         };
         assert_eq!(
@@ -244,13 +255,16 @@ fn a_zstd_frame_that_holds_more_than_it_declares_passes_no_limit() {
         }
         for last in [block(1, &[]), block((1 << 3) | 1, &[0])] {
             let batch = batch_of(Codec::Zstd, &[&frame[..], &last].concat(), 1);
-            let limits = DeepLimits {
+            let limits = ContentLimits {
                 uncompressed_bytes: Some(4_000_000),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             };
             let finding = judge(&batch, &limits).finding;
             assert!(
-                matches!(finding, Judgement::Over(_) | Judgement::Undecodable(_)),
+                matches!(
+                    finding,
+                    InspectVerdict::Over(_) | InspectVerdict::Undecodable(_)
+                ),
                 "{declared}: {finding:?}"
             );
         }

@@ -4,15 +4,15 @@ use std::ops::ControlFlow;
 
 use proptest::prelude::*;
 use sizegate_protocol::batch::{BatchHeader, walk_records};
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Measures};
+use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectOptions, InspectVerdict};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
     COMPRESSED, Record, batch, batch_of, compress, look, measure, records, text, value,
 };
 
-fn measured(content: &[Record]) -> Measures {
+fn measured(content: &[Record]) -> BatchMaxima {
     let bytes = records(content);
-    let mut measures = Measures::default();
+    let mut measures = BatchMaxima::default();
     let walked = walk_records(&bytes, content.len() as u32, |sizes| {
         measures.record(sizes);
         ControlFlow::Continue(())
@@ -22,18 +22,18 @@ fn measured(content: &[Record]) -> Measures {
     measures
 }
 
-fn assert_agree(codec: Codec, content: &[Record], limits: &DeepLimits, share: f64) {
+fn assert_agree(codec: Codec, content: &[Record], limits: &ContentLimits, share: f64) {
     let batch = batch(codec, content);
     let header = BatchHeader::read(&batch).unwrap();
-    let effort = Effort::VERDICT.noticing_near(share);
+    let effort = InspectOptions::VERDICT.with_near_share(share);
     let found = look(&batch, limits, effort);
     let concluded = measured(content).within(&header, limits, effort);
     match (concluded, found.finding) {
-        (Some(concluded), Judgement::Within) => {
-            assert_eq!(concluded.finding, Judgement::Within);
+        (Some(concluded), InspectVerdict::Within) => {
+            assert_eq!(concluded.finding, InspectVerdict::Within);
             assert_eq!(concluded.near, found.near, "{limits:?}");
         }
-        (None, Judgement::Over(_)) => {}
+        (None, InspectVerdict::Over(_)) => {}
         other => panic!("{other:?} by {limits:?}"),
     }
 }
@@ -64,14 +64,14 @@ proptest! {
         (record, estimate, value) in (some_limit(1..6_000), some_limit(60..6_100), some_limit(1..6_000)),
         (key, headers, uncompressed) in (some_limit(1..90), some_limit(1..120), some_limit(61..20_000)),
     ) {
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             record_bytes: record,
             estimate_bytes: estimate,
             value_bytes: value,
             key_bytes: key,
             headers_bytes: headers,
             uncompressed_bytes: uncompressed,
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
         assert_agree(codec, &content, &limits, 0.75);
     }
@@ -84,9 +84,9 @@ fn a_ratio_is_compared_by_the_bytes_on_the_wire() {
         let wire_bytes = batch(codec, &content).len() as f64;
         let ratio = measured(&content).uncompressed_bytes as f64 / wire_bytes;
         for factor in [0.9, 0.999, 1.001, 1.3, 1.5] {
-            let limits = DeepLimits {
+            let limits = ContentLimits {
                 ratio: Some(ratio * factor),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             };
             assert_agree(codec, &content, &limits, 0.75);
         }
@@ -98,12 +98,12 @@ fn of_a_batch_that_the_broker_writes_again_nothing_is_concluded() {
     let content = [value(text(1, 100))];
     let batch = batch(Codec::Lz4, &content);
     let header = BatchHeader::read(&batch).unwrap();
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         record_bytes: Some(1_000_000),
         is_rewritten: true,
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     };
-    let concluded = measured(&content).within(&header, &limits, Effort::VERDICT);
+    let concluded = measured(&content).within(&header, &limits, InspectOptions::VERDICT);
     assert_eq!(concluded, None);
 }
 

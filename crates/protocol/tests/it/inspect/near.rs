@@ -1,6 +1,6 @@
 //! Near a limit: half of it, half of it and a byte, the limit, and a byte more, for every gate and every codec.
 
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict};
 use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_test_support::inspect::make::{batch, look, records, text, value};
 
@@ -9,13 +9,13 @@ use super::boundaries::{content, limit, sizes};
 /// Exact in binary, so that no rounding decides: a size is near its limit when its double exceeds it.
 const HALF: f64 = 0.5;
 
-fn near(batch: &[u8], limits: &DeepLimits) -> (Vec<Gate>, Judgement) {
-    let found = look(batch, limits, Effort::VERDICT.noticing_near(HALF));
+fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
+    let found = look(batch, limits, InspectOptions::VERDICT.with_near_share(HALF));
     (found.near.gates().collect(), found.finding)
 }
 
 /// By size alone: what is near at which limit.
-fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> DeepLimits) {
+fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> ContentLimits) {
     for (limit_bytes, is_near) in [
         (size, true),
         (size + 1, true),
@@ -26,8 +26,12 @@ fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> D
     ] {
         let expected = if is_near { vec![gate] } else { vec![] };
         let found = near(batch, &limits(limit_bytes));
-        assert_eq!(found, (expected, Judgement::Within), "{gate} {limit_bytes}");
-        let found = look(batch, &limits(limit_bytes), Effort::VERDICT);
+        assert_eq!(
+            found,
+            (expected, InspectVerdict::Within),
+            "{gate} {limit_bytes}"
+        );
+        let found = look(batch, &limits(limit_bytes), InspectOptions::VERDICT);
         assert_eq!(found.near.gates().count(), 0, "nobody asked");
     }
 }
@@ -85,14 +89,14 @@ fn a_batch_is_near_the_ratio_gate_above_its_share_of_what_the_ratio_allows() {
             (ratio * 1.9, true),
             (ratio * 2.1, false),
         ] {
-            let limits = DeepLimits {
+            let limits = ContentLimits {
                 ratio: Some(ratio),
-                ..DeepLimits::NONE
+                ..ContentLimits::NONE
             };
             let expected = if is_near { vec![Gate::Ratio] } else { vec![] };
             assert_eq!(
                 near(&batch, &limits),
-                (expected, Judgement::Within),
+                (expected, InspectVerdict::Within),
                 "{codec}"
             );
         }
@@ -109,7 +113,7 @@ fn every_gate_that_is_near_is_told_of_at_once() {
         (_, value),
         (_, headers),
     ] = sizes();
-    let limits = DeepLimits {
+    let limits = ContentLimits {
         uncompressed_bytes: Some(uncompressed),
         record_bytes: Some(record),
         estimate_bytes: Some(estimate),
@@ -128,7 +132,11 @@ fn every_gate_that_is_near_is_told_of_at_once() {
             Gate::Headers,
         ];
         let found = near(&batch(codec, &content()), &limits);
-        assert_eq!(found, (expected.to_vec(), Judgement::Within), "{codec}");
+        assert_eq!(
+            found,
+            (expected.to_vec(), InspectVerdict::Within),
+            "{codec}"
+        );
     }
 }
 
@@ -138,12 +146,19 @@ fn what_cannot_be_decoded_stays_within_a_limit_that_its_headers_prove() {
     for &codec in Codec::ALL {
         let batch = batch(codec, &[value(text(1, 200_000))]);
         let limits = limit(Gate::Record, 220_000);
-        let effort = Effort::VERDICT.noticing_near(HALF).decode_at_most(1_000);
+        let effort = InspectOptions::VERDICT
+            .with_near_share(HALF)
+            .decode_at_most(1_000);
         let found = look(&batch, &limits, effort);
-        let is_proven = look(&batch, &limits, Effort::VERDICT.decode_at_most(1_000)).finding
-            == Judgement::Within;
+        let is_proven = look(
+            &batch,
+            &limits,
+            InspectOptions::VERDICT.decode_at_most(1_000),
+        )
+        .finding
+            == InspectVerdict::Within;
         if is_proven {
-            assert_eq!(found.finding, Judgement::Within, "{codec}");
+            assert_eq!(found.finding, InspectVerdict::Within, "{codec}");
             assert_eq!(found.is_cut, codec != Codec::None, "{codec}");
         }
     }
@@ -152,7 +167,9 @@ fn what_cannot_be_decoded_stays_within_a_limit_that_its_headers_prove() {
 #[test]
 fn what_its_headers_prove_near_stays_near_when_measuring_is_cut() {
     let batch = batch(Codec::Snappy, &[value(text(1, 200_000))]);
-    let effort = Effort::MEASURES.noticing_near(HALF).decode_at_most(1_000);
+    let effort = InspectOptions::MEASURES
+        .with_near_share(HALF)
+        .decode_at_most(1_000);
     let found = look(&batch, &limit(Gate::Uncompressed, 220_000), effort);
     assert!(found.is_cut);
     assert_eq!(found.near.gates().collect::<Vec<_>>(), [Gate::Uncompressed]);

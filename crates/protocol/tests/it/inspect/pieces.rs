@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use proptest::prelude::*;
 use sizegate_protocol::batch::{BatchHeader, RecordSizes, RecordStream, walk_records};
-use sizegate_protocol::codec::{Decoders, End, Output, scanned_bound, upper_bound};
-use sizegate_protocol::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect};
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_bound, upper_bound};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{
     COMPRESSED, Record, batch, batch_of, body, compress, encode, judge, look, measure, records,
@@ -14,7 +14,7 @@ use sizegate_test_support::inspect::make::{
 
 struct Bytes(Vec<u8>);
 
-impl Output for Bytes {
+impl DecodeSink for Bytes {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.0.extend_from_slice(bytes);
         ControlFlow::Continue(())
@@ -27,7 +27,7 @@ pub fn decoded(codec: Codec, payload: &[u8]) -> Vec<u8> {
     let end = Decoders::new()
         .decoder(codec, u64::MAX)
         .decode(payload, &mut out);
-    assert_eq!(end, Ok(End::Complete), "{codec}");
+    assert_eq!(end, Ok(DecodeOutcome::Complete), "{codec}");
     out.0
 }
 
@@ -113,7 +113,7 @@ proptest! {
         let plain = measure(&batch(Codec::None, &content));
         for codec in COMPRESSED {
             let packed = measure(&batch(codec, &content));
-            prop_assert_eq!(packed.finding, Judgement::Within);
+            prop_assert_eq!(packed.finding, InspectVerdict::Within);
             prop_assert_eq!(packed.uncompressed, plain.uncompressed, "{}", codec);
             prop_assert_eq!(packed.records, plain.records, "{}", codec);
             prop_assert_eq!(packed.largest, plain.largest, "{}", codec);
@@ -153,19 +153,19 @@ proptest! {
         record_limit in 1u64..900,
         uncompressed_limit in 61u64..9_000,
     ) {
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             record_bytes: Some(record_limit),
             uncompressed_bytes: Some(uncompressed_limit),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
         let bytes = records(&content);
         let is_over = bytes.len() as u64 + 61 > uncompressed_limit
             || content.iter().enumerate().any(|(i, record)| encode(record, i).len() as u64 > record_limit);
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let batch = batch(codec, &content);
-            for effort in [Effort::VERDICT, Effort::MEASURES] {
+            for effort in [InspectOptions::VERDICT, InspectOptions::MEASURES] {
                 let found = look(&batch, &limits, effort);
-                prop_assert_eq!(matches!(found.finding, Judgement::Over(_)), is_over, "{} {:?}", codec, found);
+                prop_assert_eq!(matches!(found.finding, InspectVerdict::Over(_)), is_over, "{} {:?}", codec, found);
                 if let Some(Size::Exact(size)) = found.uncompressed {
                     prop_assert_eq!(size, bytes.len() as u64 + 61);
                 }
@@ -179,7 +179,7 @@ proptest! {
         count in any::<i32>(),
         limit in 1u64..100_000,
     ) {
-        let limits = DeepLimits { record_bytes: Some(limit), uncompressed_bytes: Some(limit), ..DeepLimits::NONE };
+        let limits = ContentLimits { record_bytes: Some(limit), uncompressed_bytes: Some(limit), ..ContentLimits::NONE };
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let mut magic = match codec {
                 Codec::Gzip => vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0],
@@ -189,7 +189,7 @@ proptest! {
             };
             magic.extend(&payload);
             let found = judge(&batch_of(codec, &magic, count), &limits);
-            if let Judgement::Over(over) = found.finding {
+            if let InspectVerdict::Over(over) = found.finding {
                 prop_assert!(over.size.bytes() > limit);
             }
         }
@@ -210,8 +210,8 @@ proptest! {
             }
             batch.truncate(61 + cut.index(batch.len() - 60));
             let header = BatchHeader::read(&batch).unwrap();
-            let limits = DeepLimits { value_bytes: Some(1), uncompressed_bytes: Some(1 << 20), ..DeepLimits::NONE };
-            inspect(&header, &batch, &limits, Effort::MEASURES, &mut scratch);
+            let limits = ContentLimits { value_bytes: Some(1), uncompressed_bytes: Some(1 << 20), ..ContentLimits::NONE };
+            inspect(&header, &batch, &limits, InspectOptions::MEASURES, &mut scratch);
         }
     }
 }
@@ -227,13 +227,13 @@ fn a_record_longer_than_its_declared_length_ends_where_its_fields_end_when_compr
             packed.largest.map(|record| record.record_bytes),
             Some(bytes.len() as u64)
         );
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             record_bytes: Some(5),
-            ..DeepLimits::NONE
+            ..ContentLimits::NONE
         };
         let plain = judge(&batch_of(Codec::None, &bytes, 1), &limits);
         assert!(
-            matches!(plain.finding, Judgement::Undecodable(_)),
+            matches!(plain.finding, InspectVerdict::Undecodable(_)),
             "{plain:?}"
         );
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use sizegate_cluster::{Cluster, ReadError};
 use sizegate_protocol::codec::Decoders;
 use sizegate_ticket::OpenBatch;
-use sizegate_ticket::fallen::FallenFrom;
+use sizegate_ticket::fallback_record::FallbackOrigin;
 
 use super::RecordId;
 
@@ -63,7 +63,7 @@ async fn read(
 fn collect_ids(batch: &OpenBatch, found: &mut HashSet<RecordId>) {
     let origins = batch
         .parts()
-        .filter_map(|(_, parts)| FallenFrom::read(batch, &parts));
+        .filter_map(|(_, parts)| FallbackOrigin::read(batch, &parts));
     found.extend(
         origins
             .filter(|origin| !origin.topic_id.is_nil())

@@ -1,6 +1,6 @@
 //! Recognises the start of the next frame: a Kafka request, a raw SASL token, or something that ends the connection.
 
-use sizegate_protocol::wire::api::{self, FrameHead, PREFIX_BYTES, SHORTEST_REQUEST_BYTES};
+use sizegate_protocol::wire::api::{self, FrameHead, MIN_REQUEST_BYTES, PREFIX_BYTES};
 
 use crate::connection::dispatch::Handler;
 use crate::handshake::sasl;
@@ -47,7 +47,7 @@ impl Framing {
         };
         let length = i32::from_be_bytes(*prefix);
         let has_tokens = self == Self::KafkaWithTokens;
-        if has_tokens && (0..SHORTEST_REQUEST_BYTES as i32).contains(&length) {
+        if has_tokens && (0..MIN_REQUEST_BYTES as i32).contains(&length) {
             return Ok(Some(FrameStart::Token {
                 head: SHORT_TOKEN_HEAD,
                 frame_bytes: PREFIX_BYTES.saturating_add(length as usize),

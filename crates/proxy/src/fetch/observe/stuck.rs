@@ -1,5 +1,5 @@
 //! Detects a consumer that keeps returning to a large batch, by reporting what one connection is served to
-//! [`sizegate_policy::StuckWatch`].
+//! [`sizegate_policy::StuckConsumerTracker`].
 //!
 //! The consumer's identity is cached, and at most [`MAX_RESETS`] offset resets are remembered. A lock is taken only for
 //! a partition's first large batch and when the connection ends.
@@ -7,8 +7,8 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
-use sizegate_policy::{ConsumerId, LargeServed, Pass, Visits};
-use sizegate_protocol::wire::consumer::Positioned;
+use sizegate_policy::{BatchVisits, ConsumerId, ReadPass, ServedLargeBatch};
+use sizegate_protocol::wire::consumer::ConsumerRequestVisitor;
 
 use crate::client::ClientInfo;
 use crate::fetch::session::History;
@@ -31,10 +31,10 @@ pub(super) struct StuckDetector {
 /// The history of one partition on one connection.
 #[derive(Debug, Default)]
 pub(in crate::fetch) struct PartitionHistory {
-    pass: Pass,
+    pass: ReadPass,
     /// Whether the consumer has just started at or returned to its offset, and has not been served a large batch since.
     awaits_large: bool,
-    visits: Option<Box<Visits>>,
+    visits: Option<Box<BatchVisits>>,
 }
 
 impl History for PartitionHistory {
@@ -118,14 +118,14 @@ impl StuckDetector {
             let consumer_partition =
                 watch.consumer_partition(consumer, &served_to.topic.name, served_to.partition);
             let group = watch.groups.group_of(consumer);
-            *visits = Some(Box::new(Visits::new(
+            *visits = Some(Box::new(BatchVisits::new(
                 watch,
                 consumer_partition,
                 group,
                 served_to.now,
             )));
         }
-        let batch = LargeServed {
+        let batch = ServedLargeBatch {
             offset: served_to.offset,
             behind,
             begins,
@@ -167,7 +167,7 @@ pub(super) struct PositionVisitor<'a> {
     pub client: &'a mut ClientInfo,
 }
 
-impl Positioned for PositionVisitor<'_> {
+impl ConsumerRequestVisitor for PositionVisitor<'_> {
     fn client_id(&mut self, client_id: Option<&[u8]>) {
         self.client.learn_client_id(client_id);
     }
@@ -175,18 +175,23 @@ impl Positioned for PositionVisitor<'_> {
     fn group(&mut self, group_id: &[u8]) {
         let watch = &self.shared.stuck;
         let consumer = self.detector.consumer(self.shared, self.client);
-        watch.groups.is_of(consumer, watch.group(group_id));
+        watch.groups.record_group(consumer, watch.group(group_id));
     }
 
     fn joins(&mut self, has_member_id: bool) {
         let consumer = self.detector.consumer(self.shared, self.client);
-        self.shared.stuck.groups.joins(consumer, has_member_id);
+        self.shared
+            .stuck
+            .groups
+            .record_join(consumer, has_member_id);
     }
 
     fn is_in(&mut self, member_id: &[u8], epoch: i32) {
         let watch = &self.shared.stuck;
         let consumer = self.detector.consumer(self.shared, self.client);
-        watch.groups.is_in(consumer, watch.member(member_id), epoch);
+        watch
+            .groups
+            .record_epoch(consumer, watch.member(member_id), epoch);
     }
 
     fn resets(&mut self, topic: &[u8], partition: i32) {

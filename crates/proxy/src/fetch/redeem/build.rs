@@ -13,8 +13,8 @@ use sizegate_protocol::wire::Malformed;
 use sizegate_protocol::wire::fetch_response::Replacement;
 use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_store::Failure;
-use sizegate_ticket::fallen::ERROR;
-use sizegate_ticket::{Class, Delivery, deliver, encoded_header};
+use sizegate_ticket::fallback_record::ERROR;
+use sizegate_ticket::{Delivery, FailureClass, deliver, encoded_header};
 
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::scan::ScannedBatch;
@@ -213,10 +213,10 @@ fn report(shared: &Shared, partition: &ChosenPartition) {
         && metrics.hold((Arc::clone(&topic.name), partition.opened.key.1, offset))
     {
         let text = "the batch may contain tickets and decompresses to more than a quarter of memory.budget: raise it";
-        let failure = Failure::new(Class::Config, "BatchTooLarge", text);
+        let failure = Failure::new(FailureClass::Config, "BatchTooLarge", text);
         shared.redeem_log.log_held(
             (&topic.name, partition.opened.key.1, offset),
-            failure.told(),
+            failure.log_fields(),
         );
     }
     for ticket in &partition.tickets {
@@ -232,10 +232,14 @@ fn report(shared: &Shared, partition: &ChosenPartition) {
         let blocked_by = match &ticket.state {
             TicketState::Resolved(Resolution::Held(failure))
             | TicketState::Unverifiable(failure) => Some(failure.clone()),
-            TicketState::Reading(waiting) => waiting.failing().or_else(|| {
+            TicketState::Reading(waiting) => waiting.last_failure().or_else(|| {
                 let fallbacks = shared.claims.as_ref()?.fallbacks();
                 let error = fallbacks.last_error(&ticket.id)?;
-                Some(Failure::new(Class::Config, "FallbackNotWritten", error))
+                Some(Failure::new(
+                    FailureClass::Config,
+                    "FallbackNotWritten",
+                    error,
+                ))
             }),
             TicketState::Resolved(_) | TicketState::WritingFallback => None,
         };
@@ -244,10 +248,10 @@ fn report(shared: &Shared, partition: &ChosenPartition) {
             if is_new {
                 shared
                     .redeem_log
-                    .log_held((&at.0, at.1, at.2), failure.told());
+                    .log_held((&at.0, at.1, at.2), failure.log_fields());
             }
-        } else if is_any_held && is_delivered && metrics.let_go(&at) {
-            shared.redeem_log.log_let_go((&at.0, at.1, at.2));
+        } else if is_any_held && is_delivered && metrics.release_hold(&at) {
+            shared.redeem_log.log_released((&at.0, at.1, at.2));
         }
         if let (TicketState::Resolved(resolution), true) = (&ticket.state, is_delivered) {
             count_delivered(shared, topic, &ticket.id, resolution);
@@ -267,7 +271,7 @@ fn count_delivered(shared: &Shared, topic: &ClaimTopic, id: &RecordId, resolutio
                 topic.counts().forged.inc();
             }
             let at = (&*id.topic, id.partition, id.offset);
-            shared.redeem_log.log_passed(at, failure.told());
+            shared.redeem_log.log_passed(at, failure.log_fields());
         }
         Resolution::Skipped | Resolution::Held(_) => {}
     }

@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{BatchHeader, is_crc_right};
+use sizegate_protocol::batch::{BatchHeader, is_crc_valid};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_protocol::wire::fetch_response::{Aborted, Layout};
+use sizegate_protocol::wire::fetch_response::{AbortedTransaction, FetchResponseLayout};
 use sizegate_protocol::wire::record_batch::{LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
-use sizegate_ticket::{MAX_SEARCHED_BYTES, Search, search};
+use sizegate_ticket::{MAX_SEARCHED_BYTES, SearchResult, search};
 use tokio::time::Instant;
 
 use super::request::TrackedFetch;
@@ -57,11 +57,11 @@ pub(super) enum TicketSign {
     Unsearched(BatchId),
 }
 
-impl From<Search> for TicketSign {
-    fn from(search: Search) -> Self {
+impl From<SearchResult> for TicketSign {
+    fn from(search: SearchResult) -> Self {
         match search {
-            Search::Found { decoded_bytes } => Self::Marked { decoded_bytes },
-            Search::Absent | Search::Incomplete => Self::Absent,
+            SearchResult::Found { decoded_bytes } => Self::Marked { decoded_bytes },
+            SearchResult::Absent | SearchResult::Incomplete => Self::Absent,
         }
     }
 }
@@ -77,7 +77,7 @@ impl CandidatePartition {
 /// of topics that are not known to hold tickets.
 pub(crate) fn candidates(
     frame: &Bytes,
-    layout: &Layout,
+    layout: &FetchResponseLayout,
     request: &TrackedFetch,
     (shared, topics, now): (&Shared, &mut TopicCache, std::time::Instant),
 ) -> (Vec<CandidatePartition>, Vec<usize>) {
@@ -135,7 +135,7 @@ pub(crate) fn candidates(
 fn batches(
     frame: &[u8],
     records: Range<usize>,
-    aborted: &[Aborted],
+    aborted: &[AbortedTransaction],
     (partition, ticket_free): (&(OwnedKey, i32), &TicketFreeBatches),
 ) -> Vec<CandidateBatch> {
     let mut transactions = Transactions::new(aborted);
@@ -216,7 +216,7 @@ pub(super) async fn search_compressed(job: &mut Job, deadlines: &Deadlines) {
             let kind = search(&batch, &mut { MAX_SEARCHED_BYTES }, &mut decoders).into();
             // A damaged copy says nothing about the stored batch.
             if let (TicketSign::Absent, Some(claims)) = (kind, &shared.claims)
-                && BatchHeader::read(&batch).is_ok_and(|header| is_crc_right(&header, &batch))
+                && BatchHeader::read(&batch).is_ok_and(|header| is_crc_valid(&header, &batch))
             {
                 claims.ticket_free().insert(id);
             }

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use sizegate_config::Unredeemed;
+use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
-use sizegate_store::{Failure, Progress, Values, Waiting, WantedValue};
+use sizegate_store::{Failure, PendingValue, ReadProgress, ValueReader, WantedValue};
 use sizegate_ticket::offset_delta;
 use uuid::Uuid;
 
@@ -41,7 +41,7 @@ pub(super) struct ChosenTicket {
 
 pub(super) enum TicketState {
     /// The value has been requested from the store.
-    Reading(Waiting),
+    Reading(PendingValue),
     /// The record is being written to the fallback topic.
     WritingFallback,
     /// The ticket cannot be verified, so its value cannot be requested.
@@ -65,7 +65,7 @@ pub(super) enum Resolution {
 
 /// The remaining capacity of a response.
 struct Capacity<'a> {
-    values: &'a Values,
+    values: &'a ValueReader,
     fallbacks: &'a FallbackWriter,
     response_bytes: u64,
     partition_bytes: u64,
@@ -106,9 +106,12 @@ pub(super) fn choose(job: &Job, opened: Vec<OpenedPartition>) -> Vec<ChosenParti
     let mut capacity = Capacity {
         values,
         fallbacks: claims.fallbacks(),
-        response_bytes: max_bytes
-            .min(MAX_RESPONSE_BYTES)
-            .min(values.room_bytes().checked_div(MEMORY_DIVISOR).unwrap_or(0)),
+        response_bytes: max_bytes.min(MAX_RESPONSE_BYTES).min(
+            values
+                .capacity_bytes()
+                .checked_div(MEMORY_DIVISOR)
+                .unwrap_or(0),
+        ),
         partition_bytes: 0,
         has_records: false,
         has_queued: false,
@@ -236,14 +239,14 @@ fn choose_records(
 }
 
 /// Returns whether a ticket may keep its partition waiting indefinitely.
-fn may_block(opened: &OpenedPartition, wanted: &WantedValue, waiting: &Waiting) -> bool {
+fn may_block(opened: &OpenedPartition, wanted: &WantedValue, waiting: &PendingValue) -> bool {
     match (waiting.progress(), &opened.topic) {
-        (Progress::Begun | Progress::Here(_), _) => false,
-        (Progress::Lost(_), _) if wanted.unverified.is_some() => false,
-        (Progress::Lost(failure), Some(topic)) => {
-            topic.rules.on_loss(failure.class) != Unredeemed::Pass
+        (ReadProgress::Begun | ReadProgress::Here(_), _) => false,
+        (ReadProgress::Lost(_), _) if wanted.unverified.is_some() => false,
+        (ReadProgress::Lost(failure), Some(topic)) => {
+            topic.rules.on_loss(failure.class) != UnredeemedAction::Pass
         }
-        (Progress::Lost(_) | Progress::Again(_), _) => true,
+        (ReadProgress::Lost(_) | ReadProgress::Again(_), _) => true,
     }
 }
 

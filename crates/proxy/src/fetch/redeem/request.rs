@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use sizegate_protocol::count::total;
-use sizegate_protocol::wire::fetch_request::Layout;
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::fetch_request::FetchRequestLayout;
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use super::queue::PartitionQueue;
 use crate::claims::Redemption;
@@ -98,7 +98,10 @@ impl TrackedFetch {
             Redemption::Never => Ok(false),
             Redemption::WhenInDoubt => Ok(is_in_doubt && is_readable),
             Redemption::Always if is_readable => Ok(true),
-            Redemption::Always => Err(Malformed::new("api_version", Reason::UnsupportedVersion)),
+            Redemption::Always => Err(Malformed::new(
+                "api_version",
+                MalformedReason::UnsupportedVersion,
+            )),
         }
     }
 
@@ -113,7 +116,12 @@ impl TrackedFetch {
     }
 
     /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
-    pub(crate) fn lower_limits(&self, layout: &Layout, frame: &mut [u8], is_memory_short: bool) {
+    pub(crate) fn lower_limits(
+        &self,
+        layout: &FetchRequestLayout,
+        frame: &mut [u8],
+        is_memory_short: bool,
+    ) {
         let response_bytes = match is_memory_short {
             true => LOW_MEMORY_REQUESTED_BYTES,
             false => MAX_REQUESTED_BYTES,
@@ -154,7 +162,7 @@ impl RedeemState {
     /// Returns what is needed to handle the response to a request. `partitions` is the session after that request.
     pub(in crate::fetch) fn on_request(
         &mut self,
-        layout: &Layout,
+        layout: &FetchRequestLayout,
         version: i16,
         partitions: Arc<PartitionTable>,
         shared: &Shared,

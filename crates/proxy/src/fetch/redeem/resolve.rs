@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use sizegate_cluster::NewRecord;
-use sizegate_config::Unredeemed;
+use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::{Headers, RecordParts};
-use sizegate_store::{Failure, ValuePin, Waiting, WantedValue};
-use sizegate_ticket::{Class, OpenBatch, fallen};
+use sizegate_store::{Failure, PendingValue, ValuePin, WantedValue};
+use sizegate_ticket::{FailureClass, OpenBatch, fallback_record};
 
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::scan::{ScannedBatch, TicketStatus};
@@ -82,7 +82,7 @@ pub(super) fn pin_next_value(partition: &ChosenPartition) -> Option<ValuePin> {
             TicketState::Reading(waiting) => Some(waiting),
             _ => None,
         })?;
-    (!super::build::delivers_records(partition) && waiting.failing().is_none())
+    (!super::build::delivers_records(partition) && waiting.last_failure().is_none())
         .then(|| waiting.pin())?
 }
 
@@ -101,7 +101,7 @@ fn has_other_records(job: &Job, redeemed: &HashSet<usize>) -> bool {
 /// Returns whether every pending read of a partition has already failed.
 fn is_failing(partition: &ChosenPartition) -> bool {
     let is_pending = |ticket: &&ChosenTicket| match &ticket.state {
-        TicketState::Reading(waiting) => waiting.failing().is_none(),
+        TicketState::Reading(waiting) => waiting.last_failure().is_none(),
         TicketState::WritingFallback => true,
         TicketState::Unverifiable(_) | TicketState::Resolved(_) => false,
     };
@@ -191,18 +191,18 @@ impl PendingTicket {
         }
     }
 
-    async fn resolve(self, mut waiting: Waiting) -> Resolution {
+    async fn resolve(self, mut waiting: PendingValue) -> Resolution {
         let failure = match waiting.outcome().await {
             Ok(value) => return Resolution::Original(value),
             Err(failure) => failure,
         };
-        if self.wanted.unverified.is_some() && failure.class == Class::Missing {
+        if self.wanted.unverified.is_some() && failure.class == FailureClass::Missing {
             return Resolution::Unverified(failure);
         }
         match self.topic.rules.on_loss(failure.class) {
-            Unredeemed::Hold => Resolution::Held(failure),
-            Unredeemed::Pass => Resolution::Explained(failure),
-            Unredeemed::Fallback => self.fall_back(failure).await,
+            UnredeemedAction::Hold => Resolution::Held(failure),
+            UnredeemedAction::Pass => Resolution::Explained(failure),
+            UnredeemedAction::Fallback => self.fall_back(failure).await,
         }
     }
 
@@ -237,15 +237,27 @@ impl PendingTicket {
         };
         let id = Some(self.id.topic_id).filter(|id| !id.is_nil());
         let added = [
-            (fallen::ERROR, Some(failure.class.label().to_owned())),
-            (fallen::ERROR_MESSAGE, Some(failure.to_string())),
-            (fallen::ORIGINAL_TOPIC, Some(self.id.topic.to_string())),
-            (fallen::ORIGINAL_TOPIC_ID, id.map(|id| id.to_string())),
             (
-                fallen::ORIGINAL_PARTITION,
+                fallback_record::ERROR,
+                Some(failure.class.label().to_owned()),
+            ),
+            (fallback_record::ERROR_MESSAGE, Some(failure.to_string())),
+            (
+                fallback_record::ORIGINAL_TOPIC,
+                Some(self.id.topic.to_string()),
+            ),
+            (
+                fallback_record::ORIGINAL_TOPIC_ID,
+                id.map(|id| id.to_string()),
+            ),
+            (
+                fallback_record::ORIGINAL_PARTITION,
                 Some(self.id.partition.to_string()),
             ),
-            (fallen::ORIGINAL_OFFSET, Some(self.id.offset.to_string())),
+            (
+                fallback_record::ORIGINAL_OFFSET,
+                Some(self.id.offset.to_string()),
+            ),
         ];
         let added = added
             .into_iter()

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use memchr::memmem;
-use sizegate_config::Unredeemed;
+use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::{Failure, WantedValue};
 use sizegate_ticket::{
-    Class, InvalidTicket, MARK_HEADER, Namespace, ObjectKey, OpenBatch, Refuted, Ticket,
-    checked_tickets, offset_delta,
+    FailureClass, InvalidTicket, Namespace, ObjectKey, OpenBatch, TICKET_HEADER, Ticket,
+    TicketVerifyError, checked_tickets, offset_delta,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -164,8 +164,8 @@ async fn reserve(
                 Memory::Exceeded
             } else {
                 let permit = match std::mem::take(&mut may_wait) {
-                    true => tokio::time::timeout_at(deadline, values.room(bytes)).await,
-                    false => Ok(values.try_room(bytes)),
+                    true => tokio::time::timeout_at(deadline, values.reserve(bytes)).await,
+                    false => Ok(values.try_reserve(bytes)),
                 };
                 let permit = permit.ok().flatten();
                 permit.map_or(Memory::Unavailable, |permit| Memory::Granted(Some(permit)))
@@ -235,7 +235,7 @@ impl Opener<'_> {
                 (TicketSign::Marked { .. }, Memory::Granted(permit)) => {
                     let bytes = self.frame.slice(stored.range.clone());
                     let batch = OpenBatch::open(&bytes, u64::MAX, &mut self.decoders).ok();
-                    batch.and_then(|batch| self.with_tickets(batch.held_by(permit), &opened))
+                    batch.and_then(|batch| self.with_tickets(batch.with_permit(permit), &opened))
                 }
             };
             opened.batches.push(match with_tickets {
@@ -310,10 +310,10 @@ fn wanted(
     topic: &ClaimTopic,
     ticket: Ticket,
     place: ObjectKey,
-    unverified: Option<Refuted>,
+    unverified: Option<TicketVerifyError>,
 ) -> WantedValue {
     let rules = &topic.rules;
-    let uses_fallback = [rules.on_missing, rules.on_corrupt] == [Unredeemed::Fallback; 2];
+    let uses_fallback = [rules.on_missing, rules.on_corrupt] == [UnredeemedAction::Fallback; 2];
     WantedValue {
         ticket: Arc::new(ticket),
         place,
@@ -341,20 +341,22 @@ fn classify_invalid(
         place.ok()
     });
     match (why, ticket, place) {
-        (Refuted::ForeignUri, ..) => TicketStatus::Unverifiable(Failure::new(
-            Class::Config,
+        (TicketVerifyError::ForeignUri, ..) => TicketStatus::Unverifiable(Failure::new(
+            FailureClass::Config,
             why.label(),
             "the ticket names another store than claim_check.store",
         )),
-        (Refuted::UnknownKey | Refuted::WrongMac, Some(ticket), Some(place))
-            if topic.expects_tickets =>
-        {
+        (
+            TicketVerifyError::UnknownKey | TicketVerifyError::WrongMac,
+            Some(ticket),
+            Some(place),
+        ) if topic.expects_tickets => {
             TicketStatus::Redeemable(wanted(topic, *ticket, place, Some(why)))
         }
         // Such a record is also delivered unchanged when the topic is not inspected.
         (_, _, None) if !topic.expects_tickets => TicketStatus::NotATicket,
         (_, Some(_), _) => TicketStatus::Invalid(Failure::new(
-            Class::Config,
+            FailureClass::Config,
             why.label(),
             "the ticket was not signed for this cluster and topic with a configured key",
         )),
@@ -368,14 +370,14 @@ fn classify_invalid(
 /// Returns the records that may have the ticket header, when the topic or the cluster id is unknown.
 fn unverifiable_tickets(batch: &OpenBatch, first: u32) -> Vec<(u32, TicketStatus)> {
     let unknown = Failure::new(
-        Class::Transient,
+        FailureClass::Transient,
         "Unknown",
         "the topic or the cluster is not known yet",
     );
     let requested = batch.parts().filter(|(record, _)| *record >= first);
     let marked = requested.filter(|(_, parts)| {
         let record = batch.records().get(parts.headers.clone());
-        record.is_some_and(|headers| memmem::find(headers, MARK_HEADER.as_bytes()).is_some())
+        record.is_some_and(|headers| memmem::find(headers, TICKET_HEADER.as_bytes()).is_some())
     });
     marked
         .map(|(record, _)| (record, TicketStatus::Unverifiable(unknown.clone())))

@@ -3,20 +3,20 @@
 use std::collections::HashSet;
 
 use sizegate_protocol::batch::{BatchHeader, RecordCursor};
-use sizegate_protocol::wire::fetch_response::Aborted;
+use sizegate_protocol::wire::fetch_response::AbortedTransaction;
 use sizegate_protocol::wire::record_batch::BATCH_HEADER_BYTES;
 
 /// A tracker of aborted transactions that follows the Java consumer's `CompletedFetch`.
 pub(super) struct Transactions<'a> {
     /// The transactions that have not started yet, by ascending first offset.
-    upcoming: std::vec::IntoIter<&'a Aborted>,
-    next: Option<&'a Aborted>,
+    upcoming: std::vec::IntoIter<&'a AbortedTransaction>,
+    next: Option<&'a AbortedTransaction>,
     aborted: HashSet<i64>,
 }
 
 impl<'a> Transactions<'a> {
-    pub(super) fn new(aborted: &'a [Aborted]) -> Self {
-        let mut sorted: Vec<&Aborted> = aborted.iter().collect();
+    pub(super) fn new(aborted: &'a [AbortedTransaction]) -> Self {
+        let mut sorted: Vec<&AbortedTransaction> = aborted.iter().collect();
         sorted.sort_by_key(|aborted| aborted.first_offset);
         let mut upcoming = sorted.into_iter();
         let next = upcoming.next();

@@ -24,7 +24,7 @@ fn request(
     offset: i64,
     topics: Topics<'_>,
     forgotten: Topics<'_>,
-) -> (Layout, Vec<u8>) {
+) -> (FetchRequestLayout, Vec<u8>) {
     // The frame head, an empty client id, the replica id, two waits and limits, and the isolation level.
     let mut frame = vec![0; 12 + 2 + 4 * 4 + 1];
     frame.extend([id, epoch].into_iter().flat_map(i32::to_be_bytes));
@@ -41,7 +41,7 @@ fn request(
             }
         }
     }
-    (Layout::read(&frame, 7).unwrap(), frame)
+    (FetchRequestLayout::read(&frame, 7).unwrap(), frame)
 }
 
 fn track(
@@ -122,7 +122,7 @@ fn histories_are_limited_and_their_slots_are_reused() {
 #[test]
 fn a_tracked_session_is_limited_and_a_full_request_frees_its_memory() {
     let mut session = Session::default();
-    let half = partitions(MOST_ENTRIES / 2);
+    let half = partitions(MAX_ENTRIES / 2);
     track(&mut session, (0, 0), 0, &[("a", half.clone())]).unwrap();
     track(&mut session, (7, 1), 0, &[("b", half)]).unwrap();
     assert!(track(&mut session, (7, 2), 0, &[("c", vec![0])]).is_err());

@@ -79,7 +79,7 @@ impl Evaluator {
                 self.shared.offload_log.log_failure(
                     &topic.name,
                     "forwarded as it came",
-                    failure.told(),
+                    failure.log_fields(),
                 );
             }
             None

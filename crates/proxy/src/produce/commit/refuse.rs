@@ -5,15 +5,15 @@ use std::time::Instant;
 
 use sizegate_policy::{
     CodecRule, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size, TopicPartition,
-    Violation, setting_for,
+    Violation, producer_codec_setting,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
-use sizegate_protocol::inspect::{DeepLimits, Effort, Inspection, inspect, key_of};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, inspect, key_of};
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
-use sizegate_ticket::{Class, MARK_HEADER};
+use sizegate_ticket::{FailureClass, TICKET_HEADER};
 
 use crate::client::ClientInfo;
 use crate::produce::evaluator::Evaluator;
@@ -77,7 +77,7 @@ impl Evaluator {
         metrics.observed.inc();
         let would_offload = |violation: &Violation| {
             let is_fixable =
-                violation.unreadable.is_none() && violation.limit.gate.is_mended_by_a_ticket();
+                violation.unreadable.is_none() && violation.limit.gate.is_reduced_by_offloading();
             topic.policy.offload.is_some() && is_fixable
         };
         let also = also.into_iter().map(|violation| (violation, true));
@@ -115,10 +115,10 @@ impl Evaluator {
             OffloadError::Forged(record, reason) => {
                 self.shared.metrics.claims().topic(&topic.name).forged.inc();
                 let problem = format!(
-                    "record {record} has the header {MARK_HEADER} but is not a valid ticket of this topic"
+                    "record {record} has the header {TICKET_HEADER} but is not a valid ticket of this topic"
                 );
-                let failure = Failure::new(Class::Config, reason.label(), &problem);
-                log.log_failure(&topic.name, "refused", failure.told());
+                let failure = Failure::new(FailureClass::Config, reason.label(), &problem);
+                log.log_failure(&topic.name, "refused", failure.log_fields());
                 let text =
                     format!("sizegate: {problem} ({reason}): remove the header (source=claim)");
                 let at = (partition, record);
@@ -134,17 +134,21 @@ impl Evaluator {
             }
             OffloadError::Failed(failure) => {
                 let failure = failure.unwrap_or_else(|| {
-                    Failure::new(Class::Transient, "Changed", "the limits changed meanwhile")
+                    Failure::new(
+                        FailureClass::Transient,
+                        "Changed",
+                        "the limits changed meanwhile",
+                    )
                 });
                 if self.layout.acks == 0 {
                     log.log_failure(
                         &topic.name,
                         "dropped: acks=0 has no response",
-                        failure.told(),
+                        failure.log_fields(),
                     );
                     return None;
                 }
-                log.log_failure(&topic.name, "refused with code 19", failure.told());
+                log.log_failure(&topic.name, "refused with code 19", failure.log_fields());
                 let text = format!(
                     "sizegate: too large to be stored as it is, and the object store did not take its values in time \
                      ({}); send it again",
@@ -253,7 +257,7 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
     // Allow a little more than the wire size, so that a barely compressed batch is measured to its end.
     let wire_bytes = measured.facts.wire_bytes;
     let enough = wire_bytes.saturating_add(wire_bytes / 4);
-    let effort = Effort::MEASURES
+    let effort = InspectOptions::MEASURES
         .decode_at_most(enough.clamp(MAX_SAMPLE_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES));
     let Inspection {
         uncompressed,
@@ -261,7 +265,13 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
         seen,
         ..
     } = with_scratch(|scratch| {
-        inspect(&measured.header, batch, &DeepLimits::NONE, effort, scratch)
+        inspect(
+            &measured.header,
+            batch,
+            &ContentLimits::NONE,
+            effort,
+            scratch,
+        )
     });
     measured.facts.uncompressed = match (measured.facts.uncompressed, uncompressed) {
         (Some(known @ Size::Exact(_)), _) | (Some(known), None) => Some(known),
@@ -277,7 +287,7 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
 /// Returns advice that names the compression setting as the client's library does.
 fn codec_remedy(rule: &CodecRule, client: &ClientInfo) -> String {
     let name = client.software.as_ref().map(|software| &*software.name);
-    let setting = setting_for(name.unwrap_or_default(), rule.proposed());
+    let setting = producer_codec_setting(name.unwrap_or_default(), rule.proposed());
     match name {
         Some(_) => format!("Set {setting} in the producer."),
         None => format!("Set {setting} (or what the client library calls it) in the producer."),

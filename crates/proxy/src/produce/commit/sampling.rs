@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use sizegate_config::Decode;
 use sizegate_policy::Size;
 use sizegate_protocol::count::Count as _;
-use sizegate_protocol::inspect::{DeepLimits, Effort, inspect};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::Metrics;
 
@@ -185,8 +185,14 @@ pub(super) fn sample(
     };
     let started = Instant::now();
     let inspection = with_scratch(|scratch| {
-        let effort = Effort::MEASURES.decode_at_most(max);
-        let inspection = inspect(&measured.header, batch, &DeepLimits::NONE, effort, scratch);
+        let effort = InspectOptions::MEASURES.decode_at_most(max);
+        let inspection = inspect(
+            &measured.header,
+            batch,
+            &ContentLimits::NONE,
+            effort,
+            scratch,
+        );
         if inspection.records.is_some() {
             measured.sizes = Some(Box::new(*scratch.sizes()));
         }

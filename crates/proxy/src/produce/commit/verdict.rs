@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use sizegate_policy::Arrival;
+use sizegate_policy::RequestArrival;
 use sizegate_protocol::error_code::INVALID_RECORD;
 use sizegate_protocol::inspect::Proof;
 use sizegate_protocol::vocabulary::Action;
@@ -33,7 +33,7 @@ pub(crate) enum Forward {
     /// The unchanged frame.
     #[default]
     Whole,
-    /// These entries of the frame, in the form that [`Layout::splice`] takes.
+    /// These entries of the frame, in the form that [`ProduceLayout::splice`] takes.
     Spliced(Vec<(usize, Vec<usize>)>),
     /// Nothing, because sizegate answers every partition itself.
     Nothing,
@@ -46,7 +46,7 @@ impl Evaluator {
         frame: &[u8],
         inputs: &EvaluationInputs,
         ctx: &mut Context,
-        arrival: &Arrival,
+        arrival: &RequestArrival,
     ) -> Verdict {
         let (client, topics) = (&ctx.client, &mut ctx.topics);
         if let Some(limit_bytes) = inputs.frame_limit {

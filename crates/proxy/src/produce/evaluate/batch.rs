@@ -9,13 +9,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use sizegate_config::Decode;
-use sizegate_policy::{Learned, Violation};
+use sizegate_policy::{LearnedBatchLimit, Violation};
 use sizegate_protocol::batch::{
-    BATCH_HEADER_BYTES, BatchHeader, Prefix, as_one_batch, largest_message, prefix,
+    BATCH_HEADER_BYTES, BatchHeader, BatchPrefix, as_one_batch, largest_message, prefix,
 };
-use sizegate_protocol::inspect::{DeepLimits, Judgement, Measures};
+use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectVerdict};
 use sizegate_protocol::vocabulary::{Action, Codec};
-use sizegate_protocol::wire::produce::Layout;
+use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 
 use super::codec::{evaluate_codec, observe_codec};
@@ -36,21 +36,21 @@ pub(crate) const FIRST_BATCH_VERSION: i16 = 3;
 /// Evaluates the batches of one request.
 pub(super) struct BatchEvaluator<'a> {
     frame: &'a [u8],
-    layout: &'a Layout,
+    layout: &'a ProduceLayout,
     inspector: Inspector<'a>,
     /// The learned limit of the current topic, whose partitions are consecutive.
-    learned: Option<(Arc<TopicHandle>, Option<Learned>)>,
+    learned: Option<(Arc<TopicHandle>, Option<LearnedBatchLimit>)>,
     /// Learned limits are ignored.
     by_rules_only: bool,
     /// The sizes of the request's only batch, if the caller has measured it.
-    measures: Option<&'a Measures>,
+    measures: Option<&'a BatchMaxima>,
 }
 
 impl<'a> BatchEvaluator<'a> {
     /// Starts the evaluation of one request with the results of its earlier steps.
     pub(super) fn new(
         frame: &'a [u8],
-        layout: &'a Layout,
+        layout: &'a ProduceLayout,
         decode: Decode,
         inputs: &'a EvaluationInputs,
     ) -> Self {
@@ -65,7 +65,7 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Supplies the measured sizes of the request's only batch.
-    pub(super) const fn with_measures(mut self, measures: Option<&'a Measures>) -> Self {
+    pub(super) const fn with_measures(mut self, measures: Option<&'a BatchMaxima>) -> Self {
         self.measures = measures;
         self
     }
@@ -125,7 +125,7 @@ impl<'a> BatchEvaluator<'a> {
         }
     }
 
-    fn learned(&mut self, topic: &Arc<TopicHandle>) -> Option<Learned> {
+    fn learned(&mut self, topic: &Arc<TopicHandle>) -> Option<LearnedBatchLimit> {
         match &self.learned {
             Some((cached, learned)) if Arc::ptr_eq(cached, topic) => *learned,
             _ => {
@@ -177,9 +177,9 @@ impl<'a> BatchEvaluator<'a> {
             return Outcome::Pass;
         }
         let (magic, whole) = match prefix(bytes) {
-            Prefix::Cut => return Outcome::InvalidPartition,
-            Prefix::Broken(_) | Prefix::Overflowing => return Outcome::InvalidRequest,
-            Prefix::Whole { magic, bytes } => (magic, bytes),
+            BatchPrefix::Cut => return Outcome::InvalidPartition,
+            BatchPrefix::Broken(_) | BatchPrefix::Overflowing => return Outcome::InvalidRequest,
+            BatchPrefix::Whole { magic, bytes } => (magic, bytes),
         };
         if magic != 2 {
             return Outcome::InvalidPartition;
@@ -194,9 +194,9 @@ impl<'a> BatchEvaluator<'a> {
             _ => {}
         }
         match prefix(bytes.get(whole..).unwrap_or_default()) {
-            Prefix::Cut => Outcome::Pass,
-            Prefix::Broken(_) | Prefix::Whole { .. } => Outcome::InvalidPartition,
-            Prefix::Overflowing => Outcome::InvalidRequest,
+            BatchPrefix::Cut => Outcome::Pass,
+            BatchPrefix::Broken(_) | BatchPrefix::Whole { .. } => Outcome::InvalidPartition,
+            BatchPrefix::Overflowing => Outcome::InvalidRequest,
         }
     }
 
@@ -277,19 +277,19 @@ impl<'a> BatchEvaluator<'a> {
         let inspection = contents.inspection;
         measured.inspected(&inspection);
         let violation = match inspection.finding {
-            Judgement::Within => return Outcome::Within(measured),
+            InspectVerdict::Within => return Outcome::Within(measured),
             // The broker will refuse the batch for its checksum.
-            Judgement::BadCrc => None,
-            Judgement::Over(over) => topic
+            InspectVerdict::BadCrc => None,
+            InspectVerdict::Over(over) => topic
                 .policy
                 .violation(&over)
                 .or_else(|| topic.policy.above_threshold(&over)),
-            Judgement::Undecodable(reason) => topic.policy.unreadable(reason.label()),
+            InspectVerdict::Undecodable(reason) => topic.policy.unreadable(reason.label()),
             // A background decode has failed or has not reached the end either.
-            Judgement::Unfinished if was_decoded || self.inspector.is_decode_exhausted() => {
+            InspectVerdict::Unfinished if was_decoded || self.inspector.is_decode_exhausted() => {
                 topic.policy.unreadable("too_much_to_decode")
             }
-            Judgement::Unfinished => None,
+            InspectVerdict::Unfinished => None,
         };
         match violation {
             Some(violation) => {
@@ -301,7 +301,7 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Returns the limits inside a batch. Until the offload is planned, the offload threshold counts as a limit.
-    fn limits_inside(&self, topic: &TopicHandle) -> DeepLimits {
+    fn limits_inside(&self, topic: &TopicHandle) -> ContentLimits {
         if self.inspector.inputs.is_offload_decided() {
             topic.policy.inside
         } else {
@@ -329,18 +329,19 @@ impl<'a> BatchEvaluator<'a> {
             is_over,
         };
         let header = measured.header;
-        let limits = DeepLimits {
+        let limits = ContentLimits {
             is_rewritten: header.magic == 2 && measured.topic.is_rewritten(header.codec()),
             ..self.limits_inside(&measured.topic)
         };
-        let by_measures = |measures: &Measures| measures.within(&header, &limits, scope.effort());
+        let by_measures =
+            |measures: &BatchMaxima| measures.within(&header, &limits, scope.effort());
         if let Some(inspection) = self.measures.and_then(by_measures) {
             let overs = Vec::new();
             return (Contents { inspection, overs }, true);
         }
         let contents = self.inspector.inspect_now(&header, bytes, &limits, scope);
         let is_cut =
-            contents.inspection.is_cut || contents.inspection.finding == Judgement::Unfinished;
+            contents.inspection.is_cut || contents.inspection.finding == InspectVerdict::Unfinished;
         if is_cut && !self.inspector.is_decode_exhausted() && self.inspector.decode != Decode::Never
         {
             self.inspector.decode_later(DeferredDecode {
@@ -358,7 +359,7 @@ impl<'a> BatchEvaluator<'a> {
 /// Returns whether the broker would check this batch's size, provided that no further batch follows it. That requires
 /// one complete magic-2 batch with base offset 0 that passes the earlier checks
 /// (`RequestUtils.hasTransactionalRecords`, `ProduceRequest.validateRecords`, `LogValidator`).
-pub(crate) fn is_checked_for_size(layout: &Layout, header: &BatchHeader) -> bool {
+pub(crate) fn is_checked_for_size(layout: &ProduceLayout, header: &BatchHeader) -> bool {
     header.magic == 2
         && header.base_offset == 0
         && header.wire_bytes() >= BATCH_HEADER_BYTES as u64
@@ -369,5 +370,5 @@ pub(crate) fn is_checked_for_size(layout: &Layout, header: &BatchHeader) -> bool
 
 /// Returns whether the broker ignores the bytes after a batch, which it does if they look like a truncated batch.
 fn is_ignored(trailing: &[u8]) -> bool {
-    matches!(prefix(trailing), Prefix::Cut)
+    matches!(prefix(trailing), BatchPrefix::Cut)
 }

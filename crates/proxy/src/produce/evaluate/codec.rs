@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sizegate_policy::{CodecRule, Size, Violation};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::inspect::{DeepLimits, Judgement};
+use sizegate_protocol::inspect::{ContentLimits, InspectVerdict};
 use sizegate_protocol::vocabulary::{Action, Codec};
 
 use super::inspector::Inspector;
@@ -92,21 +92,21 @@ fn check_codec(
     measured.proof = Some(inspection.proof);
     let known = measured.facts.uncompressed;
     let violation = match inspection.finding {
-        Judgement::Within => return CodecVerdict::Within,
+        InspectVerdict::Within => return CodecVerdict::Within,
         // The broker will refuse the batch for its checksum.
-        Judgement::BadCrc => return CodecVerdict::Undecided,
-        Judgement::Over(over) => {
+        InspectVerdict::BadCrc => return CodecVerdict::Undecided,
+        InspectVerdict::Over(over) => {
             let size = known.unwrap_or(over.size);
             measured.facts.uncompressed = Some(size);
             rule.violation(size).or_else(|| rule.violation(over.size))
         }
-        Judgement::Undecodable(reason) => Some(rule.unreadable(reason.label())),
+        InspectVerdict::Undecodable(reason) => Some(rule.unreadable(reason.label())),
         // The other gates have decoded the whole batch, so its size is known.
-        Judgement::Unfinished if matches!(known, Some(Size::Exact(_))) => {
+        InspectVerdict::Unfinished if matches!(known, Some(Size::Exact(_))) => {
             known.and_then(|size| rule.violation(size))
         }
-        Judgement::Unfinished if was_decoded => Some(rule.unreadable("too_much_to_decode")),
-        Judgement::Unfinished => {
+        InspectVerdict::Unfinished if was_decoded => Some(rule.unreadable("too_much_to_decode")),
+        InspectVerdict::Unfinished => {
             inspector.decode_later(DeferredDecode {
                 key: decode_key,
                 records,
@@ -131,10 +131,10 @@ fn check_codec(
     CodecVerdict::Over(violation)
 }
 
-fn limits(rule: &CodecRule) -> DeepLimits {
-    DeepLimits {
+fn limits(rule: &CodecRule) -> ContentLimits {
+    ContentLimits {
         uncompressed_bytes: Some(rule.above_bytes),
-        ..DeepLimits::NONE
+        ..ContentLimits::NONE
     }
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use sizegate_policy::Limit;
 use sizegate_protocol::error_code::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION};
-use sizegate_protocol::vocabulary::{Action, Source};
+use sizegate_protocol::vocabulary::{Action, LimitSource};
 use sizegate_protocol::wire::produce::FIRST_TOPIC_ID_VERSION;
 
 use super::batch::BatchEvaluator;
@@ -198,7 +198,7 @@ impl Evaluator {
     /// Returns whether a learned limit has just been read and is the one that this connection's broker applies.
     fn is_current(&self, topic: &TopicHandle, limit: &Limit) -> bool {
         let owner = match (limit.source, &limit.name) {
-            (Source::Family, Some(member)) => topic.member(member),
+            (LimitSource::Family, Some(member)) => topic.member(member),
             _ => topic.known.as_ref(),
         };
         let Some(owner) = owner else {

@@ -5,7 +5,7 @@
 //! Only a larger request causes a lookup at the connection's own broker.
 
 use sizegate_policy::{Limit, Size, Violation};
-use sizegate_protocol::vocabulary::{Gate, Source};
+use sizegate_protocol::vocabulary::{Gate, LimitSource};
 
 use crate::produce::evaluator::{Evaluator, request_bytes};
 use crate::produce::state::Outcome;
@@ -13,7 +13,7 @@ use crate::produce::state::Outcome;
 impl Evaluator {
     /// Returns whether any broker would close the connection on a request of this size.
     pub(super) fn may_be_too_large(&self, frame: &[u8]) -> bool {
-        request_bytes(frame) > self.shared.cluster.least_frame_limit()
+        request_bytes(frame) > self.shared.cluster.min_frame_limit()
     }
 
     /// Refuses the batches that the other gates let through, if the request is still too large for the broker.
@@ -56,7 +56,7 @@ fn violation(request_bytes: u64, limit_bytes: u64) -> Violation {
         limit: Limit {
             gate: Gate::Frame,
             value: limit_bytes,
-            source: Source::Broker,
+            source: LimitSource::Broker,
             name: None,
             headroom_bytes: 0,
             member_limit: None,

@@ -2,7 +2,7 @@
 
 use sizegate_config::Decode;
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::DeepLimits;
+use sizegate_protocol::inspect::ContentLimits;
 
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope, inspect_batch};
 use crate::produce::state::EvaluationInputs;
@@ -62,7 +62,7 @@ impl<'a> Inspector<'a> {
         &mut self,
         header: &BatchHeader,
         bytes: &[u8],
-        limits: &DeepLimits,
+        limits: &ContentLimits,
         scope: InspectScope,
     ) -> Contents {
         // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.

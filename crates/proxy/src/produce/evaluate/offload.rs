@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sizegate_protocol::vocabulary::Action;
-use sizegate_ticket::Fit;
+use sizegate_ticket::OffloadLimits;
 
 use super::batch::FIRST_BATCH_VERSION;
 use crate::produce::evaluator::Evaluator;
@@ -72,7 +72,7 @@ impl Evaluator {
             if topic.policy.action == Action::Observe {
                 return None;
             }
-            if violation.unreadable.is_some() || !violation.limit.gate.is_mended_by_a_ticket() {
+            if violation.unreadable.is_some() || !violation.limit.gate.is_reduced_by_offloading() {
                 return None;
             }
             let inside = &topic.policy.inside;
@@ -81,7 +81,7 @@ impl Evaluator {
                 partition_entry: evaluated.partition_entry,
                 records: entry.records.clone()?,
                 topic: Arc::clone(topic),
-                fit: Fit {
+                fit: OffloadLimits {
                     value_bytes: inside.value_bytes,
                     record_bytes: inside.record_bytes,
                     estimate_bytes: inside.estimate_bytes,

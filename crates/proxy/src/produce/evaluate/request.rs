@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sizegate_policy::Policy;
 use sizegate_protocol::error_code::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION};
-use sizegate_protocol::wire::{Malformed, Reason};
+use sizegate_protocol::wire::{Malformed, MalformedReason};
 use uuid::Uuid;
 
 use super::batch::BatchEvaluator;
@@ -156,7 +156,10 @@ impl Evaluator {
             evaluated.outcome.violation().is_some() && evaluated.outcome.is_refused()
         };
         if self.evaluated.iter().any(is_forbidden) {
-            return Err(Malformed::new("tagged_fields", Reason::UnsupportedVersion));
+            return Err(Malformed::new(
+                "tagged_fields",
+                MalformedReason::UnsupportedVersion,
+            ));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
-use sizegate_ticket::{Search, search};
+use sizegate_ticket::{SearchResult, search};
 
 use crate::claims::{Verified, VerifyError, whole_batches};
 use crate::produce::evaluator::{Evaluator, records_of};
@@ -32,8 +32,9 @@ impl Evaluator {
         let mut is_clean = |records: &[u8]| {
             records.len() <= MAX_INLINE_SEARCHED_BYTES
                 && DECODERS.with_borrow_mut(|decoders| {
-                    whole_batches(records)
-                        .all(|batch| search(batch, &mut budget_bytes, decoders) == Search::Absent)
+                    whole_batches(records).all(|batch| {
+                        search(batch, &mut budget_bytes, decoders) == SearchResult::Absent
+                    })
                 })
         };
         let entries = self
@@ -93,6 +94,6 @@ fn is_final_refusal(outcome: &Outcome) -> bool {
         && outcome.violation().is_some_and(|(measured, violation)| {
             let policy = &measured.topic.policy;
             policy.is_configured(&violation.limit)
-                && (policy.offload.is_none() || !violation.limit.gate.is_mended_by_a_ticket())
+                && (policy.offload.is_none() || !violation.limit.gate.is_reduced_by_offloading())
         })
 }

@@ -11,12 +11,12 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{Arrival, Learned, Policy};
+use sizegate_policy::{LearnedBatchLimit, Policy, RequestArrival};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use sizegate_protocol::inspect::{DeepLimits, Effort, within_by_header};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, within_by_header};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::produce::Ahead;
+use sizegate_protocol::wire::produce::PartialParse;
 use smallvec::SmallVec;
 
 use crate::client::ClientInfo;
@@ -69,14 +69,14 @@ impl Evaluator {
     ) -> HeaderVerdict {
         let version = head.api_version;
         if version < FIRST_BATCH_VERSION
-            || u64::from(head.request_bytes) > self.shared.cluster.least_frame_limit()
+            || u64::from(head.request_bytes) > self.shared.cluster.min_frame_limit()
         {
             return HeaderVerdict::Buffer;
         }
         match self.layout.read_ahead(input, head.frame_bytes(), version) {
-            Ahead::Known => {}
-            Ahead::Later(bytes) => return HeaderVerdict::NeedsBytes(bytes),
-            Ahead::Never => return HeaderVerdict::Buffer,
+            PartialParse::Known => {}
+            PartialParse::Later(bytes) => return HeaderVerdict::NeedsBytes(bytes),
+            PartialParse::Never => return HeaderVerdict::Buffer,
         }
         self.begin(input, policy, ctx);
         let Some(parts) = self.accept_partitions(input, &mut ctx.topics) else {
@@ -143,7 +143,7 @@ impl Evaluator {
     pub(super) fn accept_batch(
         &self,
         topic: &Arc<TopicHandle>,
-        learned: Option<Learned>,
+        learned: Option<LearnedBatchLimit>,
         input: &[u8],
         records_bytes: usize,
     ) -> Option<Measured> {
@@ -162,11 +162,11 @@ impl Evaluator {
             return None;
         }
         if !policy.inside.is_none() {
-            let limits = DeepLimits {
+            let limits = ContentLimits {
                 is_rewritten: topic.is_rewritten(Some(codec)),
                 ..policy.inside
             };
-            let effort = Effort::VERDICT.noticing_near(policy.near_limit);
+            let effort = InspectOptions::VERDICT.with_near_share(policy.near_limit);
             measured.inspected(&within_by_header(&header, &limits, effort)?);
         }
         Some(measured)
@@ -177,7 +177,7 @@ impl Evaluator {
         &mut self,
         passing: AcceptedRequest,
         client: &ClientInfo,
-        arrival: &Arrival,
+        arrival: &RequestArrival,
     ) -> SentBatches {
         let may_linger = may_linger(client);
         if may_linger {

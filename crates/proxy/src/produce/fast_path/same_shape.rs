@@ -5,7 +5,7 @@
 //! batch is evaluated by its header, as for an early verdict. The first that is not certain to pass is left to
 //! [`Evaluator::evaluate`].
 
-use sizegate_policy::Arrival;
+use sizegate_policy::RequestArrival;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::wire::api::FrameHead;
 
@@ -21,7 +21,7 @@ impl Evaluator {
         &mut self,
         input: &[u8],
         ctx: &mut Context,
-        mut arrival: Arrival,
+        mut arrival: RequestArrival,
         mut expect: impl FnMut(&FrameHead, SentBatches),
     ) -> Option<(u32, usize)> {
         let mut next = Some(self.layout.read_same_shape(input)?);
@@ -29,7 +29,7 @@ impl Evaluator {
         let topic = self.fast_path_topic(input, 0, &mut ctx.topics)?;
         let client = &ctx.client;
         let learned = topic.learned();
-        let max_request_bytes = self.shared.cluster.least_frame_limit();
+        let max_request_bytes = self.shared.cluster.min_frame_limit();
         let max_request_bytes = max_request_bytes.min(self.shared.frame_bytes.into());
         let may_linger = may_linger(client);
         let (mut count, mut bytes) = (0u32, 0usize);

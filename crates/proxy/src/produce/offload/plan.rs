@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sizegate_config::StoreFailure;
+use sizegate_config::StoreFailureAction;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_protocol::wire::produce::Layout;
+use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_store::Failure;
-use sizegate_ticket::{Class, Issuer, Namespace, OpenBatch, Planned, offload, plan_offload};
+use sizegate_ticket::{
+    FailureClass, Issuer, Namespace, OpenBatch, PlanOutcome, offload, plan_offload,
+};
 
 use super::deadline::deadline;
 use super::rewrite::{adopt_frame, replace_records};
@@ -31,7 +33,7 @@ pub(crate) async fn plan(
     pending: &mut PendingProduce,
     candidates: Vec<ToOffload>,
 ) {
-    let mut layout = Layout::default();
+    let mut layout = ProduceLayout::default();
     // The frame has been parsed before, so this cannot fail.
     let _ = layout.read(&pending.frame, pending.head.api_version);
     let deadline = deadline(pending.arrival.ended, layout.timeout_ms);
@@ -39,7 +41,7 @@ pub(crate) async fn plan(
     let failure_modes = candidates
         .iter()
         .map(|batch| (batch.partition_entry, on_failure(batch)));
-    let failure_modes: Vec<(usize, StoreFailure)> = failure_modes.collect();
+    let failure_modes: Vec<(usize, StoreFailureAction)> = failure_modes.collect();
     // After the cluster has been replaced, a producer can reconnect and send without asking for metadata.
     let confirming = shared.cluster.confirm_cluster_id(None, MAX_CLUSTER_ID_AGE);
     let _ = tokio::time::timeout_at(deadline.into(), confirming).await;
@@ -48,7 +50,7 @@ pub(crate) async fn plan(
             reserve_and_plan(shared, claims, namespace, pending, candidates, deadline).await
         }
         None => Err(Failure::new(
-            Class::Transient,
+            FailureClass::Transient,
             "NoClusterId",
             "no broker has told the cluster's id yet",
         )),
@@ -86,9 +88,11 @@ fn claims_and_namespace(shared: &Shared) -> Option<(&Claims, Arc<Namespace>)> {
     Some((claims, claims.namespace(&shared.cluster)?))
 }
 
-fn on_failure(candidate: &ToOffload) -> StoreFailure {
+fn on_failure(candidate: &ToOffload) -> StoreFailureAction {
     let offload = candidate.topic.policy.offload.as_ref();
-    offload.map_or(StoreFailure::Refuse, |offload| offload.on_store_failure)
+    offload.map_or(StoreFailureAction::Refuse, |offload| {
+        offload.on_store_failure
+    })
 }
 
 type Plans = (
@@ -108,7 +112,7 @@ async fn reserve_and_plan(
     deadline: Instant,
 ) -> Result<Plans, Failure> {
     // The pool must hold a decompressed batch as well as its objects and the rewritten frames.
-    let max_bytes = claims.lane_bytes() / 2;
+    let max_bytes = claims.offload_pool_bytes() / 2;
     let frame = pending.frame.clone();
     let lease = std::mem::take(&mut pending.lease);
     let ranges: Vec<Range<usize>> = candidates
@@ -124,10 +128,10 @@ async fn reserve_and_plan(
         pending.lease = shared.budget.charge(pending.frame.len());
         return Err(Failure::stopped("the process ends"));
     };
-    let Some(permit) = claims.room(bytes, deadline).await else {
+    let Some(permit) = claims.reserve_offload_memory(bytes, deadline).await else {
         pending.lease = lease;
         return Err(Failure::new(
-            Class::Transient,
+            FailureClass::Transient,
             "NoMemory",
             "no memory for it came back in time",
         ));
@@ -171,7 +175,8 @@ fn estimate_memory(frame: &[u8], batches: &[Range<usize>], max_bytes: u64) -> u6
     let frames = frame.len() as u64;
     batches.iter().fold(frames, |sum, range| {
         let batch = frame.get(range.clone()).unwrap_or_default();
-        let decoded_bytes = OpenBatch::made_bytes(batch, max_bytes, &mut decoders).unwrap_or(0);
+        let decoded_bytes =
+            OpenBatch::allocation_bytes(batch, max_bytes, &mut decoders).unwrap_or(0);
         sum.saturating_add(decoded_bytes.saturating_mul(2))
     })
 }
@@ -206,14 +211,14 @@ pub(crate) fn plan_batch(
         layout: offloading.claims.layout,
     });
     let plan = match plan_offload(&batch, offloading.above_bytes, &fit, &issuer) {
-        Planned::Nothing => return OffloadState::Unchanged,
-        Planned::Forged {
+        PlanOutcome::Nothing => return OffloadState::Unchanged,
+        PlanOutcome::Forged {
             record,
             why: reason,
         } => return OffloadState::Forged(record, reason),
-        Planned::Offload(plan) => plan,
+        PlanOutcome::Offload(plan) => plan,
     };
-    match offload(&batch, &plan, &plan.stand_ins(&issuer)) {
+    match offload(&batch, &plan, &plan.placeholders(&issuer)) {
         Ok(placeholders) => OffloadState::Planned(Box::new(PlannedBatch {
             topic,
             batch,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use sizegate_protocol::wire::api::PREFIX_BYTES;
-use sizegate_protocol::wire::produce::Layout;
+use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_protocol::wire::splice::Piece;
 
 use crate::produce::state::PendingProduce;
@@ -16,7 +16,7 @@ pub(crate) fn replace_records(
     version: i16,
     replacements: &BTreeMap<usize, Vec<Bytes>>,
 ) -> Option<Bytes> {
-    let mut layout = Layout::default();
+    let mut layout = ProduceLayout::default();
     layout.read(frame, version).ok()?;
     let all = layout.topics.iter().enumerate();
     let all: Vec<(usize, Vec<usize>)> = all

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use sizegate_config::StoreFailure;
+use sizegate_config::StoreFailureAction;
 use sizegate_store::{Failure, NewObject, Offloaded, Upload};
-use sizegate_ticket::{Class, SignedTicket, offload};
+use sizegate_ticket::{FailureClass, SignedTicket, offload};
 
 use super::rewrite::{adopt_frame, replace_records};
 use crate::claims::Claims;
@@ -121,7 +121,7 @@ fn upload_batch(
         let all = tokio::time::timeout_at(deadline.into(), join_all(started)).await;
         let tickets = match all {
             Err(_) => Err(Failure::new(
-                Class::Transient,
+                FailureClass::Transient,
                 "Timeout",
                 "the store did not take it in the time that the client waits",
             )),
@@ -159,7 +159,7 @@ fn finish_batch(
     let rewritten = tickets.and_then(|issued| {
         offload(&batch, &plan, &issued.tickets)
             .map(|chain| (chain, issued.new_objects))
-            .map_err(|error| Failure::new(Class::Config, "Rewrite", error))
+            .map_err(|error| Failure::new(FailureClass::Config, "Rewrite", error))
     });
     match rewritten {
         Ok((chain, new_objects)) => {
@@ -177,7 +177,9 @@ fn finish_batch(
                 .policy
                 .offload
                 .as_ref()
-                .map_or(StoreFailure::Refuse, |offload| offload.on_store_failure);
+                .map_or(StoreFailureAction::Refuse, |offload| {
+                    offload.on_store_failure
+                });
             let state = OffloadState::failed(failure, on_failure, acks);
             // An inline batch needs no replacement, because the frame is rebuilt from the original.
             if !matches!(state, OffloadState::Inline(_)) {

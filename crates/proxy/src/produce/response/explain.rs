@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
-use sizegate_policy::{Library, Size, batch_of};
+use sizegate_policy::{Library, Size, describe_batch};
 use sizegate_protocol::error_code::{
     DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
     is_retriable,
@@ -93,7 +93,7 @@ impl Explainer<'_> {
     /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text that the client got.
     fn report_broker_refusal(&self, sent: &SentBatch, error_code: i16, message: Option<&String>) {
         let (shared, client) = (self.shared, self.client);
-        let limit = sent.topic.own();
+        let limit = sent.topic.own_limit();
         let refusal = BrokerRefusal {
             id: shared.next_refusal_id(),
             at: SystemTime::now(),
@@ -164,7 +164,7 @@ impl Explainer<'_> {
              {cause}. {remedy} [refused_by=broker code={error_code} topic={} partition={partition} \
              batch_bytes={wire_bytes}{size_tail} codec={codec} records={records}]",
             topic.name,
-            batch_of(*records),
+            describe_batch(*records),
             grouped(*wire_bytes),
             topic.name,
         ))
@@ -217,7 +217,7 @@ fn cause(
             less(sent, library, Some("raise the topic's segment.bytes")),
         ));
     }
-    let limit = topic.own();
+    let limit = topic.own_limit();
     let stored = match learned.and_then(|learned| learned.compression_type) {
         Some(CompressionType::Stored(codec)) => Some(codec),
         Some(CompressionType::Producer) | None => None,

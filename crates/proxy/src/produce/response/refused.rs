@@ -20,7 +20,7 @@ impl RefusedPartition {
         total([
             size_of::<Self>(),
             self.topic_key.len(),
-            self.result.remembered_bytes(),
+            self.result.heap_bytes(),
         ])
     }
 }

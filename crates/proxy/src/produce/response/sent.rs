@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sizegate_policy::{BatchFacts, Size};
 use sizegate_protocol::count::{Count as _, total};
-use sizegate_protocol::inspect::{Sizes, SizesTally};
+use sizegate_protocol::inspect::{SizeBuckets, Sizes};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::SizeBounds;
 use smallvec::SmallVec;
@@ -149,7 +149,7 @@ impl Drop for SentBatches {
 #[derive(Debug, Default)]
 pub(crate) struct StoredTally {
     key: Option<(Arc<TopicHandle>, Codec)>,
-    wire_bytes: SizesTally,
+    wire_bytes: SizeBuckets,
     records: u64,
     unmeasured: SizeBounds,
 }

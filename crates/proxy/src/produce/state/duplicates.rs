@@ -3,7 +3,7 @@
 //! It sorts vectors that are reused between requests, so even a request with a thousand partitions needs no hashing.
 
 use sizegate_protocol::wire::Malformed;
-use sizegate_protocol::wire::produce::{Layout, TopicKey};
+use sizegate_protocol::wire::produce::{ProduceLayout, TopicKey};
 
 use super::outcome::Evaluated;
 
@@ -26,7 +26,7 @@ impl Duplicates {
     }
 
     /// Finds the topics with several entries.
-    pub(crate) fn find(&mut self, frame: &[u8], layout: &Layout) -> Result<(), Malformed> {
+    pub(crate) fn find(&mut self, frame: &[u8], layout: &ProduceLayout) -> Result<(), Malformed> {
         self.has_topics = false;
         self.first.clear();
         self.first.extend(0..layout.topics.len());
@@ -52,7 +52,11 @@ impl Duplicates {
     }
 
     /// Returns whether no topic or partition is named twice.
-    pub(crate) fn is_unique(&mut self, frame: &[u8], layout: &Layout) -> Result<bool, Malformed> {
+    pub(crate) fn is_unique(
+        &mut self,
+        frame: &[u8],
+        layout: &ProduceLayout,
+    ) -> Result<bool, Malformed> {
         if layout.partitions.len() < 2 {
             return Ok(true);
         }
@@ -73,7 +77,7 @@ impl Duplicates {
 
     /// Keeps only the last batch of a repeated partition, as the broker does. A batch that fails the broker's first
     /// checks is kept too, because it determines the response.
-    pub(crate) fn keep_last(&mut self, layout: &Layout, evaluated: &mut Vec<Evaluated>) {
+    pub(crate) fn keep_last(&mut self, layout: &ProduceLayout, evaluated: &mut Vec<Evaluated>) {
         self.positions.clear();
         let batches = evaluated.iter().enumerate();
         let batches = batches.filter(|(_, batch)| !batch.outcome.decides_response());
@@ -162,7 +166,7 @@ mod tests {
                 })
                 .collect();
             let frame = request(&topics);
-            let mut layout = Layout::default();
+            let mut layout = ProduceLayout::default();
             layout.read(&frame, VERSION).unwrap();
             let (mut evaluated, mut last, mut expected) = (Vec::new(), BTreeMap::new(), Vec::new());
             for (topic_entry, (name, partitions)) in topics.iter().enumerate() {

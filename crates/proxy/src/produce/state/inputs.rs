@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_policy::Learned;
+use sizegate_policy::LearnedBatchLimit;
 
 use super::offload::RequestOffload;
 use crate::claims::{Verified, VerifyError};
@@ -50,7 +50,7 @@ struct Confirmations {
     /// Topics that the broker does not have.
     absent: BTreeSet<Arc<str>>,
     /// The limits that this connection's broker applies, freshly read.
-    confirmed: BTreeMap<Arc<str>, Learned>,
+    confirmed: BTreeMap<Arc<str>, LearnedBatchLimit>,
 }
 
 /// The broker's answer about one topic.
@@ -61,7 +61,7 @@ pub(crate) enum Confirmation {
     /// The topic does not exist.
     Absent,
     /// The topic exists and has this limit; `None` if the limit cannot be read.
-    Exists(Option<Learned>),
+    Exists(Option<LearnedBatchLimit>),
 }
 
 impl EvaluationInputs {
@@ -113,7 +113,7 @@ impl EvaluationInputs {
     }
 
     /// Returns the learned limit to apply: the confirmed one after a confirmation, and the cached one before.
-    pub(crate) fn learned(&self, topic: &TopicHandle) -> Option<Learned> {
+    pub(crate) fn learned(&self, topic: &TopicHandle) -> Option<LearnedBatchLimit> {
         if !self.has_confirmed {
             return topic.learned();
         }

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sizegate_config::StoreFailure;
+use sizegate_config::StoreFailureAction;
 use sizegate_store::Failure;
-use sizegate_ticket::{OpenBatch, Plan, Refuted};
+use sizegate_ticket::{OpenBatch, Plan, TicketVerifyError};
 
 use crate::topics::TopicHandle;
 
@@ -30,7 +30,7 @@ pub(crate) enum OffloadState {
     /// Nothing is offloaded, and the batch is evaluated unchanged.
     Unchanged,
     /// The record with this index has the ticket header but is not a valid ticket.
-    Forged(u32, Refuted),
+    Forged(u32, TicketVerifyError),
     /// The frame contains placeholders.
     Planned(Box<PlannedBatch>),
     /// The frame contains placeholders that will not be replaced.
@@ -70,10 +70,10 @@ impl OffloadState {
     }
 
     /// Returns the state after a failure. With `acks=0`, the client cannot be told to retry.
-    pub(crate) fn failed(failure: Failure, on_failure: StoreFailure, acks: i16) -> Self {
+    pub(crate) fn failed(failure: Failure, on_failure: StoreFailureAction, acks: i16) -> Self {
         match on_failure {
-            StoreFailure::Refuse if acks != 0 => Self::Failed(failure),
-            StoreFailure::Refuse | StoreFailure::InlineIfFits => Self::Inline(failure),
+            StoreFailureAction::Refuse if acks != 0 => Self::Failed(failure),
+            StoreFailureAction::Refuse | StoreFailureAction::InlineIfFits => Self::Inline(failure),
         }
     }
 }
@@ -96,7 +96,7 @@ pub(crate) struct PlannedBatch {
 /// The reason why a batch is refused by the claim check.
 #[derive(Debug)]
 pub(crate) enum OffloadError {
-    Forged(u32, Refuted),
+    Forged(u32, TicketVerifyError),
     Failed(Option<Failure>),
 }
 

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{BatchFacts, Learned, Size, Violation};
+use sizegate_policy::{BatchFacts, LearnedBatchLimit, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{Inspection, NearGates, Over, Proof, Sizes};
+use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation, Sizes};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 
 use super::offload::OffloadError;
@@ -139,7 +139,7 @@ impl Measured {
     pub(crate) fn new(
         topic: &Arc<TopicHandle>,
         header: BatchHeader,
-        learned: Option<Learned>,
+        learned: Option<LearnedBatchLimit>,
     ) -> Self {
         let policy = &topic.policy;
         let limit = policy.batch_limit_bytes(learned);
@@ -167,7 +167,7 @@ impl Measured {
     }
 
     /// Records the violations at gates other than that of `first`.
-    pub(crate) fn record_other_violations(&mut self, overs: &[Over], first: &Violation) {
+    pub(crate) fn record_other_violations(&mut self, overs: &[SizeViolation], first: &Violation) {
         for over in overs {
             let is_noted = |noted: &Violation| noted.limit.gate == over.gate;
             if is_noted(first) || self.also.iter().any(is_noted) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use sizegate_policy::{Arrival, Policy};
+use sizegate_policy::{Policy, RequestArrival};
 use sizegate_protocol::wire::api::FrameHead;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -15,7 +15,7 @@ use crate::budget::Lease;
 pub(crate) struct PendingProduce {
     pub head: FrameHead,
     pub frame: Bytes,
-    pub arrival: Arrival,
+    pub arrival: RequestArrival,
     /// The memory reserved for the frame.
     pub lease: Lease,
     /// The rules of the first evaluation, which apply to the request even after a reload. It is `None` until the request

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use sizegate_ticket::Fit;
+use sizegate_ticket::OffloadLimits;
 use uuid::Uuid;
 
 use crate::produce::inspect::DeferredDecode;
@@ -79,5 +79,5 @@ pub(crate) struct ToOffload {
     /// The batch's topic.
     pub topic: Arc<TopicHandle>,
     /// The limits that the batch must meet after offloading.
-    pub fit: Fit,
+    pub fit: OffloadLimits,
 }

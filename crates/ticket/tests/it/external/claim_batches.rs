@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use sizegate_ticket::{Fit, Layout, Planned, offload, plan_offload};
+use sizegate_ticket::{KeyLayout, OffloadLimits, PlanOutcome, offload, plan_offload};
 
 use crate::claim_batches::{Kept, issuer, joined, kept, open, store};
 
@@ -21,7 +21,7 @@ struct Kafka {
 
 #[test]
 fn kafka_reads_a_batch_with_tickets() {
-    let issuer = issuer(Layout::Day);
+    let issuer = issuer(KeyLayout::Day);
     let mut runner = TestRunner::deterministic();
     let mut corpus: Vec<(Kept, Bytes)> = Vec::new();
     while corpus.len() < 300 {
@@ -37,7 +37,9 @@ fn kafka_reads_a_batch_with_tickets() {
             kept.producer = (7, 1, 3);
         }
         let opened = open(&kept.build());
-        if let Planned::Offload(plan) = plan_offload(&opened, 450, &Fit::default(), &issuer) {
+        if let PlanOutcome::Offload(plan) =
+            plan_offload(&opened, 450, &OffloadLimits::default(), &issuer)
+        {
             let signed = store(&opened, &plan, &issuer, &mut HashMap::new());
             corpus.push((kept, joined(offload(&opened, &plan, &signed).unwrap())));
         }

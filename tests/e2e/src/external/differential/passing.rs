@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_protocol::wire::produce::Layout;
+use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_test_support::{Random, Record, Topic, batch, batch_of_bytes};
 
 use super::raw::{RawProduce, RawTopic, finish};
@@ -136,7 +136,7 @@ fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Rand
 /// Null records are answered, where a broker may be silent: that is a test of its own.
 fn has_null_records(frame: &[u8]) -> bool {
     let version = i16::from_be_bytes([frame[6], frame[7]]);
-    let mut layout = Layout::default();
+    let mut layout = ProduceLayout::default();
     layout.read(frame, version).is_ok()
         && layout
             .partitions
@@ -146,7 +146,7 @@ fn has_null_records(frame: &[u8]) -> bool {
 
 fn is_without_acks(frame: &[u8]) -> bool {
     let version = i16::from_be_bytes([frame[6], frame[7]]);
-    let mut layout = Layout::default();
+    let mut layout = ProduceLayout::default();
     layout.read(frame, version).is_ok() && layout.acks == 0
 }
 

@@ -22,7 +22,7 @@ pub const ORIGINAL_PARTITION: &str = "x-original-partition";
 pub const ORIGINAL_OFFSET: &str = "x-original-offset";
 
 /// All fallback headers.
-pub const FALLEN_HEADERS: [&str; 6] = [
+pub const FALLBACK_HEADERS: [&str; 6] = [
     ERROR,
     ERROR_MESSAGE,
     ORIGINAL_TOPIC,
@@ -33,7 +33,7 @@ pub const FALLEN_HEADERS: [&str; 6] = [
 
 /// The original location of a record in the fallback topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FallenFrom {
+pub struct FallbackOrigin {
     /// The original topic.
     pub topic: String,
     /// The original topic's id; nil if unknown.
@@ -46,7 +46,7 @@ pub struct FallenFrom {
     pub sha256: Digest,
 }
 
-impl FallenFrom {
+impl FallbackOrigin {
     /// Reads the origin of a record. Returns `None` if it is not a fallback record.
     pub fn read(batch: &OpenBatch, parts: &RecordParts) -> Option<Self> {
         let records = batch.records();
