@@ -1,15 +1,15 @@
 # syntax=docker/dockerfile:1
-# sizegate as a container image: one static binary, no shell, not root, nothing written to disk.
+# The sizegate image: one static binary that runs as a non-root user on a read-only file system. It has no shell.
 #
-#   docker build -t sizegate .                                       for this machine
-#   docker buildx build --platform linux/amd64,linux/arm64 -t … .    for both (docs/operations.md)
+#   docker build -t sizegate .                                         builds for this machine
+#   docker buildx build --platform linux/amd64,linux/arm64 -t NAME .   builds for both architectures
 #
-# The binary is linked statically with glibc: its allocator is several times faster under threads than musl's, and
-# since 2.34 name resolution by /etc/hosts and DNS is part of it.
+# `make dist` builds the same image without Docker. The binary is statically linked with glibc, whose allocator is several
+# times faster than musl's with multiple threads. Since 2.34, static glibc resolves names through /etc/hosts and DNS.
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
-# Which commit this is: the image's context has no .git.
+# The commit that `sizegate --version` reports. The build context has no .git directory.
 ARG COMMIT=unknown
 COPY Cargo.toml Cargo.lock build.rs README.md ./
 COPY src src
@@ -21,10 +21,10 @@ COPY benches/*.rs benches/
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     target=$(uname -m)-unknown-linux-gnu && \
-    SIZEGATE_COMMIT=$COMMIT CARGO_PROFILE_RELEASE_DEBUG=0 RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=/src=. --remap-path-prefix=$CARGO_HOME=cargo" \
+    SIZEGATE_COMMIT=$COMMIT RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=/src=. --remap-path-prefix=$CARGO_HOME=cargo" \
         cargo build --release --locked --bin sizegate --target "$target" && \
     install -D -s "target/$target/release/sizegate" /root-fs/sizegate
-# What a static binary still wants: authorities to trust, a name for its user, and a folder to mount configs at.
+# Add the CA certificates, a user and a mount point for the configuration.
 RUN mkdir -p /root-fs/etc/ssl/certs /root-fs/etc/sizegate && \
     cp /etc/ssl/certs/ca-certificates.crt /root-fs/etc/ssl/certs/ && \
     echo 'sizegate:x:65532:65532:sizegate:/:/sbin/nologin' >/root-fs/etc/passwd && \
@@ -32,7 +32,7 @@ RUN mkdir -p /root-fs/etc/ssl/certs /root-fs/etc/sizegate && \
 
 FROM scratch
 ARG COMMIT=unknown
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 LABEL org.opencontainers.image.title="sizegate" \
       org.opencontainers.image.description="A Kafka proxy that enforces message size policy and explains every refusal" \
       org.opencontainers.image.version="$VERSION" \
@@ -40,14 +40,15 @@ LABEL org.opencontainers.image.title="sizegate" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /root-fs /
 USER 65532:65532
-# Inside a container loopback is nobody's: clients and Prometheus come from outside. Say in the config, or in
-# SIZEGATE__LISTENER__ADVERTISED_HOST, what clients are told.
+# Listen on all interfaces, because clients and Prometheus connect from outside the container. Set the address that
+# clients should use with listener.advertised_host or SIZEGATE__LISTENER__ADVERTISED_HOST.
 ENV SIZEGATE__LISTENER__BIND=0.0.0.0:19092 \
     SIZEGATE__ADMIN__BIND=0.0.0.0:9644
 EXPOSE 19092 19093-19102 9644
-# `start-period` is how long Kafka may take; a proxy without its cluster is alive, and not ready.
+# sizegate is not ready until it reaches a broker. The start period gives Kafka time to start.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 CMD ["/sizegate", "check", "--ready"]
-# PID 1: SIGTERM stops accepting and answers what is in flight, 25 s at most (--drain-timeout). Give it 30.
+# On SIGTERM, sizegate stops accepting connections and finishes in-flight requests for up to 25 s (--drain-timeout).
+# Set the container's stop timeout to 30 s.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/sizegate"]
 CMD ["run"]

@@ -1,46 +1,48 @@
-# Everything a person or CI does with this repository. The work is in scripts/; each says what it needs.
-# Downloads and what is made of them are in .cache/, fetched once.
+# Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-fast update-surface stress soak compatibility lint lint-scripts lint-shell dependencies speed-gate check-deploy image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-fast update-surface update-reference stress soak compatibility lint lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy image bench screenshots fmt clean-cache
 
-help: ## this list
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
+help: ## Show this list
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
 
-demo: ## a real Kafka, sizegate in front, every size limit on a record's way; leaves nothing behind
+demo: ## Run sizegate in front of a temporary Kafka broker and demonstrate each limit
 	@scripts/demo.sh demo
 
-up: ## the demo's Kafka and sizegate, left running for exploring
+up: ## Start the demo's Kafka and sizegate and leave them running
 	@scripts/demo.sh up
 
-ladder: ## the size ladder through what `make up` left running
+ladder: ## Send the demo's records to the instance that `make up` started
 	@scripts/demo.sh ladder
 
-down: ## ends what `make up` left running
+down: ## Stop the instance that `make up` started
 	@scripts/demo.sh down
 
-test: ## all set-up and all tests, against real brokers with real clients
+test: ## Run all tests, with real brokers and clients
 	@scripts/test.sh
 
-test-fast: ## every test that needs only Rust: no JVM, browser or other toolchain
+test-fast: ## Run the tests that need only Rust
 	@scripts/test-fast.sh
 
-update-surface: ## records new flags, keys, fields and metrics in tests/data/surface; fails on a removal
+update-surface: ## Record new flags, keys, fields and metrics in tests/data/surface
 	@SIZEGATE_UPDATE_SURFACE=1 scripts/test.sh --test it surface::
 
-stress: ## long randomised runs: rules hold while the cluster changes, and the claim check loses nothing
+update-reference: ## Regenerate docs/reference and the JSON Schemas from the code
+	@SIZEGATE_UPDATE_REFERENCE=1 cargo test --locked --workspace --test it -- reference:: --skip external::
+
+stress: ## Run the long randomised tests of rules and the claim check
 	@scripts/setup-tests.sh
 	cargo test --locked --workspace --no-run
 	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture rules_hold::stress::
 	SIZEGATE_MODEL_SEED=$${SIZEGATE_MODEL_SEED:-$$(date +%s)} SIZEGATE_MODEL_ROUNDS=$${SIZEGATE_MODEL_ROUNDS:-12} \
 	  cargo test --locked --workspace --test e2e -- --nocapture claim_safety::lifecycle::
 
-soak: ## an hour of clients, while brokers and proxies are killed and stopped, limits change, topics come and go
+soak: ## Run clients for an hour while brokers and proxies fail and limits change
 	@scripts/soak.sh
 
-compatibility: ## real clients of many versions through sizegate; writes the table in docs/compatibility.md
+compatibility: ## Test many client versions and update the table in docs/compatibility.md
 	@scripts/compatibility.sh
 
-lint: ## formatting and clippy
+lint: ## Check the Rust code with rustfmt and Clippy
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
@@ -50,26 +52,32 @@ lint-scripts: ## Lint the scripts and test programs, and type-check the page
 lint-shell: ## Lint only the shell scripts
 	@scripts/lint-scripts.sh shell
 
-dependencies: ## licences, bans and sources of all dependencies, and those that nothing uses
+dependencies: ## Check the dependencies' licences and sources, and find unused ones
 	@scripts/dependencies.sh
 
-speed-gate: ## fails where a request costs over 3 % more instructions than benches/instructions-dev.json says
+speed-gate: ## Fail if a request takes over 3% more instructions than the baseline
 	@BENCH_PROFILE=dev scripts/bench.sh count --runs 4 --baseline benches/instructions-dev.json
 
-check-deploy: ## what is in deploy/, by Helm, kubeconform and systemd-analyze
+dist: ## Build the tarball, Debian package, container image and Helm chart into dist/
+	@scripts/dist.sh
+
+check-install: ## Install from dist/ and with `cargo install`, and test each against a broker
+	@scripts/check-install.sh
+
+check-deploy: ## Check deploy/ with Helm, a Kubernetes API server and systemd-analyze
 	@scripts/check-deploy.sh
 
-image: ## the container image without an engine, and a test of it (root)
+image: ## Build and test the container image without Docker (needs root)
 	@scripts/image.sh
 
-bench: ## the benches, beside a direct connection and HAProxy
+bench: ## Compare sizegate with a direct connection and HAProxy
 	@scripts/bench.sh
 
-screenshots: ## the pictures of README and docs/ again, from real runs
+screenshots: ## Regenerate the screenshots in docs/images
 	@scripts/screenshots.sh
 
-fmt: ## formats the sources
+fmt: ## Format the Rust code
 	cargo fmt --all
 
-clean-cache: ## removes all downloads
+clean-cache: ## Delete the downloads in .cache
 	rm -rf .cache

@@ -1,25 +1,36 @@
 #!/usr/bin/env bash
-# check-deploy.sh   what is in deploy/, by the tools it is for. Not part of `make test`: Helm and kubeconform are built
-# from their Go modules first (some minutes, once), and the schemas are 40 MiB.
+# check-deploy.sh   checks the files in deploy/ with the tools that consume them. It is not part of `make test`.
 #
-#   * the chart: helm lint, and helm template for every file in deploy/helm/sizegate/ci, against the schemas of
-#     Kubernetes and the Prometheus operator (kubeconform, strict), and the config in it by `sizegate check`
-#   * deploy/kubernetes against the same schemas
-#   * the systemd unit: systemd-analyze verify, and its security figure, which must stay below 1.5
-#   * the compose file's configs are YAML
+#   * The chart is linted, installed and upgraded on a real Kubernetes API server, once for each file in
+#     deploy/helm/sizegate/ci. `sizegate check` validates the configuration that it renders.
+#   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs.
+#   * The systemd unit must pass `systemd-analyze verify` and have an exposure level of at most 1.5.
+#   * All other YAML files must parse.
 #
-# SIZEGATE_BIN names the sizegate to ask (target/debug/sizegate).
+# etcd, kube-apiserver and kubectl come from conda-forge if micromamba is installed, and otherwise from the PATH.
+# SIZEGATE_BIN names the binary to use (default: target/debug/sizegate). HELM_VERSION selects conda-forge's Helm.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
+. scripts/tools.sh
 
-helm_version=v3.22.0 kubeconform_version=v0.8.0
-kubernetes=k8s.io/kubernetes@v1.34.1 kubernetes_version=1.34
+kubernetes_version=1.34.3 etcd_version=3.4.16
 operator=github.com/prometheus-operator/prometheus-operator@v0.85.0
-tools=$PWD/.cache/deploy
 sizegate=${SIZEGATE_BIN:-target/debug/sizegate}
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+servers=()
+clean_up() {
+  # Their data is temporary, and the API server takes long to stop gracefully.
+  if [ ${#servers[@]} -gt 0 ]; then { kill -9 "${servers[@]}" && wait "${servers[@]}"; } 2>/dev/null || true; fi
+  rm -rf "$work"
+}
+trap clean_up EXIT
+trap 'exit 130' INT TERM
+fail() { echo "check-deploy: $*" >&2 && exit 1; }
+
+# Helm and kubectl must only ever see the temporary server, never the user's own clusters.
+unset "${!HELM_KUBE@}" HELM_NAMESPACE HELM_DRIVER KUBERNETES_SERVICE_HOST KUBERNETES_MASTER
+export KUBECONFIG=$work/kubeconfig KUBECACHEDIR=$work/cache
 
 module() { go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p'; }
 
@@ -28,41 +39,111 @@ install_tools() {
   need python3 python3
   need openssl openssl
   python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
-  mkdir -p "$tools"
-  [ -x "$tools/helm" ] || GOBIN=$tools go install "helm.sh/helm/v3/cmd/helm@$helm_version"
-  [ -x "$tools/kubeconform" ] || GOBIN=$tools go install "github.com/yannh/kubeconform/cmd/kubeconform@$kubeconform_version"
-  if [ ! -f "$tools/schemas/.complete" ]; then
-    local crds
-    crds=$(module "$operator")/example/prometheus-operator-crd
-    python3 scripts/kubernetes-schemas.py "$tools/schemas" "$(module "$kubernetes")/api/openapi-spec/swagger.json" \
-      "$crds/monitoring.coreos.com_servicemonitors.yaml" "$crds/monitoring.coreos.com_prometheusrules.yaml"
-    touch "$tools/schemas/.complete"
-  fi
+  need_helm
+  use_conda etcd "$etcd_version" || true
+  use_conda kubernetes-server "$kubernetes_version" || true
+  use_conda kubernetes-client "$kubernetes_version" || true
+  local tool
+  for tool in etcd kube-apiserver kubectl; do
+    command -v "$tool" >/dev/null || fail "install micromamba, or put $tool on the PATH"
+  done
 }
 
-conform() {
-  "$tools/kubeconform" -strict -summary -kubernetes-version "$kubernetes_version.0" \
-    -schema-location "$tools/schemas/{{.ResourceKind}}{{.KindSuffix}}.json" "$@"
+start_api_server() {
+  local port token etcd peer crds deadline=$((SECONDS + 180))
+  port=$(free_ports 3) token=$(openssl rand -hex 16)
+  etcd=http://127.0.0.1:$((port + 1)) peer=http://127.0.0.1:$((port + 2))
+  openssl genrsa -out "$work/sa.key" 2048 2>/dev/null
+  echo "$token,admin,1,system:masters" >"$work/tokens.csv"
+  etcd --data-dir "$work/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" --listen-peer-urls "$peer" \
+    --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer" >"$work/etcd.log" 2>&1 </dev/null &
+  servers+=($!)
+  kube-apiserver --etcd-servers "$etcd" --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port "$port" \
+    --endpoint-reconciler-type none --cert-dir "$work/certs" --token-auth-file "$work/tokens.csv" \
+    --authorization-mode RBAC --service-account-key-file "$work/sa.key" --service-account-signing-key-file "$work/sa.key" \
+    --service-account-issuer "https://127.0.0.1:$port" --service-cluster-ip-range 10.0.0.0/24 \
+    >"$work/apiserver.log" 2>&1 </dev/null &
+  servers+=($!)
+  (umask 077 && cat >"$KUBECONFIG") <<YAML
+apiVersion: v1
+kind: Config
+clusters: [{name: test, cluster: {server: "https://127.0.0.1:$port", certificate-authority: "$work/certs/apiserver.crt"}}]
+users: [{name: test, user: {token: "$token"}}]
+contexts: [{name: test, context: {cluster: test, user: test, namespace: sizegate}}]
+current-context: test
+YAML
+  until kubectl get --raw /readyz >/dev/null 2>&1; do
+    if ! kill -0 "${servers[1]}" 2>/dev/null || [ $SECONDS -ge $deadline ]; then
+      fail "the API server did not start: $(tail -n 20 "$work/etcd.log" "$work/apiserver.log")"
+    fi
+    sleep 1
+  done
+  crds=$(module "$operator")/example/prometheus-operator-crd/monitoring.coreos.com
+  {
+    kubectl create -f "${crds}_servicemonitors.yaml" -f "${crds}_prometheusrules.yaml"
+    kubectl wait --for condition=established --timeout 60s crd --all
+    kubectl create namespace sizegate
+    kubectl label namespace sizegate pod-security.kubernetes.io/{enforce,warn}=restricted
+    # Without a controller manager, nothing else creates the account that the test pod uses.
+    kubectl create serviceaccount default
+  } >/dev/null
 }
 
-# The chart's rules are links to deploy/prometheus, which Helm follows and says so each time.
+# apply ARGUMENTS   fails on unknown fields, deprecated APIs and violations of the restricted Pod Security Standard.
+apply() { kubectl apply --validate=strict --warnings-as-errors "$@"; }
+
+# Helm prints a notice for each of the chart's rules, which are symbolic links to deploy/prometheus.
 quiet() { grep -v 'found symbolic link' || true; }
 
 check_chart() {
   local values name
   for values in deploy/helm/sizegate/ci/*-values.yaml; do
     name=$(basename "$values" -values.yaml)
-    "$tools/helm" lint --strict --quiet --kube-version "$kubernetes_version" deploy/helm/sizegate -f "$values" 2>&1 | quiet
-    "$tools/helm" template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" 2>&1 >"$work/$name.yaml" | quiet
-    echo "chart, $name:"
-    conform "$work/$name.yaml"
+    helm lint --strict --quiet --kube-version "$kubernetes_version" deploy/helm/sizegate -f "$values" 2>&1 | quiet
+    helm template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" 2>&1 >"$work/$name.yaml" | quiet
+    # Unlike `helm install`, this also covers the test pod.
+    apply --dry-run=server -f "$work/$name.yaml" >/dev/null
+    helm install "$name" deploy/helm/sizegate -f "$values" 2>&1 >/dev/null | quiet
     check_config "$work/$name.yaml"
+    echo "The chart installs with $name-values.yaml, and its configuration is valid."
   done
+}
+
+# Each case: whether an upgrade must restart the pods, and the settings that it adds.
+check_upgrades() {
+  local expected setting before actual
+  pod_template() { kubectl get deployment minimal-sizegate -o 'jsonpath={.spec.template}'; }
+  while read -r expected setting; do
+    before=$(pod_template)
+    helm upgrade minimal deploy/helm/sizegate --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
+    actual=restart
+    if [ "$(pod_template)" = "$before" ]; then actual=reload; fi
+    [ "$actual" = "$expected" ] || fail "an upgrade with $setting: expected a $expected, got a $actual"
+  done <<'CASES'
+restart bootstrapServers={other:9092}
+restart listener.advertisedHost=kafka.example.com
+reload config.mode=enforce,config.rules[0].name=a,config.rules[0].topics={a},config.rules[0].limits.record_bytes=64KiB
+reload config.telemetry.log_level=debug
+restart config.claim_check.store=s3://a
+reload config.claim_check.grace=5m
+restart config.claim_check.store=s3://b
+CASES
+  echo "Upgrades restart the pods only for keys that cannot be reloaded."
+}
+
+check_examples() {
+  apply -f deploy/kubernetes/sidecar.yaml >/dev/null
+  # Strimzi's CRDs are not installed, so only the example's built-in kinds are applied.
+  python3 -c '
+import sys, yaml
+yaml.safe_dump_all([d for d in yaml.safe_load_all(sys.stdin) if d and d["apiVersion"] != "kafka.strimzi.io/v1"], sys.stdout)
+' <deploy/kubernetes/strimzi.yaml | apply -f - >/dev/null
+  echo "The API server accepts the sidecar example and the Strimzi example's NetworkPolicy."
 }
 
 # memory BUDGET LIMIT   the memory of the rendered pod (LIMIT may be empty), or nothing where the chart refuses
 memory() {
-  "$tools/helm" template memory deploy/helm/sizegate --show-only templates/deployment.yaml --kube-version "$kubernetes_version" \
+  helm template memory deploy/helm/sizegate --show-only templates/deployment.yaml --kube-version "$kubernetes_version" \
     --set 'bootstrapServers={kafka:9092}' --set-string "config.memory.budget=$1" --set-string "resources.limits.memory=$2" \
     2>/dev/null | sed -n '/limits:/,/requests:/s/ *memory: *//p'
 }
@@ -88,12 +169,12 @@ lots -
 512MiB 1G 1G
 4GiB 768Mi
 CASES
-  echo "the pod's memory follows the budget"
+  echo "The pod's memory follows the budget."
 }
 
 # render TEMPLATE SETTING   one template of the chart as a line of JSON, or nothing where the chart refuses
 render() {
-  "$tools/helm" template case deploy/helm/sizegate --show-only "templates/$1.yaml" --kube-version "$kubernetes_version" \
+  helm template case deploy/helm/sizegate --show-only "templates/$1.yaml" --kube-version "$kubernetes_version" \
     --set 'bootstrapServers={kafka:9092},networkPolicy.enabled=true,serviceMonitor.enabled=true' --set "$2" 2>/dev/null |
     python3 -c 'import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin), sort_keys=True, separators=(",", ":")))' || true
 }
@@ -132,7 +213,7 @@ deployment adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288
 tests/cluster adminToken.secret=t {"mountPath":"/etc/sizegate-admin-token","name":"admin-token","readOnly":true}
 tests/cluster adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288,"secretName":"t"}}
 CASES
-  echo "resources, the network policy and the admin token follow the values"
+  echo "The resources, network policy and admin token follow the values."
 }
 
 # What Helm takes as `config`, and what its schema refuses before anything is installed.
@@ -140,7 +221,7 @@ check_schema() {
   local fine setting helm_says
   while read -r fine setting; do
     helm_says=refused
-    "$tools/helm" template schema deploy/helm/sizegate --kube-version "$kubernetes_version" --set 'bootstrapServers={kafka:9092}' \
+    helm template schema deploy/helm/sizegate --kube-version "$kubernetes_version" --set 'bootstrapServers={kafka:9092}' \
       --set "$setting" >/dev/null 2>&1 && helm_says=fine
     [ "$helm_says" = "$fine" ] || { echo "config, $setting: not $fine, but $helm_says" && exit 1; }
   done <<'CASES'
@@ -157,7 +238,7 @@ refused config.rules[0].limits.record_bytes.max=64KiB
 refused config.telemetry.histograms=some
 refused config.listener=9092
 CASES
-  echo "the schema knows the config's keys"
+  echo "The schema accepts valid keys and rejects invalid ones."
 }
 
 # The config in a rendered ConfigMap. Files it names are mounted in the pod only: certificates stand in for them.
@@ -181,7 +262,7 @@ for folder in ("sizegate-tls", "sizegate-cluster-tls", "sizegate-sasl", "sizegat
     config = config.replace(f"/etc/{folder}/", f"{work}/{folder}/")
 (work / "sizegate.yaml").write_text(config)
 P
-  "$sizegate" check --config "$work/sizegate.yaml" >/dev/null && echo "its config is fine"
+  "$sizegate" check --config "$work/sizegate.yaml" >/dev/null
 }
 
 check_unit() {
@@ -189,23 +270,23 @@ check_unit() {
   local unit=$work/sizegate.service figure
   # `verify` looks for the program.
   sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" deploy/systemd/sizegate.service >"$unit"
-  systemd-analyze verify "$unit"
+  systemd-analyze verify --man=no "$unit"
   figure=$(systemd-analyze security --offline=yes --threshold=15 "$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
-  echo "systemd-analyze security: $figure"
+  echo "The systemd unit is valid and has an exposure level of $figure."
 }
 
 [ -x "$sizegate" ] || cargo build --locked
 install_tools
+start_api_server
 check_chart
+check_upgrades
+check_examples
 check_memory
 check_values
 check_schema
-echo "sidecar:"
-# Strimzi's own kinds have no schema here.
-conform -skip KafkaTopic,KafkaUser deploy/kubernetes/*.yaml
 check_unit
 find deploy -name '*.yaml' -not -path '*/helm/*' -print0 | xargs -0 python3 -c '
 import sys, yaml
 for path in sys.argv[1:]: list(yaml.safe_load_all(open(path)))
-print(len(sys.argv) - 1, "files of YAML")'
-echo "deploy/ is fine"
+print(len(sys.argv) - 1, "YAML files parse.")'
+echo "All checks of deploy/ passed."

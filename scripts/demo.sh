@@ -1,19 +1,20 @@
 #!/usr/bin/env bash
 # demo.sh [demo|up|ladder|down]
 #
-#   demo     real Kafka, sizegate in front, the size ladder through it, what each gate did; leaves nothing behind
-#   up       the same Kafka and sizegate, left running for exploring
-#   ladder   the size ladder through what `up` left running
-#   down     ends what `up` left running
+#   demo     starts Kafka and sizegate, sends records around each limit, shows the results and cleans up
+#   up       starts the same Kafka and sizegate and leaves them running
+#   ladder   sends the demo's records to the instance that `up` started
+#   down     stops that instance
 #
-# KAFKA_VERSION chooses the Kafka release (4.3.0); SIZEGATE_BIN takes a binary built before. All ports are chosen free, all on 127.0.0.1.
+# KAFKA_VERSION selects the Kafka release (default: 4.3.0). SIZEGATE_BIN names a binary to use instead of building one.
+# Everything listens on free ports of 127.0.0.1.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
 version=${KAFKA_VERSION:-4.3.0}
 up=$PWD/.cache/up
-binary=${SIZEGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/sizegate}
+binary=${SIZEGATE_BIN:-${CARGO_TARGET_DIR:-target}/demo/sizegate}
 
 say() { printf '%s\n' "$*" >&2; }
 
@@ -28,15 +29,19 @@ columns() {
 # prepare   builds and downloads, each only if need be
 prepare() {
   need_java
+  [ -n "${SIZEGATE_BIN:-}" ] || need_rust
+  say "Fetching Kafka $version (first run only)"
+  {
+    scripts/kafka-libs.sh "$version" broker
+    scripts/kafka-libs.sh "$version" client
+    scripts/java-classes.sh
+  } >/dev/null &
+  local fetch=$!
   if [ -z "${SIZEGATE_BIN:-}" ]; then
-    need_rust
-    say "building sizegate (release)"
-    cargo build --release --locked --quiet --bin sizegate </dev/null
+    say "Building sizegate without optimisation (a few minutes on the first run)"
+    cargo build --profile demo --locked --quiet --bin sizegate </dev/null
   fi
-  say "fetching Kafka $version"
-  scripts/kafka-libs.sh "$version" broker >/dev/null
-  scripts/kafka-libs.sh "$version" client >/dev/null
-  scripts/java-classes.sh >/dev/null
+  wait "$fetch"
 }
 
 # choose_ports   sets kafka_port (and one behind it), listener_port (and three nodes behind it), admin_port
@@ -49,7 +54,7 @@ choose_ports() {
 # write_config FILE
 write_config() {
   cat >"$1" <<YAML
-# What the demo runs with. Every key: config/sizegate.yaml
+# The demo's configuration. config/sizegate.yaml lists every key.
 cluster:
   bootstrap_servers: [localhost:$kafka_port]
 listener:
@@ -61,7 +66,7 @@ rules:
   - name: notes
     topics: [ladder.notes]
     limits: {record_bytes: 64KiB}
-    remedy: "Put the note in the object store and send its address: https://wiki.example/notes"
+    remedy: "Put the note in the object store and send its URL: https://wiki.example/notes"
   - name: unguarded
     topics: [ladder.unguarded]
     limits: {batch_bytes: none}
@@ -71,8 +76,8 @@ rules:
     action: offload
 claim_check:
   store: file://$(dirname "$1")/claims
-  keys: [{id: demo, secret: "no secret, and thirty-two bytes long"}]
-  # An object that is missing is not waited for: in the demo nobody writes it late.
+  keys: [{id: demo, secret: "a demo key of at least thirty-two bytes"}]
+  # Do not wait for missing objects. In the demo, no object is written late.
   grace: 0s
 YAML
 }
@@ -88,13 +93,13 @@ is_ready() (
 # start DIR   both; sets kafka_pid and sizegate_pid as soon as there is something to end
 start() {
   local dir=$1
-  say "starting Kafka $version on 127.0.0.1:$kafka_port"
+  say "Starting Kafka $version on 127.0.0.1:$kafka_port"
   scripts/kafka-properties.sh "$dir/kafka" "$kafka_port"
   KAFKA_HEAP=1g setsid scripts/kafka-node.sh "$version" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
   kafka_pid=$!
   wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka_pid"
 
-  say "starting sizegate on 127.0.0.1:$listener_port"
+  say "Starting sizegate on 127.0.0.1:$listener_port"
   write_config "$dir/sizegate.yaml"
   start_sizegate "$dir"
 }
@@ -107,7 +112,7 @@ start_sizegate() {
   end=$((SECONDS + 60))
   until is_ready; do
     if ! kill -0 "$sizegate_pid" 2>/dev/null || [ $SECONDS -ge $end ]; then
-      say "sizegate did not become ready; its log:"
+      say "sizegate did not become ready. Its log follows."
       cat "$dir/sizegate.log" >&2
       exit 1
     fi
@@ -126,7 +131,8 @@ ladder() {
 ticket() {
   cat <<TEXT
 
-The last one is on no broker: its value is a file, and this travels in its place (sizegate claim inspect):
+sizegate offloaded the last record's value to a file. Kafka stores this ticket instead
+(sizegate claim inspect ladder.claims 0 0):
 
 $("$binary" claim inspect ladder.claims 0 0 --config "$1/sizegate.yaml" | fold -s -w "$(($(columns) - 4))" | sed 's/^/    /')
 
@@ -148,7 +154,7 @@ shown() { fold -s -w "$(($(columns) - 4))" | sed 's/^/    /'; }
 read_back() {
   cat <<TEXT
 
-A consumer that knows nothing of all this reads the record through sizegate, and gets its value back:
+An unmodified consumer reads the record through sizegate and receives the original value:
 
 $(originals | head -n 1 | shown)
 TEXT
@@ -164,22 +170,23 @@ lose() {
   start_sizegate "$1"
   cat <<TEXT
 
-Now the object is deleted. A consumer that reads the topic goes on past the record; it ends at
+Next, the demo deletes the object. A consumer now skips the record and stops at this position:
 
 $(originals seconds=10 | tail -n 1 | shown)
 
-and the ticket is in the fallback topic (sizegate claim fallback ladder.claims):
+sizegate has written the ticket to the fallback topic (sizegate claim fallback ladder.claims):
 
 $("$binary" claim fallback ladder.claims --config "$1/sizegate.yaml" | shown)
 
-The object is put back, from a backup say, and the record with it (sizegate claim redrive ladder.claims --apply):
+The demo restores the object, as you would from a backup, and produces the record again
+(sizegate claim redrive ladder.claims --apply):
 
 TEXT
   mv "$1/aside" "$object"
   cat <<TEXT
 $("$binary" claim redrive ladder.claims --apply --config "$1/sizegate.yaml" | shown)
 
-and the consumer, which goes on where it was, gets its value:
+The consumer resumes from its position and receives the value:
 
 $(originals from=1 | head -n 1 | shown)
 TEXT
@@ -190,18 +197,18 @@ running() { [ -f "$up/$1.pid" ] && kill -0 "$(cat "$up/$1.pid")" 2>/dev/null; }
 show_addresses() {
   . "$up/ports"
   cat <<TEXT
-Kafka $version runs at localhost:$kafka_port, sizegate in front of it:
+Kafka $version is running at localhost:$kafka_port, with sizegate in front of it:
 
   bootstrap.servers      localhost:$listener_port
-  limits in force        http://localhost:$admin_port/api/v1/topics
-  last refusals          http://localhost:$admin_port/api/v1/refusals
-  the page               http://localhost:$admin_port/
+  effective limits       http://localhost:$admin_port/api/v1/topics
+  recent refusals        http://localhost:$admin_port/api/v1/refusals
+  status page            http://localhost:$admin_port/
   metrics                http://localhost:$admin_port/metrics
-  configuration          $up/sizegate.yaml (read again when it changes)
+  configuration          $up/sizegate.yaml (reloaded when it changes)
   logs                   $up/sizegate.log, $up/kafka.log
 
-  make ladder            sends the size ladder through it
-  make down              ends both and removes their data
+  make ladder            sends records around each limit
+  make down              stops both and deletes their data
 TEXT
 }
 
@@ -224,7 +231,7 @@ case ${1:-demo} in
     prepare
     choose_ports
     start "$dir"
-    say "sending the size ladder through it"
+    say "Sending records around each size limit"
     say
     ladder
     ticket "$dir"
@@ -232,15 +239,16 @@ case ${1:-demo} in
     lose "$dir"
     cat <<TEXT
 
-Each refusal of sizegate's is also at /api/v1/refusals (the last 1,000), under the same id. The log has the first of a
-topic, gate, action and client, and counts per minute of what follows. Its first:
+/api/v1/refusals lists the last 1,000 refusals, with the same IDs as the error messages. sizegate
+logs the first refusal for each topic, gate, action and client, and then a count every minute.
+This is the first refusal in the log:
 $(grep -m 1 'refused' "$dir/sizegate.log" | fold -s -w "$(($(columns) - 4))" | sed 's/^/    /')
 
-Where to look next:
-  make up                      the same Kafka and sizegate, left running; it prints the addresses and the page
-  config/sizegate.yaml         every setting, explained
-  README.md                    the quick start with your own Kafka
-  docs/troubleshooting.md      every error message and what to do about it
+Next steps:
+  make up                      start Kafka and sizegate and leave them running
+  docs/getting-started.md      run sizegate in front of your own Kafka
+  config/sizegate.yaml         an annotated configuration with every key
+  docs/reference/errors.md     the error messages and how to resolve them
 TEXT
     ;;
   up)
@@ -270,7 +278,7 @@ TEXT
     ;;
   ladder)
     if ! running sizegate; then
-      say "nothing is up: make up"
+      say "The demo is not running. Start it with 'make up'."
       exit 1
     fi
     . "$up/ports"
@@ -281,10 +289,10 @@ TEXT
       if running "$name"; then end_process "$(cat "$up/$name.pid")"; fi
     done
     rm -rf "$up"
-    say "down"
+    say "Stopped."
     ;;
   *)
-    say "no such command: $1 (demo, up, ladder, down)"
+    say "Unknown command '$1'. Use demo, up, ladder or down."
     exit 64
     ;;
 esac

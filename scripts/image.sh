@@ -1,16 +1,15 @@
 #!/usr/bin/env bash
-# image.sh [BINARY]   the container image without an engine and without a registry, as a test of it
+# image.sh [BINARY]   builds and tests the container image without an engine or a registry
 #
-# Builds the last stage of the Dockerfile with buildah, its first stage replaced by a static binary that is built here
-# (or given), checks size, user, labels and health check, and runs it in a chroot of its own: not root, read-only,
-# against the health check, to SIGTERM. Needs root and buildah (from the system's packages).
+# Builds the OCI archive around a static binary (built here, or given) and checks its size, user, labels and health
+# check. Then runs it in a read-only chroot as its own user, calls the health check and sends SIGTERM. Needs root and
+# buildah. MAX_IMAGE_BYTES raises the size limit for an unoptimised binary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need buildah buildah
 
-target=$(uname -m)-unknown-linux-gnu
-binary=${1:-target/$target/release/sizegate}
+binary=${1:-$(scripts/static-binary.sh)}
 work=$(mktemp -d)
 storage=(--storage-driver vfs --root "$work/storage" --runroot "$work/run")
 buildah() { command buildah "${storage[@]}" "$@"; }
@@ -25,37 +24,18 @@ trap cleanup EXIT
 fail() { echo "image: $*" >&2 && exit 1; }
 
 commit=$(git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
-if [ $# = 0 ]; then
-  SIZEGATE_COMMIT=$commit CARGO_PROFILE_RELEASE_DEBUG=0 RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$PWD=. --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo" \
-    cargo build --release --locked --bin sizegate --target "$target"
-fi
-# `ldd` says "statically linked" of a static-pie binary, and fails on other static ones.
-if ldd "$binary" 2>&1 | grep -q '=>'; then fail "$binary is not static"; fi
+scripts/image-archive.sh "$binary" "$work/image.tar"
 
-# The first stage's result, as its last commands lay it out.
-stage=$work/stage/root-fs
-mkdir -p "$stage/etc/ssl/certs" "$stage/etc/sizegate"
-install -s "$binary" "$stage/sizegate"
-cp /etc/ssl/certs/ca-certificates.crt "$stage/etc/ssl/certs/"
-sed -n "s/.*echo '\(sizegate:x:65532:65532.*\)' .*/\1/p" Dockerfile >"$stage/etc/passwd"
-sed -n "s/.*echo '\(sizegate:x:65532:\)' .*/\1/p" Dockerfile >"$stage/etc/group"
-[ -s "$stage/etc/passwd" ] && [ -s "$stage/etc/group" ] || fail "the Dockerfile no longer names its user as expected"
-
-# The last stage, word for word.
-sed -n '/^FROM scratch/,$p' Dockerfile | sed 's/COPY --from=build/COPY --from=built/' >"$work/Dockerfile"
-buildah bud --quiet --format docker --build-context "built=$work/stage" --build-arg "COMMIT=$commit" \
-  -t sizegate -f "$work/Dockerfile" "$work/stage" >/dev/null
-
-container=$(buildah from sizegate)
-config=$(buildah inspect --type image sizegate)
-say() { python3 -c "import json,sys; d=json.loads(sys.argv[1])['Docker']['config']; print($1)" "$config"; }
+container=$(buildah from --quiet "oci-archive:$work/image.tar")
+config=$(tar -xOf "$work/image.tar" "$(tar -xOf "$work/image.tar" manifest.json | sed 's/.*"Config": "\([^"]*\)".*/\1/')")
+say() { python3 -c "import json,sys; d=json.loads(sys.argv[1])['config']; print($1)" "$config"; }
 [ "$(say "d['User']")" = 65532:65532 ] || fail "it runs as $(say "d['User']")"
 [ "$(say "d['StopSignal']")" = SIGTERM ] || fail "its stop signal is $(say "d['StopSignal']")"
 [ "$(say "' '.join(d['Healthcheck']['Test'])")" = "CMD /sizegate check --ready" ] || fail "its health check is another"
 [ "$(say "d['Labels']['org.opencontainers.image.revision']")" = "$commit" ] || fail "its label names another commit"
 root=$(buildah mount "$container")
 bytes=$(du -sb "$root" | cut -f1)
-[ "$bytes" -le 30000000 ] || fail "it is $bytes bytes"
+[ "$bytes" -le "${MAX_IMAGE_BYTES:-30000000}" ] || fail "it is $bytes bytes"
 
 # Run: read-only, as its user, nothing of this machine in sight but the loopback device.
 # Engines give a container devices of its own.
@@ -77,8 +57,8 @@ pid=$!
 wait_for_line "$work/log" "sizegate is listening" "$pid"
 code=0
 "${inside[@]}" check --ready >"$work/ready" || code=$?
-[ "$code" = 1 ] && grep -q "no broker is reached" "$work/ready" || fail "the health check says $code: $(cat "$work/ready")"
+[ "$code" = 1 ] && grep -q "no broker" "$work/ready" || fail "the health check says $code: $(cat "$work/ready")"
 kill -TERM "$pid"
 wait "$pid" || fail "SIGTERM ended it with $?"
 pid=
-echo "the image is $((bytes / 1000)) kB, static, read-only, user 65532; health check and SIGTERM are right"
+echo "The image ($((bytes / 1000)) kB) runs read-only as user 65532, reports its health and stops on SIGTERM."

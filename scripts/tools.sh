@@ -13,3 +13,12 @@ use_conda() {
   fi
   PATH=$root/bin:$PATH
 }
+
+# need_helm   puts Helm on the PATH: conda-forge's build, an installed one, or one that Go builds in a few minutes.
+need_helm() {
+  use_conda kubernetes-helm "${HELM_VERSION:-4.2.0}" && return
+  PATH=$PATH:$PWD/.cache/tools/helm
+  command -v helm >/dev/null && return
+  need go golang-go
+  GOBIN=$PWD/.cache/tools/helm go install helm.sh/helm/v3/cmd/helm@v3.22.0 >&2
+}

@@ -24,6 +24,7 @@ pub mod check;
 pub mod claim;
 pub mod completions;
 pub mod explain;
+mod man_pages;
 mod preflight;
 pub mod probe;
 pub mod run;
@@ -98,6 +99,9 @@ impl Cli {
     /// # Errors
     /// Returns the exit code after printing the help, the version or a usage error.
     pub fn from_command_line() -> Result<Self, ExitCode> {
+        if let Some(exit) = man_pages::run_if_requested() {
+            return Err(exit);
+        }
         let mut command = Self::command();
         // Compose and Helm unset a variable by making it empty.
         if std::env::var_os(CONFIG_VARIABLE).is_some_and(|path| path.is_empty()) {

@@ -1,6 +1,5 @@
-# A release: a tag `v1.2.3` builds the binaries (amd64, arm64), the image for both, and the chart, and attaches them to a
-# draft that a person publishes. Nothing here is run by the tests; what it calls is: the Dockerfile by `make image`, the
-# chart by `make check-deploy`.
+# A tag such as `v1.2.3` runs `make dist` on amd64 and arm64, pushes the image and the chart to the repository's
+# container registry, and attaches all files to a draft release for a maintainer to publish.
 name: release
 
 on:
@@ -11,102 +10,64 @@ permissions:
   contents: read
 
 jobs:
-  version:
-    runs-on: ubuntu-24.04
-    outputs:
-      version: ${{ steps.version.outputs.version }}
-    steps:
-      - uses: actions/checkout@v5
-      - id: version
-        name: The tag, Cargo.toml and the chart say the same
-        run: |
-          version=${GITHUB_REF_NAME#v}
-          grep -qx "version = \"$version\"" Cargo.toml
-          grep -qx "version: $version" deploy/helm/sizegate/Chart.yaml
-          grep -qx "appVersion: \"\?$version\"\?" deploy/helm/sizegate/Chart.yaml
-          echo "version=$version" >>"$GITHUB_OUTPUT"
-
-  binaries:
-    needs: version
+  dist:
     strategy:
       matrix:
-        include:
-          - {runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu, arch: amd64}
-          - {runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu, arch: arm64}
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v5
-      - name: The same toolchain and flags as in the Dockerfile
+        with:
+          persist-credentials: false
+      - name: Check that the tag matches the version
+        run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Install the tools
         run: |
-          rustup toolchain install 1.95 --profile minimal --target ${{ matrix.target }}
+          rustup toolchain install 1.95 --profile minimal
           rustup default 1.95
-      - name: Static binary
-        env:
-          SIZEGATE_COMMIT: ${{ github.sha }}
-          RUSTFLAGS: -C target-feature=+crt-static --remap-path-prefix=${{ github.workspace }}=.
-          CARGO_PROFILE_RELEASE_DEBUG: "0"
-        run: |
-          cargo build --release --locked --bin sizegate --target ${{ matrix.target }}
-          strip target/${{ matrix.target }}/release/sizegate
-          target/${{ matrix.target }}/release/sizegate --version | grep -F '${{ needs.version.outputs.version }}'
-      - name: Archive with its checksum
-        run: |
-          name=sizegate-${{ needs.version.outputs.version }}-linux-${{ matrix.arch }}
-          mkdir "$name"
-          cp target/${{ matrix.target }}/release/sizegate README.md LICENSE CHANGELOG.md config/sizegate.yaml \
-            deploy/systemd/sizegate.service "$name"
-          tar --sort=name --owner=0 --group=0 --numeric-owner -czf "$name.tar.gz" "$name"
-          sha256sum "$name.tar.gz" >"$name.tar.gz.sha256"
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends buildah uidmap
+      - uses: azure/setup-helm@v4
+      # Image names must be in lower case.
+      - run: IMAGE_REPOSITORY="ghcr.io/${GITHUB_REPOSITORY,,}" make dist
       - uses: actions/upload-artifact@v5
         with:
-          name: sizegate-linux-${{ matrix.arch }}
-          path: sizegate-*.tar.gz*
+          name: dist-${{ matrix.runner }}
+          path: dist
           if-no-files-found: error
 
-  image:
-    needs: version
-    runs-on: ubuntu-24.04
-    permissions:
-      contents: read
-      packages: write
-    steps:
-      - uses: actions/checkout@v5
-      - uses: docker/setup-qemu-action@v3
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
-        with:
-          registry: ghcr.io
-          username: ${{ github.actor }}
-          password: ${{ secrets.GITHUB_TOKEN }}
-      - uses: docker/build-push-action@v6
-        with:
-          context: .
-          platforms: linux/amd64,linux/arm64
-          push: true
-          provenance: true
-          sbom: true
-          tags: ghcr.io/${{ github.repository }}:${{ needs.version.outputs.version }}
-          build-args: |
-            COMMIT=${{ github.sha }}
-            VERSION=${{ needs.version.outputs.version }}
-
   release:
-    needs: [version, binaries, image]
+    needs: dist
     runs-on: ubuntu-24.04
     permissions:
       contents: write
       packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@v6
-        with: {merge-multiple: true, path: files}
-      - name: The chart, with the image of this release
+        with: {pattern: "dist-*", path: artifacts}
+      - name: Merge the files of both architectures
         run: |
-          sed -i 's|^  repository: sizegate$|  repository: ghcr.io/${{ github.repository }}|' deploy/helm/sizegate/values.yaml
-          helm package deploy/helm/sizegate --destination files
-          echo '${{ secrets.GITHUB_TOKEN }}' | helm registry login ghcr.io --username '${{ github.actor }}' --password-stdin
-          helm push files/sizegate-${{ needs.version.outputs.version }}.tgz oci://ghcr.io/${{ github.repository_owner }}/charts
-      - name: A draft for a person to publish
-        env:
-          GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" --notes-file CHANGELOG.md files/*
+          mkdir dist
+          for artifact in artifacts/*; do
+            (cd "$artifact" && sha256sum --check SHA256SUMS)
+            cp "$artifact"/sizegate* dist
+          done
+          cd dist
+          sha256sum sizegate* >SHA256SUMS
+      - name: Push the image
+        run: |
+          buildah login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          buildah manifest create release
+          for archive in dist/*.oci.tar; do buildah manifest add release "oci-archive:$archive"; done
+          buildah manifest push --all release "docker://ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+      - name: Push the chart
+        run: |
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm push dist/sizegate-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+      - name: Create a draft release
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" --notes-file CHANGELOG.md dist/*

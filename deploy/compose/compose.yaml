@@ -1,15 +1,16 @@
-# Kafka, sizegate in front, a producer that runs into its limits, Prometheus and Grafana.
+# A local demo: Kafka behind sizegate, a producer that exceeds the limits, Prometheus and Grafana.
 #
 #   docker compose -f deploy/compose/compose.yaml up --build
-#   http://localhost:9644   what sizegate says of itself
-#   http://localhost:3000   Grafana, with four dashboards (no password: this is for looking, not for keeping)
-#   http://localhost:9090   Prometheus
-#   docker compose -f deploy/compose/compose.yaml logs -f producer     what a Java producer is told
+#   docker compose -f deploy/compose/compose.yaml logs -f producer     shows the errors that a Java producer receives
 #   docker compose -f deploy/compose/compose.yaml down --volumes
 #
-# Your own client: bootstrap.servers=localhost:19092, on this machine. sizegate tells clients that the broker is at
-# localhost:19093, so the producer below runs in sizegate's network, where that is true too; so would a client of yours in
-# a container (network_mode: service:sizegate). Kafka publishes no port: nobody gets past the proxy.
+#   http://localhost:9644   sizegate's status page
+#   http://localhost:3000   Grafana with four dashboards (no authentication; do not use this setup in production)
+#   http://localhost:9090   Prometheus
+#
+# To connect your own client from this machine, set bootstrap.servers=localhost:19092. sizegate advertises the broker as
+# localhost:19093, so a client in a container must share sizegate's network (network_mode: service:sizegate), as the
+# producer below does. Kafka publishes no port, so clients on this machine cannot bypass the proxy.
 name: sizegate
 
 services:
@@ -27,7 +28,7 @@ services:
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
       KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: "0"
-      # The image's own folder for data. Its default configuration is not used as soon as there are variables.
+      # The image's data directory. Setting any variable disables the image's default configuration.
       KAFKA_LOG_DIRS: /var/lib/kafka/data
     healthcheck:
       test: ["CMD-SHELL", "/opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:9092 >/dev/null"]
@@ -48,7 +49,7 @@ services:
     ports:
       - "127.0.0.1:9644:9644"
       - "127.0.0.1:19092-19093:19092-19093"
-    # The image's own health check asks `sizegate check --ready`.
+    # The image includes a health check, which runs `sizegate check --ready`.
     stop_grace_period: 30s
     read_only: true
     cap_drop: [ALL]

@@ -1,4 +1,4 @@
-# Sends what fits and what does not, for ever: the errors below are what a Java application would see.
+# Sends records below and above the limits in a loop, and prints the errors that a Java application would see.
 cd /opt/kafka/bin || exit 1
 server=localhost:19092
 
@@ -7,7 +7,7 @@ until kafka-topics --list >/dev/null 2>&1; do sleep 1; done
 kafka-topics --create --if-not-exists --topic orders --partitions 3
 kafka-topics --create --if-not-exists --topic notes --partitions 1 --config max.message.bytes=20000
 
-# send TOPIC BYTES   one record of so many letters
+# send TOPIC BYTES   sends one record of this size
 send() {
   echo "$2 bytes to $1:"
   head -c "$2" /dev/zero | tr '\0' A | ./kafka-console-producer.sh --bootstrap-server "$server" --topic "$1" \

@@ -1,9 +1,9 @@
-# Two topics, so that there is something to see: `orders` with limits of a rule, `notes` with its own in Kafka.
+# The demo uses two topics. A rule limits `orders`, and `notes` inherits its max.message.bytes from Kafka.
 cluster:
   bootstrap_servers: [kafka:9092]
 listener:
   bind: 0.0.0.0:19092
-  # True on the machine that runs compose, by the published ports, and within sizegate's own network.
+  # This address works on the host, through the published ports, and in containers that share sizegate's network.
   advertised_host: localhost
   node_ports: {first: 19093, node_ids: "1"}
 admin:

@@ -1,9 +1,10 @@
-# sizegate beside an application, in its pod: the application connects to localhost, and nothing else can.
+# Runs sizegate as a sidecar. The application connects to localhost, and other pods cannot reach the proxy.
 #
 #   kubectl apply -f deploy/kubernetes/sidecar.yaml
 #
-# A native sidecar (an init container that is always restarted; Kubernetes 1.29 or newer): it is ready before the
-# application starts and ends after it. Brokers are told apart by port: list every node id that may ever exist.
+# This is a native sidecar, which requires Kubernetes 1.29 or newer. sizegate becomes ready before the application starts
+# and stops after it. Each broker gets its own port, so node_ids must include the IDs of brokers that you may add later.
+# Replace both images with ones that your cluster can pull.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -18,7 +19,7 @@ data:
       advertised_host: localhost
       node_ports: {first: 19093, node_ids: 0-9}
       max_connections: 1000
-    # Loopback of the pod: kubelet's probes ask `sizegate check --ready` inside, Prometheus is another matter (below).
+    # The probes run inside the container, so loopback is enough. For Prometheus, see SIZEGATE__ADMIN__BIND below.
     admin: {bind: 127.0.0.1:9644}
     memory: {budget: 128MiB}
     mode: observe
@@ -41,27 +42,27 @@ spec:
       labels: {app.kubernetes.io/name: orders}
     spec:
       automountServiceAccountToken: false
-      # The application's own time, and the 25 s in which sizegate answers what is in flight.
+      # The application's shutdown time, plus up to 25 s for sizegate to finish in-flight requests.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: sizegate
-          image: sizegate:0.1.0
+          image: sizegate:0.2.0
           restartPolicy: Always
           env:
             - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}
-            # The image binds to every interface; here only the pod's own.
+            # The image listens on all interfaces by default. These variables restrict it to loopback.
             - {name: SIZEGATE__LISTENER__BIND, value: "127.0.0.1:19092"}
-            # To be scraped, 0.0.0.0:9644, a containerPort and a PodMonitor.
+            # To scrape metrics, use 0.0.0.0:9644 and add a containerPort and a PodMonitor.
             - {name: SIZEGATE__ADMIN__BIND, value: "127.0.0.1:9644"}
           startupProbe:
             exec: {command: [/sizegate, check, --ready]}
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 60
-          # Ready without its brokers it is not, but a restart would not help: no liveness probe on readiness.
+          # Do not use this check as a liveness probe: it fails while the brokers are down, and a restart would not help.
           readinessProbe:
             exec: {command: [/sizegate, check, --ready]}
             periodSeconds: 10
@@ -74,7 +75,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            # A whole folder: a file mounted by subPath would never change, and config changes are reloaded live.
+            # Mount the whole directory. Kubernetes does not update a subPath mount, so sizegate could not reload it.
             - {name: sizegate, mountPath: /etc/sizegate, readOnly: true}
       containers:
         - name: orders

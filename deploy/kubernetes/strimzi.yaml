@@ -1,5 +1,5 @@
-# sizegate before a cluster that Strimzi runs: a listener for it alone, a user with the ACLs that it needs, and a
-# NetworkPolicy that leaves clients no way past it.
+# Runs sizegate in front of a Strimzi cluster, with a dedicated listener, a user with the required ACLs, and network
+# policies that prevent clients from bypassing the proxy.
 #
 #   kubectl -n kafka apply -f deploy/kubernetes/strimzi.yaml
 #   helm -n kafka install sizegate deploy/helm/sizegate \
@@ -7,28 +7,28 @@
 #     --set clusterTls.enabled=true,clusterTls.secret=events-cluster-ca-cert \
 #     --set adminSasl.mechanism=SCRAM-SHA-512,adminSasl.username=sizegate,adminSasl.secret=sizegate
 #
-# Strimzi 0.46 or newer (API v1beta2, KRaft). The names: the cluster is `events`, clients are the pods labelled
-# `kafka-client: "true"`. The image `sizegate` must be one that your cluster can pull: build and push it first
-# (docs/operations.md).
+# Requires Strimzi 0.49 or newer (API version v1). The example assumes a cluster named `events` and client pods labelled
+# `kafka-client: "true"`. Push the sizegate image to a registry that your cluster can pull from, and set
+# image.repository (see docs/deployment.md#container).
 #
-# What of your own Kafka resource has to be there, or to be added:
+# Add these settings to your Kafka resource:
 #
 #   spec:
 #     kafka:
 #       authorization: {type: simple}
 #       listeners:
-#         - name: sizegate          # clients' SASL passes through: they authenticate as themselves
+#         - name: sizegate          # SASL passes through, so clients authenticate as themselves.
 #           port: 9094
 #           type: internal
 #           tls: true
 #           authentication: {type: scram-sha-512}
-#           networkPolicyPeers:     # Strimzi makes a NetworkPolicy of it: nobody else reaches this port
+#           networkPolicyPeers:     # Only sizegate can reach this port.
 #             - podSelector: {matchLabels: {app.kubernetes.io/name: sizegate}}
 #
-# Strimzi's CA is in the secret `events-cluster-ca-cert` under the key ca.crt, which is what clusterTls.secret wants.
+# Strimzi stores its CA certificate in the Secret `events-cluster-ca-cert` under the key ca.crt, as clusterTls.secret expects.
 ---
-# The control plane's principal. Strimzi writes its password to the secret `sizegate`, key `password`.
-apiVersion: kafka.strimzi.io/v1beta2
+# The control plane's principal. Strimzi writes its password to the Secret `sizegate` under the key `password`.
+apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:
   name: sizegate
@@ -38,20 +38,20 @@ spec:
   authorization:
     type: simple
     acls:
-      # Which topics there are, and their limits: `batch_bytes: inherit`, families, `check --cluster`, `explain`.
+      # List topics and read their limits, for `batch_bytes: inherit`, families, `check --cluster` and `explain`.
       - resource: {type: topic, name: "*", patternType: literal}
         operations: [Describe, DescribeConfigs]
-      # Brokers' defaults and socket.request.max.bytes.
+      # Read the brokers' default limits and socket.request.max.bytes.
       - resource: {type: cluster}
         operations: [DescribeConfigs]
-      # Only for `refusals.topic`: sizegate writes each refusal there.
+      # Write refusals to a topic. Required only if you set `refusals.topic`.
       - resource: {type: topic, name: sizegate-refusals, patternType: literal}
         operations: [Write]
-      # Only for `sizegate scan`: it reads stored batches. Grant it for the topics that you scan.
+      # Read stored batches. Required only for the topics that you check with `sizegate scan`.
       #- resource: {type: topic, name: "*", patternType: literal}
       #  operations: [Read]
 ---
-apiVersion: kafka.strimzi.io/v1beta2
+apiVersion: kafka.strimzi.io/v1
 kind: KafkaTopic
 metadata:
   name: sizegate-refusals
@@ -63,7 +63,7 @@ spec:
     retention.ms: 604800000
     min.insync.replicas: 2
 ---
-# Clients reach sizegate, Prometheus reaches its admin port, and nobody else does.
+# Only clients can reach the Kafka ports, and only the monitoring namespace can reach the admin port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

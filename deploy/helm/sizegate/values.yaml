@@ -1,72 +1,80 @@
-# sizegate as a Deployment behind one Service. Every value with its default; values.schema.json says what is allowed.
+# Default values. The chart runs sizegate as a Deployment behind one Service. values.schema.json defines the valid values.
 
 image:
+  # Push the image to a registry that your cluster can pull from, and name it here.
   repository: sizegate
-  # The chart's appVersion if empty.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Without autoscaling. Two, so that a node may go at any time.
+# Number of pods when autoscaling is disabled. With two, sizegate stays available when a node fails or is drained.
 replicas: 2
 
-# Where the brokers are: `cluster.bootstrap_servers`. Required.
+# Addresses of the Kafka brokers (`cluster.bootstrap_servers`). Required.
 bootstrapServers: []
 
 listener:
-  # The port of clients' bootstrap.servers, at the Service and in the pod.
+  # The port that clients use in bootstrap.servers. The Service and the pod use the same number.
   port: 9092
-  # The host clients are told for every broker. If empty, the Service's name in the cluster's DNS.
+  # The host name that sizegate advertises for every broker. Defaults to the Service's DNS name.
   advertisedHost: ""
-  # One port for each broker: the n-th of nodeIds is at firstNodePort + n. List every id that may ever exist.
+  # Each broker gets its own port, in the order of nodeIds and starting at firstNodePort. Include the IDs of brokers
+  # that you may add later.
   firstNodePort: 9093
   nodeIds: 0-9
-  # Or one port for all brokers, told apart by the name in the TLS hello; needs tls.secret. Then advertisedHost,
-  # firstNodePort and nodeIds are not used.
+  # Alternatively, serve all brokers on one port and route by the TLS server name (SNI). This requires tls.secret.
+  # advertisedHost, firstNodePort and nodeIds are then ignored.
   sni:
     bootstrap: ""
-    node: ""            # b{node_id}.kafka.example.com
-    advertisedPort: 0   # 0: the port above
-  # A secret of type kubernetes.io/tls, as cert-manager makes it. Renewed certificates are reloaded live.
+    node: ""            # For example, b{node_id}.kafka.example.com
+    advertisedPort: 0   # 0 means listener.port
+  # TLS for client connections.
   tls:
+    # A Secret of type kubernetes.io/tls, such as cert-manager creates. Renewed certificates are loaded without a restart.
     secret: ""
-    # Clients must bring a certificate by the secret's ca.crt.
+    # Require client certificates that are signed by the Secret's ca.crt.
     clientCertificates: false
 
-# TLS to the brokers.
+# TLS for connections to the brokers.
 clusterTls:
   enabled: false
-  # A secret with ca.crt, and tls.crt and tls.key where the brokers ask for a certificate.
+  # A Secret with the key ca.crt.
   secret: ""
+  # Present the Secret's tls.crt and tls.key to the brokers.
   clientCertificate: false
 
-# The control plane's own credentials; without them limits that are `inherit` may be unknown.
+# SASL credentials for the control plane, which reads topic and broker limits. If the brokers require SASL and these are
+# missing, sizegate cannot resolve limits that are set to `inherit`.
 adminSasl:
-  # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; empty: none.
+  # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Leave it empty to disable SASL.
   mechanism: ""
   username: ""
-  # A secret with the key `password`.
+  # A Secret with the key `password`.
   secret: ""
 
 # A bearer token for the page and /api/v1. Set config.admin.metrics_require_token to protect /metrics too; the
-# ServiceMonitor presents the token. Health checks need none.
+# ServiceMonitor presents the token. Health checks do not need it.
 adminToken:
-  # A secret with the key `token`.
+  # A Secret with the key `token`.
   secret: ""
 
-# Everything else of the config file (config/sizegate.yaml in the repository), as it is: mode, limits, rules,
-# families, memory, … It goes over what the chart makes of the values above.
+# Any other key of the configuration file, such as mode, limits, rules, families or memory; see
+# docs/reference/configuration.md. These keys override the ones that the chart generates from the values above.
+#
+# Running pods reload policy changes, such as mode, limits and rules. If you change a key that cannot be reloaded, such
+# as the bootstrap servers, `helm upgrade` restarts the pods.
 config:
   mode: observe
 
-# More environment, volumes and mounts.
+# Additional environment variables, volumes and volume mounts.
 env: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# A container without a CPU limit is not throttled. A memory request or limit that is left out follows
-# config.memory.budget by the formula in docs/sizing.md: 768Mi by default, and 1280Mi with config.claim_check.
-# `limits: null` sets no limit. A limit of less than the budget plus 128 MiB is refused, because the kernel would
+# There is no CPU limit by default, which avoids throttling. If you omit the memory request or limit, the chart derives
+# it from config.memory.budget (see docs/performance.md#memory): 768Mi by default, or 1280Mi with config.claim_check.
+# `limits: null` removes the limit. The chart rejects a limit below the budget plus 128 MiB, because the kernel would
 # kill the process before the budget takes effect.
 resources:
   requests: {cpu: 250m}
@@ -76,14 +84,15 @@ service:
   type: ClusterIP
   annotations: {}
   loadBalancerSourceRanges: []
-  # Local keeps the client's address with a load balancer; Cluster spreads evenly.
+  # With a load balancer, Local preserves the client's address and Cluster distributes connections more evenly.
   externalTrafficPolicy: ""
 
 autoscaling:
   enabled: false
   minReplicas: 2
   maxReplicas: 10
-  # Connections are long: a new replica gets load only as clients connect again. Scale early, and rarely down.
+  # Kafka connections are long-lived, so a new replica receives load only as clients reconnect. Scale up early and
+  # scale down slowly.
   targetCpuPercent: 60
   scaleDownStabilizationSeconds: 600
 
@@ -91,7 +100,7 @@ podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# For the Prometheus operator.
+# These two resources require the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 30s
@@ -102,17 +111,19 @@ prometheusRule:
 
 networkPolicy:
   enabled: false
-  # Who may connect as a client, and who may scrape: peers as in a NetworkPolicy. Empty: everybody.
+  # NetworkPolicy peers that may connect to the Kafka ports (clients) and the admin port (monitoring). An empty list
+  # allows all sources.
   clients: []
   monitoring: []
-  # The ports brokers listen at; [] leaves all egress open.
+  # The brokers' ports. An empty list allows all egress.
   brokerPorts: [9092]
-  # The ports of the claim check's object store. If empty: 443 and the port of the store's endpoint, unless the store
-  # is a folder. If credentials come from the node's metadata service, list its port too: [443, 80].
+  # The ports of the claim check's object store. Defaults to 443 and the port of the store's endpoint, or to none for a
+  # file:// store. If credentials come from the node's metadata service, include its port: [443, 80].
   storePorts: []
 
-# Seconds before SIGTERM in which the Service stops sending clients here, and for what is in flight after it.
+# The delay before SIGTERM, during which the Service stops sending new connections to the pod.
 preStopSeconds: 5
+# The maximum time to finish in-flight requests after SIGTERM.
 drainSeconds: 25
 
 serviceAccount:
@@ -125,6 +136,6 @@ podLabels: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# Over nodes and zones, as far as that goes.
+# Spread the pods across nodes and zones where possible.
 topologySpread: true
 priorityClassName: ""

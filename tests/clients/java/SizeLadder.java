@@ -17,7 +17,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Climbs the sizes at which one gate after the other says no, with a real producer, and shows who refused what.
+ * Sends records around each size limit with a real producer, and shows which layer refused them.
  *
  * <p>{@code bootstrap= [metrics=http://HOST:PORT/metrics] [format=table|json] [columns=100]}. It creates its
  * topics through the same address: {@code ladder.plain} (the broker's default limit), {@code ladder.notes},
@@ -40,28 +40,28 @@ public final class SizeLadder {
     private record Flight(String heading, List<Rung> rungs) {}
 
     private static final List<Flight> LADDER = List.of(
-        new Flight(PLAIN + ": no rule, the topic inherits the broker's 1,048,588 bytes a batch", List.of(
+        new Flight(PLAIN + ": no rule; the broker's default limit of 1,048,588 bytes per batch applies", List.of(
             new Rung(PLAIN, 1_000, "random", "none", ONE_MIB, "a small record"),
-            new Rung(PLAIN, 1_048_489, "random", "none", ONE_MIB, "the largest that a default producer sends"),
-            new Rung(PLAIN, 1_048_490, "random", "none", ONE_MIB, "one byte more: its own max.request.size says no"),
-            new Rung(PLAIN, 1_048_516, "random", "none", EIGHT_MIB, "max.request.size 8 MiB: the largest the topic takes"),
+            new Rung(PLAIN, 1_048_489, "random", "none", ONE_MIB, "the largest a default producer can send"),
+            new Rung(PLAIN, 1_048_490, "random", "none", ONE_MIB, "one byte more exceeds max.request.size"),
+            new Rung(PLAIN, 1_048_516, "random", "none", EIGHT_MIB, "the topic's maximum (max.request.size raised)"),
             new Rung(PLAIN, 1_048_517, "random", "none", EIGHT_MIB, "one byte more"),
-            new Rung(PLAIN, 2_000_000, "random", "none", EIGHT_MIB, "far more"),
-            new Rung(PLAIN, 2_000_000, "random", "lz4", EIGHT_MIB, "noise does not shrink, whatever the codec"),
-            new Rung(PLAIN, 2_000_000, "a", "gzip", EIGHT_MIB, "a value that does"),
-            new Rung(PLAIN, 2_000_000, "a", "zstd", EIGHT_MIB, "and with another codec"),
-            new Rung(PLAIN, 2_000_000, "a", "zstd", ONE_MIB, "but a default producer counts before it compresses"))),
-        new Flight(NOTES + ": rule \"notes\", no record above 64 KiB", List.of(
+            new Rung(PLAIN, 2_000_000, "random", "none", EIGHT_MIB, "far above the limit"),
+            new Rung(PLAIN, 2_000_000, "random", "lz4", EIGHT_MIB, "random data does not compress"),
+            new Rung(PLAIN, 2_000_000, "a", "gzip", EIGHT_MIB, "repetitive data compresses below the limit"),
+            new Rung(PLAIN, 2_000_000, "a", "zstd", EIGHT_MIB, "the same with another codec"),
+            new Rung(PLAIN, 2_000_000, "a", "zstd", ONE_MIB, "max.request.size applies before compression"))),
+        new Flight(NOTES + ": rule \"notes\" limits records to 64 KiB", List.of(
             new Rung(NOTES, 65_000, "random", "none", ONE_MIB, "below the rule's limit"),
-            new Rung(NOTES, 70_000, "random", "none", ONE_MIB, "above it"),
-            new Rung(NOTES, 70_000, "a", "lz4", ONE_MIB, "above it, though tiny on the wire"))),
-        new Flight(LARGE + ": no rule, the topic's own max.message.bytes is 2 MiB", List.of(
-            new Rung(LARGE, 2_000_000, "random", "none", EIGHT_MIB, "what was too large above"),
+            new Rung(NOTES, 70_000, "random", "none", ONE_MIB, "above the rule's limit"),
+            new Rung(NOTES, 70_000, "a", "lz4", ONE_MIB, "the limit applies to the uncompressed size"))),
+        new Flight(LARGE + ": no rule; the topic's max.message.bytes is 2 MiB", List.of(
+            new Rung(LARGE, 2_000_000, "random", "none", EIGHT_MIB, "fits this topic's higher limit"),
             new Rung(LARGE, 2_097_079, "random", "none", EIGHT_MIB, "one byte above this topic's limit"))),
-        new Flight(UNGUARDED + ": rule \"unguarded\" leaves batches to the broker", List.of(
-            new Rung(UNGUARDED, 2_000_000, "random", "none", EIGHT_MIB, "the broker says no, sizegate adds why"))),
-        new Flight(CLAIMS + ": rule \"claims\" puts large values into an object store, a ticket travels", List.of(
-            new Rung(CLAIMS, TWO_MIB, "random", "none", EIGHT_MIB, "taken, whatever the topic's limit"))));
+        new Flight(UNGUARDED + ": rule \"unguarded\" leaves the batch limit to the broker", List.of(
+            new Rung(UNGUARDED, 2_000_000, "random", "none", EIGHT_MIB, "sizegate explains the broker's error"))),
+        new Flight(CLAIMS + ": rule \"claims\" offloads large values to an object store", List.of(
+            new Rung(CLAIMS, TWO_MIB, "random", "none", EIGHT_MIB, "accepted despite the topic's limit"))));
 
     private record Result(String refusedBy, double wireBytes, String exception, String text) {}
 
@@ -151,7 +151,8 @@ public final class SizeLadder {
         for (String line : body.split("\n")) {
             int end = line.lastIndexOf(' ');
             if (end > 0 && !line.startsWith("#")) {
-                samples.put(line.substring(0, end), Double.valueOf(line.substring(end + 1)));
+                // Prometheus writes infinity as +Inf, which Java does not parse.
+                samples.put(line.substring(0, end), Double.valueOf(line.substring(end + 1).replace("Inf", "Infinity")));
             }
         }
         return samples;
@@ -175,15 +176,15 @@ public final class SizeLadder {
         void row(Rung rung, Result result) {
             System.out.printf("%,13d  %-7s %-6s %12s  %-11s %s%n", rung.valueBytes(),
                 rung.content().equals("a") ? "AAAA…" : rung.content(), rung.codec(),
-                result.wireBytes() == 0 ? "none sent" : String.format("%,.0f", result.wireBytes()), result.refusedBy(),
-                rung.why());
+                result.wireBytes() == 0 ? "none sent" : String.format("%,.0f", result.wireBytes()),
+                result.text() == null ? "-" : result.refusedBy(), rung.why());
             if (result.text() != null) {
                 wrapped("    " + result.exception() + ": " + result.text(), "      ");
             }
         }
 
         void metrics(Map<String, Double> before, Map<String, Double> after) {
-            System.out.printf("%nWhat moved at the gates (/metrics, before and after):%n");
+            System.out.printf("%nChanges in /metrics during this run:%n");
             boolean any = false;
             for (Map.Entry<String, Double> sample : after.entrySet()) {
                 double moved = sample.getValue() - before.getOrDefault(sample.getKey(), 0.0);
@@ -194,7 +195,7 @@ public final class SizeLadder {
                 }
             }
             if (!any) {
-                System.out.println("  nothing");
+                System.out.println("  none");
             }
         }
 

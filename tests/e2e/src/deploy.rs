@@ -162,7 +162,26 @@ fn block(text: &str, key: &str) -> String {
         .collect()
 }
 
-/// No engine runs in tests: Cargo is asked about the folder that the image is built in.
+#[test]
+fn the_chart_the_image_and_the_sidecar_have_the_workspaces_version() {
+    let version = env!("CARGO_PKG_VERSION");
+    let chart = "deploy/helm/sizegate/Chart.yaml";
+    for (path, line) in [
+        (chart, format!("version: {version}")),
+        (chart, format!("appVersion: \"{version}\"")),
+        ("Dockerfile", format!("ARG VERSION={version}")),
+        (
+            "deploy/kubernetes/sidecar.yaml",
+            format!("image: sizegate:{version}"),
+        ),
+    ] {
+        let text = fs::read_to_string(programs::repo().join(path)).unwrap();
+        let mut lines = text.lines().map(str::trim);
+        assert!(lines.any(|found| found == line), "{path} lacks `{line}`");
+    }
+}
+
+/// Copies the files that the Dockerfile copies and lets Cargo load them, because the tests have no container engine.
 #[test]
 fn the_image_is_built_from_all_that_the_manifest_names() {
     let repo = programs::repo();
@@ -212,6 +231,10 @@ fn every_configuration_in_deploy_and_in_the_guide_is_accepted() {
         (
             "deploy/compose/sizegate.yaml",
             read("deploy/compose/sizegate.yaml"),
+        ),
+        (
+            "deploy/systemd/sizegate.yaml",
+            read("deploy/systemd/sizegate.yaml"),
         ),
         (
             "deploy/kubernetes/sidecar.yaml",

@@ -32,7 +32,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
-{{/* How many brokers nodeIds names: 0-9,1001-1003 is 13. */}}
+{{/* The number of broker IDs in nodeIds. For example, 0-9,1001-1003 has 13. */}}
 {{- define "sizegate.brokers" -}}
 {{- $count := 0 -}}
 {{- range splitList "," (toString .Values.listener.nodeIds) -}}
@@ -53,7 +53,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toJson $ports -}}
 {{- end -}}
 
-{{/* sizegate.yaml: what the values say, and .Values.config over it. */}}
+{{/* sizegate.yaml: the keys generated from the values, overridden by .Values.config. */}}
 {{- define "sizegate.config" -}}
 {{- $cluster := dict "bootstrap_servers" .Values.bootstrapServers -}}
 {{- if .Values.clusterTls.enabled -}}
@@ -100,7 +100,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toYaml (mustMergeOverwrite $made (deepCopy .Values.config)) -}}
 {{- end -}}
 
-{{/* Bytes of a size as sizegate (512MiB, 1gb) or Kubernetes (768Mi, 1G) writes it, or of a plain number. Empty if it is neither. */}}
+{{/*
+A checksum of the keys that need a restart. It is a pod annotation, so changing one of these keys starts a rolling
+update. The keys that are left out are the LIVE_KEYS of crates/config/src/reload.rs.
+*/}}
+{{- define "sizegate.restartChecksum" -}}
+{{- $config := omit (include "sizegate.config" . | fromYaml) "mode" "limits" "rules" "families" "ignore" "near_limit" "inspection" -}}
+{{- $claim := omit (default dict $config.claim_check) "keys" "store_options" "layout" "retention" "grace" "fallback" -}}
+{{- $admin := omit (default dict $config.admin) "peers" "token_file" "metrics_require_token" -}}
+{{- $telemetry := omit (default dict $config.telemetry) "histograms" "log_level" -}}
+{{- list (omit $config "claim_check" "admin" "telemetry") $claim $admin $telemetry | toJson | sha256sum -}}
+{{- end -}}
+
+{{/* Converts a sizegate size (512MiB, 1gb), a Kubernetes quantity (768Mi, 1G) or a number to bytes. Empty for anything else. */}}
 {{- define "sizegate.bytes" -}}
 {{- if kindIs "string" . -}}
 {{- $units := dict "" 1 "k" 1000 "m" 1000000 "g" 1000000000 "ki" 1024 "mi" 1048576 "gi" 1073741824 -}}
@@ -118,11 +130,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "sizegate.budget" -}}
 {{- $budget := default "512MiB" (default dict .Values.config.memory).budget -}}
 {{- if not (contains "${" (toString $budget)) -}}
-{{- include "sizegate.bytes" $budget | required (printf "config.memory.budget: %q is not a size: write it as 512MiB" (toString $budget)) -}}
+{{- include "sizegate.bytes" $budget | required (printf "config.memory.budget: %q is not a valid size; use a value such as 512MiB" (toString $budget)) -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The memory that the pod needs, by the formula in docs/sizing.md. An unknown budget counts as the default. */}}
+{{/* The memory that the pod needs, by the formula in docs/performance.md#memory. An unknown budget counts as the default. */}}
 {{- define "sizegate.memory" -}}
 {{- $budget := include "sizegate.budget" . | default 536870912 | int64 -}}
 {{- $held := mul $budget (ternary 1 2 (empty .Values.config.claim_check)) -}}
@@ -137,7 +149,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $budget := include "sizegate.budget" . -}}
 {{- $limitBytes := include "sizegate.bytes" (default "" $limit) -}}
 {{- if and $budget $limitBytes (lt (int64 $limitBytes) (add $budget 134217728)) -}}
-{{- fail (printf "resources.limits.memory %v is too little for config.memory.budget, which needs 128 MiB in addition: leave it out, which gives %s here, or lower the budget" $limit $needed) -}}
+{{- fail (printf "resources.limits.memory %v must be at least config.memory.budget plus 128 MiB; omit the limit to use %s, or lower the budget" $limit $needed) -}}
 {{- end -}}
 {{- range $kind := list "limits" "requests" -}}
 {{- $of := get $resources $kind -}}

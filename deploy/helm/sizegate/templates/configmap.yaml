@@ -4,6 +4,6 @@ metadata:
   name: {{ include "sizegate.fullname" . }}
   labels: {{- include "sizegate.labels" . | nindent 4 }}
 data:
-  # A change is reloaded by the running pods, but for keys that need a restart: their logs name those.
+  # Running pods reload this file. A change to a key that needs a restart starts a rolling update.
   sizegate.yaml: |
     {{- include "sizegate.config" . | nindent 4 }}

@@ -1,5 +1,5 @@
 {{- if and .Values.listener.sni.bootstrap (not .Values.listener.tls.secret) }}
-{{- fail "listener.sni needs listener.tls.secret: brokers are told apart by the name in the client's TLS hello" }}
+{{- fail "listener.sni requires listener.tls.secret, because sizegate selects the broker by the server name in the TLS handshake" }}
 {{- end }}
 apiVersion: apps/v1
 kind: Deployment
@@ -15,16 +15,16 @@ spec:
   strategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
-  # A replica that was ready and is not for a moment is not counted as one.
+  # A new pod must stay ready for this long before the rollout continues.
   minReadySeconds: 5
   template:
     metadata:
       labels:
         {{- include "sizegate.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{- end }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      annotations:
+        checksum/restart-config: {{ include "sizegate.restartChecksum" . | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{- end }}
     spec:
       serviceAccountName: {{ include "sizegate.serviceAccount" . }}
       automountServiceAccountToken: false
@@ -49,7 +49,7 @@ spec:
           args: [run, --drain-timeout, "{{ .Values.drainSeconds }}s"]
           env:
             - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}
-            # The image sets these two; an empty variable sets nothing, so the file's hold.
+            # The image sets these two variables. Empty values unset them, so that the configuration file applies.
             - {name: SIZEGATE__LISTENER__BIND, value: ""}
             - {name: SIZEGATE__ADMIN__BIND, value: ""}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{- end }}
@@ -71,7 +71,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
           lifecycle:
-            # Endpoints are told of the end while this sleeps, so no new client meets a closed port.
+            # The pod is removed from the Service during this delay, so new clients do not reach a closed port.
             preStop:
               sleep: {seconds: {{ .Values.preStopSeconds }}}
           resources: {{- include "sizegate.resources" . | nindent 12 }}
@@ -107,7 +107,7 @@ spec:
         {{- end }}
         {{- if .Values.adminSasl.mechanism }}
         - name: sasl
-          secret: {secretName: {{ required "adminSasl.secret" .Values.adminSasl.secret }}, defaultMode: 288}
+          secret: {secretName: {{ required "adminSasl.secret is required when adminSasl.mechanism is set" .Values.adminSasl.secret }}, defaultMode: 288}
         {{- end }}
         {{- with (default dict .Values.adminToken).secret }}
         - name: admin-token

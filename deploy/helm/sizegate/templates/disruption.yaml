@@ -6,7 +6,7 @@ metadata:
   labels: {{- include "sizegate.labels" . | nindent 4 }}
 spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
-  # Without Kafka no replica is ready; a node must be drained all the same.
+  # No replica is ready while Kafka is down. That must not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "sizegate.selector" . | nindent 6 }}

@@ -7,7 +7,7 @@ metadata:
     {{- include "sizegate.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{- end }}
 spec:
-  # The alerts say job="sizegate".
+  # The alert rules select job="sizegate".
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:
@@ -22,7 +22,7 @@ spec:
         type: Bearer
         credentials: {name: {{ .Values.adminToken.secret }}, key: token}
       {{- else if eq (toString (default dict .Values.config.admin).metrics_require_token) "true" }}
-      {{- fail "config.admin.metrics_require_token needs adminToken.secret, so that the ServiceMonitor can present the token" }}
+      {{- fail "config.admin.metrics_require_token requires adminToken.secret, so that the ServiceMonitor can present the token" }}
       {{- end }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}

@@ -22,7 +22,7 @@ spec:
       {{- with .Values.networkPolicy.monitoring }}
       from:
         {{- toYaml . | nindent 8 }}
-        # Replicas show each other (admin.peers).
+        # Each replica reads the status of the others (admin.peers).
         - podSelector:
             matchLabels: {{- include "sizegate.selector" $ | nindent 14 }}
       {{- end }}

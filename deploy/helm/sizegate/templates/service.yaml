@@ -16,12 +16,12 @@ spec:
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
   {{- end }}
   ports:
-    # Every broker's port leads to every replica: all of them know all brokers.
+    # Any replica can serve any broker's port.
     {{- range $name, $port := include "sizegate.ports" . | fromJson }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}, protocol: TCP}
     {{- end }}
 ---
-# For Prometheus, and for replicas that show each other (admin.peers): not part of the address that clients get.
+# A headless Service for Prometheus and for peer discovery (admin.peers). Clients do not use it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,7 +31,7 @@ metadata:
     app.kubernetes.io/component: metrics
 spec:
   clusterIP: None
-  # One that is not ready is what somebody wants to look at.
+  # Metrics and status are most useful when a pod is not ready.
   publishNotReadyAddresses: true
   selector: {{- include "sizegate.selector" . | nindent 4 }}
   ports:

@@ -1,4 +1,4 @@
-{{/* helm test: the config that was installed, against the cluster that it names. */}}
+{{/* `helm test` checks the installed configuration against the Kafka cluster. */}}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -26,7 +26,7 @@ spec:
     - name: check
       image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      # What does not go together is printed; only what is an error fails the test.
+      # All findings are printed, but only errors fail the test.
       args: [check, --cluster, --fail-on, error]
       env:
         - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}
@@ -68,7 +68,7 @@ spec:
     {{- end }}
     {{- if .Values.adminSasl.mechanism }}
     - name: sasl
-      secret: {secretName: {{ required "adminSasl.secret" .Values.adminSasl.secret }}, defaultMode: 288}
+      secret: {secretName: {{ required "adminSasl.secret is required when adminSasl.mechanism is set" .Values.adminSasl.secret }}, defaultMode: 288}
     {{- end }}
     {{- with (default dict .Values.adminToken).secret }}
     - name: admin-token
