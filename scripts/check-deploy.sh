@@ -216,7 +216,7 @@ CASES
   echo "The resources, network policy and admin token follow the values."
 }
 
-# What Helm takes as `config`, and what its schema refuses before anything is installed.
+# The chart's schema must reject an invalid `config` before anything is installed.
 check_schema() {
   local fine setting helm_says
   while read -r fine setting; do

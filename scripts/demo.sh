@@ -134,9 +134,9 @@ ticket() {
 sizegate offloaded the last record's value to a file. Kafka stores this ticket instead
 (sizegate claim inspect ladder.claims 0 0):
 
-$("$binary" claim inspect ladder.claims 0 0 --config "$1/sizegate.yaml" | fold -s -w "$(($(columns) - 4))" | sed 's/^/    /')
+$("$binary" claim inspect ladder.claims 0 0 --config "$1/sizegate.yaml" | sed 's/^/    /')
 
-    $(find "$1/claims" -type f -exec stat -c '%s bytes in %n' {} \;)
+    $(find "$1/claims" -type f -path '*/dt=*' -exec stat -c '%s bytes in %n' {} \;)
 TEXT
 }
 
@@ -163,9 +163,10 @@ TEXT
 # lose DIR   the object is deleted: where the record goes, and how it is brought back
 lose() {
   local object
-  object=$(find "$1/claims" -type f)
+  # The store also holds marker files, which are outside the dt= directories.
+  object=$(find "$1/claims" -type f -path '*/dt=*')
   mv "$object" "$1/aside"
-  # What was read a moment ago is still in its memory.
+  # Restart sizegate, because it has cached the object.
   end_process "$sizegate_pid"
   start_sizegate "$1"
   cat <<TEXT
