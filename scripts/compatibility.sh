@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# compatibility.sh [CLIENT...]   real clients through sizegate; writes the table in docs/compatibility.md
+# compatibility.sh [CLIENT...]   runs real clients through sizegate and writes the table in docs/compatibility.md
 #
-# Each sends a record, one that a rule refuses, and another, and reads what is there: twice what it sent well, once. Some
-# minutes, and clients that no test needs are fetched. With names only those run, and the table stays as it is.
-# SIZEGATE_BIN=… tries that program instead of building one.
+# Each client sends a valid record, an oversized one and another valid one, and must read back exactly the valid ones.
+# The run takes a few minutes and downloads additional clients. With CLIENT arguments, only those clients run and the
+# table is not rewritten. Set SIZEGATE_BIN to test an existing binary instead of building one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -11,7 +11,7 @@ broker=4.4.0
 dir=$(mktemp -d)
 python=$(scripts/python-env.sh)
 
-# one NAME VERSION COMMAND...   runs a client and keeps what it said
+# one NAME VERSION COMMAND...   runs a client and records its result
 wanted=("$@")
 one() {
   local name=$1 version=$2 topic out code=0
@@ -55,7 +55,7 @@ if [ -z "${SIZEGATE_BIN:-}" ]; then
 fi
 python2=$(python_venv kafka-python-2 tests/compatibility/python/kafka-python-2.txt)
 modules=$(npm_modules compatibility-node tests/compatibility/node)
-# @platformatic/kafka wants a Node.js of its own, which a script of the package `node` puts in its place.
+# @platformatic/kafka needs a newer Node.js, which the install script of the package `node` provides.
 [ -x "$modules/node/bin/node" ] || (cd "$modules/.." && npm rebuild node --loglevel error) >&2 </dev/null
 go=$(go_programs tests/compatibility/go)/compatibility
 cargo build --locked --quiet --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir target/compatibility </dev/null

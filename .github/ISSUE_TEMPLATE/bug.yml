@@ -1,41 +1,41 @@
-name: Something is wrong
-description: A wrong verdict, an error, a crash, a document that is not true
+name: Bug report
+description: Report incorrect behaviour, a crash or an error in the documentation
 labels: [bug]
 body:
   - type: markdown
     attributes:
-      value: A vulnerability belongs in a private security advisory, not here (SECURITY.md).
+      value: Report vulnerabilities in a private security advisory, not here. See SECURITY.md.
   - type: textarea
     id: what
     attributes:
       label: What happened, and what did you expect?
-      description: Sizes to the byte where you have them. An error message of sizegate's with its tail in brackets says most.
+      description: Include exact sizes and sizegate's full error message, with its bracketed fields.
     validations:
       required: true
   - type: textarea
     id: reproduce
     attributes:
-      label: How can it be seen again?
-      description: The smallest configuration (`/api/v1/config` shows the one in force, without secrets) and what was sent.
+      label: Steps to reproduce
+      description: Give a minimal configuration and describe what you sent. `/api/v1/config` shows the active configuration without secrets.
     validations:
       required: true
   - type: input
     id: version
     attributes:
-      label: sizegate --version
+      label: Output of sizegate --version
     validations:
       required: true
   - type: input
     id: kafka
     attributes:
-      label: Kafka's version
+      label: Kafka version
   - type: input
     id: client
     attributes:
-      label: Client library, its version and language
+      label: Client library, version and language
   - type: textarea
     id: log
     attributes:
-      label: Log, /api/v1/refusals, sizegate explain
-      description: They hold topic names, client ids, users and addresses. Remove what is not for the public.
+      label: Log, /api/v1/refusals or output of sizegate explain
+      description: These contain topic names, client ids, user names and addresses. Remove anything confidential.
       render: text

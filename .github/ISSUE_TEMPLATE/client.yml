@@ -1,21 +1,21 @@
-name: A client library behaves differently
-description: What a client did with a refusal, so that docs/clients.md can say so
+name: Client compatibility
+description: Report a client that handles refusals differently than docs/compatibility.md describes
 labels: [client]
 body:
   - type: input
     id: client
     attributes:
-      label: Client library, its version and language
+      label: Client library, version and language
     validations:
       required: true
   - type: textarea
     id: settings
     attributes:
-      label: Its settings that are not the default
+      label: Non-default client settings
   - type: textarea
     id: seen
     attributes:
-      label: What became of the refused batch, of its other records, and of the next send?
-      description: Does the broker's own refusal (without sizegate) end the same way?
+      label: What happened to the refused record, the rest of its batch and the next send?
+      description: Does the same happen when the broker refuses the batch, without sizegate?
     validations:
       required: true

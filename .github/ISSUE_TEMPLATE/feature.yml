@@ -1,12 +1,12 @@
-name: Something is missing
-description: What you want to do and cannot
+name: Feature request
+description: Describe something that you cannot do with sizegate
 labels: [enhancement]
 body:
   - type: textarea
     id: situation
     attributes:
       label: What are you trying to do?
-      description: The situation, with topics, sizes and clients. The solution can come later.
+      description: Describe the use case, including topics, sizes and clients. You do not need to propose a solution.
     validations:
       required: true
   - type: textarea

@@ -1,7 +1,7 @@
-"""Makes the table of docs/compatibility.md from what the clients said: RESULTS BROKER [DOCUMENT].
+"""Builds the client table of docs/compatibility.md. Arguments: RESULTS BROKER [DOCUMENT].
 
-A line of RESULTS is a client, its version, its exit code and what it printed, with tabs between. Fails where a client did
-not do what it should.
+Each line of RESULTS has a client, its version, its exit code and its output, separated by tabs. Exits with an error if a
+client did not produce, consume or report the refusal.
 """
 
 import json
@@ -25,18 +25,18 @@ for line in open(results, encoding="utf-8"):
     refusal, read = said["refusal"], said["read"].split()
     produced, consumed = code == "0", read == ["first", "last"]
     if "sizegate refused" in refusal:
-        shown = "its error message"
+        shown = "message"
     elif refusal:
-        shown = "an error without it"
+        shown = "code only"
     else:
         shown = "**none**"
-    after = said.get("after") or ("a new producer does" if said.get("is_dead") else yes("last" in read))
+    after = said.get("after") or ("with a new producer" if said.get("is_dead") else yes("last" in read))
     rows.append(f"| {client} | {version} | {yes(produced)} | {yes(consumed)} | {shown} | {after} |")
     if not (produced and consumed and refusal):
         failed.append(f"{client} {version}")
 table = "\n".join([
-    f"Through sizegate to Kafka {broker}:", "",
-    "| client library or framework | version | produces | consumes | shows of a refusal | works on afterwards |",
+    f"Results with Kafka {broker}:", "",
+    "| Client | Version | Produces | Consumes | Reports | Continues after a refusal |",
     "|---|---|---|---|---|---|", *rows,
 ])
 print(table)
@@ -46,4 +46,4 @@ if document:
     with open(document[0], "w", encoding="utf-8") as out:
         out.write(f"{before}{BEGIN}\n{table}\n{END}{rest.split(END)[1]}")
 if failed:
-    sys.exit("not as it should be: " + ", ".join(failed))
+    sys.exit("these clients failed: " + ", ".join(failed))

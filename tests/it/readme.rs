@@ -1,4 +1,4 @@
-//! What README and `docs/` show works as it is written there.
+//! The configurations, commands, links and file names in the documentation are valid.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -25,15 +25,17 @@ impl Document {
         self.path.strip_prefix(root).unwrap().display().to_string()
     }
 
-    /// The fenced blocks of a language, without their fences.
+    /// Returns the fenced blocks of a language, without their fences and their list item's indentation.
     pub fn blocks(&self, language: &str) -> Vec<String> {
         let mut blocks = Vec::new();
         let mut lines = self.text.lines();
         while let Some(line) = lines.next() {
             if line.trim() == format!("```{language}") {
+                let indent = &line[..line.len() - line.trim_start().len()];
                 let block: Vec<&str> = lines
                     .by_ref()
                     .take_while(|line| line.trim() != "```")
+                    .map(|line| line.strip_prefix(indent).unwrap_or(line))
                     .collect();
                 blocks.push(block.join("\n"));
             }
@@ -41,7 +43,7 @@ impl Document {
         blocks
     }
 
-    /// What stands in backticks within its lines, outside of fenced blocks.
+    /// Returns the inline code spans outside fenced blocks.
     fn spans(&self) -> Vec<&str> {
         let mut is_fenced = false;
         let mut spans = Vec::new();
@@ -54,7 +56,7 @@ impl Document {
         spans
     }
 
-    /// Each command line that it shows, in a block or in a span: no comment, no variables before it.
+    /// Returns the command lines in blocks and spans, without comments and leading variables.
     fn command_lines(&self) -> Vec<String> {
         let blocks = self.blocks("sh").join("\n");
         let spans = self.spans();
@@ -70,7 +72,7 @@ impl Document {
             .collect()
     }
 
-    /// Names that its headings can be linked by, as GitHub makes them.
+    /// Returns the anchors that GitHub generates for the headings.
     fn anchors(&self) -> Vec<String> {
         let headings = self.text.lines().filter(|line| line.starts_with('#'));
         headings
@@ -84,14 +86,16 @@ impl Document {
     }
 }
 
-pub fn readme() -> Document {
-    Document::read(programs::repo().join("README.md"))
+/// Reads a document by its path in the repository.
+pub fn document(path: &str) -> Document {
+    Document::read(programs::repo().join(path))
 }
 
 fn documents() -> Vec<Document> {
     let root = programs::repo();
-    let in_docs = std::fs::read_dir(root.join("docs")).unwrap();
-    let mut paths: Vec<PathBuf> = in_docs
+    let mut paths: Vec<PathBuf> = ["docs", "docs/reference"]
+        .into_iter()
+        .flat_map(|folder| std::fs::read_dir(root.join(folder)).unwrap())
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|ending| ending == "md"))
         .chain(
@@ -100,6 +104,7 @@ fn documents() -> Vec<Document> {
                 "CONTRIBUTING.md",
                 "SECURITY.md",
                 "ARCHITECTURE.md",
+                "benches/README.md",
             ]
             .map(|name| root.join(name)),
         )
@@ -111,10 +116,34 @@ fn documents() -> Vec<Document> {
 
 #[test]
 fn readme_is_short() {
-    assert!(readme().text.lines().count() <= 200);
+    assert!(document("README.md").text.lines().count() <= 200);
 }
 
-/// A block without a cluster shows a part: the shortest cluster is put before it.
+#[test]
+fn readme_links_to_every_page_of_the_manual() {
+    let readme = document("README.md");
+    for name in documents().iter().map(Document::name) {
+        let is_linked = readme.text.contains(&format!("]({name})"));
+        assert!(is_linked || !name.starts_with("docs/"), "{name}");
+    }
+}
+
+/// The guide's commands run against a real broker in `external::readme`.
+#[test]
+fn the_quick_start_uses_the_commands_of_the_getting_started_guide() {
+    let guide = document("docs/getting-started.md").blocks("sh").join("\n");
+    let readme = document("README.md").blocks("sh").join("\n");
+    let commands: Vec<&str> = readme
+        .lines()
+        .filter(|line| line.contains("--bootstrap-server"))
+        .collect();
+    assert_eq!(commands.len(), 3, "{commands:?}");
+    for command in commands {
+        assert!(guide.lines().any(|line| line == command), "{command}");
+    }
+}
+
+/// A block without `cluster` is a fragment, so the test prepends a minimal one.
 #[test]
 fn every_configuration_they_show_is_accepted() {
     let mut count = 0;
@@ -125,7 +154,7 @@ fn every_configuration_they_show_is_accepted() {
             let cluster = "cluster: {bootstrap_servers: [\"localhost:9092\"]}\n";
             let config = format!("{}{block}", if is_whole { "" } else { cluster });
             let folder = tempfile::tempdir().unwrap();
-            // The one file that a configuration shown needs to be there.
+            // The only file that the examples refer to.
             let key = folder.path().join("claim-k1");
             std::fs::write(&key, [7; 32]).unwrap();
             let config = config.replace("/run/secrets/claim-k1", &key.display().to_string());
@@ -217,7 +246,7 @@ fn every_link_leads_to_a_file_and_a_heading_that_are_there() {
     assert!(count > 30, "{count}");
 }
 
-/// Files of the repository that a span names, such as `tests/e2e/src/external/tls.rs`.
+/// Checks the repository paths in code spans, such as `scripts/reproduce.sh`.
 #[test]
 fn every_file_they_name_is_there() {
     const FOLDERS: [&str; 8] = [

@@ -130,7 +130,7 @@ def connect(folder):
         with open(path("in.txt"), "a", encoding="utf-8") as out:
             out.write(LINES[2] + "\n")
         read = eventually("the last line", lines)
-    return refusal, read, "with `errors.tolerance: all`, without what was refused; as it comes the task fails"
+    return refusal, read, "only with `errors.tolerance=all`, which skips the record"
 
 
 def mirror(folder, name, topic, **more):
@@ -164,7 +164,7 @@ def mirrormaker2(folder):
         eventually("its own refusal", lambda: "max.request.size" in java.said())
     with mirror(folder, "raised", own, b_producer_max_request_size=2_000_000):
         eventually("the large one", lambda: stored("a." + own))
-    return refusal, read, "with `errors.tolerance = all`, without what was refused; as it comes the task fails"
+    return refusal, read, "only with `errors.tolerance=all`, which skips the record"
 
 
 with tempfile.TemporaryDirectory() as work:

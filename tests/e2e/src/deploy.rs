@@ -224,7 +224,7 @@ fn the_image_is_built_from_all_that_the_manifest_names() {
 fn every_configuration_in_deploy_and_in_the_guide_is_accepted() {
     let read = |path: &str| fs::read_to_string(programs::repo().join(path)).unwrap();
     // The guide shows rules alone.
-    let guide = read("docs/operations.md");
+    let guide = read("docs/limits.md");
     let (_, shown) = guide.split_once("```yaml\n").expect("an example");
     let (rules, _) = shown.split_once("```").expect("its end");
     for (path, config) in [
@@ -241,7 +241,7 @@ fn every_configuration_in_deploy_and_in_the_guide_is_accepted() {
             block(&read("deploy/kubernetes/sidecar.yaml"), "sizegate.yaml"),
         ),
         (
-            "docs/operations.md",
+            "docs/limits.md",
             format!("cluster: {{bootstrap_servers: [b:9092]}}\n{rules}"),
         ),
     ] {

@@ -47,7 +47,7 @@ fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
 
 #[test]
 fn sixty_four_bombs_at_once_take_twice_the_budget_at_most() {
-    // What docs/operations.md gives a sidecar, which is then to do with 256 MiB in all.
+    // What docs/performance.md gives a sidecar, which is then to do with 256 MiB in all.
     const BUDGET: u64 = 128 << 20;
     let broker = Broker::sound(&topics());
     let mut sizegate = Sizegate::before(&broker.bootstrap())

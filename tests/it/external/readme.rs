@@ -1,4 +1,4 @@
-//! What README and `docs/` show works as it is written there.
+//! The commands of the getting-started guide, which the README repeats, work against a real broker.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,27 +8,27 @@ use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, eventually, http, ports, programs};
 
-use crate::readme::readme;
+use crate::readme::document;
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// What the quick start names, by the programs that stand in for it.
+/// The addresses in the guide, which the test replaces with its own.
 const KAFKA: &str = "localhost:9092";
 const SIZEGATE: &str = "localhost:19092";
 
-/// The block of the quick start that has this word.
+/// Returns the lines of the guide's first shell block that contains `word`.
 fn quick_start(word: &str) -> Vec<String> {
-    let blocks = readme().blocks("sh");
+    let blocks = document("docs/getting-started.md").blocks("sh");
     let block = blocks.iter().find(|block| block.contains(word));
-    let block = block.unwrap_or_else(|| panic!("README shows no {word}"));
+    let block = block.unwrap_or_else(|| panic!("the guide shows no {word}"));
     block.lines().map(str::to_owned).collect()
 }
 
-/// sizegate as the quick start starts it, but for its ports; and its admin server.
+/// Starts sizegate as the guide does, except for its ports, and returns it with its admin address.
 fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::SocketAddr) {
-    let lines = quick_start("target/release/sizegate run --bootstrap-servers");
+    let lines = quick_start("sizegate run --bootstrap-servers");
     let line = lines.last().unwrap();
     let line = line
-        .replace("target/release/sizegate", program())
+        .replace(" sizegate ", &format!(" {} ", program()))
         .replace(KAFKA, &kafka.bootstrap());
     let admin = format!("127.0.0.1:{}", first_port + 11);
     let mut command = Command::new("bash");
@@ -48,12 +48,12 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
     (sizegate, admin)
 }
 
-/// What a line of the quick start prints to both streams, with Kafka's own tool and the clients of the tests.
+/// Runs a line of the guide with Kafka's tools and the test clients, and returns its stdout and stderr.
 fn what_it_prints(line: &str) -> String {
     let python = programs::script("python-env.sh", &[]);
     let kcat = programs::script("kcat.sh", &[]);
     let folders = [python, kcat].map(|program| folder_of(&program));
-    // The console producer sends again what is not answered within 1.5 s, and would be refused twice.
+    // The console producer retries after 1.5 s without a response, and would then be refused twice.
     let script = format!(
         "kafka() {{ {} \"org.apache.kafka.tools.$@\"; }}\n\
          kafka-topics.sh() {{ kafka TopicCommand \"$@\"; }}\n\

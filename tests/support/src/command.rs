@@ -76,11 +76,12 @@ pub fn kafka_tool(line: &str) -> Ran {
     ran
 }
 
-/// `docs/limits.md` has this output of a command, as it is.
+/// Asserts that the guide to limits or to families quotes this output of a command exactly.
 pub fn docs_show(output: &str) {
-    let docs = std::fs::read_to_string(programs::repo().join("docs/limits.md")).unwrap();
+    let guides = ["docs/limits.md", "docs/families.md"];
+    let docs = guides.map(|path| std::fs::read_to_string(programs::repo().join(path)).unwrap());
     assert!(
-        docs.contains(output.trim_end()),
-        "docs/limits.md does not show:\n{output}"
+        docs.iter().any(|text| text.contains(output.trim_end())),
+        "none of {guides:?} shows:\n{output}"
     );
 }

@@ -26,7 +26,7 @@ import org.apache.kafka.streams.kstream.Produced;
 
 /**
  * What an application of Kafka Streams does through the proxy: of three records it makes three, of which the second is refused.
- * First as it comes, then with a handler that goes on. {@code bootstrap= topic=}. One line.
+ * Runs with the default handler, then with one that skips the record. {@code bootstrap= topic=}. One line.
  */
 public final class CompatibilityStreams {
     /** Goes on without what was refused. */
@@ -75,7 +75,7 @@ public final class CompatibilityStreams {
             // Not in one batch with the large one: Java cannot take the two apart when the second has but some bytes.
             send(given, "last");
             Cli.line("refusal", stopped.get().contains("sizegate refused") ? refusal : stopped.get(), "read", read(topic), "after",
-                "with a ProductionExceptionHandler that resumes; as it comes the application stops");
+                "only with a `ProductionExceptionHandler` that skips the record");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The memory formula of `docs/sizing.md` holds when uploads stall, and the systemd unit follows it.
+//! The memory formula of `docs/performance.md` holds when uploads stall, and the systemd unit follows it.
 
 use sizegate_config::Overrides;
 use sizegate_test_support::programs;

@@ -47,7 +47,7 @@ impl Client {
     }
 }
 
-/// librdkafka sends records again under a new epoch after a refusal while connections die (docs/clients.md): the one that is
+/// librdkafka sends records again under a new epoch after a refusal while connections die (docs/compatibility.md): the one that is
 /// refused promises nothing, and the one that promises is never refused.
 pub const WRITERS: [Writer; 8] = [
     Writer {
