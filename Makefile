@@ -1,6 +1,6 @@
 # Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-fast update-surface update-reference stress soak compatibility lint lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-fast update-surface update-reference stress soak compatibility compat lint lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy image bench screenshots fmt clean-cache
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
@@ -41,6 +41,9 @@ soak: ## Run clients for an hour while brokers and proxies fail and limits chang
 
 compatibility: ## Test many client versions and update the table in docs/compatibility.md
 	@scripts/compatibility.sh
+
+compat: ## type-check the main.rs, tests and benches of earlier releases against the library
+	@scripts/compat.sh
 
 lint: ## Check the Rust code with rustfmt and Clippy
 	cargo fmt --all --check

@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sizegate_net::{TlsPeer, tls_reason};
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
@@ -40,7 +41,15 @@ impl OpenConnection {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         if !self.is_reported {
-            self.shared.metrics.connection_closed("internal_error");
+            // A session that outlasts the drain timeout is dropped with its worker.
+            let is_cut_off =
+                self.shared.is_draining.load(Ordering::Relaxed) && !std::thread::panicking();
+            let reason = if is_cut_off {
+                Close::Shutdown.label()
+            } else {
+                "internal_error"
+            };
+            self.shared.metrics.connection_closed(reason);
             if std::thread::panicking() {
                 tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; the lines before this one say where");
             }
