@@ -46,7 +46,7 @@ pub use self::family_view::{FamilyView, FixView, GapView, MemberView};
 pub use self::listener::{BoundSockets, Listeners};
 pub use self::readiness::Readiness;
 use self::threads::Threads;
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The time that shutdown waits for the threads to exit. A thread that is still busy exits on its own afterwards.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(250);

@@ -14,8 +14,8 @@ use sizegate_protocol::wire::api;
 use sizegate_protocol::wire::api::FrameHead;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::Shared;
 use crate::pipeline::RESPONSE_HEAD_BYTES;
+use crate::shared::Shared;
 
 /// Candidates that one connection tries. The health check tries all, and puts one that serves Metadata first.
 const MAX_CANDIDATES: usize = 6;

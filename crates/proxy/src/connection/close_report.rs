@@ -9,8 +9,9 @@ use std::sync::atomic::Ordering;
 use sizegate_net::{TlsPeer, tls_reason};
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
 
+use crate::client::ClientInfo;
 use crate::pipeline::Close;
-use crate::{ClientInfo, Shared};
+use crate::shared::Shared;
 
 /// A guard that counts a connection as open. If it is dropped without a reported reason, the session has panicked,
 /// which affects only that connection.

@@ -18,9 +18,9 @@ use sizegate_protocol::wire::api::FrameHead;
 use super::bootstrap::{self, Connected};
 use super::splice;
 use super::write_queue::WriteQueue;
-use crate::Shared;
 use crate::advertised::Route;
 use crate::pipeline::{Close, Context};
+use crate::shared::Shared;
 
 /// The time allowed for connecting, across all addresses that are tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -13,7 +13,12 @@ use sizegate_telemetry::log::{CloseLog, OffloadLog, RefusalLog};
 use sizegate_telemetry::{LiveState, Metrics};
 use tokio::sync::Semaphore;
 
-use crate::{Advertised, Budget, Claims, FamilyLock, RefusalTopic, Shared};
+use crate::advertised::Advertised;
+use crate::budget::Budget;
+use crate::claims::Claims;
+use crate::family_lock::FamilyLock;
+use crate::refusal_topic::RefusalTopic;
+use crate::shared::Shared;
 
 /// The maximum number of concurrent cluster lookups for requests that set topic configs. Each lookup opens a connection
 /// to every broker.

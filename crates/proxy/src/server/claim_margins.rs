@@ -12,7 +12,7 @@ use sizegate_policy::findings::Commands;
 use sizegate_policy::findings::claims::required_retention;
 use tokio_util::sync::CancellationToken;
 
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The interval between updates. Retention settings rarely change, and margins are measured in days.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

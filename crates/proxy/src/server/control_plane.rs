@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::threads::Threads;
 use super::{claim_margins, families};
-use crate::Shared;
+use crate::shared::Shared;
 
 /// Keeps the topics, limits and families in `shared` up to date until `shutdown` is cancelled.
 ///

@@ -13,7 +13,7 @@ use sizegate_policy::Policy;
 use tokio_util::sync::CancellationToken;
 
 use super::family_gaps::Misalignment;
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The delay after a topic change, because topics are often created in bursts.
 const DEBOUNCE: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, MAX_MESSAGE_BYTES,
 use sizegate_telemetry::FamilyAlignment;
 
 use super::family_view::{FamilyView, FixView, GapView, MemberView};
-use crate::Shared;
+use crate::shared::Shared;
 
 impl Shared {
     fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {

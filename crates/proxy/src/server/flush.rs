@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, timeout};
 
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The interval between summaries of repeated log lines.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);

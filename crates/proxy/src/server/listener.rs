@@ -15,9 +15,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::advertised::Route;
+use crate::client::ClientInfo;
 use crate::connection::{Session, close_report};
 use crate::pipeline::Close;
-use crate::{ClientInfo, Shared};
+use crate::shared::Shared;
 
 /// Sockets that are bound but do not accept connections yet.
 pub struct Listeners {

@@ -7,7 +7,7 @@ use sizegate_cluster::Topic;
 use sizegate_policy::{LearnedBatchLimit, Limit, TopicPolicy};
 use sizegate_telemetry::{FamilyAlignment, LiveState};
 
-use crate::Shared;
+use crate::shared::Shared;
 
 impl LiveState for Shared {
     fn has_topic(&self, topic: &str) -> bool {

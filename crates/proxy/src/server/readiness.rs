@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::Shared;
+use crate::shared::Shared;
 
 /// The result of a readiness check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -30,7 +30,7 @@ pub(super) struct StuckDetector {
 
 /// The history of one partition on one connection.
 #[derive(Debug, Default)]
-pub(in crate::fetch) struct PartitionHistory {
+pub(crate) struct PartitionHistory {
     pass: ReadPass,
     /// Whether the consumer has just started at or returned to its offset, and has not been served a large batch since.
     awaits_large: bool,

@@ -17,8 +17,8 @@ use sizegate_ticket::fallback_record::ERROR;
 use sizegate_ticket::{Delivery, FailureClass, deliver, encoded_header};
 
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
+use super::job::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use super::scan::ScannedBatch;
-use super::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use crate::claims::{ClaimTopic, RecordId};
 use crate::shared::Shared;
 

@@ -12,66 +12,15 @@ use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::fetch_response::{AbortedTransaction, FetchResponseLayout};
 use sizegate_protocol::wire::record_batch::{LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
-use sizegate_ticket::{MAX_SEARCHED_BYTES, SearchResult, search};
+use sizegate_ticket::{MAX_SEARCHED_BYTES, search};
 use tokio::time::Instant;
 
+use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, TicketSign};
 use super::request::TrackedFetch;
 use super::transactions::Transactions;
-use super::{Deadlines, Job};
-use crate::claims::{BatchId, ClaimTopic, TicketFreeBatches};
+use crate::claims::{BatchId, TicketFreeBatches};
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
-
-/// A partition that may contain tickets.
-#[derive(Debug)]
-pub(crate) struct CandidatePartition {
-    /// The index of the partition entry in the response.
-    pub(super) entry: usize,
-    /// The topic as the response names it, and the partition's number.
-    pub(super) key: (OwnedKey, i32),
-    /// `None` if the topic id is unknown.
-    pub(super) topic: Option<Arc<ClaimTopic>>,
-    /// The requested offset.
-    pub(super) offset: i64,
-    /// The client's limit for the partition.
-    pub(super) max_bytes: i32,
-    pub(super) batches: Vec<CandidateBatch>,
-}
-
-/// A batch in the response.
-#[derive(Debug)]
-pub(super) struct CandidateBatch {
-    pub range: Range<usize>,
-    pub header: Option<BatchHeader>,
-    pub kind: TicketSign,
-}
-
-/// The evidence of tickets in a batch.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum TicketSign {
-    /// The batch has no tickets, or none that the consumer will read.
-    Absent,
-    /// The header's name occurs in the batch, and opening it takes `decoded_bytes` of memory.
-    Marked { decoded_bytes: u64 },
-    /// The batch is compressed and has not been searched.
-    Unsearched(BatchId),
-}
-
-impl From<SearchResult> for TicketSign {
-    fn from(search: SearchResult) -> Self {
-        match search {
-            SearchResult::Found { decoded_bytes } => Self::Marked { decoded_bytes },
-            SearchResult::Absent | SearchResult::Incomplete => Self::Absent,
-        }
-    }
-}
-
-impl CandidatePartition {
-    fn may_have_tickets(&self) -> bool {
-        let mut kinds = self.batches.iter().map(|batch| batch.kind);
-        kinds.any(|kind| !matches!(kind, TicketSign::Absent))
-    }
-}
 
 /// Returns the partitions that may contain tickets, in the order in which they are served, and the entries with records
 /// of topics that are not known to hold tickets.

@@ -11,8 +11,8 @@ use sizegate_store::{Failure, PendingValue, ReadProgress, ValueReader, WantedVal
 use sizegate_ticket::offset_delta;
 use uuid::Uuid;
 
+use super::job::{Job, MAX_RESPONSE_BYTES};
 use super::scan::{OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
-use super::{Job, MAX_RESPONSE_BYTES};
 use crate::claims::{FallbackWriter, RecordId};
 
 /// One response may use the memory for values divided by this.

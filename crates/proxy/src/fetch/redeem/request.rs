@@ -153,14 +153,14 @@ impl TrackedFetch {
 
 /// The redemption state that one connection keeps between requests.
 #[derive(Debug, Default)]
-pub(in crate::fetch) struct RedeemState {
+pub(crate) struct RedeemState {
     classification: Classification,
     queue: Arc<Mutex<PartitionQueue>>,
 }
 
 impl RedeemState {
     /// Returns what is needed to handle the response to a request. `partitions` is the session after that request.
-    pub(in crate::fetch) fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         layout: &FetchRequestLayout,
         version: i16,

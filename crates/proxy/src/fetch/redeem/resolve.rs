@@ -14,8 +14,8 @@ use sizegate_store::{Failure, PendingValue, ValuePin, WantedValue};
 use sizegate_ticket::{FailureClass, OpenBatch, fallback_record};
 
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
+use super::job::{Deadlines, Job};
 use super::scan::{ScannedBatch, TicketStatus};
-use super::{Deadlines, Job};
 use crate::claims::{ClaimTopic, FallbackWrite, RecordId};
 use crate::shared::Shared;
 

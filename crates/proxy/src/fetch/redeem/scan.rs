@@ -20,8 +20,7 @@ use sizegate_ticket::{
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::candidates::{CandidateBatch, CandidatePartition, TicketSign};
-use super::{Job, MAX_RESPONSE_BYTES};
+use super::job::{CandidateBatch, CandidatePartition, Job, MAX_RESPONSE_BYTES, TicketSign};
 use crate::claims::{ClaimTopic, Claims};
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
