@@ -1,174 +1,156 @@
-# sizegate: every key there is, with its default.
+# yaml-language-server: $schema=sizegate.schema.json
 #
-# Copy what you change; leave the rest out. A working config is three lines: config/minimal.yaml.
-# A worked example with limits for one team's topics: config/libraryd.yaml.
+# Every sizegate configuration key. Copy the ones that you want to change and omit the rest.
+# minimal.yaml is the smallest working configuration, and libraryd.yaml is an example with rules.
 #
-#   sizegate check --config FILE     says what is wrong with a config, or what it means
-#   sizegate run --config FILE       runs it
+#   sizegate check --config FILE     validates a configuration and summarises it
+#   sizegate run --config FILE       starts the proxy
 #
-# How to read this file
-#   A line that is switched on shows a default (but for cluster.bootstrap_servers, which has none).
-#   A line that begins with `#` and no space is a key that is off: remove the `#` to switch it on.
-#   [live]: a running process reloads the key, on SIGHUP or when the file changes. All else needs a
-#   restart; the log says so by name.
+# Conventions in this file
+#   An active line shows the key's default, except for cluster.bootstrap_servers, which has none.
+#   A line that starts with `#` and no space shows an optional key with an example. Remove the `#` to use it.
+#   [live] marks keys and sections that are reloaded on SIGHUP or when the file changes. Others need a restart.
 #
-# How to write values
-#   Sizes     65536, 1_000_000, 64KiB, 1.5MiB, 1GiB or 1Gi (powers of 1,024), 1KB, 1MB, 1GB (powers of 1,000).
-#             A fraction of a byte is dropped.
-#   Times     500ms, 30s, 10m, 1h, 1d, 1h30m
-#   Variables ${NAME} takes an environment variable in any value, and ${NAME:-DEFAULT} a default if it is unset
-#             or empty ($${ is a plain ${). In brackets it is quoted: ["${HOST}:9092"].
-#   Secrets   password: ${KAFKA_PASSWORD} or password_file: FILE. A byte order mark and trailing line ends are
-#             not part of a secret. A changed password_file, token_file or store option file triggers a reload.
-#   Anchors   &name, *name and `<<: *name` share values. Together they may expand to 250,000 values.
-#   Files     are looked up from the working directory of the process, if they are not absolute.
-#   Overrides Every key can be set by the environment: SIZEGATE__ and its path, joined by two underscores;
-#             a key of a list's entry only if the file has that entry.
-#             SIZEGATE__LISTENER__BIND=0.0.0.0:19092
-#             SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS=kafka-1:9092,kafka-2:9092
-#             SIZEGATE__RULES__0__ACTION=observe      (the first rule of the file)
-#             An empty variable sets nothing.
+# Values
+#   Sizes        65536, 64KiB, 1.5MiB, 1MB
+#   Durations    500ms, 30s, 10m, 1h30m, 16d
+#   Variables    ${NAME} or ${NAME:-DEFAULT}. Quote them inside brackets: ["${HOST}:9092"]
+#   Environment  SIZEGATE__LISTENER__BIND=0.0.0.0:19092 overrides listener.bind, and so on for every key.
 #
-# Unknown or doubled keys, wrong values and contradictions are refused at start, all in one go, with line,
-# key, what is allowed and what you may have meant.
+# docs/reference/configuration.md has the full syntax. Its tables are generated from the comments in this file.
 
-# ---------------------------------------------------------------------------------------------------------
-# The Kafka cluster behind the proxy
-# ---------------------------------------------------------------------------------------------------------
+# The Kafka cluster behind the proxy.
 cluster:
-  # Brokers to begin with, tried in order; the others are learned from them. The only key without a default.
-  # `sizegate run --bootstrap-servers HOST:PORT,…` sets it too. A prefix such as PLAINTEXT:// or SASL_SSL://
-  # is accepted if it agrees with `tls`.
+  # Required. The brokers to contact first, in order. sizegate discovers the others from them. A prefix such as
+  # `SASL_SSL://` is accepted if it agrees with `tls`. The flag `--bootstrap-servers` overrides this key.
   bootstrap_servers: [localhost:9092]
 
-  # TLS to the brokers. Present, even as `tls: {}`: TLS with the CAs of the system. Absent: plaintext.
+  # Enables TLS to the brokers. `tls: {}` trusts the system's CAs. Omit the section for plaintext.
   #tls:
-    # Trusted CAs instead of the system's, PEM.
+    # A PEM file of CAs to trust instead of the system's.
     #ca_file: /etc/sizegate/brokers-ca.pem
-    # A client certificate and its key, for brokers with ssl.client.auth. Both or neither, PEM. It is presented on
-    # every client's connection, so without SASL each client has this certificate's permissions. A certificate for
-    # sizegate alone belongs in cluster.admin.tls.
+    # A PEM client certificate, for brokers that set `ssl.client.auth`. It is presented on every client's broker
+    # connection, so without SASL every client has this certificate's permissions. Put a certificate for sizegate's
+    # own use in `cluster.admin.tls`.
     #cert_file: /etc/sizegate/client.pem
+    # The unencrypted PEM private key of `cert_file`. Set both or neither.
     #key_file: /etc/sizegate/client-key.pem
-    # The name to verify in the brokers' certificates, where it is not the host that is connected to.
+    # The name to verify in the brokers' certificates. Defaults to the host that sizegate connects to.
     #server_name: kafka.internal
 
-  # The control plane: one connection of our own that learns topics and their limits. Clients' connections
-  # bring their own credentials and pass through as they are.
+  # The control plane: sizegate's own connection, which reads topics and their limits. Commands such as
+  # `check --cluster` use it too. Clients authenticate with their own credentials.
   admin:
-    # Needs Describe and DescribeConfigs on topics and the cluster. Without these ACLs (or without sasl,
-    # where the cluster asks for it) limits that are `inherit` are not known: the brokers judge those.
+    # The control plane's SASL login. It needs Describe and DescribeConfigs on the topics and the cluster. Without
+    # these permissions, `inherit` limits are unknown and only the brokers enforce them.
     #sasl:
-      # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
+      # Required. The SASL mechanism.
       #mechanism: SCRAM-SHA-512
+      # Required. The user name.
       #username: sizegate
-      # One of the two: a file, or `password: ${KAFKA_PASSWORD}`. The file is [live].
+      # A file that contains the password. Set either this key or `password`. [live]
       #password_file: /run/secrets/sizegate-password
+      # The password, usually taken from an environment variable.
       #password: ${KAFKA_PASSWORD}
-    # The control plane's own client certificate and key, PEM. The control plane and commands such as `check --cluster`
-    # present it instead of cluster.tls.cert_file; clients' connections never do. Needs cluster.tls.
+    # The control plane's client certificate. It replaces `cluster.tls.cert_file` on sizegate's own connections and
+    # is never presented for clients. Requires `cluster.tls`.
     #tls:
+      # Required. The PEM certificate chain.
       #cert_file: /etc/sizegate/control-plane.pem
+      # Required. The unencrypted PEM private key.
       #key_file: /etc/sizegate/control-plane-key.pem
-    # How often topics and limits are read again. A limit is read on demand too: no record is refused by a
-    # limit learned more than 5 ms ago.
+    # How often to refresh topics and their limits. sizegate also refreshes a limit before it refuses a record, unless
+    # it read that limit in the last 5 ms.
     refresh_interval: 30s
 
-# ---------------------------------------------------------------------------------------------------------
-# Where clients connect, and what they are told
-# ---------------------------------------------------------------------------------------------------------
+# Where clients connect, and the broker addresses that they receive.
 listener:
-  # Clients' bootstrap.servers. An IP address and a port; 0.0.0.0 or [::] is every interface.
+  # The address for clients' `bootstrap.servers`. Use `0.0.0.0` or `[::]` to listen on all interfaces.
   bind: 127.0.0.1:19092
 
-  # Kafka tells its clients where each broker is. They are told this host, and a port for each broker:
+  # The host name that clients receive for every broker.
   advertised_host: localhost
+  # Gives each broker its own port on the IP address of `bind`.
   node_ports:
-    # The broker with the n-th of node_ids is at port first + n, on the address of `bind`. If left out, first
-    # is the port after `bind`'s.
+    # The port of the first broker in `node_ids`. The others follow in order. Defaults to the port of `bind` plus one.
     first: 19093
-    # Broker ids (KRaft: node.id) and ranges of them, such as 0-9,1001-1003. A broker whose id is not here
-    # cannot be reached through the proxy: it is then not ready, and the log names the id and this key.
-    # Append ids at the end: those before keep their ports.
+    # Every broker id (`node.id`) that the cluster may ever have. Clients cannot reach a broker that is not listed,
+    # and the log names its id. Append new ids at the end, so that the existing brokers keep their ports.
     node_ids: 0-9
 
-  # Or, instead of advertised_host and node_ports: one port for all brokers, told apart by the name in the
-  # client's TLS hello. Needs listener.tls with a certificate for all these names (usually a wildcard), and
-  # a DNS entry for each (usually a wildcard too).
+  # Serves all brokers on one port and selects the broker by TLS server name (SNI). Replaces `advertised_host` and
+  # `node_ports`. Requires `listener.tls`, and a certificate and DNS records (usually wildcards) for all names.
   #sni:
-    # The name in clients' bootstrap.servers.
+    # Required. The host name in clients' `bootstrap.servers`.
     #bootstrap: kafka.example.com
-    # A broker's name; {node_id} is its id.
+    # Required. The host name of a broker, in which `{node_id}` stands for its id.
     #node: "b{node_id}.kafka.example.com"
-    # The port clients are told: `bind`'s if left out; another where a load balancer stands in front.
+    # The port that clients receive, such as a load balancer's. Defaults to the port of `bind`.
     #advertised_port: 9092
 
-  # TLS to clients. Absent: plaintext.
+  # Enables TLS for clients. Omit the section for plaintext. When the content of any certificate or key file changes,
+  # here or under `cluster`, new connections use it without a restart.
   #tls:
-    # Certificate chain and private key, PEM. Files that change are read again, for connections from then on;
-    # so are those of cluster.tls and cluster.admin.tls.
+    # Required. The PEM certificate chain.
     #cert_file: /etc/sizegate/tls.pem
+    # Required. The unencrypted PEM private key.
     #key_file: /etc/sizegate/tls-key.pem
-    # Present: clients must bring a certificate by one of these CAs (mTLS).
+    # Requires clients to present a certificate from one of the CAs in this PEM file (mutual TLS).
     #client_ca_file: /etc/sizegate/clients-ca.pem
 
-  # Gate `frame`: a whole request above this is not kept. The default is the broker's own
-  # socket.request.max.bytes. At most memory.budget; 1KiB to 2GiB - 1.
+  # The `frame` gate: the maximum size of a whole request. The default matches Kafka's default
+  # `socket.request.max.bytes`. It must not exceed `memory.budget`.
   frame_bytes: 100MiB
-  # Client connections at once; more are turned away.
+  # The maximum number of client connections. sizegate lowers it if the file descriptor limit is too small.
   max_connections: 10000
-  # A connection without traffic for this long is closed. The brokers' own connections.max.idle.ms is 10m. Time in
-  # which the client waits for sizegate does not count, and a broker has 30 s for a response, however short this is.
+  # Closes a connection that has had no traffic for this long, like the brokers' `connections.max.idle.ms`. Time spent
+  # waiting for sizegate does not count, and a broker always has 30 seconds to respond.
   idle_timeout: 10m
 
-# ---------------------------------------------------------------------------------------------------------
-# What is refused
-# ---------------------------------------------------------------------------------------------------------
-
-# enforce, or observe: count and log what would be refused, refuse nothing. Begin with observe on a cluster
-# you do not know. [live]
+# `enforce` refuses violations. `observe` counts and logs them, but forwards everything. Start with `observe` on a
+# cluster whose traffic you do not know. [live]
 mode: enforce
 
-# Limits for a topic that no rule names, and for what a rule leaves out. A size over its limit is refused;
-# one equal to it passes. A limit that is left out is none; 0 is refused, as it would refuse everything. [live]
+# Default limits. They apply to topics that no rule matches, and to gates that a rule does not set. A size equal to its
+# limit passes, and a gate without a limit is not checked. [live]
 limits:
-  # Gate `batch`: wire bytes of one partition's record batch, its 61-byte header included: exactly what the
-  # broker compares with max.message.bytes.
-  #   inherit  the topic's own max.message.bytes, learned live, with the broker's default behind it
-  #   a size   this, or the topic's own where that is smaller
-  #   none     no limit of ours: the broker judges
+  # The `batch` gate: the wire size of one partition's record batch, including its 61-byte header. This is the size that
+  # the broker compares with `max.message.bytes`. `inherit` uses the topic's effective `max.message.bytes`, a size
+  # applies if it is smaller than that, and `none` leaves the check to the broker.
   batch_bytes: inherit
-  # Gate `uncompressed`: the batch after decompression: what consumers must hold.
+  # The `uncompressed` gate: the size of a batch after decompression, which consumers must hold in memory.
   #uncompressed_bytes: 4MiB
-  # Gate `record`: one record as encoded (key, value, headers and a few bytes).
+  # The `record` gate: the encoded size of one record, including its key, value, headers and framing.
   #record_bytes: 64KiB
-  # Gate `estimate`: what a Java producer would compare with its max.request.size for the record.
+  # The `estimate` gate: the record size that a Java producer compares with its `max.request.size`.
   #estimate_bytes: 1MiB
-  # Gates `key`, `value`, `headers`: parts of one record; headers are all names and values together.
+  # The `key` gate: the size of one record's key.
   #key_bytes: 4KiB
+  # The `value` gate: the size of one record's value.
   #value_bytes: 64KiB
+  # The `headers` gate: the total size of one record's header names and values.
   #headers_bytes: 16KiB
-  # Gate `ratio`: uncompressed / wire, of batches above 1 MiB uncompressed: decompression bombs.
+  # The `ratio` gate, which stops decompression bombs: the uncompressed size divided by the wire size. It applies to
+  # batches above 1 MiB uncompressed.
   #ratio: 100
 
-# Rules: the first whose `topics` match is the topic's; what it leaves out comes from `limits`. [live]
+# Limits and actions for specific topics. The first rule that matches applies. [live]
 #rules:
-    # One word, unique: every refusal, metric and log line names it.
+    # Required. A unique name, which appears in refusal messages and logs. The name `limits` is reserved.
   #- name: orders
-    # A name, a glob (`*` any letters, `?` any one), or a /regular expression/ for the whole name.
+    # Required. The topics that the rule matches. Each pattern must match the whole name.
     #topics: ["orders", "orders.*", "/(eu|us)-orders-[0-9]+/"]
-    # Narrows the rule to some clients, so that one producer can be let through while others are held (or the
-    # reverse): every list that is written here must contain a match. Names, globs or /regular expressions/. For
-    # everybody if left out. A client chooses its own client_id and software: this is a courtesy, no protection.
+    # Restricts the rule to some clients. Every list that is set must contain a match. Clients choose their own id and
+    # library name, so this is not access control.
     #clients:
-      # Their client.id.
+      # Matches the `client.id`.
       #client_ids: ["checkout-*"]
-      # The user name of SASL PLAIN or SCRAM, once the broker accepted it; unknown with other mechanisms.
+      # Matches the user name of a SASL PLAIN or SCRAM login that the broker has accepted, without `User:`. Clients that
+      # use another mechanism never match.
       #principals: ["billing"]
-      # The client library's name and version as clients tell them: apache-kafka-java/4.3.0,
-      # confluent-kafka-python/2.16.1-rdkafka-…
+      # Matches the library name and version that the client reports, such as `apache-kafka-java/4.3.0`.
       #software: ["apache-kafka-java/*"]
-    # As in `limits` above, every key of it. `none` lifts what `limits` sets there, for the rule's topics.
+    # The rule's limits. A key that is omitted comes from the top-level `limits`, and `none` disables that limit.
     #limits:
       #batch_bytes: inherit
       #uncompressed_bytes: 4MiB
@@ -178,163 +160,175 @@ limits:
       #value_bytes: 64KiB
       #headers_bytes: 16KiB
       #ratio: 100
-    # What CreateTopics, AlterConfigs and IncrementalAlterConfigs may set for these topics (gate config). Whatever
-    # breaks it is refused with POLICY_VIOLATION for that topic alone, a deleted override by what then is inherited.
+    # The `config` gate: the values that CreateTopics, AlterConfigs and IncrementalAlterConfigs may set for these
+    # topics. Only the violating topic is refused, with `POLICY_VIOLATION (44)`. When a request deletes an override,
+    # sizegate checks the value that the topic would inherit.
     #topic_config:
-      # Each with min, max, or both.
-      #max_message_bytes: {min: 64KiB, max: 10MiB}
-      #segment_bytes: {min: 16MiB, max: 1GiB}
-      # Of producer, uncompressed, gzip, snappy, lz4, zstd.
+      # Bounds for `max.message.bytes`. Set `min`, `max` or both.
+      #max_message_bytes:
+        # The smallest allowed value.
+        #min: 64KiB
+        # The largest allowed value.
+        #max: 10MiB
+      # Bounds for `segment.bytes`. Set `min`, `max` or both.
+      #segment_bytes:
+        # The smallest allowed value.
+        #min: 16MiB
+        # The largest allowed value.
+        #max: 1GiB
+      # The allowed values of `compression.type`.
       #compression_type: [producer, zstd, lz4]
-      # Hold the brokers' own message.max.bytes, log.segment.bytes and compression.type, which topics inherit, to
-      # the same.
+      # Applies the same restrictions to the broker defaults that topics inherit: `message.max.bytes`,
+      # `log.segment.bytes` and `compression.type`.
       #brokers: false
-    # What large batches must come with (gate codec); refused with POLICY_VIOLATION unless error_code says otherwise.
+    # The `codec` gate: requires compression for large batches.
     #codecs:
-      # Of none, gzip, snappy, lz4, zstd.
+      # Required. The allowed codecs.
       #allow: [zstd, lz4, snappy]
-      # Up to so many uncompressed bytes a batch may come as it likes (64KiB by default).
+      # Batches of up to this uncompressed size may use any codec.
       #above: 64KiB
-      # A batch that the fastest of these codecs would not make smaller may come as it likes (the default).
+      # Exempts a batch if the fastest allowed codec shrinks a sample of it by less than 5%.
       #unless_incompressible: true
-    # reject (the default); observe: count and log what would be refused, and forward it; offload: move large values
-    # to the object store of `claim_check` and forward tickets; or redeem: like reject, for a topic that still holds
-    # tickets.
+    # How to handle a violation. `reject` (the default; `refuse` is an alias) refuses the batch. `observe` counts and
+    # logs the violation, and forwards the batch. `offload` moves large values to the store in `claim_check` and forwards
+    # tickets. `redeem` refuses like `reject`, for a topic that still holds tickets.
     #action: offload
-    # With `action: offload` or `redeem` only.
+    # Claim check settings, for the actions `offload` and `redeem` only.
     #offload:
-      # Values larger than this go to the store; then the largest of those left, until the batch fits.
+      # Offloads every value above this size. If the batch is still too large, the largest remaining values follow until
+      # it fits.
       #above: 64KiB
-      # refuse (the default): with an error that clients send again for. Or inline_if_fits.
+      # How to handle a failed upload. `refuse` returns `NOT_ENOUGH_REPLICAS (19)`, which clients retry.
+      # `inline_if_fits` forwards the batch unchanged if it is within the limits.
       #on_store_failure: refuse
-      # Who gets originals: true (the default), everybody; false, nobody: consumers get tickets (docs/claim-check.md).
-      # Or only these clients, as in a rule:
+      # The consumers that receive the original values: `true` for all, `false` for none, or a `clients` section. Other
+      # consumers receive tickets.
       #redeem:
+        # Selects consumers in the same way as a rule's `clients`.
         #clients:
           #client_ids: ["reader-*"]
           #principals: ["billing"]
           #software: ["apache-kafka-java/*"]
-    # auto (the default): 10, MESSAGE_TOO_LARGE, and 87 where a client would send the same again without
-    # end. Or always one of MESSAGE_TOO_LARGE, POLICY_VIOLATION, INVALID_RECORD.
+    # The error code of this rule's refusals. `auto` uses `MESSAGE_TOO_LARGE (10)` for sizes, `POLICY_VIOLATION (44)`
+    # for the `codec` gate, and `INVALID_RECORD (87)` when a client would otherwise resend the batch indefinitely.
     #error_code: auto
-    # Ends every refusal by this rule: what should a producer's owner do? One line, at most 512 bytes.
+    # Advice for the producer's owner. Every refusal message of this rule includes it.
     #remedy: "Put the note in the object store: https://wiki.example/notes"
 
-# ---------------------------------------------------------------------------------------------------------
-# Families: a topic with its retry and dead-letter topics
-# ---------------------------------------------------------------------------------------------------------
-
-# A dead letter is the original record and more headers. What enters the main topic must fit all of its
-# family: the limit in force there is the smallest of its own and each member's less the headroom. A member
-# that no rule of its own names has the main topic's rule limits and the headroom. [live]
+# A family is a main topic with its retry and dead-letter topics. A dead letter is the original record plus headers, so
+# the main topic's effective limit is the smallest of its own limit and each member's limit minus the headroom. A member
+# without its own rule gets the main topic's rule limits plus the headroom. [live]
 families:
-  # Propose families by the usual names (orders-retry, orders-dlt, orders.DLT, …). What is detected only warns.
+  # Detects families by common names such as `orders-retry`, `orders-dlt` and `orders.DLT`. Detected families only
+  # produce warnings.
   detect: true
-  # What retry and dead-letter topics need above their main topic: stack traces in headers, most of all.
+  # The extra room that retry and dead-letter topics need, mostly for stack traces in headers.
   headroom: 64KiB
+  # The declared families. Each needs `retry`, `dead_letter` or both. The first match applies.
   #members:
-    # The main topic; a glob or /regex/ gives each topic that it matches a family. First match wins.
+      # Required. The main topic. A pattern gives each matching topic its own family.
     #- main: orders
-      # Its retry and dead-letter topics, of those that exist: topics, globs, /regex/; {main} stands for the
-      # main topic's name.
+      # The retry topics. `{main}` stands for the main topic's name. Only topics that exist count.
       #retry: ["orders-retry-*"]
+      # The dead-letter topics, written like `retry`.
       #dead_letter: ["{main}-dlt"]
-      # enforce (the default), or warn: report what does not fit, and leave the limits alone.
+      # `enforce` lowers the main topic's limits to fit its members. `warn` only reports the gaps.
       #alignment: enforce
-      # What the producer that writes retries and dead letters takes of one record at most: its max.request.size, by
-      # Java's estimate. It is another producer than the main topic's (Spring's recoverer, Connect), and refuses by
-      # itself what it does not take. Its default counts until you say more; none: it is known to be enough.
+      # The `max.request.size` of the producer that writes retries and dead letters, such as Spring's recoverer or
+      # Connect. That producer refuses larger records whatever the topics allow. Use `none` if you know that its limit
+      # is large enough.
       #writer_max_request_size: 1MiB
 
-# ---------------------------------------------------------------------------------------------------------
-# Findings that are accepted
-# ---------------------------------------------------------------------------------------------------------
-
-# What `sizegate check --cluster` finds and nobody will change: it is shown, and does not make the exit code 1. [live]
+# Acknowledged findings. `check --cluster` still shows them, but they do not affect its exit code. [live]
 #ignore:
-  # The finding's name, as `check --cluster` shows it.
+    # Required. The name of the finding.
   #- finding: override_above_broker
-    # Which topics: a name, a glob, a /regex/. Left out: whatever it is about.
+    # Restricts the entry to matching topics. Without it, the entry covers every finding of that name.
     #topic: orders
-    # Why.
+    # Required. The reason why the finding is acceptable.
     #reason: "Consumers have the memory for it."
 
-# ---------------------------------------------------------------------------------------------------------
-# Claim check: where values go that a rule with `action: offload` takes out of their records
-# ---------------------------------------------------------------------------------------------------------
-
+# The object store and signing keys for rules with `action: offload`. Adding or removing the section needs a restart.
 #claim_check:
-  # A folder (file:///FOLDER), or s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER.
+  # Required. The location of the objects: a directory, or a prefix in S3, Google Cloud Storage or Azure Blob Storage.
   #store: file:///var/lib/sizegate/claims
-  # The store's own keys, such as {region: eu-west-1, endpoint: https://…}; a secret as KEY_file: FILE. What is left
-  # out comes from the store's usual environment. [live]
+  # Options of the store's client, such as `region`, `endpoint` and `allow_http`. Append `_file` to an option's name to
+  # read its value from a file. Omitted options come from the provider's usual environment variables. [live]
   #store_options: {}
-  # Signing keys of at least 32 bytes. The first signs, and all verify. To rotate, add the new key at the end
-  # on every replica, then move it to the front. Keep the old key until its last ticket has expired. [live]
+  # Required. The keys that sign tickets. The first key signs, and all keys verify. To rotate, append the new key on
+  # every replica, and then move it to the front. Keep the old key until its last ticket has expired. [live]
   #keys:
+      # Required. The key's id, which is stored with every ticket. Never change the secret of an existing id.
     #- id: k1
+      # A secret of at least 32 bytes. Generate one with `openssl rand -base64 32`. Set either this key or
+      # `secret_file`.
       #secret: ${CLAIM_SECRET}
+      # A file that contains the secret.
       #secret_file: /etc/sizegate/claim-k1
-  # day (the default; cleaned by age), content (each value once), or event (each record its own). [live]
+  # How objects are named. `day` stores equal values once a day, which suits expiry by age. `content` stores equal
+  # values once. `event` stores one object per record. [live]
   #layout: day
-  # How long the store keeps an object at least. No topic may keep a ticket longer. [live]
+  # The minimum time for which the store keeps an object. No topic may retain tickets for longer. [live]
   #retention: 16d
-  # How long a missing object may still turn up. [live]
+  # How long after a ticket was written a missing object may still appear. Until then, consumers wait for it. [live]
   #grace: 10m
-  # What becomes of a ticket that cannot be redeemed. [live]
+  # How to handle a ticket that cannot be redeemed. [live]
   #fallback:
-    # A topic; {topic} stands for the record's own.
+    # The fallback topic, which must exist. `{topic}` stands for the record's topic.
     #topic: "{topic}.claim.missing"
-    # fallback (the default): it goes there and consumers go on. hold: its partition waits. pass: consumers get the
-    # ticket, with a header that says why. Of a compacted topic nothing is left out: with fallback its partition waits.
+    # The action for a missing object. `fallback` writes the record to the fallback topic, and consumers skip it. `hold`
+    # pauses the partition. `pass` delivers the ticket with an `x-claim-error` header. On a compacted topic, `fallback`
+    # acts like `hold`.
     #on_missing: fallback
+    # The action for an object with the wrong size or checksum. The choices are those of `on_missing`.
     #on_corrupt: fallback
 
-# ---------------------------------------------------------------------------------------------------------
-# The process
-# ---------------------------------------------------------------------------------------------------------
-
-# Sizes above this share of a limit are counted (near_limit_total) and shown: above 0, at most 1. [live]
+# The fraction of a limit above which a size counts as near that limit, in `sizegate_near_limit_total` and on the admin
+# page. [live]
 near_limit: 0.8
 
+# Memory use.
 memory:
-  # Bytes that requests may hold at once, all connections together. When it is spent, connections wait;
-  # nobody is refused for it. The process needs some memory beside it.
+  # The memory for requests and responses, across all connections. When it is exhausted, connections wait and no record
+  # is refused. The process needs 256 MiB more than this, and twice the budget plus 256 MiB with a claim check.
   budget: 512MiB
 
+# Inspection of compressed batches.
 inspection:
-  # when_needed: decode a compressed batch only when nothing cheaper decides.
-  # always: decode each (exact sizes in the metrics, at the CPU's cost).
-  # never: then a limit other than batch_bytes is a config error. [live]
+  # When to decompress a batch. `when_needed` does so only if no cheaper check can decide. `always` gives exact sizes in
+  # the metrics and uses more CPU. `never` allows no limit except `batch_bytes`. [live]
   decode: when_needed
 
+# The read-only HTTP server for the admin page, `/metrics`, `/livez`, `/readyz` and `/api/v1`.
 admin:
-  # HTTP: a page for people at /, /metrics, /livez, /readyz, /api/v1/… It is read-only.
+  # The address to listen on.
   bind: 127.0.0.1:9644
-  # The admin servers of other replicas, host:port each: the page and `/api/v1/…?peers=1` show all together. A name is
-  # looked up again each time, so that of a headless service stands for all pods; this process is left out. [live]
+  # The admin servers of the other replicas. The page and `?peers=1` requests combine their data. Names are resolved for
+  # each request, so a headless Service covers all pods. A replica skips its own address. [live]
   peers: []
-  # A file with a bearer token that the page and /api/v1 require; /livez and /readyz stay open. It is also presented
-  # to peers. Generate one with `openssl rand -base64 32`. Absent: no token is required. [live]
+  # A file that contains the bearer token for the page and `/api/v1`. The token is also sent to `peers`. Generate one
+  # with `openssl rand -base64 32`. Without this key, no token is required. [live]
   #token_file: /etc/sizegate/admin-token
-  # Whether /metrics requires the token too. [live]
+  # Requires the token for `/metrics` too. `/livez` and `/readyz` never require it. [live]
   metrics_require_token: false
 
+# Reporting of refusals.
 refusals:
-  # A topic that gets each refusal, and what `observe` would refuse, as one JSON record; `none` is none. It must exist, and
-  # cluster.admin's principal needs Write on it.
+  # A topic that receives each refusal and observed violation as a JSON record. The topic must exist, and
+  # `cluster.admin` needs Write permission on it.
   topic: none
-  # What is told of the key of the record that was refused, in the log, the API and that topic: none; hash (the first 8
-  # bytes of its SHA-256); prefix (its first 8 characters); full. A key may be somebody's name: ask before you turn it on.
+  # How much of a refused record's key appears in the log, the API and that topic. `hash` shows the first 8 bytes of its
+  # SHA-256, `prefix` its first 8 characters and `full` its first 256. Keys can contain personal data.
   record_key: none
 
+# Metrics and logs.
 telemetry:
-  # At most so many topics have metrics of their own; the rest are `_other`.
+  # The maximum number of topics with their own metric label. The others share the label `_other`.
   topics: 1000
-  # Histograms that a topic has in /metrics: none; few (batches and records in ten buckets); all (each size in powers of two,
-  # some 145 series a topic). `/metrics?histograms=all` has them all the same. [live]
+  # The per-topic histograms in `/metrics`. `few` has ten buckets, and `all` has one per power of two. A scrape can
+  # override this with `?histograms=all`. [live]
   histograms: few
-  # text, or json: one object a line
+  # The log format. `json` writes one object per line.
   log: text
-  # error, warn, info, debug or trace. The variable SIZEGATE_LOG, if set, stands over it at start. [live]
+  # The log level. The environment variable `SIZEGATE_LOG` overrides it at startup. [live]
   log_level: info

@@ -2,7 +2,7 @@
 //!
 //! By default, glibc keeps freed memory, which can add as much as `memory.budget` again. It reads its settings from the
 //! environment only at startup, so the process re-executes itself. Allocators that need no tuning have a higher peak
-//! (see `benches/README.md`).
+//! under `scripts/bench.sh bombs`: 359 MB with mimalloc 2 and 381 MB with jemalloc, compared with 329 MB.
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -12,7 +12,7 @@ use std::process::Command;
 /// freed. The trim threshold is the amount of free memory that stays at the top of a heap.
 ///
 /// With only the mmap threshold set, the trim threshold is 128 KiB. Buffers that a worker is about to reuse then go
-/// back to the system, and forwarding 64 KiB costs up to twice as much (see `benches/README.md`).
+/// back to the system, and forwarding 64 KiB costs up to twice as much.
 const SETTINGS: [(&str, &str); 2] = [
     ("MALLOC_MMAP_THRESHOLD_", "2097152"),
     ("MALLOC_TRIM_THRESHOLD_", "8388608"),

@@ -20,4 +20,5 @@ mod control_plane;
 mod external;
 mod fetch;
 mod readme;
+mod reference;
 mod surface;

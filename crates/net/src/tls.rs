@@ -169,7 +169,8 @@ pub(crate) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigErro
     Ok(Arc::new(config))
 }
 
-/// Returns the ring provider. benches/README.md explains why it is not aws-lc-rs.
+/// Returns the ring provider. aws-lc-rs measured 13% less CPU for 1 MiB batches and no gain for 1 KiB, but it needs a
+/// larger C build and adds 10 MB to the binary.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
 pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())

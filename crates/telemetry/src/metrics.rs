@@ -1,5 +1,5 @@
 //! The metrics of one process. Those by topic, API and codec are declared in `metrics/specs.rs`, those of the claim
-//! check in `claims.rs`, and the rest here. `docs/metrics.md` describes each, and a test keeps it in sync.
+//! check in `claims.rs`, and the rest here. `docs/reference/metrics.md` is generated from their help texts.
 //!
 //! Invariants: handles are resolved once and updated without a lock, and the number of series is bounded whatever names
 //! clients, topics and brokers use.

@@ -7,8 +7,6 @@ use std::os::unix::net::{SocketAddr as SocketName, UnixDatagram};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use sizegate_config::AcceptedValue;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Sizegate, ports, programs, unique};
@@ -77,74 +75,6 @@ fn systemd_is_told_of_ready_reloading_and_stopping() {
         assert_eq!(sizegate.process().wait(PATIENCE), Some(0));
     }
     fs::remove_dir_all(dir).unwrap();
-}
-
-/// `config` in the chart's schema, made of the table of all keys.
-fn schema_of_the_config() -> Value {
-    let mut root = json!({"type": "object", "additionalProperties": false, "properties": {}});
-    root["description"] = "sizegate's own config file: config/sizegate.yaml".into();
-    for key in sizegate_config::key_table() {
-        let mut at = &mut root;
-        for part in key.path.split('.') {
-            let place = match part.strip_suffix("[]") {
-                Some(list) => &mut at["properties"][list]["items"],
-                None => &mut at["properties"][part],
-            };
-            // Of a section that may be a word, the section.
-            at = if place["anyOf"].is_array() {
-                &mut place["anyOf"][0]
-            } else {
-                place
-            };
-        }
-        let section = json!({"type": "object", "additionalProperties": false, "properties": {}});
-        let one = match &key.takes {
-            AcceptedValue::Section => section,
-            AcceptedValue::Options => {
-                json!({"type": "object", "additionalProperties": {"type": ["string", "number", "boolean"]}})
-            }
-            AcceptedValue::SectionOr(words) => {
-                json!({"anyOf": [section, {"type": ["boolean", "string"]}], "description": words})
-            }
-            AcceptedValue::Text(allowed) => text_schema(allowed),
-        };
-        let is_of_texts = matches!(key.takes, AcceptedValue::Text(_));
-        *at = match (key.is_list, is_of_texts) {
-            (false, _) => one,
-            (true, false) => json!({"type": "array", "items": one}),
-            // `a,b` is a list, too.
-            (true, true) => {
-                json!({"type": ["array", "string", "number"], "items": {"type": ["string", "number"]}, "description": one["description"]})
-            }
-        };
-    }
-    root
-}
-
-/// One of a few words is told by its words, all else by what it is in words: sizegate itself checks the rest.
-fn text_schema(allowed: &str) -> Value {
-    let words: Vec<&str> = allowed.split('`').skip(1).step_by(2).collect();
-    let between: String = allowed.split('`').step_by(2).collect();
-    let is_closed = !words.is_empty() && between.replace(" or ", "").replace(", ", "").is_empty();
-    if is_closed && words == ["true", "false"] {
-        return json!({"type": ["boolean", "string"], "description": allowed});
-    }
-    if is_closed {
-        // `${VAR}` becomes one of them later.
-        return json!({"anyOf": [{"enum": words}, {"type": "string", "pattern": "\\$\\{"}], "description": allowed});
-    }
-    json!({"type": ["string", "number", "boolean"], "description": allowed})
-}
-
-#[test]
-fn the_charts_schema_knows_every_key_of_the_config_and_what_it_takes() {
-    let file = programs::repo().join("deploy/helm/sizegate/values.schema.json");
-    let schema: Value = serde_json::from_str(&fs::read_to_string(file).unwrap()).unwrap();
-    let expected = schema_of_the_config();
-    assert_eq!(
-        schema["properties"]["config"], expected,
-        "as it should be:\n{expected}"
-    );
 }
 
 /// The lines of a block below `key: |`, their indent taken off.

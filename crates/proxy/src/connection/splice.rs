@@ -15,7 +15,7 @@ use sizegate_net::Stream;
 use super::write_queue::WriteQueue;
 
 /// The smallest part of a request that is spliced. Below this size, the two additional system calls cost as much as a
-/// copy (`benches/README.md`).
+/// copy.
 pub(super) const MIN_REQUEST_SPLICE_BYTES: usize = 64 * 1024;
 
 /// The size of a read that is probably followed by a spliced span. It covers the headers of a request or response, and

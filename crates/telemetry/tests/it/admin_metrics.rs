@@ -56,50 +56,6 @@ fn every_family_of_the_contract_is_there_once_it_is_used() {
     assert_eq!(families, expected);
 }
 
-/// A row of docs/metrics.md for each family, as `/metrics` has it.
-#[test]
-fn the_documentation_lists_every_family() {
-    let (metrics, _cluster) = everything();
-    let text = metrics.render().unwrap();
-    let mut rows: Vec<String> = families(&text)
-        .into_iter()
-        .map(|family| {
-            let word = |comment: &str| {
-                let begin = format!("# {comment} {family} ");
-                let found = text.lines().find_map(|line| line.strip_prefix(&begin));
-                found.unwrap_or_else(|| panic!("no {comment} of {family}"))
-            };
-            let sample = text.lines().find_map(|line| {
-                let rest = line.strip_prefix(family)?;
-                rest.strip_prefix("_bucket")
-                    .unwrap_or(rest)
-                    .strip_prefix('{')
-            });
-            let labels: Vec<&str> = sample
-                .unwrap_or_default()
-                .split("\",")
-                .filter_map(|pair| Some(pair.split_once("=\"")?.0))
-                .filter(|label| *label != "le")
-                .collect();
-            format!(
-                "| `{family}` | {} | {} | {} |",
-                word("TYPE"),
-                labels.join(", "),
-                word("HELP")
-            )
-        })
-        .collect();
-    rows.sort();
-    let expected = rows.join("\n");
-    let path = repo().join("docs/metrics.md");
-    let documentation = std::fs::read_to_string(path).unwrap();
-    let found: Vec<&str> = documentation
-        .lines()
-        .filter(|line| line.starts_with("| `sizegate_"))
-        .collect();
-    assert_eq!(found.join("\n"), expected, "as it should be:\n{expected}\n");
-}
-
 #[test]
 fn each_sample_says_what_was_counted() {
     let (metrics, cluster) = everything();
@@ -224,7 +180,7 @@ fn a_topic_has_no_series_for_what_never_happened_to_it() {
     );
 }
 
-/// The numbers that docs/metrics.md has, of a topic that is produced to with one codec, is read, and has two limits.
+/// Checks the figures in `docs/reference/metrics.md` for a topic with one codec, two limits and a consumer.
 #[test]
 fn a_topic_has_as_many_series_as_the_documentation_says() {
     let metrics = Metrics::new(1_000);
@@ -250,7 +206,7 @@ fn a_topic_has_as_many_series_as_the_documentation_says() {
         format!("| `{histograms}` | {of_one} | {megabytes:.1} MB |")
     });
     let rows: Vec<String> = rows.collect();
-    let path = repo().join("docs/metrics.md");
+    let path = repo().join("docs/reference/metrics.md");
     let documentation = std::fs::read_to_string(path).unwrap();
     let found: Vec<&str> = documentation
         .lines()

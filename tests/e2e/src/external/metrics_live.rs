@@ -79,7 +79,7 @@ fn topics_clients_and_invented_names_stay_within_their_bounds_and_deleted_topics
         all.iter()
             .all(|series| !series.contains("invented") && !series.contains("client-"))
     );
-    // What docs/metrics.md says a topic costs, which `admin_metrics` counts.
+    // The series per topic that docs/reference/metrics.md states.
     let most_of_one = |path: &str, most: usize| {
         let all = series_at(&sizegate, path);
         for topic in topics_in(&all) {

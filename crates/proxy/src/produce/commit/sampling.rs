@@ -36,7 +36,7 @@ const MAX_SAMPLING_TIME: Duration = match WINDOW.checked_div(TIME_DIVISOR) {
 const STREAMED_SAMPLE_INTERVAL: u32 = 32;
 /// The position of the first buffered request. It is not zero, which would delay a client that sends only one request.
 const FIRST_BUFFERED: u32 = 8;
-/// The extra cost of buffering a request compared with splicing it: its bytes are copied twice (`benches/README.md`).
+/// The extra cost of buffering a request compared with splicing it: its bytes are copied twice.
 const BUFFERING_NS_PER_KIB: u64 = 300;
 
 /// The number of extra samples that a worker can save up. It earns one per [`WINDOW`].

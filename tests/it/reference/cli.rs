@@ -1,0 +1,115 @@
+//! Generates `docs/reference/cli.md` from the command tree.
+
+use clap::builder::StyledStr;
+use clap::{Arg, ArgAction, Command};
+use sizegate::cli::Cli;
+
+use super::{generated, markdown};
+
+/// Lists `command` and its descendants, parents first.
+fn descendants(command: &Command) -> Vec<&Command> {
+    let children = command
+        .get_subcommands()
+        .filter(|child| child.get_name() != "help" && !child.is_hide_set());
+    let mut commands = vec![command];
+    commands.extend(children.flat_map(descendants));
+    commands
+}
+
+fn full_name(command: &Command) -> &str {
+    command.get_bin_name().unwrap_or(command.get_name())
+}
+
+fn plain(text: Option<&StyledStr>) -> String {
+    text.map(ToString::to_string).unwrap_or_default()
+}
+
+/// Formats help text as paragraphs, in which indented lines become code blocks.
+fn paragraphs(help: &str) -> String {
+    let is_indented = |line: &str| line.starts_with("  ");
+    let mut page = String::new();
+    for paragraph in help.split("\n\n") {
+        let lines: Vec<&str> = paragraph.lines().collect();
+        for block in lines.chunk_by(|a, b| is_indented(a) == is_indented(b)) {
+            if is_indented(block[0]) {
+                let code: Vec<&str> = block.iter().map(|line| &line[2..]).collect();
+                page += &format!("```text\n{}\n```\n\n", code.join("\n"));
+            } else {
+                page += &format!("{}\n\n", markdown::inline(&block.join(" ")));
+            }
+        }
+    }
+    page
+}
+
+fn argument(arg: &Arg) -> [String; 2] {
+    let short = arg.get_short().map(|short| format!("-{short}"));
+    let name = short.into_iter().chain([arg.to_string()]);
+    let mut text = markdown::sentence(&plain(arg.get_long_help().or(arg.get_help())));
+    let mut add = |label: &str, items: Vec<String>| {
+        if !items.is_empty() {
+            text += &format!(" {label}: {}.", markdown::code_list(items));
+        }
+    };
+    if arg.get_action().takes_values() {
+        let values = arg.get_possible_values();
+        let values = values.iter().filter(|value| !value.is_hide_set());
+        add("Values", values.map(|it| it.get_name().into()).collect());
+        let defaults = arg.get_default_values().iter();
+        add(
+            "Default",
+            defaults.map(|it| it.display().to_string()).collect(),
+        );
+    }
+    let variable = arg.get_env().into_iter();
+    add(
+        "Environment",
+        variable.map(|it| it.display().to_string()).collect(),
+    );
+    let aliases = arg.get_all_aliases().unwrap_or_default().into_iter();
+    add("Alias", aliases.map(|alias| format!("--{alias}")).collect());
+    [markdown::code_list(name), text]
+}
+
+fn section(command: &Command) -> String {
+    let about = plain(command.get_long_about().or(command.get_about()));
+    let (summary, details) = about.split_once("\n\n").unwrap_or((&about, ""));
+    let usage = command.clone().render_usage().to_string();
+    let usage = usage.trim_start_matches("Usage:").lines().map(str::trim);
+    let mut arguments: Vec<&Arg> = command
+        .get_arguments()
+        .filter(|arg| !arg.is_hide_set() && !matches!(arg.get_action(), ArgAction::Help))
+        .collect();
+    arguments.sort_by_key(|arg| !arg.is_positional());
+    let after = plain(command.get_after_long_help().or(command.get_after_help()));
+    format!(
+        "## {}\n\n{}\n\n{}```text\n{}\n```\n\n{}{}",
+        full_name(command),
+        markdown::sentence(summary),
+        paragraphs(details),
+        usage.collect::<Vec<_>>().join("\n"),
+        markdown::table(
+            ["Argument", "Description"],
+            arguments.into_iter().map(argument)
+        ),
+        paragraphs(&after),
+    )
+}
+
+#[test]
+fn the_command_line_reference_is_current() {
+    let mut definition = Cli::definition();
+    definition.build();
+    let commands = descendants(&definition);
+    let index = commands.iter().skip(1).map(|command| {
+        let name = full_name(command);
+        let short_name = name.trim_start_matches("sizegate ");
+        [
+            format!("[`{short_name}`](#{})", name.replace(' ', "-")),
+            markdown::sentence(&plain(command.get_about())),
+        ]
+    });
+    let mut page = markdown::table(["Command", "Description"], index);
+    page.extend(commands.into_iter().map(section));
+    generated::check_page("cli", &page);
+}

@@ -1,0 +1,277 @@
+//! Collects the facts about each configuration key, for the reference page and the schemas.
+//!
+//! Descriptions are the comments in `config/sizegate.yaml`. Defaults and reload behaviour are observed by loading
+//! configurations.
+
+use std::fs;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+use sizegate_config::{AcceptedValue, Config, Env, Overrides};
+
+use super::{generated, yaml};
+
+/// A configuration key or section.
+pub struct Key {
+    /// The dotted path, such as `rules[].name`.
+    pub path: String,
+    pub takes: AcceptedValue,
+    pub is_list: bool,
+    pub description: String,
+    /// The key whose description this key shares.
+    pub same_as: Option<String>,
+    pub default: Option<Value>,
+    /// Whether a reload applies a change. For a section, this holds for all of its keys.
+    pub is_live: bool,
+    /// Whether the comment of the key, or of a section around it, has the live mark.
+    has_live_mark: bool,
+}
+
+impl Key {
+    /// Returns the words in backticks that are values of this key, such as `none`, rather than examples.
+    pub fn keywords(&self) -> Vec<&str> {
+        let (AcceptedValue::Text(allowed) | AcceptedValue::SectionOr(allowed)) = &self.takes else {
+            return Vec::new();
+        };
+        let words = allowed.split('`').skip(1).step_by(2);
+        words
+            .filter(|word| word.starts_with(char::is_alphabetic))
+            .collect()
+    }
+}
+
+/// All keys, in declaration order.
+pub static KEYS: LazyLock<Vec<Key>> = LazyLock::new(collect);
+
+const LIVE_MARK: &str = "[live]";
+
+/// Sections that repeat the keys of another section, which has their descriptions.
+const REPEATED_SECTIONS: [(&str, &str); 2] = [
+    ("rules[].limits.", "limits."),
+    ("rules[].offload.redeem.clients.", "rules[].clients."),
+];
+
+/// Has every section that has defaults, but sets only the keys that these sections require.
+const REQUIRED_ONLY: &str = "
+cluster:
+  bootstrap_servers: [a:9092]
+  admin: {sasl: {mechanism: PLAIN, username: a, password_file: DIR/a}}
+rules:
+  - {name: a, topics: [a], codecs: {allow: [zstd]}, topic_config: {compression_type: [zstd]}}
+  - {name: b, topics: [b], action: offload}
+families: {members: [{main: a, retry: [b], dead_letter: [c]}]}
+claim_check: {store: 's3://a/a', keys: [{id: a, secret_file: DIR/a}]}
+";
+
+/// Together, these configurations change every key of [`REQUIRED_ONLY`]. The first keeps the SASL user and the store,
+/// because a password and store options are reloaded only for the same user and store.
+const CHANGED: [&str; 2] = [
+    "
+cluster:
+  bootstrap_servers: [b:9092]
+  tls: {}
+  admin:
+    sasl: {mechanism: PLAIN, username: a, password_file: DIR/b}
+    tls: {cert_file: DIR/cert, key_file: DIR/key}
+    refresh_interval: 1s
+listener:
+  bind: 127.0.0.1:1
+  sni: {bootstrap: b, node: 'b{node_id}'}
+  tls: {cert_file: DIR/cert, key_file: DIR/key}
+  frame_bytes: 9MiB
+  max_connections: 1
+  idle_timeout: 1s
+mode: observe
+limits:
+  {batch_bytes: 8MiB, uncompressed_bytes: 8MiB, record_bytes: 1MiB, estimate_bytes: 1MiB, key_bytes: 1KiB,
+   value_bytes: 1KiB, headers_bytes: 1KiB, ratio: 9}
+families: {detect: false, headroom: 1}
+ignore: [{finding: recompressed, reason: b}]
+claim_check:
+  store: s3://a/a
+  store_options: {region: b}
+  keys: [{id: b, secret_file: DIR/b}]
+  layout: event
+  retention: 30d
+  grace: 1s
+  fallback: {topic: b, on_missing: hold, on_corrupt: hold}
+near_limit: 0.1
+memory: {budget: 1GiB}
+inspection: {decode: always}
+admin: {bind: '127.0.0.1:2', peers: ['b:1'], token_file: DIR/b, metrics_require_token: true}
+refusals: {topic: refusals, record_key: hash}
+telemetry: {topics: 1, histograms: all, log: json, log_level: debug}
+",
+    "
+cluster:
+  bootstrap_servers: [a:9092]
+  admin: {sasl: {mechanism: SCRAM-SHA-256, username: b, password: b}}
+claim_check: {store: 's3://b/b', keys: [{id: a, secret_file: DIR/a}]}
+",
+];
+
+/// Loads a configuration in which `DIR` stands for a directory with two secrets, a certificate and a key.
+pub fn load(text: &str) -> Result<Config, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let pem = |label| format!("-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
+    for (name, content) in [
+        ("a", "a".repeat(32)),
+        ("b", "b".repeat(32)),
+        ("cert", pem("CERTIFICATE")),
+        ("key", pem("PRIVATE KEY")),
+        ("config", text.replace("DIR", dir.path().to_str().unwrap())),
+    ] {
+        fs::write(dir.path().join(name), content).unwrap();
+    }
+    let file = dir.path().join("config");
+    let (overrides, env) = (Overrides::default(), Env::new());
+    sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::has_option)
+        .map_err(|errors| errors.to_string())
+}
+
+/// Returns `config/sizegate.yaml` with its optional keys enabled. Their lines start with `#` and no space.
+pub fn annotated_file() -> String {
+    let enable = |line: &str| match line.split_once('#') {
+        Some((indent, key)) if indent.trim().is_empty() && !key.starts_with(' ') => {
+            format!("{indent}{key}\n")
+        }
+        _ => format!("{line}\n"),
+    };
+    let text = generated::read("config/sizegate.yaml");
+    text.lines().map(enable).collect()
+}
+
+/// Returns whether `path` is `section` or a key inside it.
+pub fn is_within(path: &str, section: &str) -> bool {
+    path.strip_prefix(section)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+}
+
+fn collect() -> Vec<Key> {
+    let comments = Comments::read();
+    let (defaults, reloads) = (Defaults::observe(), Reloads::observe());
+    let paths = sizegate_config::known_keys();
+    let keys = sizegate_config::key_table().into_iter().map(|key| {
+        let path = key.path;
+        let same_as = REPEATED_SECTIONS
+            .iter()
+            .find_map(|(copy, original)| Some(format!("{original}{}", path.strip_prefix(copy)?)));
+        let comment = comments.above(same_as.as_ref().unwrap_or(&path));
+        let mut enclosing = paths.iter().filter(|section| is_within(&path, section));
+        let mut enclosed = paths.iter().filter(|inner| is_within(inner, &path));
+        let is_leaf = |path: &str| paths.iter().filter(|key| is_within(key, path)).count() == 1;
+        Key {
+            description: comment.replace(LIVE_MARK, "").trim().to_owned(),
+            has_live_mark: enclosing.any(|section| comments.above(section).contains(LIVE_MARK)),
+            is_live: enclosed.all(|inner| !is_leaf(inner) || reloads.is_live(inner)),
+            default: defaults.of(&path),
+            takes: key.takes,
+            is_list: key.is_list,
+            same_as,
+            path,
+        }
+    });
+    keys.collect()
+}
+
+struct Comments {
+    text: String,
+    document: yaml::Document,
+}
+
+impl Comments {
+    fn read() -> Self {
+        let text = annotated_file();
+        let document = yaml::parse(&text);
+        Self { text, document }
+    }
+
+    /// Returns the comment lines directly above a key, joined.
+    fn above(&self, path: &str) -> String {
+        let line = self.document.lines.get(path);
+        let line = line.unwrap_or_else(|| panic!("add `{path}` to config/sizegate.yaml"));
+        let before: Vec<&str> = self.text.lines().take(line - 1).collect();
+        let comments = before.iter().rev();
+        let mut comments: Vec<&str> = comments
+            .map_while(|line| line.trim().strip_prefix("# "))
+            .collect();
+        comments.reverse();
+        comments.join(" ")
+    }
+}
+
+struct Defaults {
+    written: Value,
+    effective: Value,
+}
+
+impl Defaults {
+    fn observe() -> Self {
+        Self {
+            written: yaml::parse(REQUIRED_ONLY).value,
+            effective: load(REQUIRED_ONLY).unwrap().to_json(),
+        }
+    }
+
+    /// Returns the value that a key has in effect although it is not written.
+    fn of(&self, path: &str) -> Option<Value> {
+        // A rule has `offload` only with that action, so it takes two rules to see every default.
+        (0..2).find_map(|entry| {
+            let pointer = format!("/{}", path.replace("[]", &format!(".{entry}")));
+            let pointer = pointer.replace('.', "/");
+            let is_written = |pointer: &str| self.written.pointer(pointer).is_some();
+            // A secret that is read from a file is rendered under the key without `_file`.
+            if is_written(&pointer) || is_written(&format!("{pointer}_file")) {
+                return None;
+            }
+            let value = self.effective.pointer(&pointer)?;
+            (!value.is_object() && !value.is_array()).then(|| value.clone())
+        })
+    }
+}
+
+#[derive(Default)]
+struct Reloads {
+    live: Vec<String>,
+    needs_restart: Vec<String>,
+}
+
+impl Reloads {
+    fn observe() -> Self {
+        let running = load(REQUIRED_ONLY).unwrap();
+        let mut reloads = Self::default();
+        for changed in CHANGED {
+            let reload = sizegate_config::reload(&running, &load(changed).unwrap());
+            reloads.live.extend(reload.live);
+            reloads.needs_restart.extend(reload.needs_restart);
+        }
+        reloads
+    }
+
+    fn is_live(&self, path: &str) -> bool {
+        let is_in = |changed: &[String]| changed.iter().any(|key| is_within(path, key));
+        let is_changed = is_in(&self.live) || is_in(&self.needs_restart);
+        assert!(is_changed, "give `{path}` another value in CHANGED");
+        is_in(&self.live)
+    }
+}
+
+#[test]
+fn the_annotated_file_describes_every_key() {
+    let undescribed = KEYS.iter().filter(|key| key.description.is_empty());
+    let undescribed: Vec<&str> = undescribed.map(|key| key.path.as_str()).collect();
+    assert!(
+        undescribed.is_empty(),
+        "add a comment above these keys in config/sizegate.yaml: {undescribed:?}"
+    );
+}
+
+#[test]
+fn the_annotated_file_marks_exactly_the_keys_that_a_reload_applies() {
+    for key in KEYS
+        .iter()
+        .filter(|key| key.takes != AcceptedValue::Section)
+    {
+        assert_eq!(key.has_live_mark, key.is_live, "{}", key.path);
+    }
+}
