@@ -156,8 +156,8 @@ impl CodecRule {
         let _ = match violation.unreadable {
             Some(why) => write!(
                 text,
-                "{batch} cannot be decoded (codec={codec}: {why}), and rule \"{}\" must know whether it is above {above} \
-                 bytes uncompressed.",
+                "{batch} cannot be decoded (codec={codec}: {why}), so rule \"{}\" cannot check whether it exceeds \
+                 {above} bytes uncompressed.",
                 self.name
             ),
             None => {
@@ -167,8 +167,8 @@ impl CodecRule {
                 };
                 write!(
                     text,
-                    "{batch} is {at_least}{} bytes uncompressed and comes with codec={codec}; above {above} rule \"{}\" \
-                     takes {} (codecs).",
+                    "{batch} is {at_least}{} bytes uncompressed and uses codec={codec}; above {above} bytes, rule \
+                     \"{}\" allows only these codecs: {}.",
                     grouped(violation.size.bytes()),
                     self.name,
                     self.allowed_list()
@@ -177,10 +177,13 @@ impl CodecRule {
         };
         if let Some((sample_codec, percent)) = gain {
             let _ = match percent {
-                0 => write!(text, " A sample of it does not shrink with {sample_codec}."),
+                0 => write!(
+                    text,
+                    " A sample of the batch does not shrink with {sample_codec}."
+                ),
                 _ => write!(
                     text,
-                    " A sample of it shrinks by {percent} % with {sample_codec}."
+                    " A sample of the batch shrinks by {percent}% with {sample_codec}."
                 ),
             };
         }
@@ -342,10 +345,10 @@ mod tests {
         let refusal = rule.refusal(violation, refused);
         assert_eq!(
             refusal.text,
-            "sizegate refused orders-3: the batch of 12 records is 70,112 bytes uncompressed and comes with codec=none; \
-             above 1,000 rule \"orders\" takes snappy, zstd (codecs). A sample of it shrinks by 61 % with snappy. Set \
-             compression.type=zstd. [gate=codec size_bytes=70112 limit_bytes=1000 source=rule rule=orders \
-             allow=snappy,zstd topic=orders partition=3 batch_bytes=70112 codec=none records=12 id=7f3a9c]"
+            "sizegate refused orders-3: the batch of 12 records is 70,112 bytes uncompressed and uses codec=none; \
+             above 1,000 bytes, rule \"orders\" allows only these codecs: snappy, zstd. A sample of the batch shrinks \
+             by 61% with snappy. Set compression.type=zstd. [gate=codec size_bytes=70112 limit_bytes=1000 source=rule \
+             rule=orders allow=snappy,zstd topic=orders partition=3 batch_bytes=70112 codec=none records=12 id=7f3a9c]"
         );
     }
 

@@ -63,16 +63,16 @@ pub struct Question {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadQuestion {
     /// The topic name is empty.
-    #[error("topic is empty: name one")]
+    #[error("topic must not be empty")]
     NoTopic,
     /// The named size exceeds what any record can have.
-    #[error("{0} is more than {max}: no record is that large", max = i32::MAX)]
+    #[error("{0} exceeds {max}, the maximum size of a record", max = i32::MAX)]
     TooLarge(&'static str),
     /// The sizes are inconsistent: for example, a batch has at least one record and a 61-byte header.
     #[error("{0}")]
     Impossible(&'static str),
     /// The limits of this client library are not known.
-    #[error("client {0} is not known here: give one of {known}", known = client_names().join(", "))]
+    #[error("unknown client {0}: expected one of {known}", known = client_names().join(", "))]
     UnknownClient(String),
     /// The cluster has no topic of this name.
     #[error("the cluster has no topic {0}")]
@@ -146,20 +146,19 @@ impl Question {
         }
         if self.headers == Some(0) && self.headers_bytes.is_some_and(|bytes| bytes > 0) {
             return Err(BadQuestion::Impossible(
-                "headers is 0: headers_bytes are the bytes of at least one",
+                "headers must be at least 1 if headers_bytes is greater than 0",
             ));
         }
         if self.records == Some(0) {
-            return Err(BadQuestion::Impossible(
-                "records is 0: a batch has at least one",
-            ));
+            return Err(BadQuestion::Impossible("records must be at least 1"));
         }
         if self
             .compressed_bytes
             .is_some_and(|bytes| bytes < record::BATCH_HEADER_BYTES)
         {
             return Err(BadQuestion::Impossible(
-                "compressed_bytes is below 61: it is the whole batch as it travels, its header included",
+                "compressed_bytes must be at least 61: it is the size of the whole batch on the wire, including the \
+                 batch header",
             ));
         }
         Ok(())

@@ -97,29 +97,31 @@ impl Framework {
     pub fn setting_location(self, setting: &str) -> String {
         match self {
             Self::Connect => format!(
-                "In Kafka Connect that is producer.override.{setting} in the connector's configuration"
+                "In Kafka Connect, set producer.override.{setting} in the connector's configuration"
             ),
             Self::MirrorMaker => format!(
-                "In MirrorMaker 2 that is TARGET.producer.{setting} in mm2.properties (as a connector: producer.override.{setting})"
+                "In MirrorMaker 2, set TARGET.producer.{setting} in mm2.properties (as a connector: \
+                 producer.override.{setting})"
             ),
             Self::Streams => {
                 format!(
-                    "In Kafka Streams that is producer.{setting} in the application's StreamsConfig"
+                    "In Kafka Streams, set producer.{setting} in the application's StreamsConfig"
                 )
             }
             Self::Spring => format!(
-                "In Spring Boot that is spring.kafka.producer.properties.{setting}; a dead-letter template may have a factory of its own"
+                "In Spring Boot, set spring.kafka.producer.properties.{setting}; a dead-letter template may use a \
+                 separate producer factory"
             ),
             Self::Debezium => format!(
-                "With Debezium that is producer.override.{setting} in the connector's configuration (Debezium Server: \
+                "With Debezium, set producer.override.{setting} in the connector's configuration (Debezium Server: \
                  debezium.sink.kafka.producer.{setting}). The schema history topic has its own producer, which needs \
                  {HISTORY_PREFIX}max.request.size and {HISTORY_PREFIX}buffer.memory instead"
             ),
             Self::DebeziumHistory => format!(
-                "For Debezium's schema history that is {HISTORY_PREFIX}{setting} in the connector's configuration"
+                "For Debezium's schema history, set {HISTORY_PREFIX}{setting} in the connector's configuration"
             ),
             Self::RestProxy => {
-                format!("In the REST Proxy that is producer.{setting} in kafka-rest.properties")
+                format!("In the REST Proxy, set producer.{setting} in kafka-rest.properties")
             }
         }
     }
@@ -135,7 +137,7 @@ impl Framework {
         let others = if more.is_empty() {
             String::new()
         } else {
-            format!(", and {} likewise", more.join(" and "))
+            format!(". The same applies to {}", more.join(" and "))
         };
         Some(format!("{}{others}.", self.setting_location(first)))
     }
@@ -187,11 +189,11 @@ mod tests {
         let text = "Lower the producer's max.request.size or batch.size.";
         assert_eq!(
             Framework::Connect.settings_hint(text).unwrap(),
-            "In Kafka Connect that is producer.override.max.request.size in the connector's configuration, and batch.size \
-             likewise."
+            "In Kafka Connect, set producer.override.max.request.size in the connector's configuration. The same \
+             applies to batch.size."
         );
         assert_eq!(
-            Framework::Streams.settings_hint("Send less in one record."),
+            Framework::Streams.settings_hint("Send smaller records."),
             None
         );
         for framework in Framework::ALL {

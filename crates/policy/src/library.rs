@@ -117,7 +117,7 @@ impl Library {
     pub const fn no_compression(self) -> &'static str {
         match self {
             Self::Java | Self::Librdkafka => "Set compression.type=none in the producer",
-            _ => "Leave compression out in the producer",
+            _ => "Disable compression in the producer",
         }
     }
 }

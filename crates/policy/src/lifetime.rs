@@ -159,19 +159,19 @@ pub fn refusal(
             let needed = days(needed);
             let _ = write!(
                 text,
-                "it holds tickets of rule \"{rule}\", and with retention.ms and segment.ms and a day their objects would be \
-                 needed for {needed}, but are kept for {kept} (claim_check.retention). First raise claim_check.retention to \
-                 {needed} and the store's lifecycle with it, then this; or keep retention.ms and segment.ms together a day \
-                 below {kept}."
+                "the topic holds tickets of rule \"{rule}\". Their objects would be needed for {needed} (retention.ms \
+                 plus segment.ms plus one day), but are kept for only {kept} (claim_check.retention). First raise \
+                 claim_check.retention and the store's lifecycle expiry to {needed}, then repeat this change; or keep \
+                 retention.ms plus segment.ms at least one day below {kept}."
             );
             needed
         }
         None => {
             let _ = write!(
                 text,
-                "it holds tickets of rule \"{rule}\" and would keep them for ever, but their objects are kept for {kept} \
-                 (claim_check.retention). Give it a retention.ms and cleanup.policy=delete, or stop offloading it with \
-                 action: redeem."
+                "the topic holds tickets of rule \"{rule}\" and would keep them indefinitely, but their objects are \
+                 kept for only {kept} (claim_check.retention). Set a finite retention.ms and cleanup.policy=delete, \
+                 or use action: redeem to stop offloading the topic."
             );
             "forever".to_owned()
         }

@@ -67,7 +67,7 @@ impl Enforcement {
 
 /// The text that replaces the remedy if values would be offloaded.
 const WOULD_OFFLOAD: &str =
-    "Enforced, its large values go to the object store and tickets travel in their place.";
+    "In enforce mode, large values would be moved to the object store and replaced with tickets.";
 
 /// One partition's refusal.
 #[derive(Debug, Clone, PartialEq, Eq)]

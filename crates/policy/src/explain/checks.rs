@@ -68,6 +68,22 @@ pub struct Check {
     pub note: String,
 }
 
+/// The name of the broker's second check of `max.message.bytes`, which it makes after recompressing a batch.
+pub(super) const MAX_MESSAGE_BYTES_AS_STORED: &str = "max.message.bytes, as stored";
+
+/// Returns the name of a gate's check. Names appear in the JSON output and identify the check, so they are stable.
+fn gate_check_name(gate: Gate) -> String {
+    format!("gate {gate}")
+}
+
+impl Check {
+    /// Returns the gate that makes this check; `None` if it is not one of sizegate's.
+    pub(super) fn gate(&self) -> Option<Gate> {
+        let mut gates = Gate::ALL.iter().copied();
+        gates.find(|gate| self.what == gate_check_name(*gate))
+    }
+}
+
 /// Returns every check in the order in which the record meets them. `after_offload` describes the record with its
 /// ticket.
 pub(super) fn run_all(
@@ -160,7 +176,7 @@ fn check_client(question: &Question, record: &EstimatedRecord) -> Vec<Check> {
             limit,
             source,
             compare(record.estimate_bytes, limit, record.spread_bytes),
-            "the same estimate against all the memory that the producer keeps records in",
+            "the same estimate, compared with the producer's total buffer memory",
         ));
     }
     checks
@@ -216,22 +232,22 @@ fn check_gate(
         Gate::Batch => (
             record.batch_bytes,
             wire_spread,
-            "the batch as it travels, its header included",
+            "the batch on the wire, including its header",
         ),
         Gate::Frame => (
             record.request_bytes,
             wire_spread,
-            "the request with this batch alone; those of other partitions come on top",
+            "a request with only this batch; batches for other partitions add to it",
         ),
         Gate::Uncompressed => (
             record.uncompressed_bytes,
             batch_spread,
-            "the batch uncompressed",
+            "the uncompressed batch",
         ),
         Gate::Record => (
             record.record_bytes,
             record.spread_bytes,
-            "one record as encoded, uncompressed",
+            "one encoded record, uncompressed",
         ),
         Gate::Estimate => (
             record.estimate_bytes,
@@ -251,7 +267,7 @@ fn check_gate(
     };
     let note = match (gate.gate, policy.inside.ratio) {
         (Gate::Ratio, Some(ratio)) => format!(
-            "{ratio} times the {} bytes on the wire, and never less than {}",
+            "{ratio} times the {} bytes on the wire, but at least {}",
             grouped(record.batch_bytes),
             grouped(RATIO_THRESHOLD_BYTES)
         ),
@@ -280,7 +296,7 @@ fn check_gate(
     };
     Some(Check {
         by: Party::Sizegate,
-        what: format!("gate {}", gate.gate),
+        what: gate_check_name(gate.gate),
         size_bytes: size,
         limit_bytes: limit,
         source: gate.source_text(),
@@ -295,16 +311,13 @@ fn check_codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord)
     let rule = policy.codecs.as_deref()?;
     let batch_spread = record.spread_bytes.saturating_mul(record.records.into());
     let allowed = rule.allowed_list();
-    let plain = format!("it is not compressed: the rule takes {allowed}");
+    let plain = format!("the batch is not compressed, and the rule allows {allowed}");
     let size = compare(record.uncompressed_bytes, rule.above_bytes, batch_spread);
     let (outcome, note) = match size {
-        CheckOutcome::Passes => (
-            size,
-            "up to so much a batch may come as it likes".to_owned(),
-        ),
+        CheckOutcome::Passes => (size, "any codec is allowed up to this size".to_owned()),
         _ if record.is_compressed => (
             CheckOutcome::MayRefuse,
-            format!("refused unless its codec is of {allowed}"),
+            format!("refused unless the codec is one of: {allowed}"),
         ),
         _ if rule.allows(Some(Codec::None)) => (CheckOutcome::Passes, plain),
         CheckOutcome::Refuses if policy.action == Action::Observe => {
@@ -313,14 +326,14 @@ fn check_codec(gate: &GateLimit, policy: &TopicPolicy, record: &EstimatedRecord)
         CheckOutcome::Refuses if rule.unless_incompressible => (
             CheckOutcome::MayRefuse,
             format!(
-                "it is not compressed: refused unless it would not shrink; the rule takes {allowed}"
+                "the batch is not compressed, so it is refused unless it is incompressible; the rule allows {allowed}"
             ),
         ),
         size => (size, plain),
     };
     Some(Check {
         by: Party::Sizegate,
-        what: format!("gate {}", gate.gate),
+        what: gate_check_name(gate.gate),
         size_bytes: record.uncompressed_bytes,
         limit_bytes: Some(rule.above_bytes),
         source: gate.source_text(),
@@ -355,8 +368,7 @@ fn check_broker(
         .iter()
         .filter_map(|broker| broker.socket_request_max_bytes.as_ref());
     if let Some(socket) = sockets.min_by_key(|setting| setting.value()) {
-        let note =
-            "the whole request: above it the broker closes the connection without a response";
+        let note = "the whole request; above this limit, the broker closes the connection without a response";
         checks.push(Check {
             outcome: compare_request(question, record, socket.value()),
             ..check(
@@ -369,7 +381,7 @@ fn check_broker(
         });
     }
     let Some(topic) = facts.topic else {
-        let note = "the topic's settings are not known here";
+        let note = "the topic's settings are unknown";
         checks.push(check(
             MAX_MESSAGE_BYTES,
             record.batch_bytes,
@@ -387,7 +399,7 @@ fn check_broker(
         record.batch_bytes,
         limit,
         source,
-        "the batch as it arrives, compressed: code 10, no error message",
+        "the batch as received, after compression: MESSAGE_TOO_LARGE (10), no error message",
     ));
     if let Some(limit) = limit {
         checks.extend(check_stored(topic, record, limit));
@@ -398,13 +410,13 @@ fn check_broker(
             SEGMENT_BYTES,
             record.batch_bytes,
             topic.segment_bytes.as_ref(),
-            "a batch must fit into one segment: code 18",
+            "a batch must fit into one segment: RECORD_LIST_TOO_LARGE (18)",
         ),
         (
             MAX_DECOMPRESSED_MESSAGE_BYTES,
             record.body_bytes,
             decompressed.filter(|_| record.is_compressed),
-            "one record uncompressed, in compressed batches only: code 87, no error message",
+            "one decompressed record, in compressed batches only: INVALID_RECORD (87), no error message",
         ),
     ] {
         if let Some((limit, source)) = setting.map(text) {
@@ -421,7 +433,7 @@ fn check_stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Opt
         (
             record.uncompressed_bytes,
             compare(record.uncompressed_bytes, limit, 0),
-            "stored uncompressed, whatever it travelled as: code 10, no error message",
+            "stored uncompressed, regardless of the producer's codec: MESSAGE_TOO_LARGE (10), no error message",
         )
     } else {
         // Incompressible data grows slightly: gzip adds about 300 bytes to 1 MiB of random data.
@@ -437,7 +449,7 @@ fn check_stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Opt
         (
             max_bytes,
             outcome,
-            "rewritten with another codec: at most about this, and judged again",
+            "recompressed with the topic's codec and checked again; the size is an approximate upper bound",
         )
     };
     let label = match codec {
@@ -446,7 +458,7 @@ fn check_stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Opt
     };
     Some(Check {
         by: Party::Broker,
-        what: format!("{MAX_MESSAGE_BYTES}, as stored"),
+        what: MAX_MESSAGE_BYTES_AS_STORED.to_owned(),
         size_bytes: size,
         limit_bytes: Some(limit),
         source: format!("{COMPRESSION_TYPE}={label}"),

@@ -57,14 +57,14 @@ pub(super) fn client_limit(library: Library, record: &EstimatedRecord) -> Option
             super::DEFAULT_MAX_REQUEST_SIZE,
             record.estimate_bytes,
             "Java's default",
-            "the Java producer's estimate of one record, before compression whatever the codec",
+            "the Java producer's estimate for one record, before compression",
         ),
         Library::KafkaPython | Library::Aiokafka => limit(
             "max_request_size",
             super::DEFAULT_MAX_REQUEST_SIZE,
             record.estimate_bytes,
             "the client's default",
-            "its estimate of one record, as Java's, before compression",
+            "the client's estimate for one record (the same as Java's), before compression",
         ),
         Library::Librdkafka => limit(
             "message.max.bytes",
@@ -73,7 +73,7 @@ pub(super) fn client_limit(library: Library, record: &EstimatedRecord) -> Option
                 .saturating_add(content)
                 .saturating_add(record.encoded_headers_bytes),
             "librdkafka's default",
-            "key, value, headers and 36 bytes of one record, before compression",
+            "one record's key, value and headers plus 36 bytes, before compression",
         ),
         Library::Sarama => limit(
             "Producer.MaxMessageBytes",
@@ -83,7 +83,7 @@ pub(super) fn client_limit(library: Library, record: &EstimatedRecord) -> Option
                 .saturating_add(record.headers_bytes)
                 .saturating_add(u64::from(record.headers).saturating_mul(10)),
             "sarama's default",
-            "key, value and 36 bytes of one record, 10 bytes for each header, before compression",
+            "one record's key, value and headers plus 36 bytes and 10 bytes per header, before compression",
         ),
         Library::FranzGo => ClientLimit {
             // The batch's length prefix takes four bytes, or as little as one once the library knows the broker's
@@ -94,7 +94,7 @@ pub(super) fn client_limit(library: Library, record: &EstimatedRecord) -> Option
                 1_000_012,
                 record.single_batch_bytes.saturating_add(4),
                 "franz-go's default",
-                "the record alone in its batch, before compression, with the batch's length",
+                "a batch with only this record, including the length prefix, before compression",
             )
         },
         Library::Kafkajs | Library::KafkaGo => return None,
@@ -154,13 +154,14 @@ pub(super) enum SendError {
 }
 
 impl SendError {
-    pub(super) const fn code(self) -> Option<i16> {
+    /// Returns Kafka's name and code for the error.
+    pub(super) const fn name(self) -> &'static str {
         match self {
-            Self::TooLarge => Some(10),
-            Self::AboveSegment => Some(18),
-            Self::Policy => Some(44),
-            Self::Invalid => Some(87),
-            Self::Closed => None,
+            Self::TooLarge => "MESSAGE_TOO_LARGE (10)",
+            Self::AboveSegment => "RECORD_LIST_TOO_LARGE (18)",
+            Self::Policy => "POLICY_VIOLATION (44)",
+            Self::Invalid => "INVALID_RECORD (87)",
+            Self::Closed => "a closed connection",
         }
     }
 }
@@ -250,8 +251,10 @@ pub(super) const fn error_text(library: Library, error: SendError) -> &'static s
 /// if they were still writing, which happens when a request is larger than the socket buffers.
 pub(super) fn closed_connection_text(library: Library) -> String {
     let while_writing = match library {
-        Library::Kafkajs => " (while it still writes: “EPIPE” or “ECONNRESET”)",
-        Library::Sarama => " (while it still writes: “broken pipe” or “connection reset by peer”)",
+        Library::Kafkajs => " (or “EPIPE” or “ECONNRESET” if it is still writing)",
+        Library::Sarama => {
+            " (or “broken pipe” or “connection reset by peer” if it is still writing)"
+        }
         _ => "",
     };
     format!(

@@ -26,13 +26,14 @@ pub(super) fn check(batch_bytes: u64) -> Check {
         (
             (RECEIVE_SETTING, LIBRDKAFKA_RECEIVE_BYTES),
             CheckOutcome::MayRefuse,
-            "librdkafka's receive.message.max.bytes is hard; Java's fetch settings are soft",
+            "librdkafka's receive.message.max.bytes is a hard limit; Java's fetch limits are soft",
         )
     } else if batch_bytes > MAX_PARTITION_FETCH_BYTES {
         (
             soft,
             CheckOutcome::Memory,
-            "soft since KIP-74: the first batch always comes whole, so readers need memory for all of it, uncompressed too",
+            "a soft limit since KIP-74: the first batch is always returned in full, and the consumer must also \
+             decompress it",
         )
     } else {
         (soft, CheckOutcome::Passes, "")
@@ -61,7 +62,7 @@ pub(super) fn advice(checks: &[Check]) -> Option<Advice> {
         step: "consumers",
         state: AdviceState::Change,
         text: format!(
-            "Consumers receive {} bytes in one response. A librdkafka consumer with default settings never gets past \
+            "Consumers receive {} bytes in one response. A librdkafka consumer with default settings cannot read past \
              this record: set its {RECEIVE_SETTING} to {} or more.",
             grouped(check.size_bytes),
             grouped(needed)

@@ -181,7 +181,10 @@ fn codec_limit(rule: &CodecRule) -> GateLimit {
         source: Some(limit.source),
         name: Some(name.to_owned()),
         chain: vec![Candidate {
-            what: format!("codecs of rule \"{name}\" ({}) above", rule.allowed_list()),
+            what: format!(
+                "size above which rule \"{name}\" requires its codecs ({})",
+                rule.allowed_list()
+            ),
             bytes: limit.value,
             role: CandidateRole::InForce,
         }],
@@ -248,23 +251,25 @@ fn lifted_limits(question: &Question, facts: &ExplainInputs<'_>) -> Vec<GateLimi
 fn setting_name(limit: &Limit) -> String {
     let name = limit.name.as_deref().unwrap_or_default();
     let key = match limit.gate {
-        Gate::Ratio => "ratio (times the bytes on the wire, never less than 1,048,576)",
+        Gate::Ratio => {
+            "ratio (a multiple of the size on the wire; 1,048,576 bytes are always allowed)"
+        }
         gate => gate.limit_key(),
     };
     match limit.source {
         LimitSource::Family => match &limit.member_limit {
             Some(MemberLimit::Rule(rule)) if **rule == *LIMITS => {
-                format!("{key} in limits for the family's member {name}, less headroom")
+                format!("{key} in limits for family member {name}, minus headroom")
             }
             Some(MemberLimit::Rule(rule)) => {
-                format!("{key} of rule \"{rule}\" for the family's member {name}, less headroom")
+                format!("{key} of rule \"{rule}\" for family member {name}, minus headroom")
             }
             Some(MemberLimit::Writer) => {
                 format!(
-                    "max.request.size of the producer that writes the family's member {name}, less headroom"
+                    "max.request.size of the producer that writes to family member {name}, minus headroom"
                 )
             }
-            None => format!("the family's member {name}, less headroom"),
+            None => format!("the limit of family member {name}, minus headroom"),
         },
         _ if name == LIMITS => format!("{key} in limits"),
         _ => format!("{key} of rule \"{name}\""),
@@ -331,7 +336,7 @@ fn batch_limit(
         let bytes = own.saturating_sub(member.headroom_bytes);
         Some(Candidate {
             what: format!(
-                "{}, a member of the family of {}: {} less {} of headroom",
+                "{}, a member of the family of {}: {} minus {} of headroom",
                 member.topic,
                 question.topic,
                 grouped(own),

@@ -34,9 +34,12 @@ pub(super) fn verdict(
                 question.topic
             )
         } else if is_certain {
-            format!("Nobody refuses it: {what} passes {}.", question.topic)
+            format!("No limit is exceeded: {} accepts {what}.", question.topic)
         } else {
-            format!("It may pass {}: {what} is near a limit.", question.topic)
+            format!(
+                "{} may accept {what}, but it is close to a limit.",
+                question.topic
+            )
         };
         text.extend(checks.iter().filter_map(|check| remark(check, record)));
         return text;
@@ -44,9 +47,7 @@ pub(super) fn verdict(
     // The client and these gates see the record as it was sent; the other checks see it with its ticket.
     let sees_ticket = is_offloaded
         && first.by != Party::Client
-        && ![Gate::Frame, Gate::Ratio, Gate::Codec]
-            .iter()
-            .any(|gate| first.what == format!("gate {gate}"));
+        && !matches!(first.gate(), Some(Gate::Frame | Gate::Ratio | Gate::Codec));
     let what = match record.value_bytes {
         Some(bytes) if sees_ticket => format!(
             "{what}, with a ticket in place of its {}-byte value,",
@@ -55,13 +56,13 @@ pub(super) fn verdict(
         _ => what,
     };
     let mut text = format!(
-        "{} refuses it first: {what} is {} bytes for {}, which allows {} ({}).",
+        "{} refuses it first: {what} measures {} bytes against {}, whose limit is {} ({}).",
         party_name(first.by),
         grouped(first.size_bytes),
         first.what,
         first
             .limit_bytes
-            .map_or_else(|| "an unknown number".to_owned(), grouped),
+            .map_or_else(|| "unknown".to_owned(), grouped),
         first.source
     );
     if first.by == Party::Client {
@@ -70,7 +71,7 @@ pub(super) fn verdict(
     if is_too_many_records(record, first) {
         let _ = write!(
             text,
-            " No record is too large ({} bytes each); the batch of {} is: {}.",
+            " No single record is too large ({} bytes each), but the batch of {} is: {}.",
             grouped(record.record_bytes),
             grouped(record.records.into()),
             fewer_records(question)
@@ -80,9 +81,13 @@ pub(super) fn verdict(
         .map(|check| format!("{} ({})", check.by, check.what))
         .collect();
     if later.is_empty() {
-        text.push_str(" Nobody after it would.");
+        text.push_str(" No later check would refuse it.");
     } else {
-        let _ = write!(text, " After it would refuse: {}.", later.join(", "));
+        let _ = write!(
+            text,
+            " These later checks would also refuse it: {}.",
+            later.join(", ")
+        );
     }
     let uncertain = checks
         .iter()
@@ -104,20 +109,21 @@ const fn party_name(party: Party) -> &'static str {
 fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
     Some(match check.outcome {
         CheckOutcome::Observes => format!(
-            " sizegate counts it as over the {} limit and lets it pass.",
+            " sizegate counts a violation of {} but forwards the record.",
             check.what
         ),
         CheckOutcome::Offloads => {
-            " sizegate puts its value into the object store, and a ticket travels.".to_owned()
+            " sizegate moves the value to the object store and replaces it with a ticket."
+                .to_owned()
         }
         CheckOutcome::MayRefuse => format!(
-            " {} may refuse it by {}, {} of {}: {}.",
+            " {} may refuse it because of {} (size {}, limit {}): {}.",
             party_name(check.by),
             check.what,
             grouped(check.size_bytes),
             check
                 .limit_bytes
-                .map_or_else(|| "an unknown number".to_owned(), grouped),
+                .map_or_else(|| "unknown".to_owned(), grouped),
             check.note
         ),
         CheckOutcome::Memory => format!(
@@ -126,7 +132,7 @@ fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
             check.note
         ),
         CheckOutcome::Unknown => format!(
-            " Whether the {} does is not known: {}.",
+            " The {} may still refuse it, because the limit for {} is unknown.",
             check.by, check.what
         ),
         CheckOutcome::Passes | CheckOutcome::Refuses => return None,
@@ -163,7 +169,7 @@ pub(super) fn render(explanation: &Explanation) -> String {
     let mut text = String::new();
     let rule = match &explanation.rule {
         Some(rule) => format!("rule \"{rule}\""),
-        None => "no rule: limits holds".to_owned(),
+        None => "no rule (the top-level limits apply)".to_owned(),
     };
     let _ = writeln!(
         text,
@@ -174,7 +180,7 @@ pub(super) fn render(explanation: &Explanation) -> String {
         let rules = explanation.rules_for_some_clients.join("\", \"");
         let _ = writeln!(
             text,
-            "Rules for some clients only are left out: \"{rules}\"\n"
+            "Client-specific rules are not included: \"{rules}\"\n"
         );
     }
     write_limits(explanation, &mut text);
@@ -185,13 +191,13 @@ pub(super) fn render(explanation: &Explanation) -> String {
             match explanation.offloaded_records {
                 Some(offloaded) if offloaded < after.records => {
                     let what = format!(
-                        "{} of {} values travel as tickets, so that the batch fits; the others,",
+                        "{} of {} values are replaced with tickets so that the batch fits; each other record",
                         grouped(offloaded.into()),
                         grouped(after.records.into())
                     );
                     write_sizes(&what, after, &mut text);
                 }
-                _ => write_sizes("It travels as a ticket,", after, &mut text),
+                _ => write_sizes("After offloading, a record", after, &mut text),
             }
         }
         text.push('\n');
@@ -224,9 +230,7 @@ fn write_limits(explanation: &Explanation, text: &mut String) {
             .chain
             .iter()
             .map(|part| format!("{} = {}, {}", part.what, grouped(part.bytes), part.role));
-        let first = chain
-            .next()
-            .unwrap_or_else(|| "nothing that is known".to_owned());
+        let first = chain.next().unwrap_or_else(|| "no known value".to_owned());
         rows.push(row([limit.gate.label(), &value, &source, &first]));
         rows.extend(chain.map(|part| row(["", "", "", &part])));
     }
@@ -290,7 +294,7 @@ fn write_checks(explanation: &Explanation, text: &mut String) {
 }
 
 fn write_remedy(explanation: &Explanation, text: &mut String) {
-    text.push_str("\nWhat to look at, in this order:\n");
+    text.push_str("\nCheck these in order:\n");
     for (number, advice) in (1..).zip(&explanation.remedy) {
         let _ = writeln!(
             text,

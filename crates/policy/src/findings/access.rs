@@ -49,8 +49,8 @@ fn clients_cannot_connect(facts: &AccessFacts) -> Option<Finding> {
         topics: Vec::new(),
         values: Vec::new(),
         why: format!(
-            "The brokers answer with the certificate in cluster.admin.tls, but not with the settings in cluster.tls, \
-             which clients' connections use. No client can be served: {error}"
+            "The brokers accept the certificate in cluster.admin.tls, but not the settings in cluster.tls, which are \
+             used for client connections. No client can be served: {error}"
         ),
         fix: "Set cluster.tls.cert_file and cluster.tls.key_file to a certificate that the brokers accept, or use a \
               broker listener that does not require one (ssl.client.auth=requested)."
@@ -96,7 +96,7 @@ fn outside_node_ids(comparison: &Comparison<'_>) -> Option<Finding> {
     // Ids are appended so that the other brokers keep their ports.
     let (effect, kept): (_, &[i32]) = if inside.is_empty() {
         (
-            "No broker has one, so no client can produce or consume",
+            "No broker has a port, so no client can produce or consume",
             &[],
         )
     } else {
@@ -120,7 +120,7 @@ fn outside_node_ids(comparison: &Comparison<'_>) -> Option<Finding> {
             "These brokers are not in listener.node_ports.node_ids, so sizegate has no port for them. {effect}."
         ),
         fix: format!(
-            "listener.node_ports.node_ids: [{}] in the configuration, and restart sizegate",
+            "Set listener.node_ports.node_ids: [{}] in the configuration, and restart sizegate",
             needed.join(", ")
         ),
         also: None,

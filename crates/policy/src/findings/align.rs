@@ -198,7 +198,7 @@ fn member_changes(
     {
         changes.push(raise(facts, SEGMENT_BYTES, segment, needed, || {
             format!(
-                "a batch must fit into one segment, and {MAX_MESSAGE_BYTES} is to be {}",
+                "a batch must fit into one segment, and {MAX_MESSAGE_BYTES} must be {}",
                 grouped(needed)
             )
         }));
@@ -207,13 +207,14 @@ fn member_changes(
         changes.push(raise(facts, MAX_MESSAGE_BYTES, declared, needed, || {
             if are_tickets {
                 return format!(
-                    "{main} offloads: what fails there comes here as a ticket, or as what is too small for one, with {} bytes of \
-                     headers",
+                    "{main} offloads, so its failed records arrive here as tickets or as values too small to offload, \
+                     plus {} bytes of headers",
                     grouped(headroom)
                 );
             }
             format!(
-                "{main} takes {} bytes (source={}), and what fails there comes here with {} bytes of headers",
+                "{main} accepts {} bytes (source={}), and its failed records arrive here with {} bytes of additional \
+                 headers",
                 grouped(limit.value),
                 limit.source,
                 grouped(headroom)
@@ -237,7 +238,7 @@ fn member_changes(
                 needed,
                 || {
                     format!(
-                        "{main} takes records of {} bytes after decompression",
+                        "{main} accepts records of {} bytes after decompression",
                         grouped(main_setting.value())
                     )
                 },

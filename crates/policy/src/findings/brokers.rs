@@ -121,13 +121,14 @@ fn brokers_differ(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         topics: Vec::new(),
         values,
         why: format!(
-            "A topic that inherits its limit has the one of whichever broker leads the partition: between {} and {} bytes \
-             the same record passes today and is refused after the next election.",
+            "A topic that inherits its limit uses the value of the partition's leader. A batch between {} and {} \
+             bytes may be accepted now and refused after the next leader election.",
             grouped(min_bytes),
             grouped(max_bytes)
         ),
         fix: format!(
-            "Take the brokers' own values back (--entity-type brokers --entity-name ID --delete-config {KEY}), then: {}",
+            "Remove the per-broker overrides (--entity-type brokers --entity-name ID --delete-config {KEY}), then \
+             run: {}",
             comparison.commands().set_brokers(KEY, max_bytes)
         ),
         also: None,
@@ -150,12 +151,12 @@ fn socket_below_limit(
             rule: FindingRule::SocketBelowLimit,
             topics: Vec::new(),
             values,
-            why: "A request above it is not answered: the broker closes the connection after reading its length, and the \
-                  Java client tries again until delivery.timeout.ms (two minutes) without a word of size."
+            why: "The broker closes the connection without a response if a request exceeds this limit. The Java client \
+             then retries until delivery.timeout.ms (two minutes) expires, and reports no size error."
                 .to_owned(),
             fix: format!(
-                "{KEY}={needed} (or more) in server.properties of each broker, and restart them one by one; it cannot be \
-                 changed while they run. Or lower the limit."
+                "Set {KEY}={needed} (or more) in each broker's server.properties and do a rolling restart; this \
+                 setting cannot be changed dynamically. Alternatively, lower the batch limit."
             ),
             also: None,
         });
@@ -185,11 +186,12 @@ fn fetch_below_limit(
                 rule: FindingRule::ReplicaFetchBelowLimit,
                 topics: Vec::new(),
                 values,
-                why: "Nothing is refused: since KIP-74 (Kafka 0.10.1) a fetch always returns its first batch whole. But \
-                      followers then fetch such batches one at a time, and need memory nobody planned for."
+                why: "Nothing is refused, because since KIP-74 (Kafka 0.10.1) a fetch always returns its first batch in \
+                 full. However, followers fetch such batches one at a time and need more memory than this setting \
+                 suggests."
                     .to_owned(),
                 fix: format!(
-                    "{key}={} in server.properties of each broker, and restart them one by one; or leave it",
+                    "Set {key}={} in each broker's server.properties and do a rolling restart, or leave it unchanged",
                     largest.bytes
                 ),
                 also: None,
@@ -206,13 +208,13 @@ fn fetch_below_limit(
             rule: FindingRule::FetchBelowLimit,
             topics: Vec::new(),
             values,
-            why: "Nothing is refused: since KIP-74 a fetch always returns its first batch whole, so consumers get more \
-                  than this and than their own fetch.max.bytes and max.partition.fetch.bytes, and must have the memory \
-                  for it."
+            why: "Nothing is refused, because since KIP-74 a fetch always returns its first batch in full. Consumers may \
+             therefore receive more than this limit and their own fetch.max.bytes and max.partition.fetch.bytes \
+             allow, and need enough memory for that."
                 .to_owned(),
             fix: format!(
-                "{key}={} in server.properties of each broker, and give consumers memory for batches of this size; or \
-                 lower the limit",
+                "Set {key}={} in each broker's server.properties and give consumers enough memory for batches of this \
+                 size, or lower the batch limit",
                 largest.bytes
             ),
             also: None,
@@ -244,10 +246,10 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
                 rule: FindingRule::FrameBelowLimit,
                 topics: vec![topic.name.to_string()],
                 values: vec![frame_value(), ComparedValue::limit(&*topic.name, &limit)],
-                why: "A batch within the topic's limit does not fit into a request that sizegate takes: its frame gate \
-                      refuses it."
+                why: "A batch within the topic's limit can exceed sizegate's request size limit, so the frame gate refuses \
+                 it."
                     .to_owned(),
-                fix: format!("{KEY}: {needed} (or more) in the configuration, and restart sizegate"),
+                fix: format!("Set {KEY}: {needed} (or more) in the configuration, and restart sizegate"),
                 also: None,
             });
         }
@@ -273,13 +275,13 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
             topics: Vec::new(),
             values,
             why: format!(
-                "A request between {} and {} bytes passes sizegate, and the broker closes the connection for it without \
-                 a response: the client retries for minutes and learns nothing.",
+                "sizegate forwards a request between {} and {} bytes, but the broker closes the connection without a \
+                 response. The client retries for minutes and reports no size error.",
                 grouped(socket),
                 grouped(frame)
             ),
             fix: format!(
-                "{KEY}: {} in the configuration, and restart sizegate",
+                "Set {KEY}: {} in the configuration, and restart sizegate",
                 socket.max(min_socket_bytes)
             ),
             also: None,

@@ -96,7 +96,7 @@ pub fn redeem_settings<'a>(comparison: &'a Comparison<'_>, topic: &str) -> Optio
 fn stop_offloading(topic: &str) -> String {
     format!(
         "stop offloading {topic}: give it a rule with `action: redeem`, and produce its large values again before \
-         claim_check.retention ends if they must outlast it"
+         claim_check.retention ends if they are needed for longer"
     )
 }
 
@@ -207,12 +207,12 @@ fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<F
             .map(|key| ComparedValue::new("claim_check.fallback", key, "fallback", "config"))
             .collect(),
         why: format!(
-            "Consumers of {} would go on without a record whose object is lost, and take its key's last value for the one \
-             before it. sizegate keeps them waiting instead.",
+            "If consumers of {} skipped a record whose object is lost, they would treat the key's previous value as \
+             its latest. sizegate therefore holds them at that record instead of using the fallback topic.",
             holder.holder
         ),
         fix: format!(
-            "claim_check: {{fallback: {{{}}}}} (or pass), or {}",
+            "Set claim_check: {{fallback: {{{}}}}} (or pass), or {}",
             settings
                 .iter()
                 .map(|key| format!("{key}: hold"))
@@ -251,8 +251,8 @@ fn missing_fallbacks(
                 "config",
             )],
             why: format!(
-                "{topic}: its fallback topic {fallback} does not exist, or cluster.admin may not see it. A record whose object is \
-                 lost keeps its consumers waiting."
+                "{topic}: its fallback topic {fallback} does not exist or is not visible to cluster.admin. A record \
+                 whose object is lost blocks its consumers."
             ),
             fix: comparison.commands().create_topic(
                 &fallback,
@@ -267,12 +267,13 @@ fn missing_fallbacks(
 fn compacted(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> Finding {
     let why = match holder.role {
         HolderRole::Fallback => {
-            "The fallback topic keeps only the last record of a key: of two values lost under one key, one is forgotten."
+            "The fallback topic is compacted and keeps only the latest record of each key. If two values with the \
+             same key are lost, only one is recorded."
                 .to_owned()
         }
         _ => format!(
-            "A compacted topic keeps the last record of each key without end, and objects of {} are kept for a time: \
-             its oldest keys will be tickets without an object.",
+            "A compacted topic keeps the latest record of each key indefinitely, but the objects of {} expire. The \
+             tickets of its oldest keys will refer to deleted objects.",
             holder.topic
         ),
     };
@@ -289,7 +290,7 @@ fn compacted(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> Finding 
         why,
         fix: match holder.role {
             HolderRole::Own => format!(
-                "Take `compact` out of the cleanup.policy of {}, or {}",
+                "Remove `compact` from the cleanup.policy of {}, or {}",
                 holder.topic,
                 stop_offloading(holder.topic)
             ),
@@ -324,23 +325,23 @@ fn short_retention(
             let needed = format_days(needed);
             (
                 format!(
-                    "A ticket may lie in {} for retention.ms and segment.ms together; with a day for clocks its object is \
-                     needed for {needed}, and is kept for {} at least.",
+                    "A ticket can remain in {} for retention.ms plus segment.ms. With one day for clock skew, its \
+                     object is needed for {needed}, but is only guaranteed to be kept for {}.",
                     holder.holder,
                     format_days(claim.retention)
                 ),
                 format!(
-                    "claim_check: {{retention: {needed}}}, and the store's lifecycle no shorter"
+                    "Set claim_check: {{retention: {needed}}}, and make the store's lifecycle expiry at least as long"
                 ),
             )
         }
         None => (
             format!(
-                "{} keeps records for ever, and objects of {} are kept for a time.",
+                "{} keeps records indefinitely, but the objects of {} expire.",
                 holder.holder, holder.topic
             ),
             format!(
-                "Give {} a retention.ms, or {}",
+                "Set a finite retention.ms on {}, or {}",
                 holder.holder,
                 stop_offloading(holder.topic)
             ),
@@ -387,12 +388,12 @@ fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 "config",
             )],
             why: format!(
-                "Whoever has the original of a record of {} and writes it there again writes what was too large: a topic \
-                 whose values are not offloaded refuses it, or takes it whole.",
+                "A consumer that receives an original value from {} writes it to the retry or dead-letter topic at \
+                 full size. That topic does not offload, so it either refuses the record or stores the whole value.",
                 family.main
             ),
             fix: format!(
-                "A rule with `action: offload` for {}, as {} has",
+                "Add a rule with `action: offload` for {}, like the rule for {}",
                 inline.join(" "),
                 family.main
             ),

@@ -81,8 +81,8 @@ fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             severity: Severity::Warning,
             rule: FindingRule::PatternMatchesNoTopic,
             topics: Vec::new(),
-            why: "No topic matches this pattern, so topics that it was meant for do not have the rule's limits. A pattern \
-                  is a glob unless it is written between slashes."
+            why: "No topic matches this pattern, so the rule's limits do not apply to the topics it was meant for. A \
+             pattern is a glob unless it is written between slashes."
                 .to_owned(),
             fix: format!("Correct or remove `{pattern}` in rule \"{}\", or create the topic", rule.name),
             values: vec![ComparedValue::new(format!("rule {}", rule.name), "topics", pattern, "config")],
@@ -102,7 +102,9 @@ fn small_limits(of: &str, limits: &Limits, found: &mut Vec<Finding>) {
         topics: Vec::new(),
         values: vec![ComparedValue::new(of, "batch_bytes", small, "config")],
         why: small_batch_warning(),
-        fix: format!("record_bytes: {small} instead of batch_bytes in {of} of the configuration"),
+        fix: format!(
+            "Use record_bytes: {small} instead of batch_bytes in {of} of the configuration"
+        ),
         also: None,
     });
 }
@@ -154,7 +156,8 @@ fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 rule: FindingRule::RuleMatchesNoTopic,
                 topics: Vec::new(),
                 values,
-                why: "No topic has such a name: the rule governs nothing. Names are compared whole and by case.".to_owned(),
+                why: "No topic matches this rule, so it has no effect. Patterns are case-sensitive and must match the \
+                 whole name.".to_owned(),
                 fix: format!(
                     "Correct the topics of rule \"{}\", create the topic, or remove the rule",
                     rule.name
@@ -178,8 +181,8 @@ fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             severity: Severity::Error,
             rule: FindingRule::RuleNeverReached,
             why: format!(
-                "The first rule that matches wins, and \"{shadowing_names}\" stands before it and takes every topic it matches: its \
-                 limits are in force nowhere."
+                "The first matching rule applies, and every topic of this rule is matched earlier by \
+                 \"{shadowing_names}\". This rule's limits are never applied."
             ),
             fix: format!("Move rule \"{}\" before \"{shadowing_names}\" in the configuration", rule.name),
             topics: matching,

@@ -31,7 +31,7 @@ impl SettingSource {
     /// Returns a human-readable description.
     pub const fn text(self) -> &'static str {
         match self {
-            Self::Topic => "the topic's own",
+            Self::Topic => "topic override",
             Self::Node => "one broker's dynamic config",
             Self::Cluster => "dynamic default of all brokers",
             Self::Static => "server.properties",

@@ -26,11 +26,11 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 topics: vec![family.main.to_string()],
                 values: vec![ComparedValue::new("families.members", "member", absent.as_str(), "config")],
                 why: format!(
-                    "The configuration counts {absent} among the family of {}, and no such topic exists: created on demand \
-                     it gets the broker's default limit.",
+                    "The configuration lists {absent} in the family of {}, but the topic does not exist. If it is \
+                     created automatically, it gets the broker's default limit.",
                     family.main
                 ),
-                fix: format!("Create {absent} with the limits of {} and headroom, or correct its name", family.main),
+                fix: format!("Create {absent} with the limits of {} plus headroom, or correct its name", family.main),
                 also: None,
             });
         }
@@ -112,9 +112,9 @@ fn writer_too_small(
         ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
     ]);
     let consequence = if family.enforces(member) {
-        format!("sizegate keeps records of {main} down to what that leaves.")
+        format!("sizegate therefore lowers the limit for records of {main} to match.")
     } else {
-        "Spring then redelivers the record without end and blocks its partition; Connect drops it."
+        "Spring then redelivers the record indefinitely, which blocks its partition; Connect drops the record."
             .to_owned()
     };
     let entry = if member.membership == Membership::Configured {
@@ -136,17 +136,17 @@ fn writer_too_small(
         topics: vec![topic.to_string()],
         values,
         why: format!(
-            "Retries and dead letters are written by another producer, with a max.request.size of its own: at {} it refuses \
-             by itself what the limits of {main} let pass (records of up to {} estimated bytes, uncompressed) once {} of \
-             headers are gathered, whatever {topic} takes. {consequence}",
+            "Retries and dead letters are written by a separate producer with its own max.request.size of {}. {main} \
+             accepts records of up to {} bytes (estimated, uncompressed). With {} bytes of added headers, that \
+             producer refuses such a record, regardless of the limit of {topic}. {consequence}",
             grouped(gap.member_bytes),
             grouped(gap.main_bytes.unwrap_or(0)),
             grouped(gap.headroom_bytes),
         ),
-        fix: format!("{entry}, once max.request.size of that producer is {needed} or more"),
+        fix: format!("Set {entry}, after raising that producer's max.request.size to {needed} or more"),
         also: Some(
-            "where it is set: Spring, max.request.size of the ProducerFactory behind the KafkaTemplate of the recoverer; \
-             Connect, producer.override.max.request.size in the connector's configuration"
+            "In Spring, set max.request.size in the ProducerFactory of the recoverer's KafkaTemplate. In Connect, set \
+             producer.override.max.request.size in the connector's configuration"
                 .to_owned(),
         ),
     }
@@ -161,10 +161,11 @@ fn cycles(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             rule: FindingRule::FamilyCircle,
             values: vec![ComparedValue::new("families.members", "main", topics.join(" "), "config")],
             why: format!(
-                "Each of these is a retry or dead-letter topic of another: {}. Each would have to take more than the next.",
+                "These topics form a cycle in which each is a retry or dead-letter topic of another: {}. Each would \
+                 need a larger limit than the previous one.",
                 topics.join(" → ")
             ),
-            fix: "Say in families.members which of them is the main topic, and take it out of the others' members".to_owned(),
+            fix: "Choose one of them as the main topic in families.members, and remove it from the members of the others".to_owned(),
             topics,
             also: None,
         });
@@ -185,21 +186,24 @@ fn why_too_small(family: &Family, member: &Member, gap: &Gap, missing: u64) -> S
         && member.membership == Membership::Configured
     {
         format!(
-            "sizegate keeps {} down to what {} takes until then, so producers are refused earlier than its own limit says.",
+            "Until this is fixed, sizegate lowers the limit of {} to fit {}, so producers are refused below the main \
+             topic's own limit.",
             family.main, member.topic
         )
     } else {
-        "A record that fits the main topic and fails there is then refused as a retry or dead letter, is redelivered \
-         without end, and blocks its partition."
+        "If a record fits the main topic but its processing fails, its retry or dead letter is refused. The record is \
+         then redelivered indefinitely and blocks its partition."
             .to_owned()
     };
     let by = match member.membership {
         Membership::Configured => "",
-        Membership::Detected => " (a family by its name; the configuration does not say so)",
+        Membership::Detected => {
+            " (this family was detected by name and is not in the configuration)"
+        }
     };
     format!(
-        "A dead letter is the original with more headers: {} lacks {} bytes of what {} and headroom need at the gate \
-         {}{by}. {consequence}",
+        "A dead letter is the original record with additional headers. At the {3} gate, the limit of {0} is {1} bytes \
+         too small for the records of {2} plus headroom{by}. {consequence}",
         member.topic,
         grouped(missing),
         family.main,
@@ -222,7 +226,7 @@ fn fix_too_small(
     if gap.gate != Gate::Batch || is_configured {
         let rule = own.name.as_deref().unwrap_or(LIMITS);
         return format!(
-            "{}: {needed} for {} in the configuration (\"{rule}\"), or less for {}",
+            "Set {}: {needed} for {} in the configuration (\"{rule}\"), or lower the limit of {}",
             gap.gate.limit_key(),
             member.topic,
             family.main
@@ -278,7 +282,7 @@ fn codec_differs(
         topics: vec![member.topic.to_string()],
         values: vec![value(&family.main, main), value(&member.topic, own)],
         why: format!(
-            "The same record is stored larger or smaller in {} than in {}: it may fit one and not the other.",
+            "The same record has a different stored size in {} than in {}, so it may fit one topic but not the other.",
             member.topic, family.main
         ),
         fix: same_codec(comparison, family, member, main.0),
@@ -329,16 +333,17 @@ fn uncompressed_too_large(
             ComparedValue::limit(&*member.topic, &own),
         ],
         why: format!(
-            "{} is limited as it travels, compressed. Dead letters come from another producer, which often does not \
-             compress: a record of more than {} bytes uncompressed then fits {} and not {}. A codec set on the topic does \
-             not help: the batch is judged as it arrives.",
+            "The limit of {} applies to the compressed size. Dead letters come from a separate producer, which often \
+             does not compress, so a record of more than {} bytes uncompressed may fit {} but not {}. Setting a codec \
+             on the topic does not help, because the broker checks the batch as it arrives.",
             family.main,
             grouped(max_bytes),
             family.main,
             member.topic
         ),
         fix: format!(
-            "uncompressed_bytes: {max_bytes} for {} in the configuration, or compression.type in the producer that writes {}",
+            "Set uncompressed_bytes: {max_bytes} for {} in the configuration, or set compression.type in the producer \
+             that writes to {}",
             family.main, member.topic
         ),
         also: None,

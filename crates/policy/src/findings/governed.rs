@@ -88,7 +88,8 @@ fn breach_finding(
             bound,
         ],
         why: format!(
-            "Rule \"{rule}\" lets nobody set {key} to that through sizegate; it was set before, past it, or is inherited."
+            "Rule \"{rule}\" does not allow this value of {key}. The value predates the rule, was set without going \
+             through sizegate, or is inherited."
         ),
         fix,
         also: None,

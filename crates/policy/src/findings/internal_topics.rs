@@ -133,7 +133,7 @@ fn exemption_rule(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) ->
         std::iter::once("internal".to_owned()).chain((2_u64..).map(|n| format!("internal-{n}")));
     let name = names.find(|name| !is_taken(name)).unwrap_or_default();
     format!(
-        "As the first of the rules: {{name: {name}, topics: [{}], limits: {{batch_bytes: none{none}}}}}",
+        "Add this as the first rule: {{name: {name}, topics: [{}], limits: {{batch_bytes: none{none}}}}}",
         topics.join(", ")
     )
 }
@@ -171,22 +171,26 @@ impl InternalTopicOwner {
     const fn why(self) -> &'static str {
         match self {
             Self::Kafka => {
-                "Brokers write these topics themselves; what passes sizegate to them is an exception, and refusing it \
-                 breaks consumer groups or transactions."
+                "Brokers normally write to these topics themselves. Refusing one of the rare writes that go through \
+                 sizegate breaks consumer groups or transactions."
             }
             Self::Streams => {
-                "State stores write their changelogs here: a refusal stops the Streams application, which cannot leave \
-                 the record out."
+                "State stores write their changelogs to these topics. A refusal stops the Streams application, which \
+                 cannot skip the record."
             }
             Self::Connect => {
-                "Connect keeps its connectors, offsets and status here: a refusal stops the workers or loses a \
-                 connector's place."
+                "Connect stores connector configurations, offsets and status in these topics. A refusal stops the \
+                 workers or loses a connector's position."
             }
-            Self::MirrorMaker => "MirrorMaker keeps its place here: a refusal stops replication.",
-            Self::Registry => "The registry keeps its schemas here: a refusal loses a schema.",
+            Self::MirrorMaker => {
+                "MirrorMaker stores its position in these topics. A refusal stops replication."
+            }
+            Self::Registry => {
+                "The registry stores its schemas in these topics. A refusal loses a schema."
+            }
             Self::Debezium => {
-                "Debezium records database schemas here: a refusal stops the connector, which cannot skip a schema \
-                 change."
+                "Debezium stores database schemas in these topics. A refusal stops the connector, which cannot skip a \
+                 schema change."
             }
         }
     }

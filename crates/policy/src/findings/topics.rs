@@ -71,12 +71,12 @@ fn override_above_broker(
             ComparedValue::new("brokers", MESSAGE_MAX_BYTES, inherited.value, inherited.source.label()),
         ],
         why: format!(
-            "The topic's own value wins over the broker's default, so batches of up to {} bytes are stored; replicas, \
-             consumers and dead-letter topics are usually sized by the default.",
+            "The topic overrides the broker's default and stores batches of up to {} bytes. Replicas, consumers and \
+             dead-letter topics are usually sized for the default.",
             grouped(setting.value())
         ),
         fix: format!(
-            "Size consumers' memory for it and leave it, or take it back: {revert}"
+            "Keep the override and size the consumers' memory for it, or revert it: {revert}"
         ),
         also: None,
     });
@@ -98,9 +98,9 @@ fn segment_below_limit(comparison: &Comparison<'_>, topic: &TopicFacts, found: &
             ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, limit),
         ],
         why: format!(
-            "A batch must fit into one segment: of what {MAX_MESSAGE_BYTES} allows, the broker refuses everything above \
-             {} bytes with code 18 (RECORD_LIST_TOO_LARGE), which some clients retry without end. sizegate refuses it \
-             with code 10 (source=segment); clients that reach the brokers directly meet the 18.",
+            "A batch must fit into one segment, so the broker refuses batches above {} bytes even if \
+             {MAX_MESSAGE_BYTES} allows them. Clients that connect directly get RECORD_LIST_TOO_LARGE (18), which \
+             some retry indefinitely. sizegate refuses these batches with MESSAGE_TOO_LARGE (10) and source=segment.",
             grouped(segment.value())
         ),
         fix: comparison
@@ -118,9 +118,9 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
     let source = setting.map_or("broker", |setting| setting.source().label());
     let stored = codec.stored_label();
     let grows = if codec == Codec::None {
-        "a batch that travels compressed is stored uncompressed and is then larger"
+        "A compressed batch grows when it is stored uncompressed"
     } else {
-        "a batch of another codec can be larger once it is rewritten"
+        "A batch that uses another codec can grow when it is recompressed"
     };
     let mut values = vec![ComparedValue::new(
         &*topic.name,
@@ -140,8 +140,8 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
         topics: vec![topic.name.to_string()],
         values,
         why: format!(
-            "The broker judges a batch twice here, as it travels and again as it stores it: {grows}, so it can be refused \
-             although it was within the limit on its way."
+            "The broker checks each batch of this topic twice: as received and as stored. {grows}, so it can be \
+             refused even though it was within the limit on the wire."
         ),
         fix: comparison.commands().set_compression(&topic.name, "producer"),
         also: None,
@@ -183,8 +183,8 @@ fn decompressed_below_limit(
             ComparedValue::limit(&*topic.name, &limit),
         ],
         why: format!(
-            "The broker refuses a record of more than {} bytes after decompression with code 87 and no error message, although the \
-             {} limit of {} lets it pass.",
+            "The broker refuses a record of more than {} bytes after decompression with INVALID_RECORD (87) and no \
+             error message, although the {} limit of {} allows it.",
             grouped(setting.value()),
             limit.gate,
             grouped(limit.value)
@@ -192,7 +192,7 @@ fn decompressed_below_limit(
         fix: comparison
             .commands()
             .set_topic(&topic.name, &[(MAX_DECOMPRESSED_MESSAGE_BYTES, limit.value)]),
-        also: Some(format!("or record_bytes: {} in a rule for the topic", setting.value())),
+        also: Some(format!("or set record_bytes: {} in a rule for the topic", setting.value())),
     });
 }
 
@@ -232,16 +232,16 @@ fn small_limit(
             .commands()
             .set_topic(&topic.name, &[(key, needed)]),
         also: Some(format!(
-            "and record_bytes: {} in a rule for the topic",
+            "and set record_bytes: {} in a rule for the topic",
             limit.value
         )),
     });
 }
 
 pub(super) fn small_batch_warning() -> String {
-    "librdkafka, franz-go, kafka-go and sarama gather up to about 1 MiB of small records in a batch and lose all of them \
-     when it is refused; Java before 4.2 resends it without end. A limit for each record (record_bytes) lets batches \
-     of small records pass. A large record still fails its batch, unless the client's own size limit (librdkafka: \
-     message.max.bytes) stops it first or the rule has action: offload."
+    "librdkafka, franz-go, kafka-go and sarama collect up to about 1 MiB of small records in a batch and lose all of \
+     them if it is refused; Java before 4.2 resends the batch indefinitely. A per-record limit (record_bytes) lets \
+     batches of small records pass. A large record still fails its batch, unless the client's own size limit \
+     (librdkafka: message.max.bytes) stops it first or the rule has action: offload."
         .to_owned()
 }

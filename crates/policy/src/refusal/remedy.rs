@@ -16,7 +16,7 @@ pub(super) fn default_remedy(
     library: Option<Library>,
 ) -> String {
     if violation.unreadable.is_some() {
-        return "Send it with a codec and a library that Kafka itself can read.".to_owned();
+        return "Use a codec and a client library whose output Kafka can decode.".to_owned();
     }
     let limit = &violation.limit;
     if let Some(remedy) = member_remedy(limit) {
@@ -25,9 +25,9 @@ pub(super) fn default_remedy(
     let less = || match violation.record {
         // Headers do not count towards the value's size.
         Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
-            "Send fewer or shorter headers, or less in one record"
+            "Reduce the size of the headers or of the record"
         }
-        _ => "Send less in one record",
+        _ => "Send smaller records",
     };
     match limit.gate {
         Gate::Frame => frame_remedy(limit.source, library),
@@ -35,11 +35,14 @@ pub(super) fn default_remedy(
             Some(facts) => batch_remedy(violation, facts, library),
             None => format!("{}.", less()),
         },
-        Gate::Ratio => "Send what compresses less, or ask for a larger ratio.".to_owned(),
+        Gate::Ratio => {
+            "Send data that is less compressible, or ask an administrator to raise ratio."
+                .to_owned()
+        }
         Gate::Key => "Send a shorter key.".to_owned(),
         Gate::Headers => "Send fewer or shorter headers.".to_owned(),
         Gate::Record | Gate::Estimate | Gate::Value => format!(
-            "{}, or keep its content elsewhere and send a reference.{}",
+            "{}, or store the content elsewhere and send a reference.{}",
             less(),
             save_small_records(limit, facts, library).unwrap_or_default()
         ),
@@ -60,8 +63,8 @@ pub(super) fn with_framework_hint(remedy: String, framework: Option<Framework>) 
 fn member_remedy(limit: &Limit) -> Option<String> {
     match limit.member_limit.as_ref()? {
         MemberLimit::Writer => Some(
-            "Send less in one record, or raise max.request.size in the producer that writes retries and dead letters, \
-             and families.members[].writer_max_request_size with it."
+            "Send smaller records, or raise both max.request.size in the producer that writes retries and dead \
+             letters and families.members[].writer_max_request_size."
                 .to_owned(),
         ),
         MemberLimit::Rule(rule) => {
@@ -71,7 +74,7 @@ fn member_remedy(limit: &Limit) -> Option<String> {
             } else {
                 format!("rule \"{}\"", truncated(rule.to_string(), MAX_NAME_BYTES))
             };
-            Some(format!("Send less, or ask for a larger {key} in {owner}."))
+            Some(format!("Send less data, or ask an administrator to raise {key} in {owner}."))
         }
     }
 }
@@ -86,7 +89,7 @@ fn save_small_records(
     let setting = library.record_limit_setting()?;
     (limit.value >= MIN_CLIENT_LIMIT_BYTES).then(|| {
         format!(
-            " {library} fails the whole batch: to save the other records, set {setting}={} in the producer, or use \
+            " {library} fails the whole batch: to protect the other records, set {setting}={} in the producer, or use \
              action: offload.",
             limit.value
         )
@@ -101,7 +104,9 @@ fn frame_remedy(source: LimitSource, library: Option<Library>) -> String {
         }
         _ => "",
     };
-    format!("{smaller} so that one request stays below it, or send less in one record{larger}.")
+    format!(
+        "{smaller} so that each request stays within the limit, or send smaller records{larger}."
+    )
 }
 
 /// Returns the remedy for the gates that limit a whole batch.
@@ -111,26 +116,26 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
     let larger = larger_limit(limit);
     if is_inflated_by_codec(facts, limit) {
         let plain = library.map_or(
-            "Leave compression out in the producer",
+            "Disable compression in the producer",
             Library::no_compression,
         );
-        return format!("{plain}: it fits without, or {larger}.");
+        return format!("{plain}, or {larger}.");
     }
     // Compression helps only with a limit on the wire size.
     let compress = match (limit.gate, facts.codec) {
-        (Gate::Batch, Some(Codec::None)) => ", compress it",
+        (Gate::Batch, Some(Codec::None)) => ", enable compression",
         _ => "",
     };
     match cause(facts, limit) {
         Cause::Batch(_) => format!("{fewer}{compress}, or {larger}."),
         Cause::Unknown if facts.records > 1 => format!(
-            "{fewer}, or send less in one record where one is too large alone{compress}, or {larger}."
+            "{fewer}, shrink any record that is too large on its own{compress}, or {larger}."
         ),
         Cause::Record(record) if fits_without_headers(record, violation) => {
-            format!("Send fewer or shorter headers, or less in one record{compress}, or {larger}.")
+            format!("Reduce the size of the headers or of the record{compress}, or {larger}.")
         }
         Cause::Record(_) | Cause::Unknown | Cause::OnlyRecord => {
-            format!("Send less in one record{compress}, or {larger}.")
+            format!("Send smaller records{compress}, or {larger}.")
         }
     }
 }
@@ -138,13 +143,13 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
 /// Returns advice on which limit to raise.
 const fn larger_limit(limit: &Limit) -> &'static str {
     match (limit.gate, limit.source) {
-        (Gate::Uncompressed, _) => "ask for a larger uncompressed_bytes",
-        (_, LimitSource::Rule) => "ask for a larger batch_bytes",
+        (Gate::Uncompressed, _) => "ask an administrator to raise uncompressed_bytes",
+        (_, LimitSource::Rule) => "ask an administrator to raise batch_bytes",
         (_, LimitSource::Topic) => "raise the topic's max.message.bytes",
         (_, LimitSource::Broker) => "set max.message.bytes on the topic",
         (_, LimitSource::Segment) => "raise the topic's segment.bytes",
         (_, LimitSource::Family) => {
-            "raise the limits of its retry and dead-letter topics (sizegate align)"
+            "raise the limits of the retry and dead-letter topics (sizegate align)"
         }
     }
 }

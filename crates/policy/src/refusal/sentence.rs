@@ -34,7 +34,8 @@ pub(super) fn sentence(
         );
         let _ = write!(
             text,
-            "{batch} cannot be decoded (codec={codec}: {why}), which the {gate} limit of {value}{limit_origin} needs."
+            "{batch} cannot be decoded (codec={codec}: {why}), so it cannot be checked against the {gate} limit of \
+             {value}{limit_origin}."
         );
         return text;
     }
@@ -47,7 +48,7 @@ pub(super) fn sentence(
         Gate::Record => write!(text, "{} is {size} bytes", record_phrase(violation, facts)),
         Gate::Estimate => write!(
             text,
-            "{} would be {size} bytes by a Java producer's estimate",
+            "{} is {size} bytes by the Java producer's estimate",
             record_phrase(violation, facts)
         ),
         Gate::Key => write!(
@@ -66,7 +67,7 @@ pub(super) fn sentence(
             record_phrase(violation, facts)
         ),
         // These gates build their own messages in `codecs` and `topic_config`.
-        Gate::Codec | Gate::Config => write!(text, "what was sent is {size} bytes"),
+        Gate::Codec | Gate::Config => write!(text, "the request is {size} bytes"),
     };
     let over = match violation.size {
         Size::Exact(bytes) => Size::Exact(bytes.saturating_sub(limit.value)),
@@ -75,7 +76,7 @@ pub(super) fn sentence(
     let (gate, value, limit_origin) = (limit.gate, grouped(limit.value), limit_origin(limit));
     let _ = write!(
         text,
-        ", more than the {gate} limit of {value}{limit_origin} (by {}).",
+        ", {} more than the {gate} limit of {value}{limit_origin}.",
         format_size(over)
     );
     match facts {
@@ -96,18 +97,19 @@ fn describe_content(facts: &BatchFacts, violation: &Violation, library: Option<L
         Cause::Batch(largest) => {
             let _ = write!(
                 text,
-                " No single record is too large (the largest of {records} is {} bytes); the batch is.",
+                " No single record is too large (the largest of {records} is {} bytes), but together they exceed the \
+                 limit.",
                 grouped(largest.record_bytes)
             );
         }
         Cause::Record(record) if facts.records > 1 => {
             let largest = match facts.largest {
-                Some(_) => "Its largest record is",
-                None => "Not all of its records were measured; the largest so far is",
+                Some(_) => "The largest record is",
+                None => "Not all records were measured; the largest measured is",
             };
             let _ = write!(
                 text,
-                " {largest} number {} of {records}: {} bytes, its key {} bytes.",
+                " {largest} number {} of {records} ({} bytes, including a {}-byte key).",
                 grouped(u64::from(record.index).saturating_add(1)),
                 grouped(record.record_bytes),
                 grouped(record.key_bytes)
@@ -116,7 +118,7 @@ fn describe_content(facts: &BatchFacts, violation: &Violation, library: Option<L
         }
         Cause::Record(record) => text.push_str(&describe_headers(Some(record), violation)),
         Cause::Unknown if facts.records > 1 => {
-            text.push_str(" Not all of its records were measured.");
+            text.push_str(" Not all records were measured.");
         }
         Cause::Unknown | Cause::OnlyRecord => {}
     }
@@ -129,20 +131,21 @@ fn describe_compression(facts: &BatchFacts, limit: &Limit, library: Option<Libra
         (Some(Codec::None), _) => match library.filter(|library| library.compresses_what_shrinks())
         {
             Some(library) => format!(
-                " It is not compressed (codec=none), or did not gain by it: {library} then sends it uncompressed."
+                " The batch is not compressed (codec=none): either compression is off, or {library} skipped it \
+                 because the data did not shrink."
             ),
-            None => " It is not compressed (codec=none).".to_owned(),
+            None => " The batch is not compressed (codec=none).".to_owned(),
         },
         (Some(codec), _) if is_inflated_by_codec(facts, limit) => format!(
-            " {codec} made it larger: uncompressed it is {} bytes, which fits.",
+            " Compression with {codec} made the batch larger: uncompressed, it is {} bytes and would fit.",
             facts.uncompressed.map_or_else(String::new, format_size)
         ),
         (Some(codec), Some(size)) if limit.gate == Gate::Batch => format!(
-            " That is with {codec}: compressed, it is still above ({} bytes uncompressed).",
+            " The batch is already compressed with {codec} ({} bytes uncompressed).",
             format_size(size)
         ),
         (Some(codec), None) if limit.gate == Gate::Batch => {
-            format!(" That is with {codec}: compressed, it is still above.")
+            format!(" The batch is already compressed with {codec}.")
         }
         _ => String::new(),
     }
@@ -157,7 +160,7 @@ fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> Str
     match violation.limit.gate {
         Gate::Key | Gate::Value | Gate::Headers | Gate::Ratio | Gate::Frame => String::new(),
         _ if is_large || fits_without_headers(record, violation) => format!(
-            " Its headers are {} bytes of that.",
+            " The record's headers account for {} bytes.",
             grouped(record.headers_bytes)
         ),
         _ => String::new(),
@@ -207,13 +210,13 @@ fn limit_origin(limit: &Limit) -> String {
             let headroom = match limit.headroom_bytes {
                 0 => String::new(),
                 bytes => format!(
-                    " for its main topic, {} of headroom included",
+                    " for its main topic, including {} of headroom",
                     grouped(bytes)
                 ),
             };
             format!(" set by {setter}{headroom}")
         }
-        LimitSource::Topic => " set by the topic's own max.message.bytes".to_owned(),
+        LimitSource::Topic => " set by the topic's max.message.bytes".to_owned(),
         LimitSource::Broker if limit.gate == Gate::Frame => {
             " set by the broker's socket.request.max.bytes".to_owned()
         }
@@ -223,22 +226,22 @@ fn limit_origin(limit: &Limit) -> String {
         LimitSource::Segment => " set by the topic's segment.bytes".to_owned(),
         LimitSource::Family if limit.headroom_bytes == 0 => {
             format!(
-                " kept for the family member \"{name}\"{}",
+                " derived from family member \"{name}\"{}",
                 member_limit_origin(limit)
             )
         }
         LimitSource::Family if limit.value == 0 => format!(
-            " kept for the family member \"{name}\", which takes no more than the headroom of {}{}",
+            " derived from family member \"{name}\", whose limit{1} does not exceed the headroom of {0}",
             grouped(limit.headroom_bytes),
             member_limit_origin(limit)
         ),
         LimitSource::Family => {
             let subject = match limit.member_limit {
-                Some(MemberLimit::Writer) => "whose writer takes",
-                _ => "which takes",
+                Some(MemberLimit::Writer) => "its producer's limit",
+                _ => "its limit",
             };
             format!(
-                " kept for the family member \"{name}\", {subject} {}{} less {} of headroom",
+                " derived from family member \"{name}\": {subject} of {}{} minus {} of headroom",
                 grouped(limit.value.saturating_add(limit.headroom_bytes)),
                 member_limit_origin(limit),
                 grouped(limit.headroom_bytes)

@@ -27,7 +27,7 @@ pub fn refusal(
     let mut text = message_prefix(enforcement, change);
     for (index, breach) in breaches.iter().enumerate() {
         if index > 0 {
-            text.push_str(" And ");
+            text.push_str(" Also, ");
         }
         text.push_str(&sentence(change, breach, &rule.name));
     }
@@ -182,28 +182,33 @@ fn sentence(change: &ConfigChange, breach: &Breach, rule: &str) -> String {
     };
     let what = match (breach.is_inherited, change.manner) {
         (false, _) => format!("{key}={value}"),
-        (true, ConfigRequestKind::Create) => format!("{key}={value}, which it would inherit,"),
+        (true, ConfigRequestKind::Create) => {
+            format!("{key}={value}, which the topic would inherit,")
+        }
         (true, _) => format!("{key}={value}, which would be inherited without the override,"),
     };
     match &breach.fault {
         BreachKind::Above(max_bytes) => format!(
-            "{what} is more than the {} that rule \"{rule}\" allows (by {}).",
+            "{what} is {1} more than the maximum of {0} set by rule \"{rule}\".",
             grouped(*max_bytes),
             grouped(excess(&breach.value, *max_bytes))
         ),
         BreachKind::Below(min_bytes) => format!(
-            "{what} is less than the {} that rule \"{rule}\" asks for (by {}).",
+            "{what} is {1} less than the minimum of {0} set by rule \"{rule}\".",
             grouped(*min_bytes),
             grouped(excess(&breach.value, *min_bytes))
         ),
         BreachKind::NotAmong(words) => {
-            format!("{what} is none of what rule \"{rule}\" allows: {words}.")
+            format!("{what} is not allowed by rule \"{rule}\" (allowed: {words}).")
         }
         BreachKind::Unread => format!(
-            "{key} is not given, and what would be inherited could not be read; rule \"{rule}\" governs it."
+            "{key} is not set and its inherited value could not be read, so it cannot be checked against rule \
+             \"{rule}\"."
         ),
         BreachKind::Illegible => {
-            format!("{what} cannot be read as a number, and rule \"{rule}\" governs it.")
+            format!(
+                "{what} cannot be parsed as a number, so it cannot be checked against rule \"{rule}\"."
+            )
         }
     }
 }
@@ -220,16 +225,20 @@ fn default_remedy(change: &ConfigChange, breach: &Breach) -> String {
     let key = key_name(change, breach.key);
     match &breach.fault {
         BreachKind::Above(max_bytes) => {
-            format!("Set {key} to {max_bytes} at most, or ask for a larger topic_config.")
+            format!(
+                "Set {key} to at most {max_bytes}, or ask an administrator to raise the maximum in topic_config."
+            )
         }
         BreachKind::Below(min_bytes) => {
-            format!("Set {key} to {min_bytes} at least, or ask for a smaller topic_config.")
+            format!(
+                "Set {key} to at least {min_bytes}, or ask an administrator to lower the minimum in topic_config."
+            )
         }
         BreachKind::NotAmong(words) => format!("Set {key} to one of {words}."),
         BreachKind::Unread => format!(
-            "Give {key} a value in the request, or let sizegate's own user describe the configs of topics and brokers."
+            "Set {key} in the request, or grant sizegate's principal DescribeConfigs on topics and on the cluster."
         ),
-        BreachKind::Illegible => format!("Write {key} in the digits 0 to 9."),
+        BreachKind::Illegible => format!("Write {key} using only the digits 0 to 9."),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Advises on the client: which party its error message comes from, and whether its own limit must be raised.
 
+use sizegate_protocol::error_code::{INVALID_RECORD, POLICY_VIOLATION};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    ErrorCode, MAX_DECOMPRESSED_MESSAGE_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES,
+    Gate, MAX_DECOMPRESSED_MESSAGE_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES,
 };
 
 use super::{Advice, AdviceState, Triage, advice};
@@ -10,7 +11,7 @@ use crate::explain::checks::{Check, CheckOutcome, Party};
 use crate::explain::clients::{
     BUFFER_MEMORY, SendError, closed_connection_text, error_text, own_error_text,
 };
-use crate::{Framework, Library};
+use crate::{Framework, Library, error_code};
 
 impl Triage<'_> {
     /// Explains which party the client's error message comes from.
@@ -22,23 +23,27 @@ impl Triage<'_> {
         }
         let client_limit_note = self.client_limit_note(library);
         let text = if let Some(check) = self.refusals(Party::Sizegate).next() {
-            let error = match self.policy.error_code {
-                _ if check.what == "gate frame" => SendError::TooLarge,
-                ErrorCode::Auto | ErrorCode::MessageTooLarge => SendError::TooLarge,
-                ErrorCode::PolicyViolation => SendError::Policy,
-                ErrorCode::InvalidRecord => SendError::Invalid,
+            let error = match check.gate() {
+                // The frame gate refuses a whole request, so no rule's `error_code` applies.
+                Some(Gate::Frame) | None => SendError::TooLarge,
+                Some(gate) => match error_code(self.policy.error_code, gate, false, false) {
+                    POLICY_VIOLATION => SendError::Policy,
+                    INVALID_RECORD => SendError::Invalid,
+                    _ => SendError::TooLarge,
+                },
             };
             let shown = if library.shows_error_message() {
                 format!(
-                    "“sizegate refused {}-…” are sizegate's words ({}); a client that shows no error message shows code {}.",
+                    "The message “sizegate refused {}-…” comes from sizegate ({}). A client that does not display \
+                     error messages reports only {}.",
                     self.question.topic,
                     check.what,
-                    error.code().unwrap_or_default()
+                    error.name()
                 )
             } else {
                 format!(
-                    "{library} shows no error message of a response: “{}” is all its user reads of sizegate's refusal ({}). The \
-                     whole text is in sizegate's log and at /api/v1/refusals.",
+                    "{library} does not display error messages from responses, so it reports sizegate's refusal ({1}) \
+                     only as “{0}”. The full message is in sizegate's log and at /api/v1/refusals.",
                     error_text(library, error),
                     check.what
                 )
@@ -53,22 +58,22 @@ impl Triage<'_> {
             };
             let shown = match error {
                 SendError::Closed => format!(
-                    "{} is all that {library} shows of a connection that the broker closes: it sends the request again \
-                     until its time is up. Nothing speaks of a size.",
+                    "The broker closes the connection, and {library} resends the request until it times out. It \
+                     reports only {}, which does not mention a size.",
                     closed_connection_text(library)
                 ),
                 _ if library.shows_error_message() => format!(
-                    "“{}” are the broker's words (code {}), or “sizegate let … pass, the broker refused it” with \
-                     sizegate's ({}).",
+                    "The broker refuses the batch ({2}) with {1}. The client shows “{0}” or sizegate's explanation, \
+                     “sizegate let … pass, the broker refused it”.",
                     error_text(library, error),
-                    error.code().unwrap_or_default(),
+                    error.name(),
                     check.what
                 ),
                 _ => format!(
-                    "“{}” are {library}'s words for the broker's code {}; sizegate's log says “sizegate let … pass, the \
-                     broker refused it” ({}).",
+                    "The broker refuses the batch ({2}) with {1}, which {library} reports as “{0}”. sizegate's log \
+                     says “sizegate let … pass, the broker refused it”.",
                     error_text(library, error),
-                    error.code().unwrap_or_default(),
+                    error.name(),
                     check.what
                 ),
             };
@@ -101,17 +106,18 @@ impl Triage<'_> {
         let command = settings.collect::<Vec<_>>().join("\n");
         if check.what == BUFFER_MEMORY {
             let text = format!(
-                "“The message is {size} bytes when serialized which is larger than the total memory buffer you have \
-                 configured with the buffer.memory configuration.” are the producer's own words: nothing was sent. Set \
-                 {BUFFER_MEMORY} to {} or more in this producer, and give its process the memory.{location}",
+                "The message “The message is {size} bytes when serialized which is larger than the total memory \
+                 buffer you have configured with the buffer.memory configuration.” comes from the producer itself: \
+                 nothing was sent. Set {BUFFER_MEMORY} to {} or more in this producer, and give its process enough \
+                 memory.{location}",
                 grouped(size)
             );
             return advice(step, AdviceState::Change, text, Some(command));
         }
         let others = match self.question.known_library() {
             None => {
-                " if it is Java's (librdkafka: message.max.bytes; sarama: Producer.MaxMessageBytes; franz-go: \
-                 ProducerBatchMaxBytes; name your client with --client for its own numbers)"
+                " if it uses the Java client (librdkafka: message.max.bytes; sarama: Producer.MaxMessageBytes; \
+                 franz-go: ProducerBatchMaxBytes; use --client to get the numbers for your client)"
             }
             Some(_) => "",
         };
@@ -119,13 +125,12 @@ impl Triage<'_> {
             .refusals(Party::Client)
             .nth(1)
             .map_or_else(String::new, |_| {
-                format!(
-                    " Its {prefix}{BUFFER_MEMORY}, which is compared next, is too small as well."
-                )
+                format!(" Its {prefix}{BUFFER_MEMORY}, which is checked next, is also too small.")
             });
         let text = format!(
-            "“{}” are the producer's own words: nothing was sent, and neither sizegate nor the broker knows of it. Set {} to \
-             {} or more in this producer{others}.{location}{memory} A dead-letter or Streams producer has a setting of its own.",
+            "The message “{}” comes from the producer itself: nothing was sent, so neither sizegate nor the broker \
+             saw the record. Set {} to {} or more in this producer{others}.{location}{memory} Dead-letter and Streams \
+             producers are configured separately.",
             own_error_text(library, self.record, limit),
             check.what,
             grouped(size)
@@ -137,7 +142,7 @@ impl Triage<'_> {
         let own = self.checks.iter().find(|check| check.by == Party::Client);
         match own.and_then(|check| Some((&check.what, check.limit_bytes?))) {
             Some((setting, limit)) => format!(
-                "The client's own {setting} ({}) is large enough: raising it changes nothing.",
+                "The client's {setting} ({}) is large enough, so raising it has no effect.",
                 grouped(limit)
             ),
             None => format!("{library} has no limit of its own."),
@@ -149,17 +154,17 @@ impl Triage<'_> {
         let Some((setting, limit)) = own.and_then(|check| Some((&check.what, check.limit_bytes?)))
         else {
             return format!(
-                "Nobody on the way refuses these sizes for sure, and {library} has no limit of its own."
+                "No check is certain to refuse these sizes, and {library} has no limit of its own."
             );
         };
         let others = match self.question.client {
-            None => " Other clients compare by arithmetic of their own: name yours with --client.",
+            None => " Other clients compute sizes differently; select yours with --client.",
             Some(_) => "",
         };
         format!(
-            "Nobody on the way refuses these sizes for sure. If an error message names {setting}, that producer's is smaller than {}: \
-             it refused by itself, and nothing reached sizegate or the broker. Ask again with --max-request-size and its \
-             value.{others}",
+            "No check is certain to refuse these sizes. If an error message mentions {setting}, that producer's \
+             setting is below {}: the producer refused the record itself, and nothing reached sizegate or the broker. \
+             Repeat the command with --max-request-size set to that value.{others}",
             grouped(limit)
         )
     }

@@ -25,20 +25,20 @@ impl Triage<'_> {
                 .collect();
             if !of.is_empty() {
                 let text = format!(
-                    "{topic} is a retry or dead-letter topic of {}: what arrives here is the original with more headers, \
-                     written by another producer with a max.request.size and a compression of its own.",
+                    "{topic} is a retry or dead-letter topic of {}. It receives the original records with additional \
+                     headers, from a separate producer that has its own max.request.size and compression settings.",
                     of.join(", ")
                 );
                 return advice(STEP, AdviceState::Look, text, None);
             }
             let text = match internal_topic_owner(topic, false) {
                 Some(side) => format!(
-                    "{topic} is one of {} topics: whoever writes it cannot leave a record out.",
+                    "{topic} is one of {} topics, and its producer cannot skip a record.",
                     side.label()
                 ),
                 None => format!(
-                    "No retry or dead-letter topic of {topic} is known. If there is one, it needs this record's size and \
-                     room for more headers."
+                    "No retry or dead-letter topic of {topic} is known. If one exists, it must accept this record \
+                     plus additional headers."
                 ),
             };
             return advice(STEP, AdviceState::Look, text, None);
@@ -55,8 +55,8 @@ impl Triage<'_> {
         let text = [
             small.map(|small| {
                 format!(
-                    "Its dead letter, {} bytes with headroom, would not fit {small}: a failed record is then redelivered \
-                     without end.",
+                    "As a dead letter, the record is {} bytes including headroom and would not fit {small}. A failed \
+                     record would then be redelivered indefinitely.",
                     grouped(self.record.batch_bytes.saturating_add(headroom))
                 )
             }),
@@ -67,7 +67,7 @@ impl Triage<'_> {
         let text: Vec<String> = text.into_iter().flatten().collect();
         if text.is_empty() {
             let text = format!(
-                "Its retry and dead-letter topics take it too, with {} bytes of headers.",
+                "The retry and dead-letter topics also accept the record, with {} bytes of additional headers.",
                 grouped(headroom)
             );
             return advice(STEP, AdviceState::Fine, text, None);
@@ -103,7 +103,7 @@ impl Triage<'_> {
         match &limit.member_limit {
             None => (
                 format!(
-                    " It is kept for the retry or dead-letter topic {member}: raise that topic's limit."
+                    " The limit is derived from the retry or dead-letter topic {member}: raise that topic's limit."
                 ),
                 Some(self.commands.align(false)),
             ),
@@ -111,17 +111,17 @@ impl Triage<'_> {
                 let (key, rule) = (limit.gate.limit_key(), describe_rule(rule));
                 (
                     format!(
-                        " It is kept for the retry or dead-letter topic {member}, to which {rule} gives {key} of {own}: \
-                         with headroom it needs {key}: {needed} there."
+                        " The limit is derived from the retry or dead-letter topic {member}, whose {key} is {own} in \
+                         {rule}. To allow for headroom, set {key}: {needed} there."
                     ),
                     None,
                 )
             }
             Some(MemberLimit::Writer) => (
                 format!(
-                    " It is kept for whoever writes {member}, whose max.request.size is {own} unless families.members says \
-                     more: set it to {needed} or more in that producer, and then writer_max_request_size: {needed} in the \
-                     family."
+                    " The limit is derived from the producer that writes to {member}, whose max.request.size is \
+                     assumed to be {own}. Set it to {needed} or more in that producer, then set \
+                     writer_max_request_size: {needed} for the family in families.members."
                 ),
                 None,
             ),
@@ -161,8 +161,7 @@ impl Triage<'_> {
             let rule = describe_rule(limit.name.as_deref().unwrap_or(LIMITS));
             let key = limit.gate.limit_key();
             format!(
-                "{} gives {member} {key} of {}, and this needs {} there.",
-                capitalised(&rule),
+                "In {rule}, {key} for {member} is {}, but this record needs {}.",
                 grouped(limit.value),
                 grouped(record.size_at(limit.gate).saturating_add(headroom))
             )
@@ -179,8 +178,9 @@ impl Triage<'_> {
         let producer_caveats = [
             grows.map(|member_limit| {
                 format!(
-                    "As it travels, {} bytes with headroom, it fits {member}, which takes {}. Dead letters are usually \
-                     written uncompressed: that is {} bytes with headroom, and does not fit.",
+                    "Compressed, the record is {} bytes including headroom and fits {member}, which accepts {}. \
+                     However, dead letters are usually written uncompressed, and {} bytes including headroom would \
+                     not fit.",
                     grouped(wire_bytes),
                     grouped(member_limit),
                     grouped(uncompressed)
@@ -188,8 +188,8 @@ impl Triage<'_> {
             }),
             writer.map(|writer| {
                 format!(
-                    "Whoever writes {member} refuses it by itself if its max.request.size is below {} ({} here; \
-                     writer_max_request_size in families.members says what it is).",
+                    "The producer that writes to {member} refuses the record if its max.request.size is below {} \
+                     (assumed to be {}; declare the actual value as writer_max_request_size in families.members).",
                     grouped(estimate),
                     grouped(writer)
                 )
@@ -230,10 +230,4 @@ fn describe_rule(name: &str) -> String {
     } else {
         format!("rule \"{name}\"")
     }
-}
-
-fn capitalised(text: &str) -> String {
-    let mut chars = text.chars();
-    let first = chars.next().map(|first| first.to_ascii_uppercase());
-    first.into_iter().chain(chars).collect()
 }

@@ -45,20 +45,20 @@ impl Triage<'_> {
             let (state, text) = if unknown {
                 (
                     AdviceState::Look,
-                    format!("The limits of {topic} at the broker are not known here."),
+                    format!("The broker's limits for {topic} are unknown."),
                 )
             } else if self.with_ticket.is_some() {
                 (
                     AdviceState::Fine,
                     format!(
-                        "{topic} takes a record of these sizes: its {}-byte value goes to the object store.",
+                        "{topic} accepts a record of these sizes: its {}-byte value goes to the object store.",
                         grouped(self.record.value_bytes.unwrap_or(0))
                     ),
                 )
             } else {
                 (
                     AdviceState::Fine,
-                    format!("{topic} takes a record of these sizes."),
+                    format!("{topic} accepts a record of these sizes."),
                 )
             };
             return advice(STEP, state, text, None);
@@ -68,7 +68,7 @@ impl Triage<'_> {
             .map(|(key, bytes)| format!("{key} of at least {}", grouped(*bytes)))
             .collect();
         let text = format!(
-            "{topic} needs {}. It acts at once, without a restart.",
+            "{topic} needs {}. The change takes effect immediately, without a restart.",
             requirements.join(" and ")
         );
         advice(
@@ -95,8 +95,8 @@ impl Triage<'_> {
                 .max()
                 .unwrap_or(first.size_bytes);
             format!(
-                "No record is too large ({} bytes each), so the producer is what to change: {}. (To take batches of {} as they \
-                 are, {} would have to allow {}.)",
+                "No single record is too large ({} bytes each), so change the producer: {}. (To accept batches of {} \
+                 records, {} would have to allow {}.)",
                 grouped(self.record.record_bytes),
                 fewer_records(self.question),
                 grouped(self.record.records.into()),
@@ -110,9 +110,10 @@ impl Triage<'_> {
     fn configured_limit_advice(&self) -> Option<Advice> {
         const STEP: &str = "the topic's limits";
         let over = self.limits.iter().filter(|limit| {
-            let check = self.checks.iter().find(|check| {
-                check.by == Party::Sizegate && check.what == format!("gate {}", limit.gate)
-            });
+            let check = self
+                .checks
+                .iter()
+                .find(|check| check.gate() == Some(limit.gate));
             check.is_some_and(|check| {
                 matches!(
                     check.outcome,
@@ -134,7 +135,7 @@ impl Triage<'_> {
             })
             .map(|part| format!("{} ({})", part.what, grouped(part.bytes)))
             .collect();
-        let mut text = format!("The limit is sizegate's: {}.", what.join("; "));
+        let mut text = format!("The limit is set by sizegate: {}.", what.join("; "));
         let mut command = None;
         if first.source == Some(LimitSource::Family) {
             let kept = set
@@ -147,11 +148,13 @@ impl Triage<'_> {
             }
         } else if first.gate == Gate::Frame && self.with_ticket.is_some() {
             text.push_str(
-                " The request must pass it before its value is offloaded: raise it there, keep memory.budget at least as \
-                 large, and restart sizegate. The brokers need no change.",
+                " This limit applies before the value is offloaded. Raise it, keep memory.budget at least as large, \
+                 and restart sizegate. The brokers need no change.",
             );
         } else if first.gate == Gate::Frame {
-            text.push_str(" Raise it there, up to the brokers' socket.request.max.bytes, and restart sizegate.");
+            text.push_str(
+                " Raise it, up to the brokers' socket.request.max.bytes, and restart sizegate.",
+            );
         } else if self.policy.remedy.is_none() {
             match &self.policy.codecs {
                 Some(rule) if first.gate == Gate::Codec => {
@@ -159,12 +162,12 @@ impl Triage<'_> {
                     text.push_str(&format!(" Set {setting} in the producer."));
                 }
                 _ => text
-                    .push_str(" Send less in one record, or ask those who keep the rule for more."),
+                    .push_str(" Send smaller records, or ask the rule's owner to raise the limit."),
             }
         }
         // The rule's remedy comes last, because it may not end with a full stop.
         if let Some(remedy) = &self.policy.remedy {
-            text.push_str(" Its remedy: ");
+            text.push_str(" The rule's remedy: ");
             text.push_str(remedy);
         }
         Some(advice(STEP, AdviceState::Change, text, command))
@@ -178,9 +181,9 @@ impl Triage<'_> {
             .find(|check| check.what == SOCKET_REQUEST_MAX_BYTES)
         {
             let text = format!(
-                "A request of this size needs socket.request.max.bytes of {} or more in server.properties of each broker, \
-                 and a restart: without it the connection is closed, and the client retries for minutes without a word of \
-                 size.",
+                "A request of this size needs socket.request.max.bytes of {} or more in each broker's \
+                 server.properties, followed by a restart. Otherwise the broker closes the connection, and the client \
+                 retries for minutes without reporting a size error.",
                 grouped(socket.size_bytes.saturating_add(1024))
             );
             return advice(STEP, AdviceState::Change, text, None);
@@ -190,19 +193,22 @@ impl Triage<'_> {
             .topic
             .and_then(|topic| topic.max_message_bytes.as_ref());
         let (state, text) = match setting {
-            None => (AdviceState::Look, "It is not known here.".to_owned()),
+            None => (
+                AdviceState::Look,
+                "The broker's default is unknown.".to_owned(),
+            ),
             Some(setting) if setting.is_override() => (
                 AdviceState::Fine,
                 format!(
-                    "message.max.bytes does not count here: the topic's own {MAX_MESSAGE_BYTES} stands over it, larger or \
-                     smaller."
+                    "message.max.bytes does not apply: the topic's {MAX_MESSAGE_BYTES} overrides it, whether it is \
+                     larger or smaller."
                 ),
             ),
             Some(setting) => (
                 AdviceState::Fine,
                 format!(
-                    "The topic inherits {} ({}). It is every topic's default: leave it, and give this topic a value of its \
-                     own where it needs one.",
+                    "The topic inherits {} ({}). This default applies to every topic, so leave it unchanged and \
+                     override it on this topic if necessary.",
                     grouped(setting.value()),
                     setting.source().text()
                 ),

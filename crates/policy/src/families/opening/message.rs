@@ -84,14 +84,15 @@ fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &s
     let _ = if is_main {
         write!(
             text,
-            "compression.type={main} would differ from {member_topic}'s, a member of its family ({member}): the same \
-             record may fit one and not the other. Set compression.type={main} on {member_topic} next."
+            "compression.type={main} would differ from that of family member {member_topic} ({member}), so a record \
+             may fit one topic but not the other. Set compression.type={main} on {member_topic} next."
         )
     } else {
         write!(
             text,
-            "compression.type={member} would differ from its main topic's ({main_topic}: {main}): the same record may fit \
-             one and not the other. First set compression.type={member} on {main_topic}, then this; or set {main} here."
+            "compression.type={member} would differ from that of its main topic {main_topic} ({main}), so a record \
+             may fit one topic but not the other. First set compression.type={member} on {main_topic}, then repeat \
+             this change; or use {main} for this topic."
         )
     };
 }
@@ -117,8 +118,8 @@ impl Sentence<'_> {
         let Some(first) = opened.first() else { return };
         let _ = write!(
             text,
-            "with {key}={} it would take what {}, a member of its family, does not: that takes {}, less {} of headroom. \
-             First ",
+            "with {key}={}, the topic would accept batches that are too large for family member {}, which allows {} \
+             minus {} of headroom. First ",
             grouped(main_bytes),
             first.member,
             grouped(member_bytes),
@@ -132,7 +133,7 @@ impl Sentence<'_> {
             let and = if index == 0 { "" } else { ", " };
             let _ = write!(text, "{and}raise {key} of {member} to {needed}");
         }
-        text.push_str(", then this topic (afterwards `sizegate align` has nothing left to do).");
+        text.push_str(", then repeat this change (no `sizegate align` is needed afterwards).");
     }
 
     fn of_member(
@@ -149,18 +150,19 @@ impl Sentence<'_> {
         let main = &opened.main;
         let _ = write!(
             text,
-            "{key}={} is less than its main topic {main} needs of it: {} and {} of headroom.",
+            "{key}={} is too small for its main topic {main}, which requires {} plus {} of headroom.",
             grouped(member_bytes),
             grouped(main_bytes),
             grouped(*headroom_bytes),
         );
         let max_main_bytes = member_bytes.saturating_sub(*headroom_bytes);
         let _ = match change.manner {
-            ConfigRequestKind::Create => write!(text, " Create it with {key}={needed}."),
-            _ if max_main_bytes == 0 => write!(text, " Set {key} to {needed} at least."),
+            ConfigRequestKind::Create => write!(text, " Create the topic with {key}={needed}."),
+            _ if max_main_bytes == 0 => write!(text, " Set {key} to at least {needed}."),
             _ => write!(
                 text,
-                " Set {key} to {needed} at least; or first lower max.message.bytes of {main} to {max_main_bytes}, then this."
+                " Set {key} to at least {needed}; or first lower max.message.bytes of {main} to {max_main_bytes}, \
+                 then repeat this change."
             ),
         };
     }

@@ -113,7 +113,7 @@ pub fn find_in_markers(
             Some(key) if key.fingerprint() == used.fingerprint => return None,
             Some(key) => (
                 FindingRule::ClaimKeyChanged,
-                format!("now has another secret (fingerprint {})", key.fingerprint()),
+                format!("now has a different secret (fingerprint {})", key.fingerprint()),
             ),
             None => (FindingRule::ClaimKeyMissing, "is not in claim_check.keys".to_owned()),
         };
