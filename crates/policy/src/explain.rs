@@ -72,7 +72,7 @@ pub enum BadQuestion {
     #[error("{0}")]
     Impossible(&'static str),
     /// The limits of this client library are not known.
-    #[error("unknown client {0}: expected one of {known}", known = client_names().join(", "))]
+    #[error("client {0} is unknown: expected one of {known}", known = client_names().join(", "))]
     UnknownClient(String),
     /// The cluster has no topic of this name.
     #[error("the cluster has no topic {0}")]

@@ -56,13 +56,13 @@ pub(super) fn verdict(
         _ => what,
     };
     let mut text = format!(
-        "{} refuses it first: {what} measures {} bytes against {}, whose limit is {} ({}).",
+        "{} refuses it first: {what} counts as {} bytes for {}, which allows {} ({}).",
         party_name(first.by),
         grouped(first.size_bytes),
         first.what,
         first
             .limit_bytes
-            .map_or_else(|| "unknown".to_owned(), grouped),
+            .map_or_else(|| "an unknown size".to_owned(), grouped),
         first.source
     );
     if first.by == Party::Client {
@@ -132,8 +132,9 @@ fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
             check.note
         ),
         CheckOutcome::Unknown => format!(
-            " The {} may still refuse it, because the limit for {} is unknown.",
-            check.by, check.what
+            " {} may still refuse it, because the limit for {} is unknown.",
+            party_name(check.by),
+            check.what
         ),
         CheckOutcome::Passes | CheckOutcome::Refuses => return None,
     })

@@ -25,7 +25,7 @@ pub(super) fn default_remedy(
     let less = || match violation.record {
         // Headers do not count towards the value's size.
         Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
-            "Reduce the size of the headers or of the record"
+            "Send fewer or shorter headers, send smaller records"
         }
         _ => "Send smaller records",
     };
@@ -132,7 +132,7 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
             "{fewer}, shrink any record that is too large on its own{compress}, or {larger}."
         ),
         Cause::Record(record) if fits_without_headers(record, violation) => {
-            format!("Reduce the size of the headers or of the record{compress}, or {larger}.")
+            format!("Send fewer or shorter headers, send smaller records{compress}, or {larger}.")
         }
         Cause::Record(_) | Cause::Unknown | Cause::OnlyRecord => {
             format!("Send smaller records{compress}, or {larger}.")

@@ -136,7 +136,7 @@ fn cases() -> Vec<Case> {
                 "The client refuses it first",
                 "2,097,243 bytes for max.request.size, which allows 1,048,576",
                 "Nothing reaches sizegate",
-                "Nobody after it would",
+                "No later check would refuse it",
             ],
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
@@ -150,10 +150,13 @@ fn cases() -> Vec<Case> {
             topics: none(),
             question: with(ask(1_880_000), |q| q.compressed_bytes = Some(513_774)),
             refused_by: Some(Client),
-            verdict: &["The client refuses it first", "Nobody after it would"],
+            verdict: &[
+                "The client refuses it first",
+                "No later check would refuse it",
+            ],
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
-                "max.request.size is compared before compression",
+                "max.request.size is checked before compression",
                 "librdkafka: message.max.bytes",
             ],
         },
@@ -166,7 +169,7 @@ fn cases() -> Vec<Case> {
                 q.max_request_size = Some(8 * MIB);
             }),
             refused_by: None,
-            verdict: &["Nobody refuses it"],
+            verdict: &["No limit is exceeded"],
             triage: [Look, Fine, Fine, Fine, Look],
             words: &["513,774 bytes compressed, 1,880,074 uncompressed"],
         },
@@ -179,12 +182,12 @@ fn cases() -> Vec<Case> {
             verdict: &[
                 "sizegate refuses it first",
                 "2,151,751 bytes for gate batch, which allows 2,097,152 (topic)",
-                "After it would refuse: broker (max.message.bytes)",
+                "later checks would also refuse it: broker (max.message.bytes)",
             ],
             triage: [Fine, Change, Fine, Look, Look],
             words: &[
                 "--entity-name orders --add-config max.message.bytes=2151751",
-                "from a ratio of 1.0 : 1 on",
+                "at a ratio of 1.0:1 or better",
             ],
         },
         Case {
@@ -194,13 +197,13 @@ fn cases() -> Vec<Case> {
             question: with(ask(5_000_000), |q| q.max_request_size = Some(8_000_000)),
             refused_by: None,
             verdict: &[
-                "Nobody refuses it",
+                "No limit is exceeded",
                 "Consumers need memory for 5,000,074 bytes",
             ],
             triage: [Look, Fine, Fine, Fine, Look],
             words: &[
                 "message.max.bytes (Kafka's default) = 1,048,588, overridden",
-                "max.message.bytes (the topic's own) = 8,000,000, in force",
+                "max.message.bytes (topic override) = 8,000,000, in force",
             ],
         },
         Case {
@@ -225,7 +228,7 @@ fn cases() -> Vec<Case> {
             triage: [Fine, Change, Fine, Look, Look],
             words: &[
                 "message.max.bytes (server.properties) = 10,485,760, overridden",
-                "does not count here: the topic's own max.message.bytes stands over it",
+                "does not apply: the topic's max.message.bytes overrides it",
             ],
         },
         Case {
@@ -236,7 +239,7 @@ fn cases() -> Vec<Case> {
             refused_by: Some(Client),
             verdict: &[
                 "1,048,587 bytes for max.request.size",
-                "Nobody after it would",
+                "No later check would refuse it",
             ],
             triage: [Change, Fine, Fine, Fine, Look],
             words: &["max.request.size=1048587"],
@@ -251,7 +254,10 @@ fn cases() -> Vec<Case> {
                 q.client = Some("franz-go".to_owned());
             }),
             refused_by: Some(Client),
-            verdict: &["The client refuses it first", "Nobody after it would"],
+            verdict: &[
+                "The client refuses it first",
+                "No later check would refuse it",
+            ],
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
                 "MESSAGE_TOO_LARGE: The request included a message",
@@ -266,12 +272,12 @@ fn cases() -> Vec<Case> {
             refused_by: Some(Us),
             verdict: &[
                 "the batch of 15 records is 98,",
-                "No record is too large (6,555 bytes each); the batch of 15 is: lower the producer's batch.size",
+                "No single record is too large (6,555 bytes each), but the batch of 15 is: lower the producer's batch.size",
             ],
             triage: [Fine, Look, Fine, Look, Look],
             words: &[
                 "a batch of 15 98,",
-                "so the producer is what to change: lower the producer's batch.size",
+                "so change the producer: lower the producer's batch.size",
             ],
         },
         Case {
@@ -313,10 +319,10 @@ fn cases() -> Vec<Case> {
                 q.max_request_size = Some(8 * MIB);
             }),
             refused_by: None,
-            verdict: &["Nobody refuses it"],
+            verdict: &["No limit is exceeded"],
             triage: [Look, Fine, Fine, Fine, Look],
             words: &[
-                "written by another producer with a max.request.size and a compression of its own",
+                "from a separate producer that has its own max.request.size and compression settings",
             ],
         },
         Case {
@@ -347,10 +353,10 @@ fn cases() -> Vec<Case> {
             verdict: &[
                 "The client refuses it first",
                 "Nothing reaches sizegate or the broker",
-                "Nobody after it would",
+                "No later check would refuse it",
             ],
             triage: [Change, Fine, Fine, Fine, Look],
-            words: &["A dead-letter or Streams producer has a setting of its own"],
+            words: &["Dead-letter and Streams producers are configured separately"],
         },
         Case {
             report: "main topic at 10 MB, dead-letter topic unset: the record passes, its dead letter would not",
@@ -358,11 +364,11 @@ fn cases() -> Vec<Case> {
             topics: vec![own("orders", 10_000_000), topic("orders-dlt")],
             question: with(ask(2_000_000), |q| q.max_request_size = Some(10_000_000)),
             refused_by: None,
-            verdict: &["Nobody refuses it"],
+            verdict: &["No limit is exceeded"],
             triage: [Look, Fine, Fine, Fine, Change],
             words: &[
-                "Its dead letter, 2,065,610 bytes with headroom, would not fit orders-dlt (1,048,588)",
-                "Whoever writes orders-dlt refuses it by itself if its max.request.size is below 2,065,624 (1,048,576 here",
+                "As a dead letter, the record is 2,065,610 bytes including headroom and would not fit orders-dlt (1,048,588)",
+                "writes to orders-dlt refuses the record if its max.request.size is below 2,065,624 (assumed to be 1,048,576",
                 "sizegate align",
                 "--detected --apply",
             ],
@@ -376,11 +382,11 @@ fn cases() -> Vec<Case> {
                 q.compressed_bytes = Some(474_705);
             }),
             refused_by: None,
-            verdict: &["Nobody refuses it"],
+            verdict: &["No limit is exceeded"],
             triage: [Look, Fine, Fine, Fine, Look],
             words: &[
-                "As it travels, 540,241 bytes with headroom, it fits orders-dlt, which takes 1,048,588",
-                "that is 1,945,610 bytes with headroom, and does not fit",
+                "Compressed, the record is 540,241 bytes including headroom and fits orders-dlt, which accepts 1,048,588",
+                "1,945,610 bytes including headroom would not fit",
             ],
         },
         Case {
@@ -392,8 +398,8 @@ fn cases() -> Vec<Case> {
             verdict: &["for gate estimate, which allows 983,040 (family orders-dlt)"],
             triage: [Fine, Change, Fine, Fine, Look],
             words: &[
-                "max.request.size of the producer that writes the family's member orders-dlt, less headroom (983,040)",
-                "set it to 1113923 or more in that producer, and then writer_max_request_size: 1113923 in the family",
+                "max.request.size of the producer that writes to family member orders-dlt, minus headroom (983,040)",
+                "Set it to 1113923 or more in that producer, then set writer_max_request_size: 1113923 for the family",
             ],
         },
         Case {
@@ -406,9 +412,9 @@ fn cases() -> Vec<Case> {
             verdict: &["for gate record, which allows 36,864 (family orders-dlt)"],
             triage: [Fine, Change, Fine, Fine, Change],
             words: &[
-                "record_bytes of rule \"dead\" for the family's member orders-dlt, less headroom (36,864)",
-                "rule \"dead\" gives record_bytes of 102,400: with headroom it needs record_bytes: 115547 there",
-                "Rule \"dead\" gives orders-dlt record_bytes of 102,400, and this needs 115,547 there",
+                "record_bytes of rule \"dead\" for family member orders-dlt, minus headroom (36,864)",
+                "record_bytes is 102,400 in rule \"dead\". To allow for headroom, set record_bytes: 115547 there",
+                "In rule \"dead\", record_bytes for orders-dlt is 102,400, but this record needs 115,547",
             ],
         },
         Case {
@@ -419,12 +425,12 @@ fn cases() -> Vec<Case> {
             refused_by: Some(Us),
             verdict: &[
                 "for gate batch, which allows 983,052 (family orders-dlt)",
-                "Nobody after it would",
+                "No later check would refuse it",
             ],
             triage: [Fine, Change, Fine, Look, Change],
             words: &[
-                "orders-dlt, a member of the family of orders: 1,048,588 less 65,536 of headroom = 983,052, in force",
-                "It is kept for the retry or dead-letter topic orders-dlt",
+                "orders-dlt, a member of the family of orders: 1,048,588 minus 65,536 of headroom = 983,052, in force",
+                "The limit is derived from the retry or dead-letter topic orders-dlt",
             ],
         },
         Case {
@@ -447,7 +453,7 @@ fn cases() -> Vec<Case> {
                 "1,880,074 bytes for max.message.bytes, as stored, which allows 1,048,588 (compression.type=uncompressed)",
             ],
             triage: [Fine, Change, Fine, Fine, Look],
-            words: &["sizegate let … pass, the broker refused it"],
+            words: &["sizegate forwarded a batch for …, but the broker refused it"],
         },
         Case {
             report: "max.message.bytes raised, RECORD_LIST_TOO_LARGE all the same: segment.bytes",
@@ -462,7 +468,7 @@ fn cases() -> Vec<Case> {
             triage: [Fine, Change, Fine, Look, Look],
             words: &[
                 "--add-config segment.bytes=1500074",
-                "segment.bytes (the topic's own) = 1,048,576, in force",
+                "segment.bytes (topic override) = 1,048,576, in force",
             ],
         },
         Case {
@@ -477,12 +483,12 @@ fn cases() -> Vec<Case> {
             verdict: &[
                 "sizegate refuses it first",
                 "for gate frame, which allows 50,000,000 (socket.request.max.bytes)",
-                "After it would refuse: broker (socket.request.max.bytes)",
+                "later checks would also refuse it: broker (socket.request.max.bytes)",
             ],
             triage: [Fine, Fine, Change, Fine, Look],
             words: &[
                 "socket.request.max.bytes of 60,001,155 or more",
-                "above it the broker closes the connection without a response",
+                "above this limit, the broker closes the connection without a response",
             ],
         },
         Case {
@@ -493,12 +499,12 @@ fn cases() -> Vec<Case> {
             refused_by: Some(Us),
             verdict: &[
                 "70,011 bytes for gate record, which allows 65,536 (rule orders)",
-                "Nobody after it would",
+                "No later check would refuse it",
             ],
             triage: [Fine, Change, Fine, Fine, Look],
             words: &[
-                "Its remedy: Put the note elsewhere.",
-                "compared with sizes before compression",
+                "The rule's remedy: Put the note elsewhere.",
+                "a limit that applies to the uncompressed size",
             ],
         },
         Case {
@@ -508,8 +514,8 @@ fn cases() -> Vec<Case> {
             question: ask(70_000),
             refused_by: None,
             verdict: &[
-                "Nobody refuses it",
-                "counts it as over the gate record limit and lets it pass",
+                "No limit is exceeded",
+                "counts a violation of gate record but forwards the record",
             ],
             triage: [Look, Change, Fine, Fine, Look],
             words: &["action observe"],
@@ -526,7 +532,7 @@ fn cases() -> Vec<Case> {
             refused_by: None,
             verdict: &[
                 "Consumers need memory for 40,000,074 bytes at once",
-                "soft since KIP-74",
+                "a soft limit since KIP-74",
             ],
             triage: [Look, Fine, Fine, Fine, Look],
             words: &["max.partition.fetch.bytes"],
@@ -619,7 +625,7 @@ fn the_docs_show_what_it_prints() {
     let topics = vec![own("orders", 2 * MIB), topic("orders-dlt")];
     let found = response(families, topics, 104_857_600, &ask(2_000_000));
     let text = found.text();
-    let (above, _) = text.split_once("\n\nWhat to look at").unwrap();
+    let (above, _) = text.split_once("\n\nCheck these in order").unwrap();
     command::docs_show(above);
 }
 
@@ -634,7 +640,7 @@ fn without_sizes_only_the_limits_are_explained() {
         (found.passes, found.checks.len(), found.remedy.len()),
         (None, 0, 0)
     );
-    assert!(found.text().contains("in force") && !found.text().contains("What to look at"));
+    assert!(found.text().contains("in force") && !found.text().contains("Check these in order"));
 }
 
 /// Nothing is known of the cluster.
@@ -659,10 +665,10 @@ fn what_is_not_known_is_never_a_pass_by_its_limit() {
     assert!(
         found
             .verdict
-            .contains("Whether the sizegate does is not known")
-            || found
-                .verdict
-                .contains("Whether the broker does is not known"),
+            .contains("sizegate may still refuse it, because the limit for gate batch is unknown")
+            || found.verdict.contains(
+                "The broker may still refuse it, because the limit for max.message.bytes is unknown"
+            ),
         "{}",
         found.verdict
     );
@@ -704,7 +710,7 @@ fn a_rules_none_lifts_what_limits_sets_and_the_response_shows_it() {
         line("record"),
         "record none rule bulk record_bytes in limits = 65,536, lifted"
     );
-    assert_eq!(line("batch"), "batch none rule bulk nothing that is known");
+    assert_eq!(line("batch"), "batch none rule bulk no known value");
     assert_eq!(
         line("key"),
         "key 100 limits key_bytes in limits = 100, in force"
@@ -720,11 +726,11 @@ fn impossible_sizes_are_refused_with_what_is_wrong() {
     assert_eq!(bad(Question::default()), BadQuestion::NoTopic);
     assert_eq!(bad(ask(1 << 31)), BadQuestion::TooLarge("value_bytes"));
     let impossible = bad(with(ask(1), |q| q.compressed_bytes = Some(60))).to_string();
-    assert!(impossible.contains("below 61"), "{impossible}");
+    assert!(impossible.contains("at least 61"), "{impossible}");
     assert!(
         bad(with(ask(1), |q| q.records = Some(0)))
             .to_string()
-            .contains("records is 0")
+            .contains("records must be at least 1")
     );
 }
 
@@ -751,4 +757,60 @@ fn the_largest_numbers_have_a_response() {
         &question,
     );
     assert_eq!(found.refused_by, Some(Party::Client));
+}
+
+#[test]
+fn a_refusal_is_predicted_with_the_error_code_that_the_proxy_sends() {
+    let codecs = "codecs: {allow: [zstd], above: 1000, unless_incompressible: false}";
+    let record = "limits: {record_bytes: 1000}";
+    for (setting, error_code, java, librdkafka) in [
+        (codecs, "auto", "POLICY_VIOLATION (44)", "Policy violation"),
+        (
+            codecs,
+            "message_too_large",
+            "MESSAGE_TOO_LARGE (10)",
+            "Message size too large",
+        ),
+        (
+            record,
+            "auto",
+            "MESSAGE_TOO_LARGE (10)",
+            "Message size too large",
+        ),
+        (
+            record,
+            "policy_violation",
+            "POLICY_VIOLATION (44)",
+            "Policy violation",
+        ),
+        (
+            record,
+            "invalid_record",
+            "INVALID_RECORD (87)",
+            "failed to validate record",
+        ),
+    ] {
+        let yaml = format!(
+            "rules: [{{name: orders, topics: [orders], error_code: {error_code}, {setting}}}]"
+        );
+        for (client, expected) in [("java", java), ("librdkafka", librdkafka)] {
+            let question = with(ask(5_000), |q| q.client = Some(client.to_owned()));
+            let found = response(&yaml, vec![topic("orders")], 50_000_000, &question);
+            assert_eq!(found.refused_by, Some(Party::Sizegate), "{}", found.text());
+            let advice = &found.remedy[0].text;
+            assert!(advice.contains(expected), "{yaml}: {advice}");
+        }
+    }
+}
+
+#[test]
+fn the_frame_gate_ignores_the_error_code_of_the_rule() {
+    let yaml = "listener: {frame_bytes: 100KiB}\n\
+                rules: [{name: orders, topics: [orders], error_code: policy_violation}]";
+    let found = response(yaml, vec![topic("orders")], 50_000_000, &ask(200_000));
+    let advice = &found.remedy[0].text;
+    assert!(
+        advice.contains("(gate frame)") && advice.contains("MESSAGE_TOO_LARGE (10)"),
+        "{advice}"
+    );
 }

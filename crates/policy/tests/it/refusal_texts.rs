@@ -81,8 +81,8 @@ fn a_record_is_blamed_where_a_batch_of_it_alone_is_too_large() {
             largest: Some(record(record_bytes, 0)),
             ..batch(Codec::None, 2)
         });
-        assert_says(&text, "Its largest record is number 1 of 2", is_blamed);
-        assert_says(&text, "Send less in one record, compress it", is_blamed);
+        assert_says(&text, "The largest record is number 1 of 2", is_blamed);
+        assert_says(&text, "Send smaller records, enable compression", is_blamed);
         assert_says(&text, "No single record is too large", !is_blamed);
         assert_says(&text, "Lower the producer's batch.size", !is_blamed);
     }
@@ -92,10 +92,10 @@ fn a_record_is_blamed_where_a_batch_of_it_alone_is_too_large() {
 fn fewer_records_are_advised_of_an_unmeasured_batch_only_where_it_has_several() {
     for records in [0, 1, 2] {
         let text = on_the_wire(batch(Codec::Gzip, records));
-        assert_says(&text, "Not all of its records were measured", records == 2);
+        assert_says(&text, "Not all records were measured", records == 2);
         assert_says(&text, "batch.size", records == 2);
         assert_says(&text, "the batch is 1,010 bytes", records == 0);
-        assert_says(&text, "compressed, it is still above.", true);
+        assert_says(&text, "already compressed with gzip.", true);
     }
 }
 
@@ -110,9 +110,9 @@ fn no_compression_is_advised_only_where_the_batch_is_known_to_fit_without() {
             uncompressed: Some(uncompressed),
             ..batch(Codec::Lz4, 1)
         });
-        assert_says(&text, "lz4 made it larger", fits);
-        assert_says(&text, "Leave compression out", fits);
-        assert_says(&text, "compressed, it is still above", !fits);
+        assert_says(&text, "lz4 made the batch larger", fits);
+        assert_says(&text, "Disable compression", fits);
+        assert_says(&text, "already compressed with lz4", !fits);
     }
 }
 
@@ -124,10 +124,10 @@ fn at_the_uncompressed_gate_nothing_is_said_of_compression() {
             ..batch(Codec::Lz4, 1)
         };
         let text = text(over(limit(Gate::Uncompressed), 5_000), facts, None);
-        assert_says(&text, "still above", false);
+        assert_says(&text, "already compressed", false);
         assert_says(
             &text,
-            "Send less in one record, or ask for a larger uncompressed_bytes.",
+            "Send smaller records, or ask an administrator to raise uncompressed_bytes.",
             true,
         );
     }
@@ -147,7 +147,7 @@ fn headers_are_named_above_a_fiftieth_and_blamed_where_the_record_fits_without()
             ..over(limit(gate), bytes)
         };
         let text = text(violation, batch(Codec::Gzip, 1), None);
-        assert_says(&text, "Its headers are", is_named);
+        assert_says(&text, "The record's headers account for", is_named);
         assert_says(&text, "Send fewer or shorter headers", is_blamed);
     }
 }
@@ -171,7 +171,8 @@ fn a_members_limit_that_needs_no_headroom_is_told_without_it() {
         ..limit(Gate::Key)
     };
     let text = text(over(kept, 1_010), batch(Codec::None, 1), None);
-    let whose = "kept for the family member \"orders-dlt\" (the configuration's limits) (by 10)";
+    let whose = "10 more than the key limit of 1,000 derived from family member \"orders-dlt\" \
+                 (the configuration's limits).";
     assert_says(&text, whose, true);
 }
 

@@ -13,6 +13,9 @@ use crate::explain::clients::{
 };
 use crate::{Framework, Library, error_code};
 
+/// The start of the message that the proxy adds to a broker's refusal.
+const FORWARDED_BUT_REFUSED: &str = "sizegate forwarded a batch for …, but the broker refused it";
+
 impl Triage<'_> {
     /// Explains which party the client's error message comes from.
     pub(super) fn client(&self) -> Advice {
@@ -34,7 +37,7 @@ impl Triage<'_> {
             };
             let shown = if library.shows_error_message() {
                 format!(
-                    "The message “sizegate refused {}-…” comes from sizegate ({}). A client that does not display \
+                    "The error “sizegate refused {}-…” comes from sizegate ({}). A client that does not display \
                      error messages reports only {}.",
                     self.question.topic,
                     check.what,
@@ -64,14 +67,14 @@ impl Triage<'_> {
                 ),
                 _ if library.shows_error_message() => format!(
                     "The broker refuses the batch ({2}) with {1}. The client shows “{0}” or sizegate's explanation, \
-                     “sizegate let … pass, the broker refused it”.",
+                     “{FORWARDED_BUT_REFUSED}”.",
                     error_text(library, error),
                     error.name(),
                     check.what
                 ),
                 _ => format!(
                     "The broker refuses the batch ({2}) with {1}, which {library} reports as “{0}”. sizegate's log \
-                     says “sizegate let … pass, the broker refused it”.",
+                     says “{FORWARDED_BUT_REFUSED}”.",
                     error_text(library, error),
                     error.name(),
                     check.what
@@ -106,7 +109,7 @@ impl Triage<'_> {
         let command = settings.collect::<Vec<_>>().join("\n");
         if check.what == BUFFER_MEMORY {
             let text = format!(
-                "The message “The message is {size} bytes when serialized which is larger than the total memory \
+                "The error “The message is {size} bytes when serialized which is larger than the total memory \
                  buffer you have configured with the buffer.memory configuration.” comes from the producer itself: \
                  nothing was sent. Set {BUFFER_MEMORY} to {} or more in this producer, and give its process enough \
                  memory.{location}",
@@ -128,7 +131,7 @@ impl Triage<'_> {
                 format!(" Its {prefix}{BUFFER_MEMORY}, which is checked next, is also too small.")
             });
         let text = format!(
-            "The message “{}” comes from the producer itself: nothing was sent, so neither sizegate nor the broker \
+            "The error “{}” comes from the producer itself: nothing was sent, so neither sizegate nor the broker \
              saw the record. Set {} to {} or more in this producer{others}.{location}{memory} Dead-letter and Streams \
              producers are configured separately.",
             own_error_text(library, self.record, limit),

@@ -211,10 +211,10 @@ fn the_text_has_every_number_and_the_order_that_works() {
     let step = changed("orders", with_limit(MAIN), with_limit(2 * MAIN));
     let text = refusal_text(&step, ConfigRequestKind::Change).unwrap();
     for part in [
-        "with max.message.bytes=2,000,000 it would take what orders-dlt, a member of its family, does not: that takes \
-         1,065,536, less 65,536 of headroom.",
+        "with max.message.bytes=2,000,000, the topic would accept batches that are too large for family member \
+         orders-dlt, which allows 1,065,536 minus 65,536 of headroom.",
         "First raise max.message.bytes of orders-dlt to 2065536, raise max.message.bytes of orders-retry to 2065536, then \
-         this topic",
+         repeat this change",
         "[gate=config key=max.message.bytes size_bytes=2000000 limit_bytes=1000000 source=family member=orders-dlt \
          headroom_bytes=65536 topic=orders id=0f3a]",
     ] {
@@ -224,7 +224,7 @@ fn the_text_has_every_number_and_the_order_that_works() {
     let text = refusal_text(&lowered, ConfigRequestKind::Change).unwrap();
     assert!(
         text.contains(
-            "Set max.message.bytes to 1065536 at least; or first lower max.message.bytes of orders to 999999, then this."
+            "Set max.message.bytes to at least 1065536; or first lower max.message.bytes of orders to 999999, then repeat this change."
         ),
         "{text}"
     );
@@ -232,14 +232,14 @@ fn the_text_has_every_number_and_the_order_that_works() {
     let tiny = changed("orders-dlt", with_limit(NEEDED), with_limit(HEADROOM));
     let text = refusal_text(&tiny, ConfigRequestKind::Change).unwrap();
     assert!(
-        text.contains("Set max.message.bytes to 1065536 at least."),
+        text.contains("Set max.message.bytes to at least 1065536."),
         "{text}"
     );
     assert!(!text.contains("or first lower"), "{text}");
     let new = created("orders-dlt", with_limit(1000));
     let text = refusal_text(&new, ConfigRequestKind::Create).unwrap();
     assert!(
-        text.contains("Create it with max.message.bytes=1065536."),
+        text.contains("Create the topic with max.message.bytes=1065536."),
         "{text}"
     );
     assert_eq!(
@@ -263,7 +263,7 @@ fn a_limit_that_segments_set_is_named_by_their_key() {
     )
     .unwrap();
     assert!(
-        text.contains("segment.bytes=1,065,535 is less than"),
+        text.contains("segment.bytes=1,065,535 is too small for"),
         "{text}"
     );
     assert!(text.contains("[gate=config key=segment.bytes "), "{text}");
