@@ -207,7 +207,7 @@ pub(super) fn render(explanation: &Explanation) -> String {
         write_remedy(explanation, &mut text);
     }
     for unseen in &explanation.unseen {
-        let _ = writeln!(text, "\nnot seen: {}", unseen.what);
+        let _ = writeln!(text, "\nincomplete: {}", unseen.what);
         if let Some(grant) = &unseen.grant {
             let _ = writeln!(text, "  grant: {grant}");
         }
