@@ -257,14 +257,14 @@ fn write_sizes(what: &str, record: &EstimatedRecord, text: &mut String) {
     let _ = if record.is_compressed {
         writeln!(
             text,
-            "{batch} {} bytes compressed, {} uncompressed",
+            "{batch} is {} bytes compressed, {} uncompressed",
             grouped(record.batch_bytes),
             grouped(record.uncompressed_bytes)
         )
     } else {
         writeln!(
             text,
-            "{batch} {} bytes, not compressed",
+            "{batch} is {} bytes, not compressed",
             grouped(record.batch_bytes)
         )
     };

@@ -271,12 +271,12 @@ fn cases() -> Vec<Case> {
             question: with(ask(6_546), |q| q.records = Some(15)),
             refused_by: Some(Us),
             verdict: &[
-                "the batch of 15 records is 98,",
+                "the batch of 15 records counts as 98,",
                 "No single record is too large (6,555 bytes each), but the batch of 15 is: lower the producer's batch.size",
             ],
             triage: [Fine, Look, Fine, Look, Look],
             words: &[
-                "a batch of 15 98,",
+                "a batch of 15 is 98,",
                 "so change the producer: lower the producer's batch.size",
             ],
         },
@@ -767,7 +767,7 @@ fn a_refusal_is_predicted_with_the_error_code_that_the_proxy_sends() {
         (codecs, "auto", "POLICY_VIOLATION (44)", "Policy violation"),
         (
             codecs,
-            "message_too_large",
+            "MESSAGE_TOO_LARGE",
             "MESSAGE_TOO_LARGE (10)",
             "Message size too large",
         ),
@@ -779,13 +779,13 @@ fn a_refusal_is_predicted_with_the_error_code_that_the_proxy_sends() {
         ),
         (
             record,
-            "policy_violation",
+            "POLICY_VIOLATION",
             "POLICY_VIOLATION (44)",
             "Policy violation",
         ),
         (
             record,
-            "invalid_record",
+            "INVALID_RECORD",
             "INVALID_RECORD (87)",
             "failed to validate record",
         ),
@@ -806,7 +806,7 @@ fn a_refusal_is_predicted_with_the_error_code_that_the_proxy_sends() {
 #[test]
 fn the_frame_gate_ignores_the_error_code_of_the_rule() {
     let yaml = "listener: {frame_bytes: 100KiB}\n\
-                rules: [{name: orders, topics: [orders], error_code: policy_violation}]";
+                rules: [{name: orders, topics: [orders], error_code: POLICY_VIOLATION}]";
     let found = response(yaml, vec![topic("orders")], 50_000_000, &ask(200_000));
     let advice = &found.remedy[0].text;
     assert!(
