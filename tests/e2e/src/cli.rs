@@ -173,7 +173,7 @@ fn flags_that_say_nothing_alone_are_refused_with_what_is_missing() {
         // Wrong sizes are named as they were typed, and sizes are written as in the config file.
         (
             &["explain", "orders", brokers, "--value-bytes=3GB"],
-            "sizegate: --value-bytes is more than 2147483647: no record is that large\n",
+            "sizegate: --value-bytes exceeds 2147483647, the maximum size of a record\n",
         ),
         (
             &[
@@ -183,7 +183,7 @@ fn flags_that_say_nothing_alone_are_refused_with_what_is_missing() {
                 "--value-bytes=0",
                 "--compressed-bytes=60",
             ],
-            "sizegate: --compressed-bytes is below 61: it is the whole batch as it travels, its header included\n",
+            "sizegate: --compressed-bytes must be at least 61: it is the size of the whole batch on the wire, including the batch header\n",
         ),
         (
             &["check", brokers, "--ready", "--output=json"],

@@ -187,8 +187,8 @@ fn what_cannot_be_read_is_refused_and_what_passes_goes_on_byte_for_byte() {
     is_refused(
         &told[0],
         &[
-            "max.message.bytes is not given, and what would be inherited could not be read; rule \"bounded\" governs it.",
-            "Give max.message.bytes a value in the request",
+            "max.message.bytes is not set and its inherited value could not be read, so it cannot be checked against rule \"bounded\".",
+            "Set max.message.bytes in the request",
             "reason=unread",
         ],
     );

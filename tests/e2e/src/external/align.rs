@@ -88,7 +88,7 @@ fn a_family_is_planned_aligned_and_found_aligned() {
         expected
     );
     let table = align(&kafka, families, &[]);
-    assert!(table.out.contains("orders takes 10,000,000 bytes (source=topic), and what fails there comes here with 65,536 bytes of headers"), "{table:?}");
+    assert!(table.out.contains("orders accepts 10,000,000 bytes (source=topic), and its failed records arrive here with 65,536 bytes of additional headers"), "{table:?}");
     assert!(
         table.out.contains("Nothing was changed")
             && table.out.contains("--detected does it): payments-dlt"),
@@ -189,7 +189,7 @@ fn what_offloads_is_planned_for_tickets(kafka: &Kafka) {
         let planned = align(&yaml);
         assert_eq!(changes(&planned), expected, "{planned:?}");
         let reason = planned.json()["changes"][0]["reason"].to_string();
-        assert!(reason.contains("comes here as a ticket"), "{reason}");
+        assert!(reason.contains("arrive here as tickets"), "{reason}");
         let found = command::sizegate(&["check", "--cluster", "--output", "json"], &yaml);
         let too_small = (
             "family_member_too_small".to_owned(),
@@ -264,7 +264,7 @@ fn what_is_aligned_is_not_found_again_and_what_is_left_can_be_acknowledged(kafka
         .unwrap();
     assert!(
         fix.starts_with(&format!(
-            "writer_max_request_size: {needed} (or none) in the family of orders"
+            "Set writer_max_request_size: {needed} (or none) in the family of orders"
         )),
         "{fix}"
     );
@@ -556,7 +556,7 @@ fn missing_rights_are_named_with_the_acl_that_is_then_enough() {
     );
     assert!(
         explained.out.contains("gate value")
-            && explained.out.contains("not seen: topic orders is hidden"),
+            && explained.out.contains("incomplete: topic orders is hidden"),
         "{explained:?}"
     );
     assert_eq!(

@@ -137,7 +137,7 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
         wide["why"]
             .as_str()
             .unwrap()
-            .contains("wins over the broker's default"),
+            .contains("overrides the broker's default"),
         "{wide}"
     );
 
@@ -169,7 +169,7 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
     assert!(
         small["also"]
             .as_str()
-            .is_some_and(|also| also.starts_with("and record_bytes: ")),
+            .is_some_and(|also| also.starts_with("and set record_bytes: ")),
         "{small}"
     );
 
@@ -179,7 +179,7 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
         dead_letter["why"]
             .as_str()
             .unwrap()
-            .contains("lacks 9,016,948 bytes"),
+            .contains("is 9,016,948 bytes too small"),
         "{dead_letter}"
     );
     assert_eq!(value(dead_letter, "families", "headroom")["value"], 65_536);
@@ -212,7 +212,7 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
         detected["why"]
             .as_str()
             .unwrap()
-            .contains("a family by its name"),
+            .contains("detected by name"),
         "{detected}"
     );
 
@@ -449,7 +449,7 @@ fn what_others_keep_for_themselves_is_found_by_the_limits_in_force_and_lifted(ka
             .filter(|finding| finding["rule"] == "internal_topic")
             .map(|finding| {
                 fix(finding)
-                    .strip_prefix("As the first of the rules: ")
+                    .strip_prefix("Add this as the first rule: ")
                     .unwrap()
             });
         // Each of the fixes speaks of its own topics; two need two names.
@@ -556,7 +556,7 @@ fn brokers_that_do_not_fit_are_found() {
     );
     let frame = only(&found, "frame_above_socket", "");
     assert!(
-        fix(frame).starts_with("listener.frame_bytes: 1049612"),
+        fix(frame).starts_with("Set listener.frame_bytes: 1049612"),
         "what the brokers are to take, or it would be too small in its turn: {frame}"
     );
     let replica = of(&found, "replica_fetch_below_limit", "");

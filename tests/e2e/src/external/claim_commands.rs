@@ -408,8 +408,8 @@ fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
         for words in [
             "compacted",
             "retention.ms",
-            "Take ",
-            "keeps records for ever",
+            "Remove `compact`",
+            "keeps records indefinitely",
         ] {
             assert!(ran.out.contains(words), "{words}: {ran:?}");
         }

@@ -558,7 +558,7 @@ fn observing_says_what_would_be_offloaded_and_touches_nothing() {
         for part in [
             &told,
             words,
-            "Enforced, its large values go to the object store",
+            "In enforce mode, large values would be moved to the object store",
         ] {
             assert!(
                 texts.iter().any(|text| text.contains(part)),
@@ -615,7 +615,7 @@ fn explain_knows_what_a_record_becomes_and_who_refuses_that() {
     );
     let verdict = said["verdict"].as_str().unwrap();
     assert!(
-        verdict.contains("puts its value into the object store"),
+        verdict.contains("moves the value to the object store"),
         "{verdict}"
     );
     // A ticket mends no key.

@@ -57,7 +57,7 @@ fn what_is_above_must_come_in_an_allowed_codec_to_the_byte() {
                                 topic.name
                             ),
                             format!(
-                                "comes with codec={codec}; above 10,000 rule \"packed\" takes zstd, lz4 (codecs)."
+                                "uses codec={codec}; above 10,000 bytes, rule \"packed\" allows only these codecs: zstd, lz4."
                             ),
                             "Set compression.type=zstd".to_owned(),
                             format!(
@@ -140,7 +140,7 @@ fn what_would_not_gain_passes_unless_the_rule_says_otherwise() {
         assert_eq!(refused.code, 44, "{codec}");
         let text = refused.text.unwrap();
         assert!(
-            text.contains(" A sample of it does not shrink with lz4."),
+            text.contains(" A sample of the batch does not shrink with lz4."),
             "{text}"
         );
     }

@@ -120,7 +120,8 @@ fn connect_drops_no_dead_letter_that_its_own_producer_would_refuse() {
         let text = refused["text"].as_str().unwrap_or_default();
         assert!(
             refused["ok"] == false
-                && text.contains("whose writer takes 1,048,576 (max.request.size) less 65,536"),
+                && text
+                    .contains("its producer's limit of 1,048,576 (max.request.size) minus 65,536"),
             "told at once: {refused}"
         );
     }

@@ -163,7 +163,7 @@ fn a_running_proxy_answers_the_same_over_http() {
         (
             r#"{"topic": "orders", "value_bytes": 3000000000}"#,
             400,
-            "no record is that large",
+            "the maximum size of a record",
         ),
     ] {
         let (found, response) = ask(body);

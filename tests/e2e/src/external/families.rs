@@ -145,8 +145,8 @@ fn what_a_dead_letter_topic_cannot_take_is_refused_at_its_main_topic_with_both_n
                 if code == 10 {
                     let text = text(&response);
                     let told = format!(
-                        "more than the batch limit of 134,464 kept for the family member \"{}\", which takes 200,000 \
-                         less 65,536 of headroom (by 1).",
+                        ", 1 more than the batch limit of 134,464 derived from family member \"{}\": its limit of \
+                         200,000 minus 65,536 of headroom.",
                         dlt.name
                     );
                     assert!(text.contains(&told), "{text}");
@@ -264,7 +264,7 @@ fn a_member_raised_at_the_broker_is_no_reason_to_refuse_a_second_later() {
         assert!(batches <= SOON, "it took {batches} batches");
         let refused = produce(&mut connection, 13, &main, bytes + 1);
         assert!(
-            text(&refused).contains("which takes 150,000 less"),
+            text(&refused).contains("its limit of 150,000 minus"),
             "{refused:?}"
         );
         // Raised beyond what the main topic takes: its own limit counts again.
@@ -314,14 +314,15 @@ fn what_the_writer_of_dead_letters_would_refuse_is_refused_at_the_main_topic_unt
             assert_eq!(response.code, code, "{value_bytes}: {response:?}");
             if code == 10 {
                 let told = format!(
-                    "would be 983,041 bytes by a Java producer's estimate, more than the estimate limit of 983,040 kept for \
-                     the family member \"{}\", whose writer takes 1,048,576 (max.request.size) less 65,536 of headroom (by 1).",
+                    "is 983,041 bytes by the Java producer's estimate, 1 more than the estimate limit of 983,040 derived \
+                     from family member \"{}\": its producer's limit of 1,048,576 (max.request.size) minus 65,536 of \
+                     headroom.",
                     dlt.name
                 );
                 let text = text(&response);
                 assert!(
                     text.contains(&told)
-                        && text.contains("raise max.request.size in the producer that writes")
+                        && text.contains("raise both max.request.size in the producer that writes")
                         && text.contains(
                             "gate=estimate size_bytes=983041 limit_bytes=983040 source=family"
                         ),
@@ -363,14 +364,14 @@ fn a_members_own_rule_is_named_at_its_main_topic() {
     let mut connection = Connection::open(sizegate.bootstrap());
     let refused = produce(&mut connection, 13, &main, 40_000);
     let told = format!(
-        "more than the record limit of 36,864 kept for the family member \"{}\", which takes 102,400 (rule \"dead\") less \
+        "more than the record limit of 36,864 derived from family member \"{}\": its limit of 102,400 (rule \"dead\") minus \
          65,536 of headroom",
         dlt.name
     );
     let said = text(&refused);
     assert!(
         said.contains(&told)
-            && said.contains("ask for a larger record_bytes in rule \"dead\"")
+            && said.contains("ask an administrator to raise record_bytes in rule \"dead\"")
             && !said.contains("align"),
         "{said}"
     );
@@ -378,7 +379,7 @@ fn a_members_own_rule_is_named_at_its_main_topic() {
     let refused = send(&mut connection, 13, &main, many.build());
     let said = text(&refused);
     assert!(
-        said.contains("larger batch_bytes in rule \"dead\"") && !said.contains("align"),
+        said.contains("raise batch_bytes in rule \"dead\"") && !said.contains("align"),
         "{said}"
     );
     drop(sizegate);
@@ -408,7 +409,7 @@ fn a_members_own_rule_is_named_at_its_main_topic() {
     let (_, needed) = text
         .as_str()
         .unwrap()
-        .split_once("it needs record_bytes: ")
+        .split_once("set record_bytes: ")
         .unwrap();
     let needed = needed.split(' ').next().unwrap();
     assert_eq!(needed.parse(), Ok(50_011 + HEADROOM), "{text}");
@@ -483,11 +484,11 @@ fn members_without_a_rule_take_what_their_main_topic_takes_and_headroom() {
     };
     assert_eq!(send(&main, "k", 20_000, 100).code, 0);
     let refused = send(&main, "k", 20_000, 1_000);
-    assert!(text(&refused).contains("record limit of 20,480 set by rule \"notes\" (by"));
+    assert!(text(&refused).contains("more than the record limit of 20,480 set by rule \"notes\"."));
     // The same record with a stack trace is welcome at the dead-letter topic.
     assert_eq!(send(&dlt, "k", 20_000, 60_000).code, 0);
     let refused = send(&dlt, "k", 20_000, 70_000);
-    let told = "record limit of 86,016 set by rule \"notes\" for its main topic, 65,536 of headroom included (by";
+    let told = "more than the record limit of 86,016 set by rule \"notes\" for its main topic, including 65,536 of headroom.";
     assert!(text(&refused).contains(told), "{refused:?}");
     assert!(
         text(&refused).contains(" Ask. [gate=record "),
@@ -495,7 +496,7 @@ fn members_without_a_rule_take_what_their_main_topic_takes_and_headroom() {
     );
     let refused = send(&dlt, "123456789", 10, 10);
     assert!(
-        text(&refused).contains("key limit of 8 set by rule \"notes\" (by 1)"),
+        text(&refused).contains(", 1 more than the key limit of 8 set by rule \"notes\"."),
         "{refused:?}"
     );
 }
@@ -519,7 +520,7 @@ fn a_dead_letter_without_its_main_topics_compression_is_told_apart() {
     assert_eq!(send(&mut connection, 13, &dlt, fresh(1_000)).code, 0);
     let refused = send(&mut connection, 13, &dlt, note().build());
     let told = format!(
-        "It is not compressed (codec=none). Batches on its main topic \"{}\" come with gzip: write here with that \
+        "The batch is not compressed (codec=none). Batches on its main topic \"{}\" come with gzip: write here with that \
          compression.type too, or raise this topic's max.message.bytes.",
         main.name
     );
@@ -562,8 +563,8 @@ fn five_stack_traces_are_one_too_many() {
             let text = text(&response);
             assert!(
                 text.contains(
-                    "1,049,260 bytes on the wire, more than the batch limit of 1,048,588"
-                ) && text.contains(" Its headers are 49,155 bytes of that."),
+                    "1,049,260 bytes on the wire, 672 more than the batch limit of 1,048,588"
+                ) && text.contains(" The record's headers account for 49,155 bytes."),
                 "{text}"
             );
         }
@@ -618,7 +619,7 @@ fn a_main_topic_raised_alone_leaves_its_dead_letters_behind_and_that_is_said() {
     let mut connection = Connection::open(sizegate.bootstrap());
     let refused = produce(&mut connection, 13, &main, 2_000_000);
     assert!(
-        text(&refused).contains("which takes 1,048,588 less 65,536 of headroom"),
+        text(&refused).contains("its limit of 1,048,588 minus 65,536 of headroom"),
         "{refused:?}"
     );
 }
@@ -631,7 +632,12 @@ fn a_member_that_takes_less_than_the_headroom_leaves_nothing() {
     known(&sizegate, &main.name, &dlt.name);
     let mut connection = Connection::open(sizegate.bootstrap());
     let refused = produce(&mut connection, 13, &main, 100);
-    let told = "which takes no more than the headroom of 65,536 (by 100).";
+    let told = format!(
+        ", 100 more than the batch limit of 0 derived from family member \"{}\", whose limit does not exceed the \
+         headroom of 65,536.",
+        dlt.name
+    );
+    let told = told.as_str();
     assert!(text(&refused).contains(told), "{refused:?}");
 }
 
@@ -652,7 +658,7 @@ fn where_nothing_is_refused_what_would_be_is_said_of_families_too() {
     sizegate.log_line(&[
         "sizegate would refuse",
         &main.name,
-        "kept for the family member",
+        "derived from family member",
     ]);
 }
 

@@ -41,7 +41,7 @@ fn a_refusal_names_the_setting_at_the_place_where_the_framework_has_it() {
         assert!(text.contains("Lower the producer's batch.size"), "{text}");
         match place {
             Some(place) => assert!(text.contains(place), "{client_id}: {text}"),
-            None => assert!(!text.contains(" that is "), "{text}"),
+            None => assert!(!text.contains(", set "), "{text}"),
         }
         assert!(text.len() <= 1024);
         let kept = &sizegate.json("/api/v1/refusals?limit=1")["refusals"][0];

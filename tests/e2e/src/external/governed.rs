@@ -103,7 +103,7 @@ fn a_topic_is_not_created_against_its_rule_and_its_neighbours_are() {
                 &told[0],
                 &[
                     &format!(
-                        "sizegate refused to create {}: max.message.bytes=10,485,761 is more than the 10,485,760 that rule \"bounded\" allows (by 1).",
+                        "sizegate refused to create {}: max.message.bytes=10,485,761 is 1 more than the maximum of 10,485,760 set by rule \"bounded\".",
                         names[0]
                     ),
                     "Set max.message.bytes to 10485760 at most",
@@ -113,8 +113,8 @@ fn a_topic_is_not_created_against_its_rule_and_its_neighbours_are() {
             is_refused(
                 &told[2],
                 &[
-                    "segment.bytes=16,777,215 is less than the 16,777,216 that rule \"bounded\" asks for",
-                    "And compression.type=gzip is none of what rule \"bounded\" allows: producer, zstd.",
+                    "segment.bytes=16,777,215 is 1 less than the minimum of 16,777,216 set by rule \"bounded\"",
+                    "Also, compression.type=gzip is not allowed by rule \"bounded\" (allowed: producer, zstd).",
                 ],
             );
             let codes: Vec<i16> = told.iter().map(|(code, _)| *code).collect();
@@ -269,7 +269,7 @@ fn what_is_inherited_counts_for_deletions_and_new_topics() {
     let mut connection = Connection::open(sizegate.bootstrap());
     let c = &mut connection;
     let max = "max.message.bytes";
-    let inherits = "max.message.bytes=50,000, which it would inherit, is less than the 65,536";
+    let inherits = "max.message.bytes=50,000, which the topic would inherit, is 15,536 less than the minimum of 65,536";
     let name = unique("gov");
     // On a cluster without a topic, too.
     is_refused(
@@ -286,7 +286,7 @@ fn what_is_inherited_counts_for_deletions_and_new_topics() {
         let told = set(c, &name, &[(operation, max, value)]);
         is_refused(
             &told,
-            &["which would be inherited without the override, is less than"],
+            &["which would be inherited without the override, is 15,536 less than"],
         );
     }
     is_refused(
@@ -319,7 +319,7 @@ fn brokers_are_held_to_a_rule_that_says_so() {
         is_refused(
             &alter(name, &[(0, max, Some("20000000"))]),
             &[
-                "message.max.bytes=20,000,000 is more than the 10,485,760 that rule \"bounded\" allows",
+                "message.max.bytes=20,000,000 is 9,514,240 more than the maximum of 10,485,760 set by rule \"bounded\"",
                 if name.is_empty() {
                     "sizegate refused the configs of all brokers: "
                 } else {
@@ -456,9 +456,11 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             &told,
             &[
                 &format!(
-                    "with max.message.bytes=2,000,000 it would take what {dlt}, a member of its family, does not: that takes 1,065,536, less 65,536 of headroom."
+                    "with max.message.bytes=2,000,000, the topic would accept batches that are too large for family member {dlt}, which allows 1,065,536 minus 65,536 of headroom."
                 ),
-                &format!("First raise max.message.bytes of {dlt} to 2065536, then this topic"),
+                &format!(
+                    "First raise max.message.bytes of {dlt} to 2065536, then repeat this change"
+                ),
                 &format!(
                     "[gate=config key=max.message.bytes size_bytes=2000000 limit_bytes=1000000 source=family member={dlt} headroom_bytes=65536 topic={main}"
                 ),
@@ -470,7 +472,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             &told,
             &[
                 &format!(
-                    "max.message.bytes=1,065,535 is less than its main topic {main} needs of it: 1,000,000 and 65,536 of headroom. Set max.message.bytes to 1065536 at least; or first lower max.message.bytes of {main} to 999999, then this."
+                    "max.message.bytes=1,065,535 is too small for its main topic {main}, which requires 1,000,000 plus 65,536 of headroom. Set max.message.bytes to at least 1065536; or first lower max.message.bytes of {main} to 999999, then repeat this change."
                 ),
                 &format!("source=family main={main}"),
             ],
@@ -478,16 +480,16 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         let told = set(c, &dlt, &[(0, "segment.bytes", Some("1048576"))]);
         is_refused(
             &told,
-            &["segment.bytes=1,048,576 is less than its main topic"],
+            &["segment.bytes=1,048,576 is too small for its main topic"],
         );
         // Its override taken away.
         is_refused(
             &set(c, &dlt, &[(1, MAX, None)]),
-            &["max.message.bytes=1,048,588 is less than"],
+            &["max.message.bytes=1,048,588 is too small for"],
         );
         is_refused(
             &replace(c, 2, &dlt, &[]),
-            &["max.message.bytes=1,048,588 is less than"],
+            &["max.message.bytes=1,048,588 is too small for"],
         );
         // Another codec than its main topic.
         let told = set(c, &dlt, &[(0, "compression.type", Some("gzip"))]);
@@ -541,7 +543,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         is_refused(
             &told,
             &[&format!(
-                "sizegate refused to create {retry}: max.message.bytes=965,535 is less than its main topic {main} needs of it: 900,000 and 65,536 of headroom. Create it with max.message.bytes=965536."
+                "sizegate refused to create {retry}: max.message.bytes=965,535 is too small for its main topic {main}, which requires 900,000 plus 65,536 of headroom. Create the topic with max.message.bytes=965536."
             )],
         );
         let told = create(
@@ -588,7 +590,7 @@ fn a_whole_family_is_created_at_once_and_only_what_does_not_fit_is_left_out() {
         &told[0],
         &[
             &format!("sizegate refused to create {dlt}: max.message.bytes=1,048,588"),
-            "Create it with max.message.bytes=2065536.",
+            "Create the topic with max.message.bytes=2065536.",
         ],
     );
     assert_eq!((told[1].0, told[2].0), (0, 0), "{told:?}");
@@ -685,7 +687,7 @@ fn explain_tells_beforehand_what_the_proxy_would_say() {
             1,
             vec![
                 "refused: sizegate refused the configs of ",
-                "more than the 10,485,760",
+                "more than the maximum of 10,485,760",
             ],
         ),
         (&governed, "max.message.bytes=3000000", 0, vec!["passes: "]),
@@ -713,7 +715,7 @@ fn explain_tells_beforehand_what_the_proxy_would_say() {
             &dlt,
             "max.message.bytes=100",
             1,
-            vec!["is less than its main topic"],
+            vec!["is too small for its main topic"],
         ),
         (&dlt, "max.message.bytes=5000000", 0, vec!["passes: "]),
         (
@@ -909,7 +911,7 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
         assert_eq!(told, code, "{key}={value}: {said}");
         if code != 0 {
             let tail = format!("[gate=config key={key} value={value} source=rule");
-            for words in [&tail, "kept for 16d", "rule=large"] {
+            for words in [&tail, "kept for only 16d", "rule=large"] {
                 assert!(said.contains(words), "{words}: {said}");
             }
         }
@@ -923,7 +925,7 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
         let change = [(operation, "cleanup.policy", Some(word))];
         let (told, said) = set(&mut connection, &own, &change);
         assert_eq!(told, 44, "{word}: {said}");
-        assert!(said.contains("would keep them for ever"), "{said}");
+        assert!(said.contains("would keep them indefinitely"), "{said}");
     }
     assert_eq!(value(kafka, &own, "cleanup.policy").0, "delete");
     // A topic without tickets is nobody's concern.

@@ -12,7 +12,7 @@ rules:
     topic_config: {max_message_bytes: {min: 64KiB, max: 10MiB}}
     remedy: Ask the platform team.
 ";
-const SENTENCE: &str = "max.message.bytes=20,971,520 is more than the 10,485,760 that rule \"bounded\" allows (by 10,485,760). Ask the \
+const SENTENCE: &str = "max.message.bytes=20,971,520 is 10,485,760 more than the maximum of 10,485,760 set by rule \"bounded\". Ask the \
      platform team.";
 
 #[test]

@@ -183,10 +183,10 @@ fn remedies_go_by_what_compression_did() {
             least.is_none_or(|bytes| bytes >= wire && bytes <= uncompressed),
             "{text}"
         );
-        assert!(text.contains("compressed, it is still above"), "{text}");
-        assert!(!text.contains("compress it"), "it is: {text}");
+        assert!(text.contains("is already compressed with"), "{text}");
+        assert!(!text.contains("enable compression"), "it is: {text}");
         assert!(
-            text.contains("Send less in one record, or set max.message.bytes on the topic."),
+            text.contains("Send smaller records, or set max.message.bytes on the topic."),
             "{text}"
         );
     }
@@ -206,12 +206,12 @@ fn remedies_go_by_what_compression_did() {
         );
         let text = produce(sizegate, &topic, "app", records);
         let said = format!(
-            "{codec} made it larger: uncompressed it is {} bytes, which fits.",
+            "{codec} made the batch larger: uncompressed, it is {} bytes and would fit.",
             grouped(uncompressed)
         );
         assert!(text.contains(&said), "{said}: {text}");
         assert!(
-            text.contains("Leave compression out in the producer: it fits without"),
+            text.contains("Disable compression in the producer, or "),
             "{text}"
         );
     }
@@ -223,7 +223,8 @@ fn remedies_go_by_what_compression_did() {
         batch([Record::of_random(1_100_000, 3)]).build(),
     );
     assert!(
-        text.contains("It is not compressed (codec=none).") && text.contains("compress it"),
+        text.contains("The batch is not compressed (codec=none).")
+            && text.contains("enable compression"),
         "{text}"
     );
     let text = produce(
@@ -233,7 +234,7 @@ fn remedies_go_by_what_compression_did() {
         batch([Record::of_random(1_100_000, 3)]).build(),
     );
     assert!(
-        text.contains("or did not gain by it: franz-go then sends it uncompressed"),
+        text.contains("or franz-go skipped it because the data did not shrink"),
         "{text}"
     );
 }
@@ -263,9 +264,9 @@ fn a_large_record_among_small_ones_is_named_and_what_was_not_measured_is_not_cal
             .chain([Record::of_random(1_100_000, 99)])
             .chain(small(5));
         let text = produce(sizegate, &topic, "app", batch(records).codec(codec).build());
-        assert!(text.contains("number 21 of 26: 1,100,0"), "{codec}: {text}");
+        assert!(text.contains("number 21 of 26 (1,100,0"), "{codec}: {text}");
         assert!(
-            text.contains("Send less in one record") && !text.contains("batch.size"),
+            text.contains("Send smaller records") && !text.contains("batch.size"),
             "{text}"
         );
         // The batch is too large, no record is.
@@ -288,13 +289,10 @@ fn a_large_record_among_small_ones_is_named_and_what_was_not_measured_is_not_cal
                 "app",
                 batch(small(8_000)).codec(codec).build(),
             );
-            assert!(
-                text.contains("Not all of its records were measured"),
-                "{text}"
-            );
+            assert!(text.contains("Not all records were measured"), "{text}");
             assert!(
                 text.contains("Lower the producer's batch.size")
-                    && text.contains("or send less in one record where one is too large alone"),
+                    && text.contains("shrink any record that is too large on its own"),
                 "{text}"
             );
         }
@@ -308,7 +306,7 @@ fn a_large_record_among_small_ones_is_named_and_what_was_not_measured_is_not_cal
         batch(huge).codec(Codec::Gzip).build(),
     );
     assert!(
-        text.contains("the largest so far is number 2 of 2: 6,000,0"),
+        text.contains("the largest measured is number 2 of 2 (6,000,0"),
         "{text}"
     );
 }
@@ -320,10 +318,7 @@ fn headers_are_named_where_it_would_fit_without_them() {
     // Over by some 3,900 of a million, by headers of 4,000.
     let record = Record::of_random(1_048_400, 1).header("trace", vec![b'x'; 3_995]);
     let text = produce(sizegate, &topic, "app", batch([record]).build());
-    assert!(
-        text.contains("Its headers are 4,000 bytes of that."),
-        "{text}"
-    );
+    assert!(text.contains("headers account for 4,000 bytes."), "{text}");
     assert!(text.contains("Send fewer or shorter headers"), "{text}");
     let record = Record::of_random(1_060_000, 1).header("trace", vec![b'x'; 3_995]);
     let text = produce(sizegate, &topic, "app", batch([record]).build());
@@ -336,7 +331,7 @@ fn headers_are_named_where_it_would_fit_without_them() {
     let record = Record::of_random(1_960, 1).header("t", vec![b'x'; 38]);
     let text = produce(sizegate, &guarded, "app", batch([record]).build());
     assert!(
-        text.contains("Its headers are 39 bytes of that.")
+        text.contains("headers account for 39 bytes.")
             && text.contains("Send fewer or shorter headers"),
         "{text}"
     );
@@ -350,7 +345,7 @@ fn settings_are_called_as_the_client_calls_them() {
     for (client_id, words) in [
         (
             "kafkajs",
-            "Split the messages over more send() calls, compress it, or raise",
+            "Split the messages over more send() calls, enable compression, or raise",
         ),
         ("aiokafka-producer-1", "Lower the producer's max_batch_size"),
         ("sarama", "Set the producer's Flush.MaxMessages"),
@@ -417,12 +412,12 @@ fn who_follows_a_refusals_remedy_is_not_refused_again() {
     let pairs = [
         (
             format!("{name}|1500000|||1|hex|{larger}"),
-            "compress it",
+            "enable compression",
             format!("{name}|1500000|||1|hex|{larger},compression.type=gzip"),
         ),
         (
             format!("{name}|1048450|||1|random|{larger},compression.type=gzip"),
-            "Set compression.type=none in the producer: it fits without",
+            "Set compression.type=none in the producer, or ",
             format!("{name}|1048450|||1|random|{larger},compression.type=none"),
         ),
         (
@@ -437,7 +432,7 @@ fn who_follows_a_refusals_remedy_is_not_refused_again() {
         ),
         (
             format!("{}|3000|||1|random|", guarded.name),
-            "Send less in one record",
+            "Send smaller records",
             format!("{}|1500|||1|random|", guarded.name),
         ),
     ];
@@ -475,7 +470,7 @@ fn who_follows_a_refusals_remedy_is_not_refused_again() {
     assert_eq!(confluent(&[]), 0);
     let text = told(sizegate, &many.name);
     assert!(
-        text.contains("Lower the producer's batch.size, compress it, or raise"),
+        text.contains("Lower the producer's batch.size, enable compression, or raise"),
         "{text}"
     );
     assert_eq!(confluent(&[("c.batch.size", "5000")]), 15);

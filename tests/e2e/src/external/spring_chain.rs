@@ -178,7 +178,7 @@ fn a_record_that_fits_its_main_topic_fails_five_times_and_its_dead_letter_blocks
     assert!(
         told.contains(
             "limit of 1,048,588 that the topic inherits from the broker's message.max.bytes"
-        ) && told.contains(" Its headers are 5"),
+        ) && told.contains(" headers account for 5"),
         "{told}"
     );
     is_stuck_at(&application, &chain, &chain.retry(3));
@@ -245,8 +245,9 @@ fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
     let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
     let told = application.line("it is told", |line| is(line, "told", LARGE));
     assert!(
-        text(&told).contains("more than the estimate limit of 983,040 kept for the family member")
-            && text(&told).contains("whose writer takes 1,048,576 (max.request.size) less 65,536"),
+        text(&told).contains("more than the estimate limit of 983,040 derived from family member")
+            && text(&told)
+                .contains("its producer's limit of 1,048,576 (max.request.size) minus 65,536"),
         "{told}"
     );
     for topic in chain.members().iter().chain([&chain.main]) {
@@ -267,10 +268,10 @@ fn with_alignment_enforced_the_producer_is_told_at_the_first_send() {
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
     let told = application.line("it is told", |line| is(line, "told", LARGE));
     assert_eq!(told["exception"], "RecordTooLargeException", "{told}");
-    let numbers = "more than the batch limit of 983,052 kept for the family member";
+    let numbers = "more than the batch limit of 983,052 derived from family member";
     assert!(
         text(&told).contains(numbers)
-            && text(&told).contains("which takes 1,048,588 less 65,536 of headroom (by "),
+            && text(&told).contains("its limit of 1,048,588 minus 65,536 of headroom."),
         "{told}"
     );
     for topic in chain.members().iter().chain([&chain.main]) {
@@ -298,7 +299,7 @@ fn a_dead_letter_written_without_compression_is_the_same_trap_and_has_the_same_w
     application.line("it passes", |line| is(line, "sent", LARGE));
     let refused = said(&application, "refused", LARGE, &chain.retry(0));
     assert!(
-        text(&refused).contains("It is not compressed (codec=none).")
+        text(&refused).contains("The batch is not compressed (codec=none).")
             && text(&refused).contains(&format!(
                 "Batches on its main topic \"{}\" come with gzip: write here with that compression.type too",
                 chain.main
@@ -322,7 +323,9 @@ fn a_dead_letter_written_without_compression_is_the_same_trap_and_has_the_same_w
     let application = chain.application(&sizegate, &sent);
     let told = application.line("it is told", |line| is(line, "told", LARGE));
     assert!(
-        text(&told).contains("bytes uncompressed, more than the uncompressed limit of 983,052 kept for the family member"),
+        text(&told).contains(" bytes uncompressed, ")
+            && text(&told)
+                .contains("more than the uncompressed limit of 983,052 derived from family member"),
         "{told}"
     );
     assert_eq!(chain.kafka.latest_offset(&chain.main, 0), 0);

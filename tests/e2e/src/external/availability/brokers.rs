@@ -114,7 +114,7 @@ fn check_finds_brokers_without_a_port_and_its_fix_gives_them_one() {
     };
     let found = finding(&yaml("1001-1003"), "broker_outside_node_ids").unwrap();
     assert_eq!(found["severity"], "error");
-    let advised = found["fix"].as_str().unwrap().split(' ').nth(1).unwrap();
+    let advised = found["fix"].as_str().unwrap().split(' ').nth(2).unwrap();
     assert_eq!(finding(&yaml(advised), "broker_outside_node_ids"), None);
 }
 

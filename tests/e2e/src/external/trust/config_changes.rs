@@ -182,7 +182,7 @@ fn topics_that_a_streams_group_asks_for_are_governed() {
         assert_eq!(done.code == 0, is_allowed, "{version}: {}", done.stderr);
         let shown = done
             .stderr
-            .contains("max.message.bytes=2,097,153 is more than the 2,097,152");
+            .contains("max.message.bytes=2,097,153 is 1 more than the maximum of 2,097,152");
         assert_eq!(shown, !is_allowed, "{version}: {}", done.stderr);
     }
 }
