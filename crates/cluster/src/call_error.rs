@@ -58,7 +58,7 @@ pub enum CallError {
         hint: &'static str,
     },
     /// The broker and sizegate support no common version of this API.
-    #[error("{peer} does not speak {api:?} in a version that sizegate does")]
+    #[error("{peer} and sizegate have no version of {api:?} in common")]
     Unsupported {
         /// The broker.
         peer: HostPort,

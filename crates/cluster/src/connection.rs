@@ -99,8 +99,9 @@ impl Connection {
             own.set_loop(to, is_loop);
         }
         if is_loop {
-            let text =
-                format!("connect {to}: it leads back to this sizegate, through another proxy");
+            let text = format!(
+                "connect {to}: the address loops back to this sizegate through another proxy"
+            );
             return Err(CallError::Connect(io::Error::other(text)));
         }
         versions?;
@@ -210,7 +211,7 @@ impl Connection {
                 waited: started.elapsed(),
                 hint: match api {
                     ApiKey::ApiVersions => {
-                        ": is it a Kafka listener, and is cluster.tls as that listener has it?"
+                        ": check that it is a Kafka listener and that cluster.tls matches its security protocol"
                     }
                     _ => "",
                 },
@@ -278,11 +279,9 @@ impl Connection {
 
     fn hint_at_close(&self, api: ApiKey) -> &'static str {
         match (api, self.sasl.load().as_deref()) {
-            (ApiKey::ApiVersions, _) => "; a TLS listener does that: is cluster.tls missing?",
+            (ApiKey::ApiVersions, _) => "; the listener may require TLS: is cluster.tls missing?",
             (ApiKey::SaslHandshake | ApiKey::SaslAuthenticate, _) => "",
-            (_, None) => {
-                "; a listener that asks for SASL does that: is cluster.admin.sasl missing?"
-            }
+            (_, None) => "; the listener may require SASL: is cluster.admin.sasl missing?",
             _ => "",
         }
     }

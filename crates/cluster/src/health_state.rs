@@ -23,10 +23,10 @@ pub(crate) struct Health {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HealthError {
     /// The first check has not finished.
-    #[error("no broker is reached yet")]
+    #[error("no broker has been reached yet")]
     Unchecked,
     /// No broker responded; the value holds the errors.
-    #[error("no broker is reached: {0}")]
+    #[error("no broker is reachable: {0}")]
     Unreachable(String),
     /// Clients cannot be sent to any of these brokers.
     #[error(
@@ -36,7 +36,7 @@ pub enum HealthError {
     OutsideNodeIds(Vec<i32>),
     /// No broker responds at its advertised address; the value holds the errors.
     #[error(
-        "no broker is usable: none that clients can be sent to answers at its advertised address: {0}"
+        "no broker is usable: none of the brokers that clients can be routed to answers at its advertised address: {0}"
     )]
     NotAsAdvertised(String),
 }

@@ -57,10 +57,10 @@ pub enum LimitsError {
     #[error("Kafka did not answer in time")]
     Unreachable,
     /// sizegate's principal lacks the DescribeConfigs permission on the topic.
-    #[error("the proxy may not describe the topic's configs")]
+    #[error("the proxy is not authorized to describe the topic's configs")]
     Forbidden,
     /// The topic was deleted or re-created, and must be looked up again.
-    #[error("the topic is gone")]
+    #[error("the topic no longer exists")]
     Gone,
 }
 

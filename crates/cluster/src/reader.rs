@@ -298,7 +298,7 @@ impl TopicReader {
                 let place = self.place(partition, offset);
                 return Err(ReadError::Stuck { place, why });
             }
-            tracing::debug!(target: "sizegate::cluster::reader", topic = self.topic, partition, why, "asked again");
+            tracing::debug!(target: "sizegate::cluster::reader", topic = self.topic, partition, why, "retrying the request");
             sleep(backoff.next_delay()).await;
             self.drop_link(partition);
             match self.learn_leaders().await {
@@ -451,7 +451,7 @@ impl Batches<'_> {
             } else if idle_since.elapsed() >= self.reader.patience {
                 return Err(ReadError::Stuck {
                     place: self.reader.place(self.partition, Some(self.next)),
-                    why: format!("the log ends there, and not at {}", self.end),
+                    why: format!("the log ends there instead of at offset {}", self.end),
                 });
             }
         }
@@ -474,7 +474,9 @@ impl Batches<'_> {
             Ok(fetched) => {
                 let batches = fetched.batches(self.next).map_err(|what| {
                     let place = self.reader.place(self.partition, Some(self.next));
-                    let why = format!("what the broker sends are no batches ({what})");
+                    let why = format!(
+                        "the broker's response does not contain valid record batches ({what})"
+                    );
                     ReadError::Stuck { place, why }
                 })?;
                 self.buffered = batches;

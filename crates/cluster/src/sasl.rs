@@ -56,12 +56,12 @@ async fn handshake(
         None => Ok(()),
         Some(_) if response.error_code == ILLEGAL_SASL_STATE => Err(connection
             .authentication_failed(
-                "this listener asks for no SASL, but cluster.admin.sasl is set".to_owned(),
+                "this listener does not use SASL, but cluster.admin.sasl is set".to_owned(),
             )),
         Some(error) => {
             let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
             Err(connection.authentication_failed(format!(
-                "{mechanism} is not taken ({error}); the broker takes {}; see cluster.admin.sasl.mechanism",
+                "{mechanism} is not enabled ({error}); the broker supports {}; see cluster.admin.sasl.mechanism",
                 if offered.is_empty() { "none".to_owned() } else { offered.join(", ") }
             )))
         }
@@ -117,7 +117,7 @@ async fn send(
 fn failed(connection: &Connection, sasl: &Sasl, message: &str) -> CallError {
     let mechanism = sasl.mechanism.label();
     connection.authentication_failed(format!(
-        "user {:?} by {mechanism}: {message}",
+        "user {:?} with {mechanism}: {message}",
         sasl.username
     ))
 }

@@ -31,10 +31,10 @@ pub(crate) enum Hash {
 pub(crate) enum ScramError {
     #[error("the broker's SCRAM message lacks {0}")]
     Lacks(&'static str),
-    #[error("the broker's SCRAM nonce does not continue ours")]
+    #[error("the broker's SCRAM nonce does not start with the client nonce")]
     Nonce,
     #[error(
-        "the broker asks for {0} SCRAM iterations; {MIN_ITERATIONS} to {MAX_ITERATIONS} are taken"
+        "the broker asks for {0} SCRAM iterations; the supported range is {MIN_ITERATIONS} to {MAX_ITERATIONS}"
     )]
     Iterations(u32),
     #[error("the broker does not know this password's SCRAM keys: its signature is wrong")]

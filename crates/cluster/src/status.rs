@@ -180,7 +180,7 @@ impl StatusTracker {
                 target: "sizegate::cluster::status",
                 error = text,
                 kind = error.label(),
-                "control plane is down: limits are not learned until Kafka answers; trying on"
+                "control plane is down: limits are not updated until Kafka answers; retrying"
             );
         } else {
             tracing::debug!(target: "sizegate::cluster::status", error = text, "control plane is still down");
@@ -199,7 +199,7 @@ impl StatusTracker {
     ) {
         let text = (forbidden > 0).then(|| {
             format!(
-                "the limits of {forbidden} of {topics} topics cannot be read; rules still hold. Grant: {}",
+                "the limits of {forbidden} of {topics} topics cannot be read; rules still apply. Grant: {}",
                 self.commands.allow(&["DescribeConfigs"], AclResource::Topic("*"))
             )
         });
@@ -222,7 +222,7 @@ impl StatusTracker {
     /// Records that a client uses a topic that sizegate's principal may not describe.
     pub(crate) fn hidden(&self, topic: &LookupKey) {
         let text = format!(
-            "topic {topic} is hidden from the proxy, and its limits with it; rules still hold. Grant: {}",
+            "topic {topic} is hidden from the proxy, so its limits are unknown; rules still apply. Grant: {}",
             self.commands
                 .allow(&["Describe", "DescribeConfigs"], AclResource::Topic("*"))
         );
@@ -253,7 +253,7 @@ impl StatusTracker {
             tracing::error!(
                 target: "sizegate::cluster::status",
                 ?outside,
-                "brokers are outside listener.node_ports.node_ids: clients cannot be sent to them; add them there \
+                "brokers are outside listener.node_ports.node_ids: clients cannot be routed to them; add them there \
                  and restart"
             );
         }

@@ -220,7 +220,7 @@ async fn add_named_topics(
     let unseen: Vec<UnreadFact> = hidden
         .iter()
         .map(|name| UnreadFact {
-            what: format!("topic {name} is hidden: whether it exists, and its limits"),
+            what: format!("topic {name} is hidden, so its existence and its limits are unknown"),
             grant: Some(commands.allow(&["Describe", "DescribeConfigs"], AclResource::Topic(name))),
         })
         .collect();
@@ -274,10 +274,10 @@ async fn describe_topics(
         };
         facts.unseen.push(UnreadFact {
             what: if one {
-                format!("the limits of topic {first} may not be read")
+                format!("not authorized to read the limits of topic {first}")
             } else {
                 format!(
-                    "the limits of {} of {all} topics may not be read, {first} among them",
+                    "not authorized to read the limits of {} of {all} topics, including {first}",
                     forbidden.len()
                 )
             },
@@ -337,7 +337,7 @@ async fn describe_brokers(
                 grant: None,
             }),
             Err(error) => unseen.push(UnreadFact {
-                what: format!("broker {node_id} was not reached: {error}"),
+                what: format!("broker {node_id} could not be reached: {error}"),
                 grant: None,
             }),
         }
@@ -348,8 +348,8 @@ async fn describe_brokers(
     if !forbidden.is_empty() {
         unseen.push(UnreadFact {
             what: format!(
-                "the settings of brokers {forbidden:?} may not be read: message.max.bytes, socket.request.max.bytes, \
-                 replica.fetch.max.bytes"
+                "not authorized to read the settings of brokers {forbidden:?}: message.max.bytes, \
+                 socket.request.max.bytes, replica.fetch.max.bytes"
             ),
             grant: Some(commands.allow(&["DescribeConfigs"], AclResource::Cluster)),
         });

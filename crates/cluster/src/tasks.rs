@@ -20,7 +20,7 @@ impl Cluster {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         let Some(queues) = queues else {
-            tracing::error!(target: "sizegate::cluster", "the control plane runs already");
+            tracing::error!(target: "sizegate::cluster", "the control plane is already running");
             return;
         };
         let control_plane = &self.0.control_plane;

@@ -35,14 +35,14 @@ impl Config {
                 .is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified())
             {
                 advice.push(format!(
-                    "listener.advertised_host is `{host}`, which is an address to listen on and not one that clients on \
-                     other machines can connect to: write this machine's name or address"
+                    "listener.advertised_host is `{host}`, a wildcard address that clients on other machines cannot \
+                     connect to: use this machine's host name or address"
                 ));
             }
             if local && !self.listener.bind.ip().is_loopback() {
                 advice.push(format!(
                     "listener.advertised_host is `{host}`, but listener.bind is `{}`: clients on other machines would \
-                     be sent to themselves",
+                     connect to themselves",
                     self.listener.bind
                 ));
             }
@@ -92,7 +92,7 @@ impl Config {
             .is_some_and(|sasl| sasl.mechanism == SaslMechanism::Plain);
         if plain && self.cluster.tls.is_none() {
             advice.push(
-                "cluster.admin.sasl.mechanism is `PLAIN` without cluster.tls: the password travels as it is".to_owned(),
+                "cluster.admin.sasl.mechanism is `PLAIN` without cluster.tls: the password is sent unencrypted".to_owned(),
             );
         }
     }
@@ -118,8 +118,8 @@ impl Config {
             let above = rule.offloading().map(|offload| offload.above_bytes);
             if let Some(above) = above.filter(|above| *above < MIN_USEFUL_OFFLOAD_BYTES) {
                 advice.push(format!(
-                    "rule `{}` offloads values above {}: below {} a request to the store costs more than the value does \
-                     in Kafka",
+                    "rule `{}` offloads values above {}: below {}, a request to the object store costs more than \
+                     keeping the value in Kafka",
                     rule.name,
                     size_text(above),
                     size_text(MIN_USEFUL_OFFLOAD_BYTES)
@@ -140,9 +140,10 @@ impl Config {
                 _ => continue,
             };
             advice.push(format!(
-                "{owner} has batch_bytes {}: librdkafka, franz-go, kafka-go and sarama gather up to about 1 MiB in a batch \
-                 and lose all of it when it is refused; use record_bytes, and set the client's own size limit \
-                 (librdkafka: message.max.bytes) or action: offload so that a large record does not fail its batch",
+                "{owner} has batch_bytes {}: librdkafka, franz-go, kafka-go and sarama build batches of up to about 1 \
+                 MiB and lose the whole batch when it is refused; use record_bytes, and set the client's own size \
+                 limit (librdkafka: message.max.bytes) or action: offload so that a large record does not fail its \
+                 batch",
                 size_text(small)
             ));
         }

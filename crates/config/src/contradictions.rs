@@ -42,7 +42,7 @@ fn ports(config: &Config, report: &mut Report) {
     if conflicts(bind, admin) {
         report.contradiction(
             &[ADMIN, BIND],
-            format!("`{admin}` is taken by `listener.bind: {bind}`"),
+            format!("`{admin}` is already used by `listener.bind: {bind}`"),
         );
     }
     let Advertise::NodePorts {
@@ -58,24 +58,22 @@ fn ports(config: &Config, report: &mut Report) {
     let last = first.saturating_add(count).saturating_sub(1);
     if last > usize::from(u16::MAX) {
         let text = format!(
-            "`{first}` is too high: {count} brokers (node_ids) would reach port {last}, and the last is 65535"
+            "`{first}` is too high: {count} brokers (node_ids) would reach port {last}, but the highest port is 65535"
         );
         report.contradiction(&[FIRST, IDS, BIND], text);
         return;
     }
     let nodes = first..=last;
     if nodes.contains(&usize::from(bind.port())) {
-        let text = format!(
-            "`{bind}` is among the ports of the brokers, {first} to {last} (listener.node_ports)"
-        );
+        let text =
+            format!("`{bind}` overlaps the broker ports, {first} to {last} (listener.node_ports)");
         report.contradiction(&[BIND, FIRST, IDS], text);
     }
     // The brokers' ports are bound on the address of `listener.bind`.
     let taken = nodes.contains(&usize::from(admin.port()));
     if taken && conflicts(SocketAddr::new(bind.ip(), admin.port()), admin) {
-        let text = format!(
-            "`{admin}` is among the ports of the brokers, {first} to {last} (listener.node_ports)"
-        );
+        let text =
+            format!("`{admin}` overlaps the broker ports, {first} to {last} (listener.node_ports)");
         report.contradiction(&[ADMIN, FIRST, IDS, BIND], text);
     }
 }
@@ -87,8 +85,8 @@ fn own_addresses(config: &Config, report: &mut Report) {
     for server in &config.cluster.bootstrap_servers {
         if let Some(key) = own.key_of(server) {
             let text = format!(
-                "`{server}` is sizegate's own address ({key}), and every client's connection would come back to it: name \
-                 Kafka's brokers here, or give {key} another address"
+                "`{server}` is sizegate's own address ({key}), so every client connection would loop back to it: list \
+                 the Kafka brokers here, or change {key}"
             );
             report.contradiction(&[SERVERS, key], text);
         }
@@ -109,7 +107,7 @@ fn sizes(config: &Config, report: &mut Report) {
     if frame > config.memory_budget_bytes {
         let budget = size_text(config.memory_budget_bytes);
         let text = format!(
-            "`{}` is more than may be held at once (memory.budget: {budget})",
+            "`{}` exceeds the memory budget (memory.budget: {budget})",
             size_text(frame)
         );
         report.contradiction(&[FRAME, BUDGET], text);
@@ -207,7 +205,7 @@ fn topic_configs(config: &Config, report: &mut Report) {
             && max_bytes < min_bytes
         {
             let text = format!(
-                "`{}` is more than a segment may be (segment_bytes.max: {}): a batch must fit a segment",
+                "`{}` exceeds the largest allowed segment (segment_bytes.max: {}): a batch must fit in a segment",
                 size_text(min_bytes),
                 size_text(max_bytes)
             );
@@ -225,7 +223,7 @@ fn topic_configs(config: &Config, report: &mut Report) {
             && limit > max_bytes
         {
             let text = format!(
-                "`{}` is never reached: this rule lets its topics take at most {} (topic_config.max_message_bytes.max)",
+                "`{}` is never reached: this rule limits its topics to at most {} (topic_config.max_message_bytes.max)",
                 size_text(limit),
                 size_text(max_bytes)
             );
@@ -259,7 +257,7 @@ fn rules(config: &Config, report: &mut Report) {
         if let Some(earlier) = names.insert(&rule.name, i) {
             let location = report.location_of(&format!("rules[{earlier}].name"));
             let text = format!(
-                "`{}` is the name of an earlier rule ({location}): a refusal could not say which",
+                "`{}` is the name of an earlier rule ({location}): rule names must be unique",
                 rule.name
             );
             report.contradiction(&[&format!("rules[{i}].name")], text);
@@ -277,7 +275,7 @@ fn rules(config: &Config, report: &mut Report) {
         {
             let location = report.location_of(&format!("rules[{earlier}]"));
             let text = format!(
-                "never match: the first rule that matches wins, and `{name}` ({location}) comes first"
+                "can never match: the first matching rule wins, and `{name}` ({location}) comes first"
             );
             report.contradiction(
                 &[

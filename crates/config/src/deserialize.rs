@@ -171,7 +171,7 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
             _ => {
                 let keys = fields.join(", ");
                 return Err(
-                    self.wrong_type(&format!("a section with keys of its own ({keys})").as_str())
+                    self.wrong_type(&format!("a section with nested keys ({keys})").as_str())
                 );
             }
         };

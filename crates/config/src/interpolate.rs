@@ -31,10 +31,7 @@ fn replace(raw: &str, env: &Env, is_secret: bool) -> Result<String, String> {
         }
         text.push_str(before);
         let Some((reference, after)) = after.split_once('}') else {
-            return Err(
-                "opens `${` without a `}`; write `$${` for the two characters themselves"
-                    .to_owned(),
-            );
+            return Err("opens `${` without a `}`; write `$${` for a literal `${`".to_owned());
         };
         let is_whole = raw.len() == reference.len().saturating_add("${}".len());
         let may_quote = !is_secret || (is_whole && is_variable_name(reference));

@@ -80,8 +80,8 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
         let text = files::decode_text(&bytes).filter(|text| !text.chars().take(2).any(|c| c == '\0'));
         text.ok_or_else(|| {
             std::io::Error::other(
-                "it is no text (UTF-8): is it another file, or saved in another encoding? Save it as UTF-8; UTF-16 is \
-                 read only with a byte order mark",
+                "the file is not UTF-8 text: check the path and the encoding. Save it as UTF-8; UTF-16 is read only \
+                 with a byte order mark",
             )
         })
     });
@@ -208,7 +208,7 @@ fn env_path(keys: &str, file: &Value) -> Result<String, String> {
         let key = key.to_ascii_lowercase();
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
             return Err(
-                "is not the name of a key: sections and keys are joined by two underscores"
+                "is not a valid key name: separate sections and keys with two underscores"
                     .to_owned(),
             );
         }

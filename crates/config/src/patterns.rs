@@ -99,7 +99,10 @@ impl TopicPattern {
         };
         let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '*' | '?');
         if let Some(other) = name.chars().find(|c| !legal(*c)) {
-            return Err(format!("a topic's name has no `{}`", other.escape_debug()));
+            return Err(format!(
+                "a topic name cannot contain `{}`",
+                other.escape_debug()
+            ));
         }
         if text.is_empty() || text.len() > MAX_TOPIC_NAME_BYTES || text == "." || text == ".." {
             return Err(String::new());

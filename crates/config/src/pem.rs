@@ -115,15 +115,15 @@ fn unusable_text(text: &str, content: Content) -> Option<&'static str> {
         text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED");
     Some(
         if begins().any(|line| line.contains("-----END ") && !line.contains('\r')) {
-            "is on one line: PEM needs its line ends. `echo $VARIABLE` without quotes turns them into spaces, and JSON \
-         into `\\n`"
+            "is on one line: PEM needs its line breaks. `echo $VARIABLE` without quotes turns them into spaces, and \
+             JSON into `\\n`"
         } else if is_encrypted && matches!(content, Content::PrivateKey) {
             "is an encrypted private key: decrypt it with `openssl pkey -in FILE -out converted.pem`"
         } else if begins().any(|line| !line.starts_with(BEGIN)) {
             "is not valid PEM: `-----BEGIN` must start its line, without indentation or quotes"
         } else if text.trim_start().starts_with("LS0tLS1CRUdJTi") {
             // Base64 of `-----BEGIN`, as a Kubernetes Secret shows it.
-            "is PEM encoded in base64 once more: decode it with `base64 -d < FILE > converted.pem`"
+            "is base64-encoded PEM: decode it with `base64 -d < FILE > converted.pem`"
         } else {
             return None;
         },

@@ -270,7 +270,7 @@ impl<'de> Deserialize<'de> for RawOptions {
             type Value = RawOptions;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a section with the store's own keys")
+                f.write_str("a section with options of the object store")
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawOptions, A::Error> {

@@ -71,13 +71,13 @@ pub(crate) fn topic_config(raw: RawTopicConfig, path: &str, report: &mut Report)
     if is_empty {
         report.add(
             path,
-            "governs nothing: write `max_message_bytes`, `segment_bytes` or `compression_type` (or remove it)",
+            "restricts nothing: write `max_message_bytes`, `segment_bytes` or `compression_type` (or remove it)",
         );
     }
     if matches!(&raw.compression_type, Field::Valid(words) if words.is_empty()) {
         report.add(
             &child_path(path, "compression_type"),
-            "is an empty list: a topic could have no compression.type at all",
+            "is an empty list: no compression.type would be allowed",
         );
     }
     let mut bounds = |field: Field<RawBounds>, key: &str| {
@@ -127,10 +127,10 @@ pub(crate) fn codecs(raw: RawCodecs, path: &str, report: &mut Report) -> Codecs 
     if raw.allow.is_absent() {
         report.missing(
             &key,
-            "the codecs that large batches may come with, such as `allow: [zstd, lz4]`",
+            "list the codecs allowed for large batches, such as `allow: [zstd, lz4]`",
         );
     } else if matches!(&raw.allow, Field::Valid(words) if words.is_empty()) {
-        report.add(&key, "is an empty list: no large batch could come at all");
+        report.add(&key, "is an empty list: every large batch would be refused");
     }
     let mut allow: Vec<Codec> = raw.allow.entries().into_iter().map(|text| text.0).collect();
     if Codec::ALL.iter().all(|codec| allow.contains(codec)) {

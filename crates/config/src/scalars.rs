@@ -82,8 +82,21 @@ macro_rules! impl_scalar_by_label {
     };
 }
 
+impl Scalar for Action {
+    fn allowed() -> String {
+        one_of(Self::ALL.iter().map(|action| action.label()))
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text {
+            // Messages say "refuse", so users write it too. Output and labels always use `reject`.
+            "refuse" => Ok(Self::Reject),
+            _ => Self::from_label(text).ok_or_else(String::new),
+        }
+    }
+}
+
 impl_scalar_by_label!(
-    Action,
     Codec,
     Compression,
     Decode,
@@ -136,7 +149,7 @@ pub(crate) struct FallbackTopic(pub(super) String);
 
 impl Scalar for FallbackTopic {
     fn allowed() -> String {
-        "the name of a topic, in which `{topic}` stands for the record's own".to_owned()
+        "a topic name, in which `{topic}` stands for the record's original topic".to_owned()
     }
 
     fn read(text: &str) -> Result<Self, String> {
@@ -206,7 +219,7 @@ pub(crate) struct OneLine<const MAX: usize>(pub(super) String);
 
 impl<const MAX: usize> Scalar for OneLine<MAX> {
     fn allowed() -> String {
-        format!("one line of text of 1 to {MAX} bytes")
+        format!("a single line of text of 1 to {MAX} bytes")
     }
 
     fn read(text: &str) -> Result<Self, String> {
@@ -232,7 +245,7 @@ impl Scalar for RuleName {
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
         if text == LIMITS {
             // Refusals and metrics use this name for the `limits` section.
-            Err("`limits` is what holds where no rule does".to_owned())
+            Err("the name `limits` is reserved for the default limits".to_owned())
         } else if word && (1..=100).contains(&text.len()) {
             Ok(Self(text.to_owned()))
         } else {

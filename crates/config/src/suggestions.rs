@@ -28,9 +28,9 @@ pub(crate) fn unknown_key_message(
 ) -> String {
     let allowed = fields.join(", ");
     let allowed = if section.is_empty() {
-        format!("at the top: {allowed}")
+        format!("at the top level: {allowed}")
     } else {
-        format!("in it: {allowed}")
+        format!("in this section: {allowed}")
     };
     if let Some(near) = equivalent(key, fields).or_else(|| nearest(key, fields.iter().copied())) {
         return format!("unknown key; did you mean `{near}`? Keys allowed {allowed}");

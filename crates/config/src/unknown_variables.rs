@@ -35,8 +35,8 @@ pub fn unknown_variables(env: &Env) -> Vec<String> {
                 .map(|suggestion| format!("; did you mean {suggestion}?"))
                 .unwrap_or_default();
             format!(
-                "the environment variable {name} sets nothing: {ENV_PREFIX} and a key's path, joined by two underscores, sets \
-                 a key{suggestion}"
+                "the environment variable {name} has no effect: to set a key, use {ENV_PREFIX} and the key's path, \
+                 joined by two underscores{suggestion}"
             )
         })
         .collect()

@@ -122,19 +122,19 @@ fn listener(raw: RawListener, report: &mut Report) -> Listener {
     if !raw.node_ports.is_absent() && !raw.sni.is_absent() {
         report.add(
             "listener.sni",
-            "cannot be combined with `node_ports`: write one of the two (sni: one port for all brokers, told apart by name; \
-             node_ports: one port for each)",
+            "cannot be combined with `node_ports`: write one of the two (sni: one port for all brokers, selected by \
+             host name; node_ports: one port per broker)",
         );
     } else if !raw.sni.is_absent() && !raw.advertised_host.is_absent() {
         report.add(
             "listener.advertised_host",
-            "has no effect beside `sni`, which tells clients `sni.bootstrap` and `sni.node`: remove it",
+            "has no effect with `sni`, which advertises `sni.bootstrap` and `sni.node` to clients: remove it",
         );
     }
     if !raw.sni.is_absent() && raw.tls.is_absent() {
         report.contradiction(
             &["listener.sni", "listener.tls"],
-            "needs `listener.tls`: brokers are told apart by the name in the client's TLS hello",
+            "needs `listener.tls`: the broker is selected by the server name in the client's TLS hello",
         );
     }
     let advertised_host = raw
@@ -198,12 +198,12 @@ fn sni(raw: RawSni, bind: SocketAddr, report: &mut Report) -> Option<Advertise> 
         (
             "bootstrap",
             raw.bootstrap.is_absent(),
-            "the name in clients' `bootstrap.servers`, such as `kafka.example.com`",
+            "set the host name that clients use in `bootstrap.servers`, such as `kafka.example.com`",
         ),
         (
             "node",
             raw.node.is_absent(),
-            "brokers' names for clients, such as `b{node_id}.kafka.example.com`",
+            "set the host names that clients use for brokers, such as `b{node_id}.kafka.example.com`",
         ),
     ] {
         if absent {
@@ -243,12 +243,12 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
         (
             "name",
             raw.name.is_absent(),
-            "every refusal by this rule names it",
+            "every rule needs a name, which appears in its refusals",
         ),
         (
             "topics",
             raw.topics.is_absent(),
-            "the topics it is for, such as `topics: [orders, \"orders.*\"]`",
+            "list the topics that the rule applies to, such as `topics: [orders, \"orders.*\"]`",
         ),
     ] {
         if absent {
@@ -258,7 +258,7 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
     if matches!(&raw.topics, Field::Valid(topics) if topics.is_empty()) {
         report.add(
             &child_path(path, "topics"),
-            "is an empty list: the rule would be for no topic",
+            "is an empty list: the rule would match no topic",
         );
     }
     let action = raw.action.or(defaults::ACTION);
@@ -295,12 +295,12 @@ fn ignore(raw: RawIgnore, path: &str, report: &mut Report) -> Ignore {
         (
             "finding",
             raw.finding.is_absent(),
-            "which finding of `check --cluster` is acknowledged, such as `override_above_broker`",
+            "name the `check --cluster` finding to ignore, such as `override_above_broker`",
         ),
         (
             "reason",
             raw.reason.is_absent(),
-            "why it is accepted: whoever reads it next will ask",
+            "explain why the finding is acceptable",
         ),
     ] {
         if absent {
@@ -325,7 +325,7 @@ fn clients(raw: RawClients, path: &str, report: &mut Report) -> Clients {
         if matches!(list, Field::Valid(names) if names.is_empty()) {
             report.add(
                 &child_path(path, key),
-                "is an empty list: the rule would be for no client",
+                "is an empty list: the rule would match no client",
             );
         }
     }
@@ -350,10 +350,7 @@ fn clients(raw: RawClients, path: &str, report: &mut Report) -> Clients {
 
 fn family(raw: RawFamily, path: &str, report: &mut Report) -> FamilyConfig {
     if raw.main.is_absent() {
-        report.missing(
-            &child_path(path, "main"),
-            "the topic whose retry and dead-letter topics these are",
-        );
+        report.missing(&child_path(path, "main"), "name the family's main topic");
     }
     if raw.retry.is_absent() && raw.dead_letter.is_absent() {
         report.add(

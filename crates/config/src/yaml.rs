@@ -131,7 +131,7 @@ impl<'a> YamlReader<'a> {
                 _ if root.is_some() => {
                     return Err(YamlError {
                         line,
-                        text: "a second document begins here: one file is one document".into(),
+                        text: "a second document begins here: the file must contain only one YAML document".into(),
                     });
                 }
                 event => root = Some(self.node(event, line, "", 0)?.kind),
@@ -141,7 +141,7 @@ impl<'a> YamlReader<'a> {
         if !matches!(root, ValueKind::Nil | ValueKind::Table(_)) {
             return Err(YamlError {
                 line: 1,
-                text: "must hold keys, such as `cluster:`".into(),
+                text: "must contain keys, such as `cluster:`".into(),
             });
         }
         // The root's location is the file itself, because a missing top-level key has no line.
@@ -175,7 +175,7 @@ impl<'a> YamlReader<'a> {
             | Event::MappingStart(_, Some(_)) => {
                 return Err(YamlError {
                     line,
-                    text: "holds a YAML tag (`!…`), which means nothing here".into(),
+                    text: "contains a YAML tag (`!…`), which is not supported".into(),
                 });
             }
             Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),

@@ -105,7 +105,7 @@ impl Connector {
     /// Connects to a broker and completes the TLS handshake, within 8 s. Errors name the broker and the failed step.
     pub async fn connect(&self, to: &HostPort) -> io::Result<Stream> {
         if self.own.is_loop(to) {
-            let text = "connections to it come back to this sizegate, through another proxy";
+            let text = "connections to it loop back to this sizegate through another proxy";
             return Err(with_context(to, "connect", io::Error::other(text)));
         }
         self.connect_ignoring_loops(to).await
@@ -158,7 +158,9 @@ fn explain_handshake_error(error: io::Error, certificate_key: &str) -> io::Error
     match kind {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
             kind,
-            format!("the broker closed in the handshake: is it the plaintext port? ({error})"),
+            format!(
+                "the broker closed the connection during the TLS handshake: is it the plaintext port? ({error})"
+            ),
         ),
         _ => error,
     }
@@ -186,7 +188,10 @@ async fn connect_tcp(
         .await
         .map_err(|_| timed_out())??
         .collect();
-    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error = io::Error::new(
+        io::ErrorKind::NotFound,
+        "the host name resolves to no address",
+    );
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
         let share = time_per_attempt(deadline.saturating_duration_since(Instant::now()), untried);
         if let Some(key) = own.key_of_socket(*address) {

@@ -211,7 +211,7 @@ fn to_io_error(error: reqwest::Error) -> io::Error {
     match cause.downcast_ref::<io::Error>() {
         Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
         None if error.is_request() && !error.is_connect() => {
-            io::Error::other("it does not speak HTTP")
+            io::Error::other("the server does not speak HTTP")
         }
         None => io::Error::other(cause.to_string()),
     }

@@ -118,8 +118,8 @@ impl SelfConnectionGuard {
         } else if loops.insert(to.clone()) {
             tracing::error!(
                 target: "sizegate::net::own",
-                "connections to {to} come back to this sizegate, through another proxy: clients are not sent there \
-                 until that ends"
+                "connections to {to} loop back to this sizegate through another proxy: clients are not routed there \
+                 until this is fixed"
             );
         }
     }

@@ -257,7 +257,7 @@ fn load(
         ),
         None if matches!(error, rustls::Error::InconsistentKeys(_)) => (
             key_key,
-            format!("the key is not that of the first certificate in {cert_name}"),
+            format!("the key does not match the first certificate in {cert_name}"),
         ),
         None => (
             cert_key,

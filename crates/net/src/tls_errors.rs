@@ -78,16 +78,16 @@ fn describe(error: &Error, peer: TlsPeer, certificate_key: &str) -> String {
         Error::AlertReceived(alert) => describe_alert(*alert, peer, certificate_key),
         Error::InvalidCertificate(error) => describe_certificate_error(error, peer),
         Error::NoCertificatesPresented => format!(
-            "{peer_name} brings no certificate, and {} asks for one",
+            "{peer_name} presented no certificate, but {} requires one",
             peer.ca_key()
         ),
         Error::InvalidMessage(_) => {
-            format!("{peer_name} speaks no TLS here: is it the plaintext port?")
+            format!("{peer_name} does not use TLS on this port: is it the plaintext port?")
         }
         Error::PeerIncompatible(_) => {
             format!("{peer_name} and sizegate have no TLS version (1.2, 1.3) or cipher in common")
         }
-        _ => format!("{peer_name} and sizegate do not come to terms"),
+        _ => format!("TLS negotiation with {peer_name} failed"),
     }
 }
 
@@ -96,23 +96,26 @@ fn describe_alert(alert: AlertDescription, peer: TlsPeer, certificate_key: &str)
     let peer_name = peer.name();
     match alert {
         AlertDescription::CertificateExpired => {
-            format!("{peer_name} says that our certificate has expired: {certificate_key}")
+            format!(
+                "{peer_name} reports that sizegate's certificate has expired: {certificate_key}"
+            )
         }
         AlertDescription::UnknownCA => {
             format!(
-                "{peer_name} does not trust the authority of our certificate: {certificate_key}"
+                "{peer_name} does not trust the CA of sizegate's certificate: {certificate_key}"
             )
         }
         AlertDescription::CertificateRequired | AlertDescription::BadCertificate
             if peer == TlsPeer::Broker =>
         {
-            format!("the broker asks for a certificate that it trusts: {certificate_key}")
+            format!("the broker requires a client certificate that it trusts: {certificate_key}")
         }
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateRevoked
         | AlertDescription::CertificateUnknown => format!(
-            "{peer_name} does not accept our certificate (its authority, its names or its dates): {certificate_key}"
+            "{peer_name} does not accept sizegate's certificate (check its CA, names and validity period): \
+             {certificate_key}"
         ),
         AlertDescription::ProtocolVersion
         | AlertDescription::HandshakeFailure
@@ -120,7 +123,7 @@ fn describe_alert(alert: AlertDescription, peer: TlsPeer, certificate_key: &str)
             format!("{peer_name} and sizegate have no TLS version (1.2, 1.3) or cipher in common")
         }
         AlertDescription::UnrecognisedName => {
-            format!("{peer_name} has no certificate for the name asked for")
+            format!("{peer_name} has no certificate for the requested name")
         }
         _ => format!("{peer_name} ended the handshake"),
     }
@@ -139,13 +142,13 @@ fn describe_certificate_error(error: &CertificateError, peer: TlsPeer) -> String
         CertificateError::NotValidYetContext { time, not_before } => {
             let ahead = not_before.as_secs().saturating_sub(time.as_secs());
             format!(
-                "{subject} is not valid before {} from now",
+                "{subject} does not become valid for another {}",
                 format_duration(ahead)
             )
         }
         CertificateError::Expired => format!("{subject} has expired"),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            format!("{subject} is by no authority in {}", peer.ca_key())
+            format!("{subject} is not signed by a CA in {}", peer.ca_key())
         }
         CertificateError::NotValidForNameContext {
             expected,

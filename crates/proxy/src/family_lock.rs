@@ -58,8 +58,8 @@ async fn with_timeout<T>(acquire: impl Future<Output = T>) -> Option<T> {
     if guard.is_none() {
         tracing::warn!(
             target: "sizegate::proxy::governed::turns",
-            "a config change timed out waiting for earlier changes and is judged without them; sizegate check --cluster \
-             shows whether a family has a gap"
+            "a config change timed out waiting for earlier changes and is evaluated without them; sizegate check \
+             --cluster shows whether a family has a gap"
         );
     }
     guard

@@ -65,7 +65,8 @@ impl Shared {
             Some((&family.main, metrics.usual_compression()?))
         })?;
         Some(format!(
-            "Batches on its main topic \"{main}\" come with {codec}: write here with that compression.type too, or raise this topic's max.message.bytes."
+            "Batches on its main topic \"{main}\" are compressed with {codec}: use the same compression.type for this \
+             topic's producer, or raise this topic's max.message.bytes."
         ))
     }
 

@@ -210,7 +210,7 @@ impl RunningServer {
             tracing::warn!(
                 target: "sizegate::run",
                 sessions = self.sessions.len(),
-                "drain timeout is over: the rest is cut off"
+                "the drain timeout expired: closing the remaining connections"
             );
         }
         tokio::join!(

@@ -189,14 +189,14 @@ fn check_endpoint(key: &str, value: &str) -> Result<(), StoreError> {
         Ok(())
     } else {
         Err(StoreError(format!(
-            "`{key}` is no endpoint: write http://HOST:PORT or https://HOST"
+            "`{key}` is not a valid endpoint: write http://HOST:PORT or https://HOST"
         )))
     }
 }
 
 fn open_folder(uri: &StoreUri, options: &[(String, String)]) -> Result<Store, StoreError> {
     if let Some((key, _)) = options.first() {
-        return Err(StoreError(format!("a folder has no option `{key}`")));
+        return Err(StoreError(format!("a file store has no option `{key}`")));
     }
     let folder = format!("/{}", uri.folder());
     std::fs::create_dir_all(&folder).map_err(|error| StoreError(format!("{folder}: {error}")))?;

@@ -27,7 +27,7 @@ impl Store {
         if object_bytes > ticket.size {
             return Err(corrupt(
                 "SizeMismatch",
-                "the object is larger than its value",
+                "the ticket declares an object that is larger than its value",
             ));
         }
         let (form, size, digest) = (ticket.form, ticket.size, ticket.sha256);
@@ -47,12 +47,15 @@ fn restore(object: Bytes, form: ObjectForm, size: u64, digest: &Digest) -> Resul
         ObjectForm::Zstd => decompress(&object, size)?,
     };
     if value.len() as u64 != size {
-        return Err(corrupt("SizeMismatch", "not as long as the ticket says"));
+        return Err(corrupt(
+            "SizeMismatch",
+            "the value's size does not match the ticket",
+        ));
     }
     if Digest::of(&value) != *digest {
         return Err(corrupt(
             "DigestMismatch",
-            "not the value that was offloaded",
+            "the value's digest does not match the ticket",
         ));
     }
     Ok(value)
@@ -78,7 +81,10 @@ fn decompress(object: &[u8], size: u64) -> Result<Bytes, Failure> {
         .decode(object, &mut value);
     match decoded {
         Ok(DecodeOutcome::Complete) => Ok(value.0.into()),
-        Ok(_) => Err(corrupt("SizeMismatch", "longer than the ticket says")),
+        Ok(_) => Err(corrupt(
+            "SizeMismatch",
+            "the value is larger than the ticket declares",
+        )),
         Err(error) => Err(corrupt("Undecodable", error.label())),
     }
 }

@@ -81,7 +81,7 @@ impl StoreHandle {
     ) -> Response<T> {
         let (response, receiver) = oneshot::channel();
         if self.tasks.is_closed() {
-            let _ = response.send(Err(Failure::stopped("the process ends")));
+            let _ = response.send(Err(Failure::stopped("the process is shutting down")));
             return receiver;
         }
         let respond = async move {

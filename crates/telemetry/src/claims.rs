@@ -19,81 +19,81 @@ use crate::topic::OTHER;
 
 const OFFLOADED_RECORDS: MetricSpec = (
     "claim_offloaded_records_total",
-    "Records whose value went to the object store and travels as a ticket.",
+    "Records whose value was offloaded to the object store and replaced with a ticket.",
     &["topic"],
 );
 const OFFLOADED_BYTES: MetricSpec = (
     "claim_offloaded_bytes_total",
-    "Bytes of those values.",
+    "Bytes of the values that were offloaded.",
     &["topic"],
 );
 const REDEEMED_RECORDS: MetricSpec = (
     "claim_redeemed_records_total",
-    "Records that a consumer got with their original value instead of the ticket.",
+    "Records delivered to a consumer with their original value instead of the ticket.",
     &["topic"],
 );
 const REDEEMED_BYTES: MetricSpec = (
     "claim_redeemed_bytes_total",
-    "Bytes of those values.",
+    "Bytes of the original values that were delivered to consumers.",
     &["topic"],
 );
 const FORGED: MetricSpec = (
     "claim_forged_total",
-    "Records that bear the header of a ticket and are none of ours: a wrong signature, another topic's, or no ticket at \
-     all.",
+    "Records that have the ticket header but no valid ticket: the signature is wrong, the ticket belongs to another \
+     topic, or the value is not a ticket.",
     &["topic"],
 );
 const RETENTION_MARGIN: MetricSpec = (
     "claim_retention_margin_seconds",
-    "How much longer objects are kept (claim_check.retention) than tickets may lie in the topic (retention.ms, segment.ms \
-     and a day). Negative: a ticket may outlive its object; -Inf: it may stay for ever.",
+    "Object retention (claim_check.retention) minus the time that tickets can stay in the topic (retention.ms plus \
+     segment.ms plus one day). Negative: a ticket may outlive its object. -Inf: tickets may be kept forever.",
     &["topic"],
 );
 const ORPHANS: MetricSpec = (
     "claim_orphans_total",
-    "Objects that were written for a ticket that never arrived on the broker. They lie there until `claim gc` or the \
-     store's own rule takes them.",
+    "Objects written for a ticket that never reached the broker. They remain until `claim gc` or the store's \
+     lifecycle rule deletes them.",
     &["topic"],
 );
 const FALLBACK_RECORDS: MetricSpec = (
     "claim_fallback_records_total",
-    "Records whose ticket could not be redeemed and that went to the fallback topic, by why.",
+    "Records written to the fallback topic because their ticket could not be redeemed, by reason.",
     &["topic", "class"],
 );
 const REDEEM_FAILURES: MetricSpec = (
     "claim_redeem_failures_total",
-    "Attempts to redeem a ticket that failed, by why: transient, missing, corrupt, config.",
+    "Failed attempts to redeem a ticket, by failure class: transient, missing, corrupt, config.",
     &["topic", "class"],
 );
 const HELD_PARTITIONS: MetricSpec = (
     "claim_held_partitions",
-    "Partitions whose consumers wait for a ticket that cannot be redeemed at the moment.",
+    "Partitions whose consumers are waiting for a ticket that cannot currently be redeemed.",
     &["topic"],
 );
 const FALLBACK_FAILURES: MetricSpec = (
     "claim_fallback_failures_total",
-    "Attempts to write a record to the fallback topic that failed. Its partition waits meanwhile.",
+    "Failed attempts to write a record to the fallback topic. The record's partition waits until the write succeeds.",
     &["topic"],
 );
 const CACHE_BYTES: MetricSpec = (
     "claim_cache_bytes",
-    "Bytes of originals that are kept for whoever asks next.",
+    "Bytes of original values in the cache.",
     &[],
 );
 const CACHE_HITS: MetricSpec = (
     "claim_cache_hits_total",
-    "Tickets whose original was here already.",
+    "Tickets whose original value was found in the cache.",
     &[],
 );
 const STORE_REQUESTS: MetricSpec = (
     "claim_store_requests_total",
-    "Operations on the object store, retries included in each, by what came of them: created, there (it was there \
-     already), renewed, ok; or the class of the failure.",
+    "Object store operations, each counted once regardless of retries, by result: created, there (the object already \
+     existed), renewed, ok, or the failure class.",
     &["operation", "outcome"],
 );
 const STORE_SECONDS: MetricSpec = (
     "claim_store_seconds",
-    "Time of an operation on the object store, retries included.",
+    "Duration of object store operations, including retries.",
     &["operation"],
 );
 

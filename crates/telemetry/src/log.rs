@@ -40,11 +40,11 @@ pub const LEVEL_VARIABLE: &str = "SIZEGATE_LOG";
 pub enum LogError {
     /// `SIZEGATE_LOG` is invalid.
     #[error(
-        "{LEVEL_VARIABLE}: \"{0}\" is no log level: error, warn, info, debug, trace or off, or `target=level,…`"
+        "{LEVEL_VARIABLE}: \"{0}\" is not a log level: use error, warn, info, debug, trace or off, or `target=level,…`"
     )]
     Level(String),
     /// A global subscriber is already installed.
-    #[error("logs are set up already")]
+    #[error("logging is already initialised")]
     Twice,
 }
 
@@ -65,7 +65,7 @@ impl LevelHandle {
                 .reload(targets_for_level(filter(level)))
                 .is_err()
         {
-            tracing::error!(target: "sizegate::telemetry::log", "the log level cannot be changed any longer");
+            tracing::error!(target: "sizegate::telemetry::log", "the log level can no longer be changed");
         }
     }
 }

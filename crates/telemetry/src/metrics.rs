@@ -87,7 +87,10 @@ impl Metrics {
             IntGauge::new(name, help).and_then(|metric| registered(&registry, metric))
         };
         let build_info = IntGaugeVec::new(
-            Opts::new("build_info", "Always 1; the labels say which build runs."),
+            Opts::new(
+                "build_info",
+                "Always 1. The labels identify the running build.",
+            ),
             &["version"],
         )
         .and_then(|metric| registered(&registry, metric))?;
@@ -96,19 +99,20 @@ impl Metrics {
             .set(1);
         let last_reload_success = gauge(
             "config_last_reload_success",
-            "1 while the configuration file as it is now is in force, 0 after it was read with a mistake.",
+            "1 if the current configuration file is in effect, 0 if the last reload failed.",
         )?;
         last_reload_success.set(1);
         Ok(Self {
             reloads: counters(
                 "config_reloads_total",
-                "Times the configuration was read again, by result.",
+                "Configuration reloads, by result.",
                 "result",
             )?,
             config_requests: counters(
                 "config_requests_total",
-                "Requests to set configs of topics or brokers that a rule or a family governs, by verdict: forwarded, refused, \
-                 partial (some topics refused), observed (forwarded although enforcing would have refused some of it).",
+                "Requests to set topic or broker configs that a rule or a family governs, by verdict: forwarded, \
+                 refused, partial (some topics were refused), observed (forwarded, but enforce mode would have \
+                 refused all or part of it).",
                 "verdict",
             )?,
             last_reload_success,
@@ -116,43 +120,44 @@ impl Metrics {
             process,
             clients: Arc::new(ConnectedClients::new(counters(
                 "client_connections_total",
-                "Client connections by the client library that the client says it is (name/major.minor); at most 100, \
-                 the rest are _other.",
+                "Client connections, by the client library that the client reports (name/major.minor). Libraries \
+                 beyond the first 100 are counted as _other.",
                 "software",
             )?)),
             frames_refused: counters(
                 "frames_refused_total",
-                "Requests refused whole because they were larger than listener.frame_bytes or the broker's socket.request.max.bytes, by reason.",
+                "Requests refused in full because they exceeded listener.frame_bytes or the broker's \
+                 socket.request.max.bytes, by reason.",
                 "reason",
             )?,
             malformed: counters(
                 "malformed_total",
-                "Requests or responses that do not follow Kafka's protocol, by what is wrong with them; each closed its \
+                "Requests and responses that violate the Kafka protocol, by kind of violation. Each one closes its \
                  connection.",
                 "reason",
             )?,
-            connections: gauge("connections", "Client connections that are open now.")?,
+            connections: gauge("connections", "Open client connections.")?,
             connections_total: counter(
                 "connections_total",
-                "Client connections accepted since the start.",
+                "Client connections accepted since startup.",
             )?,
             connections_closed: counters(
                 "connections_closed_total",
-                "Client connections that ended, by why.",
+                "Closed client connections, by reason.",
                 "reason",
             )?,
             memory_budget_bytes: gauge(
                 "memory_budget_bytes",
-                "Bytes that may be held at once (memory.budget).",
+                "The memory budget in bytes (memory.budget).",
             )?,
             memory_waits: counter(
                 "memory_waits_total",
-                "Times a connection had to wait because the memory budget was spent.",
+                "Times a connection had to wait because the memory budget was exhausted.",
             )?,
             refusal_records: counters(
                 "refusal_records_total",
-                "Records for the topic of refusals.topic, by what became of them: written, no_room (too many waited), refused (by \
-                 the broker), expired (not acknowledged in time), ended (sizegate went down).",
+                "Records destined for refusals.topic, by result: written, no_room (the queue was full), refused (by \
+                 the broker), expired (not acknowledged in time), ended (sizegate shut down).",
                 "outcome",
             )?,
             claims,
@@ -265,7 +270,7 @@ impl Metrics {
     ) -> prometheus::Result<()> {
         let gauge = PullingGauge::new(
             "held_bytes",
-            "Bytes of requests and responses that are held now, counted against the memory budget.",
+            "Bytes of buffered requests and responses that currently count against the memory budget.",
             Box::new(move || held() as f64),
         )?;
         self.registry.register(Box::new(gauge))

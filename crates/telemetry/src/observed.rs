@@ -69,11 +69,10 @@ pub struct LingeringRecord {
 }
 
 /// The advice for lingering records.
-const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so nothing can join it, and it came as \
-    late as if it had waited for the whole linger.ms all the same (KAFKA-21068). If linger.ms is about as long: lower it, \
-    raise batch.size above the record, use a producer of its own with linger.ms=0 for large records, or send the value by \
-    reference (claim check). If it is not, nothing waited: the application gave the record a timestamp that long before it \
-    sent it.";
+const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so no other record can join its batch, yet it arrived as late as if \
+ it had waited for the full linger.ms (KAFKA-21068). If linger.ms is close to this delay, lower it, raise batch.size \
+ above the record size, use a separate producer with linger.ms=0 for large records, or send the value by reference \
+ (claim check). Otherwise the record did not wait: the application set its timestamp that long before sending it.";
 
 impl LingeringRecord {
     /// Creates the observation for one record in a batch of `batch_bytes`.
@@ -125,7 +124,7 @@ impl Observation for LingeringRecord {
     }
 
     fn log_rest(count: u64) {
-        info!(target: "sizegate::linger", count, "more records lingered, of too many topics and clients to be told apart");
+        info!(target: "sizegate::linger", count, "more records lingered (too many topics and clients to list separately)");
     }
 }
 
@@ -175,9 +174,9 @@ pub struct OversizedFetch {
 }
 
 /// The explanation for a batch that exceeds a consumer's fetch settings.
-pub const OVERSIZED_NOTE: &str = "Kafka serves the first batch of a response whole, whatever the consumer's limit. It \
-    lands in the heap of this consumer, all at once, and its records beside it once they are decompressed: size the \
-    heap for the largest batch, not for the setting.";
+pub const OVERSIZED_NOTE: &str = "Kafka always returns the first batch of a response in full, regardless of the consumer's limit. The consumer must \
+ hold the whole batch in its heap, together with the decompressed records: size the heap for the largest batch, not \
+ for the fetch limit.";
 
 impl Observation for OversizedFetch {
     type Key = (String, String, String, &'static str);
@@ -213,12 +212,12 @@ impl Observation for OversizedFetch {
             client_id = self.consumer.client_id,
             software = self.consumer.software,
             address = self.consumer.address,
-            "{}", if more > 0 { "more batches larger than the same consumer asked for" } else { OVERSIZED_NOTE }
+            "{}", if more > 0 { "more batches exceeded the fetch limit of the same consumer" } else { OVERSIZED_NOTE }
         );
     }
 
     fn log_rest(count: u64) {
-        info!(target: "sizegate::fetch", count, "more batches larger than consumers asked for, of too many topics and clients to be told apart");
+        info!(target: "sizegate::fetch", count, "more batches exceeded consumers' fetch limits (too many topics and clients to list separately)");
     }
 }
 
@@ -245,15 +244,15 @@ pub struct StuckConsumer {
 }
 
 /// The explanation for a consumer that is stuck at a large batch.
-const STUCK_NOTE: &str = "The consumer asks for the same offset again and again after it was served a large batch \
-    there. Most likely it runs out of memory, cannot deserialise a record of it, or fails while handling one and goes \
-    back. Its own log says which; a larger heap, a dead-letter topic, or a seek behind the batch helps.";
+const STUCK_NOTE: &str = "The consumer repeatedly fetches the same offset after receiving a large batch there. It probably runs out of memory, \
+ cannot deserialise a record in the batch, or fails while handling one and seeks back. Check the consumer's log for \
+ the cause, then increase its heap, use a dead-letter topic, or seek past the batch.";
 
 /// The explanation for a stuck consumer when smaller batches precede the large one.
-const STUCK_BEFORE_BATCH_NOTE: &str = "The consumer comes back to the same offset again and again, and a large batch is among \
-    the first that it is served from there, at batch_offset. Most likely that batch, or a record before it, makes it run \
-    out of memory, cannot be deserialised, or fails in its handler. Its own log says which; a larger heap, a dead-letter \
-    topic, or a seek behind the batch helps.";
+const STUCK_BEFORE_BATCH_NOTE: &str = "The consumer repeatedly fetches the same offset, and one of the first batches that it receives from there is large \
+ (see batch_offset). That batch, or a record before it, probably exhausts the consumer's memory, cannot be \
+ deserialised, or fails in its handler. Check the consumer's log for the cause, then increase its heap, use a \
+ dead-letter topic, or seek past the batch.";
 
 /// Returns the explanation for a stuck consumer. `is_behind` says whether smaller batches precede the large one.
 pub const fn stuck_note(is_behind: bool) -> &'static str {
@@ -297,7 +296,7 @@ impl Observation for StuckConsumer {
     }
 
     fn log_rest(count: u64) {
-        warn!(target: "sizegate::fetch", count, "more stuck consumers than can be told apart");
+        warn!(target: "sizegate::fetch", count, "more consumers are stuck (too many to list separately)");
     }
 }
 

@@ -66,8 +66,8 @@ pub enum KeyError {
 impl fmt::Display for KeyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Id => "a key's id is 1 to 32 letters, digits, `-` and `_`",
-            Self::ShortSecret => "a key's secret has 32 bytes at least",
+            Self::Id => "a key's id must be 1 to 32 letters, digits, `-` and `_`",
+            Self::ShortSecret => "a key's secret must be at least 32 bytes long",
             Self::SameId => "two keys have the same id",
             Self::None => "there is no key",
         })

@@ -85,7 +85,7 @@ pub struct ForeignUri;
 
 impl fmt::Display for ForeignUri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not a place of this topic")
+        f.write_str("the URI does not belong to this store, cluster and topic")
     }
 }
 

@@ -37,9 +37,9 @@ pub enum RewriteError {
 impl fmt::Display for RewriteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::TooLarge => "too large for a batch",
-            Self::Mismatch => "not what was planned",
-            Self::Encode => "cannot be compressed",
+            Self::TooLarge => "the rewritten records are too large for a batch",
+            Self::Mismatch => "the batch does not match the offload plan",
+            Self::Encode => "the batch cannot be compressed",
         })
     }
 }

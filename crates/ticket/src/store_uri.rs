@@ -46,7 +46,7 @@ impl FromStr for StoreUri {
     type Err = StoreError;
 
     fn from_str(text: &str) -> Result<Self, StoreError> {
-        let unknown = || StoreError("no such store".to_owned());
+        let unknown = || StoreError("unrecognised store URI".to_owned());
         let (scheme, rest) = text.split_once("://").ok_or_else(unknown)?;
         let scheme = match scheme {
             "file" => Scheme::File,
@@ -69,7 +69,8 @@ impl FromStr for StoreUri {
         let buckets = std::iter::once(bucket).filter(|_| !is_folder);
         if !folders.chain(buckets).all(is_part) {
             return Err(StoreError(
-                "a store's folders are made of letters, digits and `. _ - = + @ , ~`".to_owned(),
+                "bucket and folder names may contain only letters, digits and `. _ - = + @ , ~`"
+                    .to_owned(),
             ));
         }
         Ok(Self {

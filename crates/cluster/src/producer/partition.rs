@@ -156,7 +156,7 @@ impl PartitionWriter {
                 }
                 return Vec::new();
             }
-            tracing::debug!(target: "sizegate::cluster::producer::partition", topic = %self.leader_cache.topic, partition = self.partition, reason = %end, "to be sent again");
+            tracing::debug!(target: "sizegate::cluster::producer::partition", topic = %self.leader_cache.topic, partition = self.partition, reason = %end, "the write will be retried");
             sleep(backoff.next_delay()).await;
         }
     }
@@ -275,7 +275,10 @@ impl PartitionWriter {
             .find(|response| response.index == self.partition);
         let Some(found) = found else {
             self.link = None;
-            return Err(retriable("the response names another partition", true));
+            return Err(retriable(
+                "the response refers to a different partition",
+                true,
+            ));
         };
         let Some(error) = failure_name(found.error_code) else {
             return Ok(Some(found.base_offset));

@@ -62,7 +62,7 @@ pub enum WriteError {
     #[error("not acknowledged within {seconds} s: {0}", seconds = DELIVERY_TIMEOUT.as_secs())]
     Expired(String),
     /// The control plane has shut down.
-    #[error("sizegate is going down")]
+    #[error("sizegate is shutting down")]
     Ended,
 }
 

@@ -17,7 +17,7 @@ pub enum ReadError {
         partition: i32,
     },
     /// sizegate's principal lacks the Describe or Read permission on the topic.
-    #[error("topic {0} may not be read: Describe and Read on it are needed")]
+    #[error("not authorized to read topic {0}: the Describe and Read permissions are required")]
     Forbidden(String),
     /// A batch is larger than [`TopicReader::largest_batch`](crate::TopicReader::largest_batch) allows.
     #[error("{place} holds a batch of more than {limit} bytes")]

@@ -30,7 +30,7 @@ pub(super) fn redundant_limits(limits: &Limits) -> Vec<String> {
             && smallest_above(limit) > bound
         {
             redundant.push(format!(
-                "{} {}, which can never be what refuses: whatever is larger is above {} {} as well",
+                "{} {}, which is redundant: anything larger also exceeds {} {}",
                 gate.limit_key(),
                 size_text(limit),
                 other.limit_key(),
@@ -89,8 +89,8 @@ pub(super) fn redundant_limits(limits: &Limits) -> Vec<String> {
         let max_bytes = ratio_bytes(ratio, batch);
         if uncompressed >= max_bytes {
             redundant.push(format!(
-                "uncompressed_bytes {}, which can never be what refuses: a batch within batch_bytes {} and ratio {ratio} has \
-                 at most {}",
+                "uncompressed_bytes {}, which is redundant: a batch within batch_bytes {} and ratio {ratio} holds at \
+                 most {}",
                 size_text(uncompressed),
                 size_text(batch),
                 size_text(max_bytes)

@@ -16,7 +16,7 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             if report.is_empty() {
                 report.contradiction(
                     &[action, SECTION],
-                    format!("`{}` needs the section `claim_check`: where values go, and what signs their tickets", rule.action),
+                    format!("`{}` needs the section `claim_check`, which configures the object store and the signing keys", rule.action),
                 );
             }
             continue;
@@ -38,7 +38,7 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             if name.starts_with("__") {
                 report.contradiction(
                     &[topic, action],
-                    format!("`{name}` is Kafka's own: its readers know nothing of tickets, and it is never offloaded"),
+                    format!("`{name}` is an internal Kafka topic: its readers cannot redeem tickets, so it is never offloaded"),
                 );
             }
             if *name == claim_check.fallback.topic {

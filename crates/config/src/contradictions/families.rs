@@ -23,7 +23,7 @@ pub(super) fn find(config: &Config, report: &mut Report) {
         let earlier = *mains.entry(kind_and_text(&family.main)).or_insert(i);
         if earlier != i {
             let location = report.location_of(&format!("families.members[{earlier}].main"));
-            let text = format!("`{}` has a family already ({location})", family.main.text());
+            let text = format!("`{}` already has a family ({location})", family.main.text());
             report.contradiction(&[&child_path(&path, "main")], text);
         }
         for (key, members) in [
@@ -77,7 +77,7 @@ fn headroom(
         }
         let key = gate.limit_key();
         let text = format!(
-            "rule `{}` gives `{}` {key}: {}, and families.headroom ({}) leaves nothing of it for `{}`",
+            "rule `{}` gives `{}` {key}: {}, which leaves nothing after families.headroom ({}) for `{}`",
             rule.name,
             member.text(),
             size_text(limit),
@@ -113,8 +113,8 @@ fn cycles(config: &Config, report: &mut Report) {
             .map(|topic| &**topic)
             .collect();
         let text = format!(
-            "is a circle: of {} each has the next among its retry and dead-letter topics, and would have to take less \
-             than it; say which is the main topic",
+            "forms a cycle: {}. Each topic has the next as a retry or dead-letter topic, so it would need a lower \
+             limit than the next; choose one main topic",
             topics.join(", ")
         );
         report.contradiction(&[&child_path(&path, "main")], text);
@@ -132,8 +132,8 @@ fn writer(config: &Config, family: &FamilyConfig, path: &str, report: &mut Repor
     let headroom = config.families.headroom_bytes;
     if writer <= headroom {
         let text = format!(
-            "`{}` leaves nothing for `{}` once families.headroom ({}) is taken off: what does the producer take that writes \
-             its retries and dead letters? (`none`: it is known to be enough)",
+            "`{}` leaves nothing for `{}` after families.headroom ({}) is subtracted: use the max.request.size of the \
+             producer that writes its retries and dead letters, or `none` if that is known to be large enough",
             size_text(writer),
             family.main.text(),
             size_text(headroom)
@@ -143,8 +143,9 @@ fn writer(config: &Config, family: &FamilyConfig, path: &str, report: &mut Repor
     if config.decode == Decode::Never {
         report.contradiction(
             &[&key, "inspection.decode", &main],
-            "needs compressed batches to be decoded, but `inspection.decode` is `never`: write `when_needed`, or `none` \
-             here, where the producer of retries and dead letters is known to take enough",
+            "needs compressed batches to be decoded, but `inspection.decode` is `never`: write `when_needed` there, \
+             or `none` here if the max.request.size of the producer of retries and dead letters is known to be large \
+             enough",
         );
     }
 }

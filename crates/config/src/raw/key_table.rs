@@ -87,7 +87,7 @@ impl<'de> Deserializer<'de> for KeyWalker<'_> {
     type Error = WalkError;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, WalkError> {
-        Err(WalkError::custom("a key without keys of its own"))
+        Err(WalkError::custom("a key without nested keys"))
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, WalkError> {

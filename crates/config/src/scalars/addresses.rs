@@ -16,7 +16,9 @@ impl Scalar for SocketAddr {
 
     fn read(text: &str) -> Result<Self, String> {
         match text.parse::<Self>() {
-            Ok(address) if address.port() == 0 => Err("a port is 1 to 65535".to_owned()),
+            Ok(address) if address.port() == 0 => {
+                Err("the port must be between 1 and 65535".to_owned())
+            }
             Ok(address) => Ok(address),
             Err(_) => Err(String::new()),
         }
@@ -48,7 +50,7 @@ impl FromStr for HostPort {
             }
             None if host.contains("://") => return Err("leave out the scheme".to_owned()),
             None if host.contains(':') => {
-                return Err("an IPv6 address stands in brackets".to_owned());
+                return Err("enclose an IPv6 address in brackets".to_owned());
             }
             None => host,
         };
@@ -56,7 +58,7 @@ impl FromStr for HostPort {
             .parse()
             .ok()
             .filter(|port| *port > 0)
-            .ok_or("a port is 1 to 65535")?;
+            .ok_or("the port must be between 1 and 65535")?;
         Ok(Self {
             host: HostName::read(host)?.0,
             port,
@@ -133,7 +135,7 @@ pub(crate) struct NodeName(pub(crate) String);
 
 impl Scalar for NodeName {
     fn allowed() -> String {
-        "a host name in which {node_id} stands once, such as `b{node_id}.kafka.example.com`"
+        "a host name that contains {node_id} once, such as `b{node_id}.kafka.example.com`"
             .to_owned()
     }
 
@@ -165,7 +167,7 @@ impl Scalar for NodeIds {
             None => (id(text)?, id(text)?),
         };
         if first > last {
-            Err("it ends before it begins".to_owned())
+            Err("the range ends before it begins".to_owned())
         } else {
             Ok(Self(first..=last))
         }

@@ -36,7 +36,7 @@ impl<const MIN: u64, const MAX: u64> Scalar for Size<MIN, MAX> {
         let (number, unit) = Decimal::split(text)?;
         let unit_bytes = size_unit(unit, text)?;
         if unit_bytes == 1 && number.scale > 1 {
-            return Err("a number of bytes has no decimal point".to_owned());
+            return Err("a byte count must be a whole number".to_owned());
         }
         let bytes = number.times(unit_bytes).ok_or("too large")?;
         if (MIN..=MAX).contains(&bytes) {
@@ -94,7 +94,7 @@ const YEAR_MS: u64 = 365 * 86_400_000;
 
 impl<const MIN_MS: u64> Scalar for Interval<MIN_MS> {
     fn allowed() -> String {
-        format!("a time of {MIN_MS}ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)")
+        format!("a duration of {MIN_MS}ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)")
     }
 
     fn read(text: &str) -> Result<Self, String> {
@@ -260,7 +260,7 @@ pub(crate) struct Ratio(pub(crate) f64);
 
 impl Scalar for Ratio {
     fn allowed() -> String {
-        "a number above 1, such as `100`: how many times its wire bytes a batch may hold".to_owned()
+        "a number above 1, such as `100` (the maximum ratio of a batch's uncompressed size to its wire size)".to_owned()
     }
 
     fn read(text: &str) -> Result<Self, String> {
@@ -277,7 +277,7 @@ pub(crate) struct Share(pub(crate) f64);
 
 impl Scalar for Share {
     fn allowed() -> String {
-        "a share above 0 and at most 1, such as `0.8`".to_owned()
+        "a fraction above 0 and at most 1, such as `0.8`".to_owned()
     }
 
     fn read(text: &str) -> Result<Self, String> {

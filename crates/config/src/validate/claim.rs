@@ -17,6 +17,8 @@ use crate::{Secret, StoreOptionCheck, defaults, trim_secret};
 
 const SECTION: &str = "claim_check";
 const KEYS: &str = "claim_check.keys";
+/// The advice for a signing key that is missing or too short.
+const GENERATE_SECRET: &str = "generate a secret with `openssl rand -base64 32`";
 
 /// Validates `claim_check`. Returns `None` if a required key is missing or invalid; the mistake is then in `report`.
 pub(super) fn section(
@@ -27,7 +29,8 @@ pub(super) fn section(
     if raw.store.is_absent() {
         report.missing(
             &child_path(SECTION, "store"),
-            "where values go, such as `store: file:///var/lib/sizegate/claims` or `s3://BUCKET/FOLDER`",
+            "set the object store for offloaded values, such as `store: file:///var/lib/sizegate/claims` or \
+             `s3://BUCKET/FOLDER`",
         );
     }
     let keys = keys(raw.keys, report);
@@ -63,12 +66,20 @@ fn keys(raw: crate::raw::List<RawClaimKey>, report: &mut Report) -> Vec<ClaimKey
     if raw.is_absent() {
         report.missing(
             KEYS,
-            "what signs tickets, such as `keys: [{id: k1, secret_file: /run/secrets/claim-k1}]`",
+            &format!(
+                "list the keys that sign tickets, such as `keys: [{{id: k1, secret_file: /run/secrets/claim-k1}}]`; \
+                 {GENERATE_SECRET}"
+            ),
         );
         return Vec::new();
     }
     if matches!(&raw, Field::Valid(keys) if keys.is_empty()) {
-        report.add(KEYS, "is an empty list: nothing could sign a ticket");
+        report.add(
+            KEYS,
+            format!(
+                "is an empty list: at least one key is needed to sign tickets; {GENERATE_SECRET}"
+            ),
+        );
     }
     let keys: Vec<ClaimKey> = entries(raw, KEYS, report, key)
         .into_iter()
@@ -78,19 +89,26 @@ fn keys(raw: crate::raw::List<RawClaimKey>, report: &mut Report) -> Vec<ClaimKey
         .iter()
         .filter_map(|key| SigningKey::new(&key.id, key.secret.as_bytes()).ok());
     if let Err(error @ KeyError::SameId) = Keys::new(signing) {
-        report.add(KEYS, format!("cannot be: {error}"));
+        report.add(KEYS, format!("is invalid: {error}"));
     }
     keys
 }
 
 fn key(raw: RawClaimKey, path: &str, report: &mut Report) -> Option<ClaimKey> {
     if raw.id.is_absent() {
-        report.missing(&child_path(path, "id"), "its name in tickets, such as `k1`");
+        report.missing(
+            &child_path(path, "id"),
+            "set the id that identifies this key in tickets, such as `k1`",
+        );
     }
     let secret = secret(raw.secret, raw.secret_file, path, report);
     let (id, secret) = (raw.id.value()?.0, secret?.expose().to_owned());
-    if let Err(error) = SigningKey::new(&id, secret.as_bytes()) {
-        report.add(path, format!("cannot sign: {error}"));
+    match SigningKey::new(&id, secret.as_bytes()) {
+        Ok(_) => {}
+        Err(error @ KeyError::ShortSecret) => {
+            report.add(path, format!("cannot sign: {error}; {GENERATE_SECRET}"));
+        }
+        Err(error) => report.add(path, format!("cannot sign: {error}")),
     }
     Some(ClaimKey { id, secret })
 }
@@ -106,7 +124,10 @@ fn secret(
         (Field::Absent, Field::Absent) => {
             report.missing(
                 &child_path(path, "secret"),
-                "write `secret_file: FILE`, or `secret: ${VARIABLE}` to take it from the environment; 32 bytes at least",
+                &format!(
+                    "write `secret_file: FILE`, or `secret: ${{VARIABLE}}` to take it from the environment; it must be \
+                     at least 32 bytes long: {GENERATE_SECRET}"
+                ),
             );
             None
         }
@@ -142,7 +163,7 @@ fn store_options(
             .filter(|_| !is_store_option(store, &written));
         let key = from_file.unwrap_or(&written);
         if !is_store_option(store, key) {
-            report.add(path, "is no option of this store");
+            report.add(path, "is not an option of this store");
             continue;
         }
         let value = match from_file {
@@ -179,7 +200,7 @@ pub(super) fn offload(
             report.add(
                 path,
                 format!(
-                    "has no effect beside `action: {action}`: write `action: offload`, or remove it"
+                    "has no effect with `action: {action}`: write `action: offload`, or remove it"
                 ),
             );
         }
@@ -193,7 +214,10 @@ pub(super) fn offload(
             match section.clients {
                 Field::Valid(clients) => Redeem::Clients(super::clients(clients, &path, report)),
                 Field::Absent => {
-                    report.missing(&path, "who gets originals; the others get tickets");
+                    report.missing(
+                        &path,
+                        "list the clients that receive original values; all others receive tickets",
+                    );
                     Redeem::All
                 }
                 Field::Invalid => Redeem::All,

@@ -38,7 +38,7 @@ pub(super) fn control_plane_tls(
     if !has_tls {
         report.add(
             SECTION,
-            "needs `cluster.tls`, which turns TLS to the brokers on: write at least `tls: {}` under `cluster`",
+            "needs `cluster.tls`, which enables TLS to the brokers: write at least `tls: {}` under `cluster`",
         );
     }
     let identity = identity(SECTION, raw.cert_file, raw.key_file, report)?;
@@ -76,7 +76,7 @@ pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
         (
             "username",
             raw.username.is_absent(),
-            "the control plane's user",
+            "set the user name for the control plane",
         ),
     ] {
         if absent {
@@ -133,11 +133,15 @@ fn identity(
     report: &mut Report,
 ) -> Option<Identity> {
     for (name, absent, hint) in [
-        ("cert_file", cert.is_absent(), "the certificate chain, PEM"),
+        (
+            "cert_file",
+            cert.is_absent(),
+            "set the path of the certificate chain (PEM)",
+        ),
         (
             "key_file",
             key.is_absent(),
-            "the certificate's private key, PEM",
+            "set the path of the certificate's private key (PEM)",
         ),
     ] {
         if absent {

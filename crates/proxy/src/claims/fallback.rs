@@ -265,7 +265,8 @@ impl FallbackWriter {
         );
         let read = existing.get_or_init(|| async {
             self.read_written(topic).await.unwrap_or_else(|error| {
-                tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read: records that a process before this one wrote there may be written again: {error}");
+                tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read, so records that an earlier process wrote to it may be written \
+                 again: {error}");
                 HashSet::new()
             })
         });
@@ -279,7 +280,7 @@ impl FallbackWriter {
         let read =
             move || written::read_blocking(&cluster, &topic, MAX_REMEMBERED_RECORDS, READ_TIMEOUT);
         let read = tokio::task::spawn_blocking(read).await;
-        read.map_err(|_| "the process ends".to_owned())?
+        read.map_err(|_| "the process is shutting down".to_owned())?
     }
 }
 

@@ -30,7 +30,7 @@ const MAX_REPORTED: usize = 100;
 
 /// The error message for the refusals of a request beyond [`MAX_REPORTED`].
 const BRIEF_MESSAGE: &str =
-    "sizegate refused it did the first topics of this request: see their error messages.";
+    "sizegate refused this topic too: see the error messages for the first topics of this request.";
 
 /// The decision on a request.
 #[derive(Debug, Default)]
@@ -165,7 +165,7 @@ fn commit(
             target: "sizegate::proxy::governed",
             client = %client.address,
             more = reported.saturating_sub(MAX_REPORTED),
-            "a request set the configs of more topics against their rules than are told one by one"
+            "a config request violated the rules of more topics than are logged individually"
         );
     }
     (decision, has_observed)

@@ -85,7 +85,7 @@ async fn read(shared: &Shared, lookup: &mut ConfigLookup) -> LookupResult {
             .cluster
             .survey(TopicSelection::Named(&names), &commands)
             .await;
-        let log_error = |error| tracing::debug!(target: "sizegate::proxy::governed", %error, "the cluster was not read for a request that sets configs");
+        let log_error = |error| tracing::debug!(target: "sizegate::proxy::governed", %error, "could not read the cluster's settings to evaluate a config request");
         Some((extended, cluster.map_err(log_error).ok()))
     };
     let (policy, cluster) = tokio::time::timeout(LOOKUP_TIMEOUT, read)

@@ -52,7 +52,7 @@ impl Drop for OpenConnection {
             };
             self.shared.metrics.connection_closed(reason);
             if std::thread::panicking() {
-                tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; the lines before this one say where");
+                tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; see the preceding log lines for the location");
             }
         }
     }
@@ -126,10 +126,10 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
     match close {
         Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => {}
         Close::MalformedRequest(malformed) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request is not the Kafka protocol");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request does not follow the Kafka protocol");
         }
         Close::MalformedResponse(malformed) => {
-            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response is not what was asked for");
+            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response does not match the request");
         }
         Close::Foreign(PROXY_PROTOCOL) | Close::Plaintext(PROXY_PROTOCOL) => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, which sizegate does not accept; turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
@@ -138,43 +138,50 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the broker did not accept it before its first request; if the broker requires SASL, the client has not logged in (security.protocol, sasl.mechanism)");
         }
         Close::Foreign(protocol) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client speaks {protocol}, this port speaks the Kafka protocol without TLS");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client speaks {protocol}, but this port expects the Kafka protocol without TLS");
         }
         Close::Plaintext(protocol) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client speaks without TLS, this port speaks TLS (listener.tls); a Kafka client needs security.protocol=SSL or SASL_SSL");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client does not use TLS, but this port requires it (listener.tls); a Kafka client \
+             needs security.protocol=SSL or SASL_SSL");
         }
         Close::NoTls(why) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, "connection closed: no TLS session: {why}");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, "connection closed: TLS handshake failed: {why}");
         }
         Close::FrameTooLarge {
             api_key,
             request_bytes,
         } => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, api_key, request_bytes, limit_bytes = shared.frame_bytes, "connection closed: a request above listener.frame_bytes that is no Produce");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, api_key, request_bytes, limit_bytes = shared.frame_bytes, "connection closed: a request other than Produce exceeded listener.frame_bytes");
         }
         Close::RefusedWithoutResponse => {
-            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a Produce with acks=0 was refused, and closing is the only response it can have");
+            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a Produce request with acks=0 was refused, and closing the connection is the only way \
+             to report that");
         }
         Close::RetryOverdue => {
-            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a failed batch was not retried on it, as happens when leadership moves; the producer continues in order on a new connection");
+            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a failed batch was not retried on this connection, which happens when leadership \
+             moves; the producer continues in order on a new connection");
         }
         Close::Loop => {
-            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in a broker's advertised.listeners leads back to it");
+            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in a \
+             broker's advertised.listeners loops back to it");
         }
         Close::Stalled => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: half a request held memory that others waited for, and too little of the rest came");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: an incomplete request was arriving too slowly while holding memory that other \
+             connections needed");
         }
         Close::HeadLate => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the first bytes of a request came, and not the rest of its head");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: timed out waiting for the rest of a request header");
         }
         Close::Unreachable(error) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, %error, "connection closed: no broker to talk to");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, %error, "connection closed: no broker is reachable");
         }
         Close::ByBrokerOnLarge { request_bytes, .. } => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, request_bytes, "connection closed: the broker closed it instead of answering a Produce of this size, most likely above its socket.request.max.bytes, which sizegate may not read (DescribeConfigs on the cluster)");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, request_bytes, "connection closed: the broker disconnected instead of answering a Produce request of this size, which \
+             probably exceeds its socket.request.max.bytes; sizegate lacks permission to read that setting \
+             (DescribeConfigs on the cluster)");
         }
         Close::Downstream(_) | Close::Upstream(_) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection broke: no TLS session: {detail}");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: TLS error: {detail}");
         }
     }
 }

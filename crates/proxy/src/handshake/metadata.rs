@@ -74,7 +74,7 @@ impl MetadataTap {
         match self.walker.advance(bytes, &mut self.visitor) {
             Ok(_) => !self.walker.is_at_tail(),
             Err(malformed) => {
-                tracing::debug!(target: "sizegate::proxy::session::metadata_tap", %malformed, "a Metadata response cannot be read to its end");
+                tracing::debug!(target: "sizegate::proxy::session::metadata_tap", %malformed, "cannot parse the end of a Metadata response");
                 false
             }
         }

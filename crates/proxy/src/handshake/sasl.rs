@@ -50,7 +50,7 @@ impl SaslHandler {
     ) -> Flow {
         // The broker answers an unreadable request itself, or closes the connection.
         let identity = self.parse(&request.head, &request.frame).unwrap_or_else(|malformed| {
-            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "SASL request not understood");
+            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL request");
             None
         });
         out.expect(&request.head, ctx.now, identity);
@@ -85,7 +85,7 @@ pub(crate) fn on_response(frame: &[u8], version: i16, identity: SaslIdentity, ct
         Ok(true) => ctx.client.learn_principal(identity.name),
         Ok(false) => {}
         Err(malformed) => {
-            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "SASL response not understood");
+            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL response");
         }
     }
 }

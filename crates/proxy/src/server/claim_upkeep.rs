@@ -161,7 +161,7 @@ impl Upkeep {
 fn log_listing(listing: TopicListing) {
     match listing {
         TopicListing::Trusted => {
-            tracing::info!(target: "sizegate::redeem", "only topics that hold tickets are inspected again");
+            tracing::info!(target: "sizegate::redeem", "inspection is again limited to topics that contain tickets");
         }
         TopicListing::Empty => {
             tracing::warn!(target: "sizegate::redeem", "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs CPU; if values were offloaded before, check claim_check.store and its volume");

@@ -69,7 +69,8 @@ impl Drop for ExitGuard {
                 .store(true, Ordering::Relaxed);
             tracing::error!(
                 target: "sizegate::run",
-                "the control plane has ended, and limits are learned no more: restart this replica; the lines before this one say why"
+                "the control plane has stopped, so limits are no longer updated: restart this replica; see the \
+                 preceding log lines for the cause"
             );
         }
     }

@@ -139,21 +139,21 @@ impl MisalignmentLog {
                 member = %misalignment.pair.1,
                 membership = %misalignment.membership,
                 alignment = %misalignment.alignment,
-                "what fits the main topic may not fit this member of its family: {}",
+                "records that fit the main topic may be too large for this family member: {}",
                 misalignment.reasons.join("; ")
             );
         }
         let is_resolved = |pair: &&(Arc<str>, Arc<str>)| !self.0.contains_key(*pair);
         let resolved: Vec<_> = before.keys().filter(is_resolved).collect();
         for (main, member) in resolved.iter().take(MAX_LOG_LINES) {
-            tracing::info!(target: "sizegate::run::families", %main, %member, "nothing keeps this member from its family any more");
+            tracing::info!(target: "sizegate::run::families", %main, %member, "this family member is now aligned with its main topic");
         }
         let untold = new.len().max(resolved.len()).saturating_sub(MAX_LOG_LINES);
         if untold > 0 {
             tracing::warn!(
                 target: "sizegate::run::families",
                 untold,
-                "more members fit or do not fit their families: see /api/v1/families"
+                "the alignment of more family members changed: see /api/v1/families"
             );
         }
     }

@@ -85,7 +85,7 @@ impl Shared {
             && of_main != of_member
         {
             warnings.push(format!(
-                "its compression.type is {}, its main topic's is {}",
+                "its compression.type is {}, but its main topic's is {}",
                 of_member.label(),
                 of_main.label()
             ));
@@ -95,7 +95,7 @@ impl Shared {
             let uncompressed = member.codec(Codec::None).batches.get();
             if let Some(codec) = main.usual_compression().filter(|_| uncompressed > 0) {
                 warnings.push(format!(
-                    "{uncompressed} of its batches came uncompressed, and its main topic's come with {codec}"
+                    "{uncompressed} of its batches arrived uncompressed, but its main topic's batches use {codec}"
                 ));
             }
         }
@@ -112,8 +112,8 @@ impl Shared {
         };
         if gap.holder == LimitOwner::Writer {
             return Some(without_command(format!(
-                "raise max.request.size to {needed} in the producer that writes {topic}, and \
-                 families.members[].writer_max_request_size with it (`none`: it is known to be enough)"
+                "raise max.request.size to {needed} in the producer that writes {topic}, and set \
+                 families.members[].writer_max_request_size to match (or to `none` if it is known to be large enough)"
             )));
         }
         let read = self
@@ -145,7 +145,7 @@ impl Shared {
         let Some(FixView { text, command }) = self.fix(member, gap) else {
             return String::new();
         };
-        let command = command.map_or_else(String::new, |command| format!(", or `{command}`"));
+        let command = command.map_or_else(String::new, |command| format!(", or run `{command}`"));
         format!("; {text}{command}")
     }
 
@@ -206,15 +206,15 @@ fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
     } = gap;
     match (main_bytes, missing_bytes) {
         (Some(main), Some(missing)) if *holder == LimitOwner::Writer => format!(
-            "its writer takes records of {} estimated bytes, its main topic's limits let {} pass: with {} of headroom it \
-             lacks {} bytes{fix_suffix}",
+            "its producer accepts records of up to {} estimated bytes, but its main topic's limits allow {}: with {} \
+             of headroom it is {} bytes short{fix_suffix}",
             grouped(*member_bytes),
             grouped(*main),
             grouped(*headroom_bytes),
             grouped(*missing)
         ),
         (Some(main), Some(missing)) => format!(
-            "its {gate} limit is {}, its main topic's {}: with {} of headroom it lacks {} bytes{fix_suffix}",
+            "its {gate} limit is {} and its main topic's is {}: with {} of headroom it is {} bytes short{fix_suffix}",
             grouped(*member_bytes),
             grouped(*main),
             grouped(*headroom_bytes),

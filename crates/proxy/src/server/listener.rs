@@ -105,7 +105,7 @@ async fn accept(
                 shared.metrics.connection_opened();
                 shared.metrics.connection_closed("too_many");
                 shared.close_log.log_close(address, "", "too_many", "", || {
-                    tracing::warn!(target: "sizegate::proxy::listener", client = %address, max_connections = bound.max_connections, "connection refused: listener.max_connections are open, or as many as the limit on open files allows");
+                    tracing::warn!(target: "sizegate::proxy::listener", client = %address, max_connections = bound.max_connections, "connection refused: reached listener.max_connections or the limit on open files");
                 });
             }
             Ok((stream, address)) => {
@@ -179,9 +179,9 @@ async fn serve(
     };
     let Some(route) = route else {
         let reason = match client.server_name() {
-            Some(name) => format!("{name:?} is none of the names in listener.sni"),
-            None => "the client names no server (SNI), and listener.sni goes by that: it must connect to a \
-                     name, not to an IP address"
+            Some(name) => format!("{name:?} does not match any name in listener.sni"),
+            None => "the client sent no server name (SNI), which listener.sni requires: it must connect to a host name, not \
+             to an IP address"
                 .to_owned(),
         };
         return (client_info, Close::NoTls(reason));

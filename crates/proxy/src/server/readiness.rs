@@ -37,8 +37,8 @@ impl Shared {
     pub fn readiness_to_evaluate(&self) -> Readiness {
         let status = self.cluster.status();
         let unreachable = (!status.is_reached).then(|| match status.error {
-            Some(error) => format!("no broker is reached: {error}"),
-            None => "no broker is reached".to_owned(),
+            Some(error) => format!("no broker is reachable: {error}"),
+            None => "no broker is reachable".to_owned(),
         });
         self.readiness_given(unreachable)
     }
@@ -48,11 +48,11 @@ impl Shared {
         let status = self.cluster.status();
         let mut why_not = Vec::new();
         if self.is_draining.load(Ordering::Relaxed) {
-            why_not.push("going down: new connections are not accepted".to_owned());
+            why_not.push("shutting down: new connections are not accepted".to_owned());
         }
         if self.is_control_plane_lost.load(Ordering::Relaxed) {
             why_not.push(
-                "the control plane has ended, and limits are learned no more: restart this replica"
+                "the control plane has stopped, so limits are no longer updated: restart this replica"
                     .to_owned(),
             );
         }
@@ -66,11 +66,11 @@ impl Shared {
         } else if !was_attempted {
             why_not.push("topics and their limits are being read for the first time".to_owned());
         } else if are_families_pending {
-            why_not.push("families are being looked for among the topics".to_owned());
+            why_not.push("families are being detected among the topics".to_owned());
         }
         why_not.extend(status.own_nodes.iter().map(ToString::to_string));
         why_not.extend(status.loops.iter().map(|to| {
-            format!("connections to {to} come back to this sizegate, through another proxy")
+            format!("connections to {to} loop back to this sizegate through another proxy")
         }));
         Readiness { why_not }
     }

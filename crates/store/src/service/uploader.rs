@@ -141,7 +141,7 @@ impl Uploader {
         });
         let (prepared, lease) = prepared
             .await
-            .map_err(|_| Failure::stopped("the process ends"))?;
+            .map_err(|_| Failure::stopped("the process is shutting down"))?;
         let Prepared {
             digest,
             object,
@@ -157,7 +157,7 @@ impl Uploader {
             // Retries of a slow upload must not add up in memory.
             drop((object, lease));
             let written = writer.await;
-            written.unwrap_or_else(|_| Err(Failure::stopped("its writer stopped")))?
+            written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?
         } else {
             let putting = self.put(&place, &object, renew_after, &issuer.topic);
             let written = match form {

@@ -34,7 +34,11 @@ impl Store {
     ) -> Result<T, Failure> {
         let path = self.path(key.key());
         let expected = usize::try_from(bytes).map_err(|_| {
-            Failure::new(FailureClass::Corrupt, "SizeMismatch", "larger than memory")
+            Failure::new(
+                FailureClass::Corrupt,
+                "SizeMismatch",
+                "the object is too large to hold in memory",
+            )
         })?;
         self.retry_policy
             .run(0, || self.get_once(&path, expected, map_object.clone()))
@@ -77,7 +81,7 @@ impl Store {
             Ok(true) => Failure::new(
                 FailureClass::Corrupt,
                 "SizeMismatch",
-                format_args!("{found} bytes, not {expected}"),
+                format_args!("the object has {found} bytes instead of {expected}"),
             ),
             Ok(false) => Failure::new(
                 FailureClass::Config,
@@ -151,7 +155,7 @@ async fn read_body(
 
 fn complete(content: Vec<u8>, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {
     if content.len() != expected {
-        let text = format!("{} of {expected} bytes", content.len());
+        let text = format!("received {} of {expected} bytes", content.len());
         return Err(Failure::new(FailureClass::Transient, "ShortBody", text));
     }
     attempt.finish_transfer();

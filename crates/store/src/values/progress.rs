@@ -74,7 +74,7 @@ impl PendingValue {
                 Ok(value.clone())
             }
             Ok(ReadProgress::Lost(failure)) => Err(failure.clone()),
-            _ => Err(Failure::stopped("nobody asks any more")),
+            _ => Err(Failure::stopped("the read was cancelled")),
         }
     }
 }

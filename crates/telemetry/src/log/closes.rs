@@ -61,7 +61,7 @@ impl CloseLog {
             );
         }
         if more > 0 {
-            warn!(target: "sizegate::close", count = more, "more connections closed, of too many clients and reasons to be told apart");
+            warn!(target: "sizegate::close", count = more, "more connections closed (too many clients and reasons to list separately)");
         }
     }
 }

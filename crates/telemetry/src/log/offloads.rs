@@ -51,7 +51,7 @@ impl OffloadLog {
             amount.bytes = amount.bytes.saturating_add(bytes);
         };
         if self.done.is_first(key, add) {
-            info!(target: "sizegate::offload", topic, client_id, records, bytes, "values went to the object store, and tickets travel in their place");
+            info!(target: "sizegate::offload", topic, client_id, records, bytes, "values were offloaded to the object store and replaced with tickets");
         }
     }
 
@@ -62,7 +62,9 @@ impl OffloadLog {
                 .too_large
                 .is_first(first_chars(topic, MAX_KEY_CHARS).into(), |()| ())
         {
-            warn!(target: "sizegate::offload", topic, bytes = value_bytes, "an offloaded value may be too large for consumers with default settings, which then stop at it: raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size");
+            warn!(target: "sizegate::offload", topic, bytes = value_bytes, "an offloaded value may be too large for consumers with default settings, which would get stuck on it: \
+             raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's \
+             BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size");
         }
     }
 
@@ -114,7 +116,7 @@ impl OffloadLog {
         }
         let more = more.saturating_add(failed.more);
         if more > 0 {
-            warn!(target: "sizegate::offload", count = more, "more offloads, of too many topics and clients to be told apart");
+            warn!(target: "sizegate::offload", count = more, "more offloads (too many topics and clients to list separately)");
         }
     }
 }

@@ -40,7 +40,8 @@ impl RedeemLog {
         (class, code, text): (&str, &str, &str),
     ) {
         if self.lost.is_first(key(topic, code), |()| ()) {
-            error!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value is lost: its ticket went to the fallback topic, and consumers go on without it: {text}");
+            error!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value is lost: its ticket was written to the fallback topic, and consumers skip the record: \
+             {text}");
         }
     }
 
@@ -51,7 +52,7 @@ impl RedeemLog {
         (class, code, text): (&str, &str, &str),
     ) {
         if self.held.is_first(key(topic, code), |()| ()) {
-            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "consumers of the partition wait for a record's value: {text}");
+            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "consumers of the partition are waiting for a record's value: {text}");
         }
     }
 
@@ -68,18 +69,18 @@ impl RedeemLog {
 
     /// Logs that a held partition was released.
     pub fn log_released(&self, (topic, partition, offset): Position<'_>) {
-        info!(target: "sizegate::redeem", topic, partition, offset, "consumers of the partition go on");
+        info!(target: "sizegate::redeem", topic, partition, offset, "consumers of the partition have resumed");
     }
 
     /// Logs the repeats counted since the last call.
     pub fn summarise(&self) {
         let lost = self.lost.summary();
         for (key, count, ()) in lost.repeats {
-            error!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records' tickets went to the fallback topic");
+            error!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more tickets were written to the fallback topic");
         }
         let Summary { repeats, more } = self.held.summary();
         for (key, count, ()) in repeats {
-            warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records that consumers wait for");
+            warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records that consumers are waiting for");
         }
         let passed = self.passed.summary();
         for (key, count, ()) in passed.repeats {
@@ -87,7 +88,7 @@ impl RedeemLog {
         }
         let more = more.saturating_add(lost.more).saturating_add(passed.more);
         if more > 0 {
-            warn!(target: "sizegate::redeem", count = more, "more tickets that cannot be redeemed, of too many topics to be told apart");
+            warn!(target: "sizegate::redeem", count = more, "more tickets cannot be redeemed (too many topics to list separately)");
         }
     }
 }

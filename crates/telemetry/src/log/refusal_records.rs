@@ -124,7 +124,7 @@ impl RefusalRecords {
             let json = json!({
                 "time": now,
                 "kind": "summary",
-                "message": "more refusals, of too many topics and clients to be told apart",
+                "message": "more refusals (too many topics and clients to list separately)",
                 "count": more,
                 "instance": self.instance,
             });
@@ -136,14 +136,14 @@ impl RefusalRecords {
     /// Logs a record that could not be written to `topic`. `label` must come from a fixed set.
     pub fn not_written(&self, topic: &str, label: &'static str, why: &dyn std::fmt::Display) {
         if self.unwritten.is_first(label, |()| ()) {
-            warn!(target: "sizegate::refusal", topic, outcome = label, "a refusal is not in the topic of refusals.topic: {why}");
+            warn!(target: "sizegate::refusal", topic, outcome = label, "a refusal could not be written to refusals.topic: {why}");
         }
     }
 
     /// Logs the failed writes counted since the last call.
     pub fn summarise_unwritten(&self) {
         for (label, count, ()) in self.unwritten.summary().repeats {
-            warn!(target: "sizegate::refusal", count, outcome = label, "more refusals are not in the topic of refusals.topic");
+            warn!(target: "sizegate::refusal", count, outcome = label, "more refusals could not be written to refusals.topic");
         }
     }
 }

@@ -105,12 +105,12 @@ impl RefusalLog {
                 topic = key.topic,
                 client_id = key.client_id,
                 code = key.error_code,
-                "more refusals by the broker of the same topic, code and client"
+                "more broker refusals of the same topic, error code and client"
             );
         }
         let more = more.saturating_add(brokers.more);
         if more > 0 {
-            warn!(target: "sizegate::refusal", count = more, "more refusals, of too many topics and clients to be told apart");
+            warn!(target: "sizegate::refusal", count = more, "more refusals (too many topics and clients to list separately)");
         }
     }
 }
@@ -184,7 +184,7 @@ fn write(refusal: &RefusalRecord) {
         "{}{}",
         refusal.sentence(),
         if refusal.is_loop {
-            " The client keeps sending it; this response is to end that."
+            " The client keeps resending the batch; this response should end the retry loop."
         } else {
             ""
         }

@@ -4,51 +4,50 @@ use crate::prometheus_text::MetricSpec;
 
 pub(super) const PRODUCE_BATCHES: MetricSpec = (
     "produce_batches_total",
-    "Record batches that producers sent, by what became of them: forwarded, refused, observed (forwarded although \
-     enforcing would have refused them), offloaded (values put into the object store).",
+    "Record batches sent by producers, by verdict: forwarded, refused, observed (forwarded, but enforce mode would \
+     have refused them), offloaded (values moved to the object store).",
     &["topic", "verdict"],
 );
 pub(super) const VIOLATIONS: MetricSpec = (
     "violations_total",
-    "Sizes above a limit, by gate, by where the limit comes from, and by what was done about it. One batch may break \
-     several limits.",
+    "Limit violations, by gate, source of the limit and action taken. One batch can violate several limits.",
     &["topic", "gate", "source", "action"],
 );
 pub(super) const NEAR_LIMIT: MetricSpec = (
     "near_limit_total",
-    "Sizes within a limit but above the share of it that near_limit in the configuration sets (0.8 by default).",
+    "Sizes within a limit but above the fraction of it that near_limit sets (0.8 by default).",
     &["topic", "gate"],
 );
 pub(super) const LIMIT_BYTES: MetricSpec = (
     "limit_bytes",
-    "The limit in force for a gate, in bytes, and where it comes from.",
+    "The effective limit of a gate in bytes, with its source.",
     &["topic", "gate", "source"],
 );
 pub(super) const BATCH_WIRE_BYTES: MetricSpec = (
     "batch_wire_bytes",
-    "Bytes of each record batch as it travels, its 61-byte header included: what Kafka compares with max.message.bytes.",
+    "Wire size of each record batch in bytes, including the 61-byte header. Kafka compares this size with \
+     max.message.bytes.",
     &["topic"],
 );
 pub(super) const BATCH_UNCOMPRESSED_BYTES: MetricSpec = (
     "batch_uncompressed_bytes",
-    "Bytes of each record batch after decompression (61 + records), where that is known exactly.",
+    "Size of each record batch after decompression in bytes (61-byte header plus records), when it is known exactly.",
     &["topic"],
 );
 pub(super) const RECORD_BYTES: MetricSpec = (
     "record_bytes",
-    "Encoded bytes of each record, of the batches whose records were walked.",
+    "Encoded size of each record in bytes, for batches whose records were inspected.",
     &["topic"],
 );
 pub(super) const ESTIMATE_BYTES: MetricSpec = (
     "estimate_bytes",
-    "What a Java producer would compare with its max.request.size for each record, of the batches whose records were \
-     walked.",
+    "Size of each record as the Java producer estimates it for max.request.size, for batches whose records were \
+     inspected.",
     &["topic"],
 );
 pub(super) const LARGEST_BYTES: MetricSpec = (
     "largest_bytes",
-    "The largest size since the start that went on to the broker, by the gate that compares it: batch, uncompressed, record, \
-     estimate.",
+    "The largest size forwarded to the broker since startup, by gate: batch, uncompressed, record, estimate.",
     &["topic", "gate"],
 );
 pub(super) const UNMEASURED_MAX_BYTES: MetricSpec = (
@@ -59,66 +58,68 @@ pub(super) const UNMEASURED_MAX_BYTES: MetricSpec = (
 );
 pub(super) const BATCHES_BY_CODEC: MetricSpec = (
     "batches_by_codec_total",
-    "Record batches by the compression they arrived with.",
+    "Record batches, by the compression codec that the producer used.",
     &["topic", "codec"],
 );
 pub(super) const RECORDS: MetricSpec = (
     "records_total",
-    "Records in the batches that producers sent, as the batches declare them.",
+    "Records sent by producers, as declared in the batch headers.",
     &["topic", "codec"],
 );
 pub(super) const WIRE_BYTES: MetricSpec = (
     "wire_bytes_total",
-    "Bytes of record batches as they travel.",
+    "Bytes of record batches on the wire.",
     &["topic", "codec"],
 );
 pub(super) const UNCOMPRESSED_BYTES: MetricSpec = (
     "uncompressed_bytes_total",
-    "Bytes of record batches after decompression, where that is known exactly.",
+    "Bytes of record batches after decompression, when the size is known exactly.",
     &["topic", "codec"],
 );
 pub(super) const BROKER_REFUSALS: MetricSpec = (
     "broker_refusals_total",
-    "Batches that passed every gate here and were refused by the broker, by Kafka's name of the error.",
+    "Batches that passed every gate but were refused by the broker, by Kafka error name.",
     &["topic", "code"],
 );
 pub(super) const REFUSAL_LOOPS: MetricSpec = (
     "refusal_loops_total",
-    "Refused batches that a client kept sending unchanged; answered with INVALID_RECORD to end its loop.",
+    "Refused batches that a client kept resending unchanged. sizegate answers with INVALID_RECORD to end the retry \
+     loop.",
     &["topic"],
 );
 pub(super) const LINGER_SUSPECTS: MetricSpec = (
     "linger_suspects_total",
-    "Records that most likely waited in their producer for its whole linger.ms although they were larger than its \
-     batch.size, so that nothing could join them (KAFKA-21068).",
+    "Records that probably waited in the producer for the full linger.ms although they exceeded its batch.size, so no \
+     other record could join their batch (KAFKA-21068).",
     &["topic"],
 );
 pub(super) const LINGER_SECONDS: MetricSpec = (
     "linger_seconds",
-    "How long those records were kept by their producer: about its linger.ms.",
+    "Time that lingering records waited in the producer, which is roughly its linger.ms.",
     &["topic"],
 );
 pub(super) const FETCH_BATCH_BYTES: MetricSpec = (
     "fetch_batch_bytes",
-    "Bytes of each record batch served to consumers, as it travels; of large responses without TLS on a sample, whose batches stand for those that were not looked at.",
+    "Wire size of each record batch served to consumers, in bytes. Large responses without TLS are sampled, and the \
+     sampled batches are weighted to represent the others.",
     &["topic"],
 );
 pub(super) const FETCH_OVERSIZED: MetricSpec = (
     "fetch_oversized_total",
-    "Batches served to a consumer that were larger than its own max.partition.fetch.bytes or fetch.max.bytes. They \
-     pass: Kafka serves the first batch whole, and it lands in the consumer's memory.",
+    "Batches served to a consumer that exceeded its max.partition.fetch.bytes or fetch.max.bytes. They are not \
+     refused: Kafka always returns the first batch in full, and the consumer must hold it in memory.",
     &["topic"],
 );
 pub(super) const FETCH_STUCK: MetricSpec = (
     "fetch_stuck_total",
-    "Times a consumer came back to a large batch that it had been served at least twice before: out of memory, a record \
-     it cannot deserialise, a failing handler.",
+    "Times a consumer refetched a large batch that it had already received at least twice. Typical causes are running \
+     out of memory, a deserialisation error or a failing handler.",
     &["topic"],
 );
 pub(super) const INSPECTION: MetricSpec = (
     "inspection_total",
-    "Inspected batches, by the cheapest proof that decided (header, bound, walk, decode, sampled for metrics only) and \
-     by codec.",
+    "Inspected batches, by codec and by the cheapest method that decided the verdict (header, bound, walk, decode, or \
+     sampled for metrics only).",
     &["proof", "codec"],
 );
 pub(super) const INSPECTION_SECONDS: MetricSpec = (
@@ -128,49 +129,52 @@ pub(super) const INSPECTION_SECONDS: MetricSpec = (
 );
 pub(super) const REQUEST_SECONDS: MetricSpec = (
     "request_seconds",
-    "Time from a request's first byte to the last byte of its response, broker included.",
+    "Time from the first byte of a request to the last byte of its response, including the broker's time.",
     &["api"],
 );
 pub(super) const PROXY_SECONDS: MetricSpec = (
     "proxy_seconds",
-    "The proxy's own part of a request: from its last byte read until it was judged and handed on.",
+    "Time that a request spends in the proxy, from reading its last byte until it is evaluated and forwarded.",
     &["api"],
 );
 pub(super) const CONTROL_PLANE_UP: MetricSpec = (
     "control_plane_up",
-    "1 while topics and limits can be read from the cluster, 0 while they cannot.",
+    "1 if topics and limits can be read from the cluster, otherwise 0.",
     &[],
 );
 pub(super) const READY: MetricSpec = (
     "ready",
-    "1 while clients can be served as the configuration says (/readyz says why not), else 0.",
+    "1 if clients can be served as configured, otherwise 0 (/readyz gives the reason).",
     &[],
 );
 pub(super) const CERTIFICATE_EXPIRES: MetricSpec = (
     "certificate_expires_timestamp_seconds",
-    "When the first certificate of a file in force ends, in seconds since 1970, by the key that names the file.",
+    "Earliest expiry of the certificates in each loaded file, as a Unix timestamp in seconds, by the configuration \
+     key of the file.",
     &["key"],
 );
 pub(super) const LIMITS_AGE: MetricSpec = (
     "limits_age_seconds",
-    "Time since topic and broker limits were last read from the cluster; absent until the first time.",
+    "Time since topic and broker limits were last read from the cluster. Absent until the first read.",
     &[],
 );
 
 pub(super) const FAMILY_ALIGNED: MetricSpec = (
     "family_aligned",
-    "1 where a retry or dead-letter topic, and what writes it, takes all that its main topic's own limits take, with headroom; else 0.",
+    "1 if a retry or dead-letter topic and its producer accept everything that the main topic's own limits allow, \
+     plus headroom; otherwise 0.",
     &["main", "member"],
 );
 pub(super) const FAMILY_GAP_BYTES: MetricSpec = (
     "family_gap_bytes",
-    "What a family member's own limits, or what writes it, lack to take all that its main topic's take, with headroom; 0: nothing.",
+    "Bytes by which a family member's own limits, or its producer's, fall short of the main topic's limits plus \
+     headroom. 0 means no gap.",
     &["main", "member"],
 );
 
 pub(super) const BROKER_UNUSABLE: MetricSpec = (
     "broker_unusable",
-    "1 for each broker that clients cannot be sent to, by why: outside_node_ids (listener.node_ports.node_ids), \
-     own_address (the broker advertises an address of sizegate itself). Absent while all can be used.",
+    "1 for each broker that clients cannot be routed to, by reason: outside_node_ids (listener.node_ports.node_ids), \
+     own_address (the broker advertises an address of sizegate itself). Absent when all brokers are usable.",
     &["node_id", "reason"],
 );

@@ -132,6 +132,31 @@ fn what_is_wrong_in_it_is_said_at_its_key() {
 }
 
 #[test]
+fn a_missing_or_short_key_says_how_to_generate_one() {
+    let with_keys = |keys: &str| format!("claim_check: {{store: 's3://b', {keys}}}");
+    for keys in [
+        String::new(),
+        "keys: []".to_owned(),
+        "keys: [{id: a}]".to_owned(),
+        format!("keys: [{{id: a, secret: {}}}]", "x".repeat(31)),
+        "keys: [{id: a, secret_file: DIR/password}]".to_owned(),
+    ] {
+        let mistakes = load(&format!("{MINIMAL}{}", with_keys(&keys))).expect_err(&keys);
+        assert_eq!(mistakes.len(), 1, "{keys}\n{mistakes:?}");
+        assert!(
+            mistakes[0].contains("`openssl rand -base64 32`"),
+            "{keys}\n{mistakes:?}"
+        );
+    }
+    // The command prints 44 characters of base64.
+    let generated = format!("{}+/=", "A".repeat(41));
+    let config = with(&with_keys(&format!(
+        "keys: [{{id: a, secret: {generated}}}]"
+    )));
+    assert_eq!(config.claim_check.unwrap().keys[0].secret, generated);
+}
+
+#[test]
 fn keys_are_rotated_without_a_restart_and_the_store_is_not_changed() {
     let old = with(&claim_check("  store_options: {}"));
     let rotated = with(&claim_check("").replace("id: k1", "id: k2"));

@@ -221,3 +221,15 @@ fn all_mistakes_come_in_one_go_in_the_order_of_the_file_and_no_more_than_fifty()
     assert_eq!(mistakes.len(), 51);
     assert_eq!(mistakes[50], "and more: only the first 50 are listed");
 }
+
+#[test]
+fn action_refuse_is_an_alias_of_reject() {
+    let with_action = |action: &str| {
+        super::with(&format!(
+            "rules: [{{name: a, topics: [t], action: {action}}}]"
+        ))
+    };
+    let config = with_action("refuse");
+    assert_eq!(config, with_action("reject"));
+    assert_eq!(config.to_json()["rules"][0]["action"], "reject");
+}

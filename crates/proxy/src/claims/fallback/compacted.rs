@@ -39,13 +39,14 @@ impl CompactedTopics {
                 failure.class,
                 "CompactedTopic",
                 format_args!(
-                    "the topic is compacted, and leaving a record out would change what its key means; choose hold or pass ({failure})"
+                    "the topic is compacted, and skipping a record would change the latest value of its key; choose \
+                     hold or pass ({failure})"
                 ),
             )),
             Err(why) => Some(Failure::new(
                 failure.class,
                 "CompactedUnknown",
-                format_args!("whether the topic is compacted is not known yet: {why} ({failure})"),
+                format_args!("the topic's cleanup.policy is not known yet: {why} ({failure})"),
             )),
         }
     }
@@ -64,7 +65,8 @@ impl CompactedTopics {
             .map_err(|error| error.to_string())?
             .unwrap_or(false);
         if is_compacted {
-            tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the topic is compacted, and leaving a record out would change what its key means: consumers wait for it; choose hold or pass (claim_check.fallback)");
+            tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the topic is compacted, and skipping a record would change the latest value of its key, so consumers \
+             wait for it; choose hold or pass (claim_check.fallback)");
         }
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.len() >= MAX_CACHED_TOPICS {

@@ -30,7 +30,7 @@ pub(super) fn read_blocking(
     let runtime = runtime.map_err(|error| error.to_string())?;
     let reading = async { tokio::time::timeout(timeout, read(cluster, topic, max_records)).await };
     let read = runtime.block_on(reading);
-    read.unwrap_or_else(|_| Err(format!("it is not read in {} s", timeout.as_secs())))
+    read.unwrap_or_else(|_| Err(format!("reading timed out after {} s", timeout.as_secs())))
 }
 
 /// Reads at most the last `max_records` records of a topic.

@@ -343,7 +343,7 @@ fn classify_invalid(
         (TicketVerifyError::ForeignUri, ..) => TicketStatus::Unverifiable(Failure::new(
             FailureClass::Config,
             why.label(),
-            "the ticket names another store than claim_check.store",
+            "the ticket refers to a store other than claim_check.store",
         )),
         (
             TicketVerifyError::UnknownKey | TicketVerifyError::WrongMac,

@@ -78,7 +78,7 @@ impl Evaluator {
                 topic.metrics.forwarded.inc();
                 self.shared.offload_log.log_failure(
                     &topic.name,
-                    "forwarded as it came",
+                    "forwarded unchanged",
                     failure.log_fields(),
                 );
             }

@@ -137,7 +137,7 @@ impl Evaluator {
                     Failure::new(
                         FailureClass::Transient,
                         "Changed",
-                        "the limits changed meanwhile",
+                        "the limits changed during the request",
                     )
                 });
                 if self.layout.acks == 0 {
@@ -148,10 +148,14 @@ impl Evaluator {
                     );
                     return None;
                 }
-                log.log_failure(&topic.name, "refused with code 19", failure.log_fields());
+                log.log_failure(
+                    &topic.name,
+                    "refused with NOT_ENOUGH_REPLICAS (19)",
+                    failure.log_fields(),
+                );
                 let text = format!(
-                    "sizegate: too large to be stored as it is, and the object store did not take its values in time \
-                     ({}); send it again",
+                    "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
+                     object store in time ({}); retry the request",
                     failure.code
                 );
                 Some(PartitionResult::refused(
@@ -290,7 +294,7 @@ fn codec_remedy(rule: &CodecRule, client: &ClientInfo) -> String {
     let setting = producer_codec_setting(name.unwrap_or_default(), rule.proposed());
     match name {
         Some(_) => format!("Set {setting} in the producer."),
-        None => format!("Set {setting} (or what the client library calls it) in the producer."),
+        None => format!("Set {setting} (or the client library's equivalent) in the producer."),
     }
 }
 

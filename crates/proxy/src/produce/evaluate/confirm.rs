@@ -28,7 +28,7 @@ use crate::topics::TopicHandle;
 
 /// The error text for a violation on an unknown partition.
 const PARTITION_UNKNOWN: &str =
-    "sizegate: the batch breaks a rule, and the broker does not know the partition (yet)";
+    "sizegate: the batch violates a rule, and the broker does not know the partition (yet)";
 
 /// The error text for null records on an unknown partition.
 pub(super) const NO_RECORDS: &str = "sizegate: the request holds no records for this partition, and the cluster has no such partition";

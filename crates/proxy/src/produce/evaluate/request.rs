@@ -184,7 +184,7 @@ impl Evaluator {
             Resolved::UnknownId(_) if inputs.has_resolved_ids && policy.is_governed() => {
                 Outcome::Error(
                     UNKNOWN_TOPIC_ID,
-                    "sizegate: the topic's name is not known yet, so its limits are not either",
+                    "sizegate: the topic's name is not known yet, so its limits cannot be determined",
                 )
             }
             Resolved::UnknownId(_) | Resolved::Impossible => batches.leave_to_broker(records),

@@ -52,7 +52,7 @@ pub(crate) async fn plan(
         None => Err(Failure::new(
             FailureClass::Transient,
             "NoClusterId",
-            "no broker has told the cluster's id yet",
+            "no broker has reported the cluster id yet",
         )),
     };
     let mut offload_state = RequestOffload::default();
@@ -126,14 +126,14 @@ async fn reserve_and_plan(
     });
     let Some((bytes, lease)) = sized.await else {
         pending.lease = shared.budget.charge(pending.frame.len());
-        return Err(Failure::stopped("the process ends"));
+        return Err(Failure::stopped("the process is shutting down"));
     };
     let Some(permit) = claims.reserve_offload_memory(bytes, deadline).await else {
         pending.lease = lease;
         return Err(Failure::new(
             FailureClass::Transient,
             "NoMemory",
-            "no memory for it came back in time",
+            "timed out waiting for memory to offload the values",
         ));
     };
     let memory = Arc::new(FrameMemory {
@@ -163,7 +163,7 @@ async fn reserve_and_plan(
     };
     let Some((states, rewritten)) = shared.run_blocking(work).await else {
         pending.lease = shared.budget.charge(pending.frame.len());
-        return Err(Failure::stopped("the process ends"));
+        return Err(Failure::stopped("the process is shutting down"));
     };
     Ok((states, rewritten, memory))
 }

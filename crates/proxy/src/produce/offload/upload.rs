@@ -123,7 +123,7 @@ fn upload_batch(
             Err(_) => Err(Failure::new(
                 FailureClass::Transient,
                 "Timeout",
-                "the store did not take it in the time that the client waits",
+                "the upload did not finish within the client's request timeout",
             )),
             Ok(all) => all
                 .into_iter()
@@ -131,7 +131,8 @@ fn upload_batch(
                     let Offloaded {
                         uploaded,
                         new_object,
-                    } = uploaded.map_err(|_| Failure::stopped("the process ends"))??;
+                    } = uploaded
+                        .map_err(|_| Failure::stopped("the process is shutting down"))??;
                     issued.tickets.push(uploaded.ticket);
                     issued.new_objects.extend(new_object);
                     Ok(issued)

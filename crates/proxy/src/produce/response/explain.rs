@@ -160,9 +160,9 @@ impl Explainer<'_> {
             ),
         };
         Some(format!(
-            "sizegate let {}-{partition} pass, the broker refused it: {} is {} bytes on the wire (codec={codec}{size}); \
-             {cause}. {remedy} [refused_by=broker code={error_code} topic={} partition={partition} \
-             batch_bytes={wire_bytes}{size_tail} codec={codec} records={records}]",
+            "sizegate forwarded a batch for {}-{partition}, but the broker refused it: {} is {} bytes on the wire \
+             (codec={codec}{size}); {cause}. {remedy} [refused_by=broker code={error_code} topic={} \
+             partition={partition} batch_bytes={wire_bytes}{size_tail} codec={codec} records={records}]",
             topic.name,
             describe_batch(*records),
             grouped(*wire_bytes),
@@ -172,8 +172,7 @@ impl Explainer<'_> {
 
     /// Returns the reason why the topic's own limit is not known.
     fn no_limit(&self, topic: &TopicHandle) -> String {
-        const MOST_LIKELY: &str = "most likely the topic's max.message.bytes";
-        const MOST_LIKELY_OVER: &str = "most likely over the topic's max.message.bytes";
+        const MOST_LIKELY: &str = "it most likely exceeds the topic's max.message.bytes";
         if !topic.policy.inherits {
             let policy = self.shared.policy.load();
             let rule = policy.rule_for_client(&topic.name, &self.client.rules(&policy));
@@ -182,7 +181,7 @@ impl Explainer<'_> {
                 None => "the default".to_owned(),
             };
             return format!(
-                "{source} leaves batches to the broker (batch_bytes: none), and this one is {MOST_LIKELY_OVER}"
+                "{source} leaves the batch limit to the broker (batch_bytes: none), and {MOST_LIKELY}"
             );
         }
         if self.shared.cluster.status().missing_rights.is_some() {
@@ -237,12 +236,13 @@ fn cause(
     let cause = match limit {
         _ if !topic.policy.inherits => no_limit(),
         Some(limit) if was_over => format!(
-            "the limit there is {} by now (source={})",
+            "the broker's limit is now {} (source={})",
             grouped(limit.value),
             limit.source
         ),
         Some(limit) => format!(
-            "that is within the {} sizegate read (source={}), so the limit has most likely just been lowered",
+            "that is within the limit of {} that sizegate last read (source={}), so the limit has most likely just \
+             been lowered",
             grouped(limit.value),
             limit.source
         ),
@@ -256,9 +256,9 @@ fn cause(
 /// single one is at fault.
 fn less(sent: &SentBatch, library: Option<Library>, or: Option<&str>) -> String {
     let less = match sent.records {
-        ..=1 => "Send less in one record".to_owned(),
+        ..=1 => "Send smaller records".to_owned(),
         _ => format!(
-            "{}, or send less in one record",
+            "{}, or send smaller records",
             library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records)
         ),
     };
