@@ -634,7 +634,7 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
     for (address, error) in [
         (silent_at, "no response within 3 s"),
         (endless, "it answers more than 8388608 bytes"),
-        (foreign, "it does not speak HTTP"),
+        (foreign, "the server does not speak HTTP"),
         (wrong, "its response is not understood"),
         (honest, ""),
         (refused, "Connection refused"),

@@ -97,7 +97,7 @@ mod tests {
             ("$$${A}", Ok("$${A}")),
             (
                 "${",
-                Err("opens `${` without a `}`; write `$${` for the two characters themselves"),
+                Err("opens `${` without a `}`; write `$${` for a literal `${`"),
             ),
             (
                 "${C}",

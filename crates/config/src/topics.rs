@@ -78,9 +78,9 @@ mod tests {
     #[test]
     fn what_is_no_topic_says_why() {
         for (pattern, why) in [
-            ("orders eu", "a topic's name has no ` `"),
-            ("orders{1}", "a topic's name has no `{`"),
-            ("{main}-dlt", "a topic's name has no `{`"),
+            ("orders eu", "a topic name cannot contain ` `"),
+            ("orders{1}", "a topic name cannot contain `{`"),
+            ("{main}-dlt", "a topic name cannot contain `{`"),
             ("/(/", "unclosed group"),
             ("//", "the expression is empty"),
             ("", ""),

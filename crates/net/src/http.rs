@@ -288,7 +288,11 @@ mod tests {
             b"",
         ] {
             let error = receive(foreign).await.unwrap_err();
-            assert_eq!(error.to_string(), "it does not speak HTTP", "{foreign:?}");
+            assert_eq!(
+                error.to_string(),
+                "the server does not speak HTTP",
+                "{foreign:?}"
+            );
         }
     }
 

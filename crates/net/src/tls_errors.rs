@@ -243,22 +243,22 @@ mod tests {
             (
                 Error::NoCertificatesPresented,
                 TlsPeer::Client,
-                "the client brings no certificate, and listener.tls.client_ca_file asks for one (",
+                "the client presented no certificate, but listener.tls.client_ca_file requires one (",
             ),
             (
                 Error::AlertReceived(AlertDescription::CertificateUnknown),
                 TlsPeer::Client,
-                "the client does not accept our certificate",
+                "the client does not accept sizegate's certificate",
             ),
             (
                 Error::AlertReceived(AlertDescription::BadCertificate),
                 TlsPeer::Broker,
-                "the broker asks for a certificate that it trusts: cluster.tls.cert_file (",
+                "the broker requires a client certificate that it trusts: cluster.tls.cert_file (",
             ),
             (
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),
                 TlsPeer::Broker,
-                "the broker's certificate is by no authority in cluster.tls.ca_file (",
+                "the broker's certificate is not signed by a CA in cluster.tls.ca_file (",
             ),
         ] {
             let text = reason(error.clone(), peer);

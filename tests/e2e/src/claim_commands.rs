@@ -27,7 +27,10 @@ fn an_endpoint_of_the_environment_is_checked_like_one_of_the_configuration() {
             .unwrap();
         let err = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{err}");
-        assert!(err.contains(&format!("`{key}` is no endpoint")), "{err}");
+        assert!(
+            err.contains(&format!("`{key}` is not a valid endpoint")),
+            "{err}"
+        );
     }
     let _ = std::fs::remove_dir_all(&dir);
 }

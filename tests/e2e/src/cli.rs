@@ -73,9 +73,8 @@ fn check_and_run_say_the_same_mistakes_and_exit_with_64() {
     let (_dir, path) = file("cluster: {bootstrap_servers: [b:9092]}\nmode: on\nnear_limit: 2\n");
     let path = path.to_str().expect("a path");
     let expected = format!(
-        "{path}:2: mode: `on` is not `enforce` or `observe`\n\
-         {path}:3: near_limit: `2` is not a share above 0 and at most 1, such as `0.8`\n\
-         sizegate: 2 mistakes in the configuration\n"
+        "{path}:2: mode: `on` is not `enforce` or `observe`\n{path}:3: near_limit: `2` is not a fraction above 0 and \
+         at most 1, such as `0.8`\nsizegate: 2 mistakes in the configuration\n"
     );
     for command in ["check", "run"] {
         let output = sizegate(&[command, "--config", path], &[]);
@@ -249,7 +248,7 @@ fn every_broker_that_was_tried_is_told_with_its_own_reason() {
         "connect 127.0.0.1:1: ",
         "; connect 127.0.0.1:2: ",
         &format!("; {silent} did not answer ApiVersions within "),
-        " s: is it a Kafka listener, and is cluster.tls as that listener has it?",
+        " s: check that it is a Kafka listener and that cluster.tls matches its security protocol",
     ] {
         assert!(text.contains(words), "{words}: {text}");
     }
@@ -300,7 +299,7 @@ fn a_variable_that_sets_nothing_is_told_of_with_the_one_that_was_meant() {
     let output = sizegate(&check, &[("SIZEGATE_MODE", "observe")]);
     let said = out(&output);
     assert!(
-        said.contains("SIZEGATE_MODE sets nothing")
+        said.contains("SIZEGATE_MODE has no effect")
             && said.contains("did you mean SIZEGATE__MODE?"),
         "{said}"
     );
@@ -311,7 +310,7 @@ fn a_variable_that_sets_nothing_is_told_of_with_the_one_that_was_meant() {
             ("SIZEGATE_PORT", "tcp://10.0.0.1:9092"),
         ],
     );
-    assert!(!out(&output).contains("sets nothing"), "{}", out(&output));
+    assert!(!out(&output).contains("has no effect"), "{}", out(&output));
 }
 
 #[test]
@@ -321,7 +320,7 @@ fn a_file_that_is_no_text_is_said_to_be_none() {
     let output = sizegate(&["check", "--config", path.to_str().unwrap()], &[]);
     assert_eq!(output.status.code(), Some(64));
     assert!(
-        err(&output).contains("it is no text (UTF-8)"),
+        err(&output).contains("the file is not UTF-8 text"),
         "{}",
         err(&output)
     );

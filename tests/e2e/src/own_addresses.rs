@@ -93,7 +93,7 @@ fn bootstrap_servers_that_are_its_own_are_a_mistake_with_file_line_and_key() {
             line.contains(&format!("is sizegate's own address ({key})")),
             "{line}"
         );
-        assert!(line.contains("name Kafka's brokers here"), "{line}");
+        assert!(line.contains("list the Kafka brokers here"), "{line}");
     }
     for (server, bind) in [
         ("127.0.0.1:9092", "127.0.0.1:19092"),
@@ -128,7 +128,7 @@ fn one_of_two_finds_the_loop() -> Result<(), String> {
     let proxies = [start(one, two), start(two, one)];
     let looped = |sizegate: &Sizegate| {
         readiness(sizegate).is_some_and(|(status, body)| {
-            status == 503 && body.contains("come back to this sizegate, through another proxy")
+            status == 503 && body.contains("loop back to this sizegate through another proxy")
         })
     };
     eventually(PATIENCE, "one of them finds the loop", || {

@@ -25,7 +25,7 @@ fn sigterm_between_two_pieces_waits_for_every_byte() {
     }
     in_pieces.wait_for_first_pieces(clients.len());
     sizegate.process().signal("TERM");
-    sizegate.log_line(&["going down"]);
+    sizegate.log_line(&["shutting down"]);
     std::thread::sleep(A_WHILE);
     in_pieces.go_on.cancel();
     assert_all_get_everything(clients, true);

@@ -80,7 +80,7 @@ fn credentials_on_the_wrong_listener_are_said() {
     let none = Running::start(&kafka.sasl_bootstrap(), &[]).error();
     assert!(none.contains("is cluster.admin.sasl missing?"), "{none}");
     let needless = Running::start(&kafka.bootstrap(), &sasl("PLAIN", PLAIN_USER)).error();
-    assert!(needless.contains("asks for no SASL"), "{needless}");
+    assert!(needless.contains("does not use SASL"), "{needless}");
     let plaintext = Running::start(&kafka.tls_bootstrap(), &[]).error();
     assert!(plaintext.contains("is cluster.tls missing?"), "{plaintext}");
 }

@@ -146,7 +146,7 @@ fn what_cannot_be_read_is_said_with_its_place() {
         let mut impatient = reader().await.stall_timeout(Duration::from_millis(500));
         let error = impatient.batches(0, 20, 30).next().await.unwrap_err();
         let said = format!(
-            "{}-0 at offset 20 cannot be read: the log ends there, and not at 30",
+            "{}-0 at offset 20 cannot be read: the log ends there instead of at offset 30",
             topic.name
         );
         assert_eq!(error.to_string(), said);

@@ -145,7 +145,7 @@ mod tests {
         let _ = std::fs::remove_file(&file);
         let advice = config.unwrap().advice().into_iter();
         advice
-            .filter(|advice| advice.contains("can never be what refuses"))
+            .filter(|advice| advice.contains("which is redundant"))
             .collect()
     }
 

@@ -88,7 +88,7 @@ mod tests {
             let why_not = shared.readiness().why_not;
             why_not
                 .iter()
-                .any(|why| why.starts_with("the control plane has ended"))
+                .any(|why| why.starts_with("the control plane has stopped"))
         };
         assert!(!is_reported());
         let work = async { panic!("on purpose: a control plane that panics") };

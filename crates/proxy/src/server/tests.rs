@@ -51,7 +51,7 @@ async fn draining_closes_the_listeners_and_makes_the_server_unready() {
     let address = server.addresses()[0];
     TcpStream::connect(address).await.unwrap();
     server.drain();
-    assert!(server.shared().readiness().why_not[0].starts_with("going down"));
+    assert!(server.shared().readiness().why_not[0].starts_with("shutting down"));
     let refused = async {
         while TcpStream::connect(address).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -591,7 +591,7 @@ fn a_broker_that_nobody_reaches_resets_the_connection_and_says_so() {
     connection.send(&MetadataRequest::default(), 9);
     let ended = connection.stream().read(&mut [0]).unwrap_err();
     assert_eq!(ended.kind(), std::io::ErrorKind::ConnectionReset);
-    proxy.log_line(&connection, &["no broker to talk to"]);
+    proxy.log_line(&connection, &["no broker is reachable"]);
 }
 
 #[test]

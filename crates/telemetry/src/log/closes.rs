@@ -124,7 +124,7 @@ mod tests {
     fn invented_names_do_not_fill_the_log_or_the_memory() {
         let lines = lines(|log| {
             for n in 0..20_000 {
-                let name = format!("{n}{} is none of the names", "x".repeat(5_000));
+                let name = format!("{n}{} does not match any name", "x".repeat(5_000));
                 closed(log, [10, 0, 0, 7], 1, &name);
             }
             let keys = log.0.keys();

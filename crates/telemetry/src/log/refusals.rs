@@ -300,7 +300,8 @@ mod tests {
         let lines = lines(|log| {
             let client = SocketAddr::from(([10, 0, 0, 7], 1));
             for n in 0..100 {
-                let text = format!("sizegate let orders-{n} pass, the broker refused it");
+                let text =
+                    format!("sizegate forwarded a batch for orders-{n}, but the broker refused it");
                 log.log_broker_refusal("orders", 10, client, "checkout", &text);
             }
             log.log_broker_refusal("orders", 18, client, "checkout", "another code");
@@ -309,7 +310,7 @@ mod tests {
         assert_eq!(lines.len(), 3);
         assert_eq!(
             lines[0]["message"],
-            "sizegate let orders-0 pass, the broker refused it"
+            "sizegate forwarded a batch for orders-0, but the broker refused it"
         );
         assert_eq!(
             (

@@ -64,7 +64,7 @@ fn readiness_follows_a_broker_that_hangs_and_recovers() {
         .start();
     hangs.store(true, SeqCst);
     becomes_unready(&sizegate, "did not answer ApiVersions");
-    sizegate.log_line(&["not ready", "no broker is reached"]);
+    sizegate.log_line(&["not ready", "no broker is reachable"]);
     assert_eq!(sizegate.get("/livez").0, 200);
     hangs.store(false, SeqCst);
     sizegate.wait_until_ready();

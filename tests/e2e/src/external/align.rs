@@ -542,7 +542,7 @@ fn missing_rights_are_named_with_the_acl_that_is_then_enough() {
         check.out.contains("topic orders is hidden")
             && check
                 .out
-                .contains("settings of brokers [1] may not be read"),
+                .contains("not authorized to read the settings of brokers [1]"),
         "{check:?}"
     );
     assert!(

@@ -214,7 +214,8 @@ fn without_a_limit_the_broker_judges_and_its_refusal_is_explained() {
             if version >= 8 {
                 let text = refused.text.unwrap();
                 assert!(
-                    text.starts_with("sizegate let ") && text.contains("refused_by=broker code=10"),
+                    text.starts_with("sizegate forwarded a batch ")
+                        && text.contains("refused_by=broker code=10"),
                     "{text}"
                 );
             }

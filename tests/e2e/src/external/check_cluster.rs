@@ -607,10 +607,13 @@ fn brokers_that_do_not_fit_are_found() {
     assert_eq!(ran.code, EXIT_FAILED, "{ran:?}");
     let unseen = ran.json()["unseen"].clone();
     let what = unseen[0]["what"].as_str().unwrap_or_default();
-    assert!(what.contains("broker 2 was not reached"), "{unseen:#}");
+    assert!(what.contains("broker 2 could not be reached"), "{unseen:#}");
     // What the other one says is compared all the same.
     only(&findings(&ran), "socket_below_limit", "");
     let table = check(&kafka, "", &[]);
     assert_eq!(table.code, EXIT_FAILED, "{table:?}");
-    assert!(table.out.contains("broker 2 was not reached"), "{table:?}");
+    assert!(
+        table.out.contains("broker 2 could not be reached"),
+        "{table:?}"
+    );
 }

@@ -446,7 +446,10 @@ fn doctor_says_what_is_wrong_with_a_store() {
         .replace("http://127.0.0.1:", "http://127.0.0.1:9");
     let ran = sizegate(&["claim", "doctor"], &yaml);
     assert_eq!(ran.code, 2, "{ran:?}");
-    assert!(ran.err.contains("`endpoint` is no endpoint"), "{ran:?}");
+    assert!(
+        ran.err.contains("`endpoint` is not a valid endpoint"),
+        "{ran:?}"
+    );
 }
 
 /// Without the right to list, what is missing is denied: a lost object would hold its partition for ever.
@@ -545,7 +548,7 @@ fn a_google_store_is_tried_and_its_credentials_are_asked_for() {
         ("service_account_key: 'no json'", "claim_check.store"),
         (
             "base_url: 'no url', service_account_key: '{}'",
-            "`base_url` is no endpoint",
+            "`base_url` is not a valid endpoint",
         ),
     ] {
         let said = doctor(

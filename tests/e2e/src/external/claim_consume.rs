@@ -524,7 +524,7 @@ fn while_the_fallback_topic_takes_nothing_nothing_is_skipped() {
             && metrics.sum("claim_held_partitions", &of) == 1.0)
             .then_some(())
     });
-    sizegate.log_line(&["consumers of the partition wait"]);
+    sizegate.log_line(&["consumers of the partition are waiting"]);
     kafka.alter_topic_config(
         &format!("{}.claim.missing", topic.name),
         &[("max.message.bytes", Some("1000000"))],

@@ -228,7 +228,7 @@ fn with_every_codec_the_ticket_travels_and_the_object_is_what_was_sent() {
         assert_eq!(verdict("offloaded"), 1.0);
         assert_eq!(verdict("refused") + verdict("forwarded"), 0.0);
     }
-    sizegate.log_line(&["values went to the object store", "offload"]);
+    sizegate.log_line(&["values were offloaded to the object store", "offload"]);
     let seen = sizegate.json("/api/v1/claims");
     let topics = seen["topics"].as_array().unwrap();
     assert_eq!(topics.len(), Codec::ALL.len());

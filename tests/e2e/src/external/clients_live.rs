@@ -158,7 +158,10 @@ fn java_3_9_is_freed_at_the_second_refusal_from_splitting_a_batch_into_itself() 
         is_in_log_and_api(&topic);
         let ended = pair().1.log_line(&[&our_text(&topic), "is_loop=true"]);
         assert!(ended.contains("error_code=87"), "{ended}");
-        assert!(ended.contains("The client keeps sending it"), "{ended}");
+        assert!(
+            ended.contains("The client keeps resending the batch"),
+            "{ended}"
+        );
     }
 }
 

@@ -35,7 +35,7 @@ fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may
     let (status, body) = sizegate.get("/readyz");
     assert_eq!(status, 200, "clients are served: {body}");
     let said =
-        "the limits of 1 of 1 topics cannot be read; rules still hold. Grant: kafka-acls.sh ";
+        "the limits of 1 of 1 topics cannot be read; rules still apply. Grant: kafka-acls.sh ";
     for words in ["ready\n", said, acl] {
         assert!(body.contains(words), "{words}: {body}");
     }
@@ -72,7 +72,7 @@ fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may
     let text = refused.text.unwrap_or_default();
     assert!(
         refused.code == 10
-            && text.starts_with("sizegate let ")
+            && text.starts_with("sizegate forwarded a batch ")
             && text.contains("refused_by=broker"),
         "{text}"
     );
@@ -85,7 +85,7 @@ fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may
     // A limit that is not confirmed within 5 s is left to the broker.
     let text = eventually(PATIENCE, "the limit is confirmed", || {
         let text = send(&[1_900; 3]).text.unwrap_or_default();
-        (!text.starts_with("sizegate let ")).then_some(text)
+        (!text.starts_with("sizegate forwarded a batch ")).then_some(text)
     });
     assert!(text.contains("limit_bytes=5000 source=topic"), "{text}");
 }

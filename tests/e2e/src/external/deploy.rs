@@ -187,7 +187,7 @@ fn a_health_check_asks_the_running_proxy_and_says_why_it_is_not_ready() {
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     });
     assert!(
-        said.starts_with("not ready: no broker is reached"),
+        said.starts_with("not ready: no broker is reachable"),
         "{said}"
     );
 }

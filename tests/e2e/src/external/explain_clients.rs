@@ -242,7 +242,7 @@ fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     if text.starts_with("sizegate refused ") {
         return Some(("sizegate", format!("gate {}", field("gate").unwrap())));
     }
-    if text.starts_with("sizegate let ") {
+    if text.starts_with("sizegate forwarded a batch ") {
         return Some(("broker", field("code").unwrap()));
     }
     let what = if text.contains("buffer.memory") {

@@ -183,8 +183,8 @@ fn what_a_dead_letter_topic_cannot_take_is_refused_at_its_main_topic_with_both_n
             json!([{"gate": "batch", "limit_bytes": limit, "source": "family", "name": dlt.name},
                    {"gate": "estimate", "limit_bytes": 983_040, "source": "family", "name": dlt.name}])
         );
-        let line = sizegate.log_line(&["may not fit this member", &main.name]);
-        assert!(line.contains("it lacks 914,124 bytes; raise"), "{line}");
+        let line = sizegate.log_line(&["may be too large for this family member", &main.name]);
+        assert!(line.contains("it is 914,124 bytes short; raise"), "{line}");
         let refusals = sizegate.json(&format!("/api/v1/refusals?topic={}", main.name));
         let refusal = &refusals["refusals"][0];
         assert_eq!(
@@ -229,7 +229,7 @@ fn what_only_warns_leaves_limits_alone_and_says_so() {
         assert_eq!(family(&sizegate, &main.name).unwrap()["alignment"], "warn");
         let mut connection = Connection::open(sizegate.bootstrap());
         assert_eq!(produce(&mut connection, 13, &main, 1_048_588).code, 0);
-        let line = sizegate.log_line(&["may not fit this member", &main.name]);
+        let line = sizegate.log_line(&["may be too large for this family member", &main.name]);
         assert!(line.contains(membership), "{line}");
     }
     let sizegate = Sizegate::start(kafka, "families: {detect: false}");
@@ -299,7 +299,11 @@ fn what_the_writer_of_dead_letters_would_refuse_is_refused_at_the_main_topic_unt
         (&json!(false), &json!(65_563)),
         "the topics fit, the writer does not"
     );
-    let line = sizegate.log_line(&["may not fit this member", &main.name, "its writer takes"]);
+    let line = sizegate.log_line(&[
+        "may be too large for this family member",
+        &main.name,
+        "its producer accepts",
+    ]);
     assert!(
         line.contains("writer_max_request_size") && line.contains("to 1114139"),
         "{line}"
@@ -520,8 +524,8 @@ fn a_dead_letter_without_its_main_topics_compression_is_told_apart() {
     assert_eq!(send(&mut connection, 13, &dlt, fresh(1_000)).code, 0);
     let refused = send(&mut connection, 13, &dlt, note().build());
     let told = format!(
-        "The batch is not compressed (codec=none). Batches on its main topic \"{}\" come with gzip: write here with that \
-         compression.type too, or raise this topic's max.message.bytes.",
+        "The batch is not compressed (codec=none). Batches on its main topic \"{}\" are compressed with gzip: use the \
+         same compression.type for this topic's producer, or raise this topic's max.message.bytes.",
         main.name
     );
     assert!(text(&refused).contains(&told), "{refused:?}");
@@ -529,12 +533,12 @@ fn a_dead_letter_without_its_main_topics_compression_is_told_apart() {
     assert_eq!(
         member["warnings"],
         json!([
-            "its compression.type is lz4, its main topic's is producer",
-            "1 of its batches came uncompressed, and its main topic's come with gzip"
+            "its compression.type is lz4, but its main topic's is producer",
+            "1 of its batches arrived uncompressed, but its main topic's batches use gzip"
         ])
     );
     sizegate.log_line(&[
-        "may not fit this member",
+        "may be too large for this family member",
         &main.name,
         "its compression.type is lz4",
     ]);
@@ -733,6 +737,6 @@ fn what_is_configured_is_told_however_many_families_are_found_by_their_names() {
     let member = format!("{main}-dlt");
     kafka.create_topic(&member, 1, 1, &[]);
     let sizegate = Sizegate::start(kafka, &config(&main, ", alignment: warn"));
-    sizegate.log_line(&["more members fit or do not fit their families"]);
-    sizegate.log_line(&["may not fit", &member, "configured"]);
+    sizegate.log_line(&["the alignment of more family members changed"]);
+    sizegate.log_line(&["may be too large", &member, "configured"]);
 }

@@ -184,7 +184,7 @@ fn batches_above_the_consumers_own_settings_pass_and_are_told_with_the_consumer(
             seen["note"]
                 .as_str()
                 .unwrap()
-                .contains("heap of this consumer")
+                .contains("whole batch in its heap")
         );
         assert_eq!(metric(&sizegate, "fetch_oversized_total", &topic), 1.0);
         let line = sizegate.log_line(&["sizegate::fetch", &topic.name]);

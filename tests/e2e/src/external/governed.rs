@@ -844,7 +844,7 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
         .iter()
         .map(|topic| topic.error_message.as_ref().unwrap().len());
     assert!(texts.sum::<usize>() < 1_000_000);
-    sizegate.log_line(&["more=4900", "told one by one"]);
+    sizegate.log_line(&["more=4900", "logged individually"]);
     // Half a request, and nothing more: others are served meanwhile.
     let mut half = Connection::open(sizegate.bootstrap());
     half.send_bytes(&raw(44, 0, &[0; 4_000])[..2_000]);

@@ -160,7 +160,7 @@ fn a_limit_raised_and_lowered_under_load_is_in_force_within_a_second_of_batches(
                         && response
                             .text
                             .as_deref()
-                            .is_some_and(|text| text.starts_with("sizegate let "));
+                            .is_some_and(|text| text.starts_with("sizegate forwarded a batch "));
                     assert!(
                         is_brokers || is_judged_by(*limit, response),
                         "limit {limit} v{version}: {response:?}"
@@ -399,7 +399,7 @@ fn a_batch_that_grows_when_the_broker_rewrites_it_is_refused_with_our_words() {
             assert_eq!(response.code, 10, "v{version}: {response:?}");
             if version >= 8 {
                 let text = response.text.unwrap();
-                assert!(text.starts_with("sizegate let "), "{text}");
+                assert!(text.starts_with("sizegate forwarded a batch "), "{text}");
                 assert!(text.contains("refused_by=broker code=10"), "{text}");
             }
         }
@@ -417,7 +417,7 @@ fn a_batch_that_grows_when_the_broker_rewrites_it_is_refused_with_our_words() {
             "the broker refused it: the batch of 1 record is ",
             " bytes on the wire (codec=gzip",
             "the topic stores batches uncompressed (compression.type=uncompressed)",
-            "its max.message.bytes of 1,048,588. Send less in one record, or set compression.type=producer",
+            "its max.message.bytes of 1,048,588. Send smaller records, or set compression.type=producer",
             " codec=gzip records=1]",
         ] {
             assert!(text.contains(words), "{words}: {text}");
@@ -453,7 +453,7 @@ fn a_record_too_large_after_decompression_is_refused_with_our_words() {
             assert_eq!(response.code, 87, "{codec} v{version}");
             let text = response.text.unwrap_or_default();
             assert!(
-                text.starts_with("sizegate let ")
+                text.starts_with("sizegate forwarded a batch ")
                     && text.contains("max.decompressed.message.bytes (10,000)"),
                 "{codec} v{version}: {text}"
             );
@@ -505,11 +505,11 @@ fn a_broker_refusal_says_why_sizegate_knew_no_limit() {
     for (yaml, why) in [
         (
             rules.as_str(),
-            "rule \"open\" leaves batches to the broker (batch_bytes: none), and this one is most likely over",
+            "rule \"open\" leaves the batch limit to the broker (batch_bytes: none), and it most likely exceeds",
         ),
         (
             "limits: {batch_bytes: none}",
-            "the default leaves batches to the broker (batch_bytes: none), and this one is most likely over",
+            "the default leaves the batch limit to the broker (batch_bytes: none), and it most likely exceeds",
         ),
     ] {
         let sizegate = Sizegate::start(kafka, yaml);
@@ -517,7 +517,7 @@ fn a_broker_refusal_says_why_sizegate_knew_no_limit() {
         let response = produce(&mut connection, 8, &topic, 1_048_589);
         let text = response.text.unwrap_or_default();
         assert!(
-            response.code == 10 && text.starts_with("sizegate let "),
+            response.code == 10 && text.starts_with("sizegate forwarded a batch "),
             "{text}"
         );
         assert!(text.contains(why), "{text}");

@@ -216,7 +216,7 @@ fn what_cannot_be_written_is_counted_and_delays_nobody() {
         (count("expired") == 20.0).then_some(())
     });
     sizegate.log_line(&[
-        "is not in the topic of refusals.topic",
+        "could not be written to refusals.topic",
         "UNKNOWN_TOPIC_OR_PARTITION",
     ]);
     assert_eq!(count("written"), 0.0);

@@ -107,7 +107,7 @@ fn librdkafka_has_its_own_words_for_every_refusal() {
     // Whoever looks for the text finds it.
     for (topic, _, _) in &topics {
         let whole = if topic.name.starts_with("left") {
-            sizegate.log_line(&["sizegate let", &topic.name])
+            sizegate.log_line(&["sizegate forwarded a batch", &topic.name])
         } else {
             sizegate.log_line(&[&topic.name, "id="]);
             told(sizegate, &topic.name)

@@ -155,8 +155,8 @@ fn a_record_that_fits_its_main_topic_fails_five_times_and_its_dead_letter_blocks
         assert_eq!(metrics.sum("family_gap_bytes", &pair), 65_563.0, "{member}");
         assert_eq!(metrics.sum("family_aligned", &pair), 0.0);
     }
-    let line = sizegate.log_line(&["may not fit", &chain.dead_letters(), "detected"]);
-    assert!(line.contains("it lacks 65,536 bytes; raise"), "{line}");
+    let line = sizegate.log_line(&["may be too large", &chain.dead_letters(), "detected"]);
+    assert!(line.contains("it is 65,536 bytes short; raise"), "{line}");
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
     application.line("it passes", |line| is(line, "sent", LARGE));
     let mut headers = 0;
@@ -220,7 +220,11 @@ fn a_recoverer_at_its_default_is_stuck_between_aligned_topics_until_it_is_raised
     chain.align();
     let sizegate = Sizegate::start(chain.kafka, &watched(&chain.family()));
     known(&sizegate, &chain);
-    sizegate.log_line(&["may not fit", &chain.dead_letters(), "its writer takes"]);
+    sizegate.log_line(&[
+        "may be too large",
+        &chain.dead_letters(),
+        "its producer accepts",
+    ]);
     let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
     application.line("it passes", |line| is(line, "sent", LARGE));
     let refused = said(&application, "refused", LARGE, &chain.dead_letters());
@@ -301,7 +305,7 @@ fn a_dead_letter_written_without_compression_is_the_same_trap_and_has_the_same_w
     assert!(
         text(&refused).contains("The batch is not compressed (codec=none).")
             && text(&refused).contains(&format!(
-                "Batches on its main topic \"{}\" come with gzip: write here with that compression.type too",
+                "Batches on its main topic \"{}\" are compressed with gzip: use the same compression.type for this topic's producer",
                 chain.main
             )),
         "{refused}"

@@ -225,9 +225,9 @@ fn one_port_serves_all_brokers_to_clients_that_say_their_names() {
     Tls::open(&address, "b1.kafka.test", Some("client")).api_versions();
     // A broker that the cluster does not have, and a name that is nobody's: the log says which.
     Tls::open(&address, "b7.kafka.test", Some("client")).fails();
-    sizegate.log_line(&["no broker to talk to", "the cluster has no broker 7"]);
+    sizegate.log_line(&["no broker is reachable", "the cluster has no broker 7"]);
     Tls::open(&address, "b01.kafka.test", Some("client")).fails();
-    sizegate.log_line(&["b01.kafka.test", "is none of the names in listener.sni"]);
+    sizegate.log_line(&["b01.kafka.test", "does not match any name in listener.sni"]);
 }
 
 #[test]
@@ -283,14 +283,14 @@ fn a_client_without_tls_on_a_port_with_tls_is_named_with_what_it_speaks() {
     kafka.send_bytes(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]);
     assert!(kafka.is_closed_within(PATIENCE));
     sizegate.log_line(&[
-        "speaks without TLS",
+        "does not use TLS",
         "protocol=kafka",
         "security.protocol=SSL",
     ]);
     let mut http = Connection::open(sizegate.bootstrap());
     http.send_bytes(b"GET / HTTP/1.1\r\n\r\n");
     assert!(http.is_closed_within(PATIENCE));
-    sizegate.log_line(&["speaks without TLS", "protocol=http"]);
+    sizegate.log_line(&["does not use TLS", "protocol=http"]);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_client_whose_certificate_is_missing_expired_or_a_strangers_is_told_apart_in
     let address = sizegate.bootstrap();
     Tls::open(&address, "localhost", None).fails();
     sizegate.log_line(&[
-        "the client brings no certificate, and listener.tls.client_ca_file asks for one",
+        "the client presented no certificate, but listener.tls.client_ca_file requires one",
     ]);
     Tls::open(&address, "localhost", Some("expired")).fails();
     sizegate.log_line(&["the client's certificate expired", "days ago"]);
@@ -313,8 +313,9 @@ fn a_client_whose_certificate_is_missing_expired_or_a_strangers_is_told_apart_in
         Some("client"),
     )
     .fails();
-    sizegate
-        .log_line(&["the client's certificate is by no authority in listener.tls.client_ca_file"]);
+    sizegate.log_line(&[
+        "the client's certificate is not signed by a CA in listener.tls.client_ca_file",
+    ]);
     fs::remove_dir_all(dir).unwrap();
 }
 
@@ -325,7 +326,7 @@ fn a_client_that_does_not_accept_our_certificate_is_named_in_the_log() {
         .arg("p.max.block.ms", "60000")
         .run_any();
     assert_ne!(output.code, 0, "{output:?}");
-    sizegate.log_line(&["our certificate", "listener.tls.cert_file"]);
+    sizegate.log_line(&["sizegate's certificate", "listener.tls.cert_file"]);
 }
 
 #[test]
@@ -356,7 +357,10 @@ fn a_broker_that_is_reached_in_the_wrong_way_is_named_in_the_log_and_keeps_sizeg
         .start_unready();
     why_not(
         &without_certificate,
-        &["the broker asks for a certificate", "cluster.tls.cert_file"],
+        &[
+            "the broker requires a client certificate",
+            "cluster.tls.cert_file",
+        ],
     );
     let other_name = Sizegate::before(&guarded().tls_bootstrap())
         .cluster(&tls(", server_name: elsewhere.test"))

@@ -91,7 +91,7 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         // Over a limit that was learned a transactional batch is the broker's to judge: it knows the transaction.
         let text = large["text"].as_str().unwrap();
         let judged = format!(
-            "sizegate let {}-0 pass, the broker refused it: ",
+            "sizegate forwarded a batch for {}-0, but the broker refused it: ",
             topic.name
         );
         assert!(text.starts_with(&judged), "{text}");

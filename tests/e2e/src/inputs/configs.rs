@@ -236,12 +236,12 @@ fn an_unspecified_advertised_host_gets_a_warning() {
     for host in ["0.0.0.0", "::"] {
         assert_has(
             &with_host(host).concat(),
-            &format!("advertised_host is `{host}`, which is an address to listen on"),
+            &format!("advertised_host is `{host}`, a wildcard address"),
         );
     }
     assert_has(
         &with_host("LOCALHOST.").concat(),
-        "would be sent to themselves",
+        "would connect to themselves",
     );
     assert_eq!(with_host("proxy.test"), [""; 0]);
 }
@@ -270,6 +270,6 @@ fn ten_thousand_families_load_and_a_circle_through_all_of_them_is_found() {
     );
     assert_has(
         &mistakes(yaml(0)),
-        "families.members[0].main: is a circle: of t0, t1, t2,",
+        "families.members[0].main: forms a cycle: t0, t1, t2,",
     );
 }

@@ -88,7 +88,7 @@ fn what_is_wrong_in_it_is_said_at_its_key() {
     for (text, expected) in [
         (
             RULE.to_owned(),
-            "F:2: rules[0].action: `offload` needs the section `claim_check`: where values go, and what signs their tickets",
+            "F:2: rules[0].action: `offload` needs the section `claim_check`, which configures the object store and the signing keys",
         ),
         (
             "claim_check: {keys: [{id: a, secret: 'a secret of thirty-two bytes, yes'}]}".to_owned(),
@@ -100,12 +100,12 @@ fn what_is_wrong_in_it_is_said_at_its_key() {
             "claim_check: {store: 'http://b', keys: [{id: a, secret: 'a secret of thirty-two bytes, yes'}]}".to_owned(),
             "claim_check.store",
         ),
-        (claim_check("  store_options: {region: x}"), "claim_check.store_options.region: is no option of this store"),
+        (claim_check("  store_options: {region: x}"), "claim_check.store_options.region: is not an option of this store"),
         (claim_check("  fallback: {topic: '{topic}'}"), "claim_check.fallback.topic"),
         (claim_check("  layout: hour"), "`day`, `content` or `event`"),
         (
             format!("{}rules: [{{name: a, topics: [__consumer_offsets], action: offload, offload: {{redeem: false}}}}]", claim_check("")),
-            "rules[0].topics[0]: `__consumer_offsets` is Kafka's own",
+            "rules[0].topics[0]: `__consumer_offsets` is an internal Kafka topic",
         ),
         (
             format!("{}inspection: {{decode: never}}\n{RULE}", claim_check("")),
@@ -113,7 +113,7 @@ fn what_is_wrong_in_it_is_said_at_its_key() {
         ),
         (
             "rules: [{name: a, topics: [t], offload: {above: 64KiB}}]".to_owned(),
-            "rules[0].offload: has no effect beside `action: reject`",
+            "rules[0].offload: has no effect with `action: reject`",
         ),
         (
             format!("{}rules: [{{name: a, topics: [t], action: offload, offload: {{redeem: maybe}}}}]", claim_check("")),

@@ -9,11 +9,11 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
     for (text, expected) in [
         (
             "listener: {frame_bytes: 513MiB}",
-            "F:2: listener.frame_bytes: `513MiB` is more than may be held at once (memory.budget: 512MiB)",
+            "F:2: listener.frame_bytes: `513MiB` exceeds the memory budget (memory.budget: 512MiB)",
         ),
         (
             "memory: {budget: 99MiB}",
-            "F:2: listener.frame_bytes: `100MiB` is more than may be held at once (memory.budget: 99MiB)",
+            "F:2: listener.frame_bytes: `100MiB` exceeds the memory budget (memory.budget: 99MiB)",
         ),
         (
             "rules: [{name: a, topics: [t], limits: {batch_bytes: 101MiB}}]",
@@ -26,12 +26,12 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
         ),
         (
             "rules: [{name: a, topics: [t], topic_config: {max_message_bytes: {min: 2MiB}, segment_bytes: {max: 1MiB}}}]",
-            "F:2: rules[0].topic_config.max_message_bytes.min: `2MiB` is more than a segment may be (segment_bytes.max: \
-             1MiB): a batch must fit a segment",
+            "F:2: rules[0].topic_config.max_message_bytes.min: `2MiB` exceeds the largest allowed segment \
+             (segment_bytes.max: 1MiB): a batch must fit in a segment",
         ),
         (
             "rules: [{name: a, topics: [t], limits: {batch_bytes: 2MiB}, topic_config: {max_message_bytes: {max: 1MiB}}}]",
-            "F:2: rules[0].limits.batch_bytes: `2MiB` is never reached: this rule lets its topics take at most 1MiB \
+            "F:2: rules[0].limits.batch_bytes: `2MiB` is never reached: this rule limits its topics to at most 1MiB \
              (topic_config.max_message_bytes.max)",
         ),
         (
@@ -40,16 +40,16 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
         ),
         (
             "rules: [{name: a, topics: [t], topic_config: {brokers: true}}]",
-            "F:2: rules[0].topic_config: governs nothing: write `max_message_bytes`, `segment_bytes` or `compression_type` \
-             (or remove it)",
+            "F:2: rules[0].topic_config: restricts nothing: write `max_message_bytes`, `segment_bytes` or \
+             `compression_type` (or remove it)",
         ),
         (
             "rules: [{name: a, topics: [t], topic_config: {compression_type: []}}]",
-            "F:2: rules[0].topic_config.compression_type: is an empty list: a topic could have no compression.type at all",
+            "F:2: rules[0].topic_config.compression_type: is an empty list: no compression.type would be allowed",
         ),
         (
             "rules: [{name: a, topics: [t], codecs: {allow: []}}]",
-            "F:2: rules[0].codecs.allow: is an empty list: no large batch could come at all",
+            "F:2: rules[0].codecs.allow: is an empty list: every large batch would be refused",
         ),
         (
             "rules: [{name: a, topics: [t], codecs: {allow: [none, gzip, snappy, lz4, zstd]}}]",
@@ -67,57 +67,57 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
         ),
         (
             "admin: {bind: '127.0.0.1:19092'}",
-            "F:2: admin.bind: `127.0.0.1:19092` is taken by `listener.bind: 127.0.0.1:19092`",
+            "F:2: admin.bind: `127.0.0.1:19092` is already used by `listener.bind: 127.0.0.1:19092`",
         ),
         (
             "admin: {bind: '0.0.0.0:19092'}",
-            "F:2: admin.bind: `0.0.0.0:19092` is taken by `listener.bind: 127.0.0.1:19092`",
+            "F:2: admin.bind: `0.0.0.0:19092` is already used by `listener.bind: 127.0.0.1:19092`",
         ),
         (
             "admin: {bind: '127.0.0.1:19095'}",
-            "F:2: admin.bind: `127.0.0.1:19095` is among the ports of the brokers, 19093 to 19102 (listener.node_ports)",
+            "F:2: admin.bind: `127.0.0.1:19095` overlaps the broker ports, 19093 to 19102 (listener.node_ports)",
         ),
         (
             "listener: {node_ports: {first: 19090}}",
-            "F:2: listener.bind: `127.0.0.1:19092` is among the ports of the brokers, 19090 to 19099 (listener.node_ports)",
+            "F:2: listener.bind: `127.0.0.1:19092` overlaps the broker ports, 19090 to 19099 (listener.node_ports)",
         ),
         (
             "listener: {node_ports: {first: 65530}}",
-            "F:2: listener.node_ports.first: `65530` is too high: 10 brokers (node_ids) would reach port 65539, and the \
-             last is 65535",
+            "F:2: listener.node_ports.first: `65530` is too high: 10 brokers (node_ids) would reach port 65539, but \
+             the highest port is 65535",
         ),
         (
             "listener: {sni: {bootstrap: k, node: 'b{node_id}'}}",
-            "F:2: listener.sni: needs `listener.tls`: brokers are told apart by the name in the client's TLS hello",
+            "F:2: listener.sni: needs `listener.tls`: the broker is selected by the server name in the client's TLS hello",
         ),
         (
             "listener: {tls: {cert_file: DIR/cert.pem, key_file: DIR/key.pem}, node_ports: {first: 1}, sni: {bootstrap: k, \
              node: 'b{node_id}'}}",
-            "F:2: listener.sni: cannot be combined with `node_ports`: write one of the two (sni: one port for all brokers, told apart \
-             by name; node_ports: one port for each)",
+            "F:2: listener.sni: cannot be combined with `node_ports`: write one of the two (sni: one port for all \
+             brokers, selected by host name; node_ports: one port per broker)",
         ),
         (
             "listener: {tls: {cert_file: DIR/cert.pem, key_file: DIR/key.pem}, advertised_host: h, sni: {bootstrap: k, \
              node: 'b{node_id}'}}",
-            "F:2: listener.advertised_host: has no effect beside `sni`, which tells clients `sni.bootstrap` and `sni.node`: \
-             remove it",
+            "F:2: listener.advertised_host: has no effect with `sni`, which advertises `sni.bootstrap` and `sni.node` \
+             to clients: remove it",
         ),
         (
             "rules:\n- {name: a, topics: [t]}\n- {name: a, topics: [u]}",
-            "F:4: rules[1].name: `a` is the name of an earlier rule (F:3): a refusal could not say which",
+            "F:4: rules[1].name: `a` is the name of an earlier rule (F:3): rule names must be unique",
         ),
         (
             "rules:\n- {name: all, topics: ['*']}\n- {name: a, topics: [t, 'u*']}",
-            "F:4: rules[1].topics: never match: the first rule that matches wins, and `all` (F:3) comes first",
+            "F:4: rules[1].topics: can never match: the first matching rule wins, and `all` (F:3) comes first",
         ),
         (
             "rules:\n- {name: a, topics: ['t*', /u+/]}\n- {name: b, topics: [two, uu]}",
-            "F:4: rules[1].topics: never match: the first rule that matches wins, and `a` (F:3) comes first",
+            "F:4: rules[1].topics: can never match: the first matching rule wins, and `a` (F:3) comes first",
         ),
         (
             "rules:\n- {name: some, topics: ['*'], clients: {client_ids: [c]}}\n- {name: same, topics: [t], clients: \
              {client_ids: [c]}}",
-            "F:4: rules[1].topics: never match: the first rule that matches wins, and `some` (F:3) comes first",
+            "F:4: rules[1].topics: can never match: the first matching rule wins, and `some` (F:3) comes first",
         ),
         (
             "families: {members: [{main: a, retry: [a]}]}",
@@ -125,13 +125,13 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
         ),
         (
             "families:\n  members:\n  - {main: a, retry: [b]}\n  - {main: a, dead_letter: [c]}",
-            "F:5: families.members[1].main: `a` has a family already (F:4)",
+            "F:5: families.members[1].main: `a` already has a family (F:4)",
         ),
         (
             "families: {members: [{main: a, dead_letter: [a-dlt]}]}\nrules: [{name: r, topics: ['*-dlt'], limits: \
              {record_bytes: 64KiB}}]",
-            "F:2: families.members[0].dead_letter[0]: rule `r` gives `a-dlt` record_bytes: 64KiB, and families.headroom \
-             (64KiB) leaves nothing of it for `a`",
+            "F:2: families.members[0].dead_letter[0]: rule `r` gives `a-dlt` record_bytes: 64KiB, which leaves \
+             nothing after families.headroom (64KiB) for `a`",
         ),
     ] {
         refused(text, &[expected]);
@@ -186,8 +186,8 @@ fn a_limit_that_needs_a_decode_contradicts_never() {
 fn families_in_a_circle_are_refused_as_far_as_names_tell() {
     let of = |along: &str| {
         format!(
-            "is a circle: of {along} each has the next among its retry and dead-letter topics, and would have to take less \
-             than it; say which is the main topic"
+            "forms a cycle: {along}. Each topic has the next as a retry or dead-letter topic, so it would need a \
+             lower limit than the next; choose one main topic"
         )
     };
     for (members, at, along) in [
@@ -235,8 +235,8 @@ fn a_writer_that_leaves_nothing_or_needs_a_decode_contradicts() {
     };
     let nothing = |writer: &str| {
         format!(
-            "`{writer}` leaves nothing for `a` once families.headroom (2MiB) is taken off: what does the producer take that \
-             writes its retries and dead letters? (`none`: it is known to be enough)"
+            "`{writer}` leaves nothing for `a` after families.headroom (2MiB) is subtracted: use the max.request.size \
+             of the producer that writes its retries and dead letters, or `none` if that is known to be large enough"
         )
     };
     refused(
@@ -266,8 +266,8 @@ fn a_writer_that_leaves_nothing_or_needs_a_decode_contradicts() {
         &never.replace("WRITER", ""),
         &[
             "F:3: families.members[0].writer_max_request_size: needs compressed batches to be decoded, but \
-           `inspection.decode` is `never`: write `when_needed`, or `none` here, where the producer of retries and dead \
-           letters is known to take enough",
+           `inspection.decode` is `never`: write `when_needed` there, or `none` here if the max.request.size of the \
+           producer of retries and dead letters is known to be large enough",
         ],
     );
     with(&never.replace("WRITER", ", writer_max_request_size: none"));
@@ -278,8 +278,8 @@ fn an_acknowledgement_names_a_finding_and_a_reason() {
     refused(
         "ignore:\n- {finding: override_above_broker}\n- {reason: because}\n",
         &[
-            "F:3: ignore[0].reason: is missing: why it is accepted: whoever reads it next will ask",
-            "F:4: ignore[1].finding: is missing: which finding of `check --cluster` is acknowledged, such as \
+            "F:3: ignore[0].reason: is missing: explain why the finding is acceptable",
+            "F:4: ignore[1].finding: is missing: name the `check --cluster` finding to ignore, such as \
              `override_above_broker`",
         ],
     );
@@ -309,7 +309,7 @@ fn tls_and_sasl_are_whole_or_a_mistake() {
             sasl(""),
             vec![
                 "F:1: cluster.admin.sasl.mechanism: is missing: `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`",
-                "F:1: cluster.admin.sasl.username: is missing: the control plane's user",
+                "F:1: cluster.admin.sasl.username: is missing: set the user name for the control plane",
                 "F:1: cluster.admin.sasl.password: is missing: write `password_file: FILE`, or `password: ${VARIABLE}` to \
                  take it from the environment",
             ],
@@ -342,11 +342,15 @@ fn tls_and_sasl_are_whole_or_a_mistake() {
         ),
         (
             tls("cert_file: DIR/cert.pem"),
-            vec!["F:1: cluster.tls.key_file: is missing: the certificate's private key, PEM"],
+            vec![
+                "F:1: cluster.tls.key_file: is missing: set the path of the certificate's private key (PEM)",
+            ],
         ),
         (
             tls("key_file: DIR/key.pem"),
-            vec!["F:1: cluster.tls.cert_file: is missing: the certificate chain, PEM"],
+            vec![
+                "F:1: cluster.tls.cert_file: is missing: set the path of the certificate chain (PEM)",
+            ],
         ),
         (
             tls("ca_file: DIR/none"),
@@ -365,8 +369,8 @@ fn tls_and_sasl_are_whole_or_a_mistake() {
         (
             listener("client_ca_file: DIR/cert.pem"),
             vec![
-                "F:2: listener.tls.cert_file: is missing: the certificate chain, PEM",
-                "F:2: listener.tls.key_file: is missing: the certificate's private key, PEM",
+                "F:2: listener.tls.cert_file: is missing: set the path of the certificate chain (PEM)",
+                "F:2: listener.tls.key_file: is missing: set the path of the certificate's private key (PEM)",
             ],
         ),
     ] {
@@ -383,9 +387,9 @@ fn sni_is_whole_or_a_mistake() {
         &format!("{tls}  sni: {{advertised_port: 0}}\n"),
         &[
             "F:4: listener.sni.advertised_port: `0` is not a whole number from 1 to 65,535",
-            "F:4: listener.sni.bootstrap: is missing: the name in clients' `bootstrap.servers`, such as \
-             `kafka.example.com`",
-            "F:4: listener.sni.node: is missing: brokers' names for clients, such as `b{node_id}.kafka.example.com`",
+            "F:4: listener.sni.bootstrap: is missing: set the host name that clients use in `bootstrap.servers`, such \
+             as `kafka.example.com`",
+            "F:4: listener.sni.node: is missing: set the host names that clients use for brokers, such as `b{node_id}.kafka.example.com`",
         ],
     );
     for node in [
@@ -397,7 +401,7 @@ fn sni_is_whole_or_a_mistake() {
         refused(
             &format!("{tls}  sni: {{bootstrap: k, node: '{node}'}}\n"),
             &[&format!(
-                "F:4: listener.sni.node: `{node}` is not a host name in which {{node_id}} stands once, such as \
+                "F:4: listener.sni.node: `{node}` is not a host name that contains {{node_id}} once, such as \
                  `b{{node_id}}.kafka.example.com`"
             )],
         );
@@ -420,8 +424,8 @@ fn advice_is_given_on_what_is_most_likely_not_meant() {
         (
             "listener: {bind: '0.0.0.0:19092'}",
             vec![
-                "listener.advertised_host is `localhost`, but listener.bind is `0.0.0.0:19092`: clients on other machines \
-                  would be sent to themselves",
+                "listener.advertised_host is `localhost`, but listener.bind is `0.0.0.0:19092`: clients on other \
+                  machines would connect to themselves",
             ],
         ),
         (
@@ -431,9 +435,10 @@ fn advice_is_given_on_what_is_most_likely_not_meant() {
         (
             "rules: [{name: a, topics: [t], limits: {batch_bytes: 64KiB}}]",
             vec![
-                "rule `a` has batch_bytes 64KiB: librdkafka, franz-go, kafka-go and sarama gather up to about 1 MiB in a \
-                  batch and lose all of it when it is refused; use record_bytes, and set the client's own size limit \
-                  (librdkafka: message.max.bytes) or action: offload so that a large record does not fail its batch",
+                "rule `a` has batch_bytes 64KiB: librdkafka, franz-go, kafka-go and sarama build batches of up to \
+                  about 1 MiB and lose the whole batch when it is refused; use record_bytes, and set the client's own \
+                  size limit (librdkafka: message.max.bytes) or action: offload so that a large record does not fail \
+                  its batch",
             ],
         ),
         ("limits: {batch_bytes: 1MiB}", vec![]),

@@ -155,8 +155,8 @@ fn mistakes_of_the_environment_and_the_command_line_name_the_variable_and_the_fl
         (
             "SIZEGATE__LISTENER__BNID",
             "x",
-            "SIZEGATE__LISTENER__BNID: listener.bnid: unknown key; did you mean `bind`? Keys allowed in it: bind, \
-             advertised_host, node_ports, sni, tls, frame_bytes, max_connections, idle_timeout",
+            "SIZEGATE__LISTENER__BNID: listener.bnid: unknown key; did you mean `bind`? Keys allowed in this section: \
+             bind, advertised_host, node_ports, sni, tls, frame_bytes, max_connections, idle_timeout",
         ),
         (
             "SIZEGATE__RULES__1__ACTION",
@@ -177,24 +177,24 @@ fn mistakes_of_the_environment_and_the_command_line_name_the_variable_and_the_fl
         (
             "SIZEGATE__LISTNER__BIND",
             "1",
-            "SIZEGATE__LISTNER__BIND: listner: unknown key; did you mean `listener`? Keys allowed at the top: cluster, \
-             listener, mode, limits, rules, families, ignore, claim_check, near_limit, memory, inspection, admin, \
-             refusals, telemetry",
+            "SIZEGATE__LISTNER__BIND: listner: unknown key; did you mean `listener`? Keys allowed at the top level: \
+             cluster, listener, mode, limits, rules, families, ignore, claim_check, near_limit, memory, inspection, \
+             admin, refusals, telemetry",
         ),
         (
             "SIZEGATE__LISTENER____BIND",
             "x",
-            "SIZEGATE__LISTENER____BIND: is not the name of a key: sections and keys are joined by two underscores",
+            "SIZEGATE__LISTENER____BIND: is not a valid key name: separate sections and keys with two underscores",
         ),
         (
             "SIZEGATE__RULES[999999999]",
             "x",
-            "SIZEGATE__RULES[999999999]: is not the name of a key: sections and keys are joined by two underscores",
+            "SIZEGATE__RULES[999999999]: is not a valid key name: separate sections and keys with two underscores",
         ),
         (
             "SIZEGATE__LISTENER",
             "x",
-            "SIZEGATE__LISTENER: listener: is a single value, not a section with keys of its own (bind, advertised_host, \
+            "SIZEGATE__LISTENER: listener: is a single value, not a section with nested keys (bind, advertised_host, \
              node_ports, sni, tls, frame_bytes, max_connections, idle_timeout)",
         ),
         (
@@ -245,7 +245,7 @@ fn variables_are_replaced_in_values_of_the_file_once() {
         "mode: ${NOT_SET}\nnear_limit: ${\n",
         &[
             "F:2: mode: names the environment variable `NOT_SET`, which is not set",
-            "F:3: near_limit: opens `${` without a `}`; write `$${` for the two characters themselves",
+            "F:3: near_limit: opens `${` without a `}`; write `$${` for a literal `${`",
         ],
     );
 }

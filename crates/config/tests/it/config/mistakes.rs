@@ -9,14 +9,14 @@ fn unknown_and_doubled_keys_are_refused_with_the_nearest_known() {
         "listner: {}\nbatch_bytes: 5\nlistener.bind: x\nwhatever: 1\nrules[0]: 1\n",
         &[
             &format!(
-                "F:2: listner: unknown key; did you mean `listener`? Keys allowed at the top: {top}"
+                "F:2: listner: unknown key; did you mean `listener`? Keys allowed at the top level: {top}"
             ),
             &format!(
-                "F:3: batch_bytes: unknown key; did you mean `limits.batch_bytes`? Keys allowed at the top: {top}"
+                "F:3: batch_bytes: unknown key; did you mean `limits.batch_bytes`? Keys allowed at the top level: {top}"
             ),
             "F:4: listener.bind: unknown key; sections are nested: write `bind:` on a line of its own under `listener:`",
-            &format!("F:5: whatever: unknown key; keys allowed at the top: {top}"),
-            &format!("F:6: rules[0]: unknown key; keys allowed at the top: {top}"),
+            &format!("F:5: whatever: unknown key; keys allowed at the top level: {top}"),
+            &format!("F:6: rules[0]: unknown key; keys allowed at the top level: {top}"),
         ],
     );
     refused(
@@ -35,9 +35,9 @@ fn clients_of_a_rule_are_names_globs_or_expressions_and_never_nobody() {
          - {name: c, topics: [v], clients: {principals: [/(/], softwares: [x]}}\n",
         &[
             "F:3: rules[0].clients: names no clients: write `client_ids`, `principals` or `software` (or remove it)",
-            "F:4: rules[1].clients.client_ids: is an empty list: the rule would be for no client",
-            "F:5: rules[2].clients.softwares: unknown key; did you mean `software`? Keys allowed in it: client_ids, \
-             principals, software",
+            "F:4: rules[1].clients.client_ids: is an empty list: the rule would match no client",
+            "F:5: rules[2].clients.softwares: unknown key; did you mean `software`? Keys allowed in this section: \
+             client_ids, principals, software",
             "F:5: rules[2].clients.principals[0]: `/(/` is not a name (`checkout`), a glob (`checkout-*`) or a regular \
              expression (`/checkout-[0-9]+/`): unclosed group",
         ],
@@ -49,7 +49,7 @@ fn a_misspelt_key_is_not_missing_too() {
     assert_eq!(
         load("cluster: {bootstrap_server: [b:1]}\n").expect_err("misspelt"),
         [
-            "F:1: cluster.bootstrap_server: unknown key; did you mean `bootstrap_servers`? Keys allowed in it: \
+            "F:1: cluster.bootstrap_server: unknown key; did you mean `bootstrap_servers`? Keys allowed in this section: \
           bootstrap_servers, tls, admin"
         ]
     );
@@ -62,13 +62,13 @@ fn values_of_the_wrong_kind_say_what_is_allowed() {
          families: {members: [orders, {main: a, retry: [[b]]}]}\n",
         &[
             "F:2: mode: is a section, not `enforce` or `observe`",
-            "F:3: limits: is a list, not a section with keys of its own (batch_bytes, uncompressed_bytes, record_bytes, \
+            "F:3: limits: is a list, not a section with nested keys (batch_bytes, uncompressed_bytes, record_bytes, \
              estimate_bytes, key_bytes, value_bytes, headers_bytes, ratio)",
-            "F:4: near_limit: is empty: write a share above 0 and at most 1, such as `0.8`, or remove the key",
+            "F:4: near_limit: is empty: write a fraction above 0 and at most 1, such as `0.8`, or remove the key",
             "F:5: rules: is a section, not a list",
             "F:6: admin.bind: is a list, not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or \
              `[::]:19092`",
-            "F:7: families.members[0]: is a single value, not a section with keys of its own (main, retry, dead_letter, \
+            "F:7: families.members[0]: is a single value, not a section with nested keys (main, retry, dead_letter, \
              alignment, writer_max_request_size)",
             "F:7: families.members[1].retry[0]: is a list, not a topic (`orders-dlt`, `{main}-dlt`), a glob \
              (`{main}-retry-*`) or a regular expression (`/{main}-retry-[0-9]+/`)",
@@ -77,9 +77,9 @@ fn values_of_the_wrong_kind_say_what_is_allowed() {
     refused(
         "cluster_tls:\nlistener:\n  tls:\n",
         &[
-            "F:2: cluster_tls: unknown key; keys allowed at the top: cluster, listener, mode, limits, rules, families, ignore, \
-             claim_check, near_limit, memory, inspection, admin, refusals, telemetry",
-            "F:4: listener.tls: is empty: write a section with keys of its own (cert_file, key_file, client_ca_file), or \
+            "F:2: cluster_tls: unknown key; keys allowed at the top level: cluster, listener, mode, limits, rules, \
+             families, ignore, claim_check, near_limit, memory, inspection, admin, refusals, telemetry",
+            "F:4: listener.tls: is empty: write a section with nested keys (cert_file, key_file, client_ca_file), or \
              remove the key",
         ],
     );
@@ -90,15 +90,15 @@ fn impossible_values_say_what_is_allowed() {
     let least_1 = "a size of at least 1 byte (`65536`, `64KiB`, `1MiB`, `1MB`)";
     let at_least =
         |bytes: &str| format!("a size of at least {bytes} bytes (`65536`, `64KiB`, `1MiB`, `1MB`)");
-    let time = "a time of 100ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)";
+    let time = "a duration of 100ms to 365d, with its unit (`500ms`, `30s`, `10m`, `1h`)";
     let frame = "a size of 1,024 to 2,147,483,647 bytes (`65536`, `64KiB`, `1MiB`, `1MB`)";
     let topic =
         "a topic (`orders`), a glob (`orders.*`) or a regular expression (`/orders-[0-9]+/`)";
     let cases: Vec<(&str, &str, String)> = vec![
         ("mode: enforced", "mode", "`enforced` is not `enforce` or `observe`".into()),
-        ("near_limit: 0", "near_limit", "`0` is not a share above 0 and at most 1, such as `0.8`".into()),
-        ("near_limit: 1.1", "near_limit", "`1.1` is not a share above 0 and at most 1, such as `0.8`".into()),
-        ("near_limit: NaN", "near_limit", "`NaN` is not a share above 0 and at most 1, such as `0.8`".into()),
+        ("near_limit: 0", "near_limit", "`0` is not a fraction above 0 and at most 1, such as `0.8`".into()),
+        ("near_limit: 1.1", "near_limit", "`1.1` is not a fraction above 0 and at most 1, such as `0.8`".into()),
+        ("near_limit: NaN", "near_limit", "`NaN` is not a fraction above 0 and at most 1, such as `0.8`".into()),
         ("memory: {budget: 1KiB}", "memory.budget", format!("`1KiB` is not {}", at_least("1,048,576"))),
         ("limits: {batch_bytes: 0}", "limits.batch_bytes", format!("`0` is not `inherit`, `none` or {}", at_least("68"))),
         ("limits: {batch_bytes: 67}", "limits.batch_bytes", format!("`67` is not `inherit`, `none` or {}", at_least("68"))),
@@ -112,14 +112,14 @@ fn impossible_values_say_what_is_allowed() {
         ("limits: {key_bytes: 0}", "limits.key_bytes", format!("`0` is not `none` or {}", least_1)),
         ("limits: {value_bytes: 0}", "limits.value_bytes", format!("`0` is not `none` or {}", least_1)),
         ("limits: {headers_bytes: 0}", "limits.headers_bytes", format!("`0` is not `none` or {}", least_1)),
-        ("rules: [{name: limits, topics: [a]}]", "rules[0].name", "`limits` is not a name of 1 to 100 letters, digits, `.`, `_` and `-`: `limits` is what holds where no rule does".into()),
-        ("limits: {ratio: 1}", "limits.ratio", "`1` is not `none` or a number above 1, such as `100`: how many times its wire bytes a batch may hold".into()),
+        ("rules: [{name: limits, topics: [a]}]", "rules[0].name", "`limits` is not a name of 1 to 100 letters, digits, `.`, `_` and `-`: the name `limits` is reserved for the default limits".into()),
+        ("limits: {ratio: 1}", "limits.ratio", "`1` is not `none` or a number above 1, such as `100` (the maximum ratio of a batch's uncompressed size to its wire size)".into()),
         ("listener: {bind: 'localhost:19092'}", "listener.bind", "`localhost:19092` is not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`".into()),
-        ("listener: {bind: '127.0.0.1:0'}", "listener.bind", "`127.0.0.1:0` is not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`: a port is 1 to 65535".into()),
+        ("listener: {bind: '127.0.0.1:0'}", "listener.bind", "`127.0.0.1:0` is not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`: the port must be between 1 and 65535".into()),
         ("listener: {node_ports: {first: 0}}", "listener.node_ports.first", "`0` is not a whole number from 1 to 65,535".into()),
         ("listener: {advertised_host: 'kafka:9092'}", "listener.advertised_host", "`kafka:9092` is not a host name or an IP address, without a port".into()),
         ("listener: {node_ports: {first: 65536}}", "listener.node_ports.first", "`65536` is not a whole number from 1 to 65,535".into()),
-        ("listener: {node_ports: {node_ids: 9-0}}", "listener.node_ports.node_ids[0]", "`9-0` is not a broker id or a range of them, such as `0-9` or `0-9,1001-1003`: it ends before it begins".into()),
+        ("listener: {node_ports: {node_ids: 9-0}}", "listener.node_ports.node_ids[0]", "`9-0` is not a broker id or a range of them, such as `0-9` or `0-9,1001-1003`: the range ends before it begins".into()),
         ("listener: {node_ports: {node_ids: [-1]}}", "listener.node_ports.node_ids[0]", "`-1` is not a broker id or a range of them, such as `0-9` or `0-9,1001-1003`".into()),
         ("listener: {node_ports: {node_ids: []}}", "listener.node_ports.node_ids", "is an empty list: no broker would have a port".into()),
         ("listener: {node_ports: {node_ids: '0-4,3-9'}}", "listener.node_ports.node_ids", "names broker 3 twice".into()),
@@ -139,16 +139,16 @@ fn impossible_values_say_what_is_allowed() {
         ("families: {headroom: -1}", "families.headroom", "`-1` is not a size (`65536`, `64KiB`, `1MiB`, `1MB`)".into()),
         ("families: {members: [{main: a, retry: [b], alignment: strict}]}", "families.members[0].alignment", "`strict` is not `enforce` or `warn`".into()),
         ("families: {members: [{main: a}]}", "families.members[0]", "has no members: write `retry` or `dead_letter` (or both)".into()),
-        ("families: {members: [{retry: [b]}]}", "families.members[0].main", "is missing: the topic whose retry and dead-letter topics these are".into()),
+        ("families: {members: [{retry: [b]}]}", "families.members[0].main", "is missing: name the family's main topic".into()),
         ("rules: [{name: a b, topics: [t]}]", "rules[0].name", "`a b` is not a name of 1 to 100 letters, digits, `.`, `_` and `-`".into()),
-        ("rules: [{topics: [t]}]", "rules[0].name", "is missing: every refusal by this rule names it".into()),
-        ("rules: [{name: a}]", "rules[0].topics", "is missing: the topics it is for, such as `topics: [orders, \"orders.*\"]`".into()),
-        ("rules: [{name: a, topics: []}]", "rules[0].topics", "is an empty list: the rule would be for no topic".into()),
+        ("rules: [{topics: [t]}]", "rules[0].name", "is missing: every rule needs a name, which appears in its refusals".into()),
+        ("rules: [{name: a}]", "rules[0].topics", "is missing: list the topics that the rule applies to, such as `topics: [orders, \"orders.*\"]`".into()),
+        ("rules: [{name: a, topics: []}]", "rules[0].topics", "is an empty list: the rule would match no topic".into()),
         ("rules: [{name: a, topics: [/(/]}]", "rules[0].topics[0]", format!("`/(/` is not {topic}: unclosed group")),
-        ("rules: [{name: a, topics: ['a[bc]*']}]", "rules[0].topics[0]", format!("`a[bc]*` is not {topic}: a topic's name has no `[`")),
+        ("rules: [{name: a, topics: ['a[bc]*']}]", "rules[0].topics[0]", format!("`a[bc]*` is not {topic}: a topic name cannot contain `[`")),
         ("rules: [{name: a, topics: [t], action: drop}]", "rules[0].action", "`drop` is not `reject`, `observe`, `offload` or `redeem`".into()),
         ("rules: [{name: a, topics: [t], error_code: 10}]", "rules[0].error_code", "`10` is not `auto`, `MESSAGE_TOO_LARGE`, `POLICY_VIOLATION` or `INVALID_RECORD`".into()),
-        ("rules: [{name: a, topics: [t], remedy: \"two\\nlines\"}]", "rules[0].remedy", "`two\\nlines` is not one line of text of 1 to 512 bytes".into()),
+        ("rules: [{name: a, topics: [t], remedy: \"two\\nlines\"}]", "rules[0].remedy", "`two\\nlines` is not a single line of text of 1 to 512 bytes".into()),
     ];
     for (text, key, expected) in cases {
         refused(text, &[&format!("F:2: {key}: {expected}")]);
@@ -169,11 +169,11 @@ fn what_is_not_yaml_as_we_take_it_is_refused_with_its_line() {
         ("a: &x [*x]\n", "F:2: holds an alias inside its own anchor"),
         (
             "a: !!str 1\n",
-            "F:2: holds a YAML tag (`!…`), which means nothing here",
+            "F:2: contains a YAML tag (`!…`), which is not supported",
         ),
         (
             "---\nmode: observe\n",
-            "F:3: a second document begins here: one file is one document",
+            "F:3: a second document begins here: the file must contain only one YAML document",
         ),
         ("[a]: 1\n", "F:2: a key must be a plain word"),
     ] {
@@ -184,7 +184,7 @@ fn what_is_not_yaml_as_we_take_it_is_refused_with_its_line() {
     }
     assert_eq!(
         load("just text").expect_err("text"),
-        ["F:1: must hold keys, such as `cluster:`"]
+        ["F:1: must contain keys, such as `cluster:`"]
     );
     let deep = format!("a: {}", "[".repeat(100_000));
     let mistakes = load(&deep).expect_err("too deep");

@@ -46,7 +46,7 @@ fn first_batch_fails(recover: fn(&mut Replica, &StoreLink, &Bucket)) {
             .arg("values", SIZES.map(|size| size.to_string()).join(","))
             .arg("together", true)
             .spawn();
-        proxy.log_line(&["refused with code 19", &topic.name]);
+        proxy.log_line(&["refused with NOT_ENOUGH_REPLICAS (19)", &topic.name]);
         recover(&mut proxy, &link, &bucket);
         let output = running.finish();
         for record in 0..SIZES.len() {
@@ -89,7 +89,7 @@ fn a_transaction_whose_first_batch_fails_commits_in_order() {
         .arg("topic", &topic.name)
         .arg("pad", 100_000)
         .spawn();
-    proxy.log_line(&["refused with code 19", &topic.name]);
+    proxy.log_line(&["refused with NOT_ENOUGH_REPLICAS (19)", &topic.name]);
     link.set(Condition::Up);
     assert_eq!(running.finish().only("transaction", "commit")["ok"], true);
     let consumed = Program::python("originals.py")

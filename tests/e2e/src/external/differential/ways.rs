@@ -278,7 +278,8 @@ fn without_our_text(responses: &[Response], version: i16, case: &str) -> Vec<Res
         if response.code == 10 && version >= 8 {
             let text = response.text.take().unwrap_or_default();
             assert!(
-                text.starts_with("sizegate refused ") || text.starts_with("sizegate let "),
+                text.starts_with("sizegate refused ")
+                    || text.starts_with("sizegate forwarded a batch "),
                 "{case}: {response:?}: {text}"
             );
         }

@@ -13,7 +13,7 @@ fn with_certificates() -> Folder {
 #[test]
 fn a_damaged_key_file_is_described() {
     let folder = with_certificates();
-    let one_line = "is on one line: PEM needs its line ends";
+    let one_line = "is on one line: PEM needs its line breaks";
     for (damage, expected) in [
         ("tr '\\n' ' '", one_line),
         ("awk '{printf \"%s\\\\n\", $0}'", one_line),
@@ -59,7 +59,7 @@ fn other_formats_are_named_and_the_advised_commands_convert_them() {
             "binary (DER)",
             false,
         ),
-        ("base64 < server.key > FILE", "PEM encoded in base64", false),
+        ("base64 < server.key > FILE", "is base64-encoded PEM", false),
         (&format!("{keystore} -out FILE"), "a PKCS#12 keystore", true),
         (
             &format!(
@@ -90,7 +90,7 @@ fn a_key_must_belong_to_the_first_certificate() {
     let folder = with_certificates();
     assert_has(
         &folder.rejected(listener("server.pem", "ca.key")),
-        "F:5: listener.tls.key_file: the key is not that of the first certificate in `server.pem`",
+        "F:5: listener.tls.key_file: the key does not match the first certificate in `server.pem`",
     );
     folder.shell("cat ca.pem server.pem > reversed.pem; cat server.pem ca.pem > chain.pem");
     let error = folder.rejected(listener("reversed.pem", "server.key"));

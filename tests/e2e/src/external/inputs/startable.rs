@@ -54,7 +54,10 @@ fn check_and_run_reject_the_same_configurations() {
             claim_check(&format!("store: file://{}/claims", folder.path("ca.pem"))),
             "F:3: claim_check.store: ",
         ),
-        (s3("endpoint: '127.0.0.1:1'"), "`endpoint` is no endpoint"),
+        (
+            s3("endpoint: '127.0.0.1:1'"),
+            "`endpoint` is not a valid endpoint",
+        ),
         (
             s3("endpoint: 'http://127.0.0.1:1', allow_http: perhaps"),
             "F:3: claim_check.store: ",
