@@ -43,41 +43,46 @@ pub const USAGE: u8 = 64;
 
 /// A Kafka proxy that enforces message size policy and explains every refusal.
 ///
-/// Clients point bootstrap.servers at it. It measures what they produce, refuses what is over a limit with an
-/// error that names the gate, the numbers and the remedy, and forwards the rest byte for byte.
+/// Point your clients' bootstrap.servers at sizegate. It measures the records they produce and refuses those that
+/// exceed a limit, with an error that states the gate, the size, the limit and the remedy. Other records are forwarded
+/// unchanged.
 #[derive(Debug, Parser)]
 #[command(name = "sizegate", version = version::LINE, arg_required_else_help = true, max_term_width = 100)]
 #[command(after_help = "\
 Example:
   sizegate run --bootstrap-servers localhost:9092
 
-Exit codes: 0 fine, 1 findings, 2 could not do it, 64 bad config or usage.")]
+Exit codes:
+  0   Success
+  1   Problems were found
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct Cli {
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What can be asked.
+/// The commands of `sizegate`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run the proxy
     Run(run::RunArgs),
-    /// Say what is wrong with a config, or what it means; with --cluster, what does not go together
+    /// Validate the configuration; with --cluster, also check it against the live cluster
     Check(check::CheckArgs),
-    /// Suggest limits from what was measured
+    /// Suggest limits from the sizes that a proxy has measured
     Suggest(suggest::SuggestArgs),
-    /// Raise the limits of retry and dead-letter topics to what their main topics need
+    /// Raise the limits of retry and dead-letter topics to fit their main topics
     Align(align::AlignArgs),
-    /// Say which limits a topic has, and who would refuse a record of given sizes
+    /// Show a topic's limits and predict whether a record would be refused
     Explain(explain::ExplainArgs),
-    /// Look at the claim check: its store, its tickets and objects, what it costs
+    /// Inspect and maintain the claim check's tickets and object store
     Claim(claim::ClaimArgs),
-    /// Climb the size ladder on your own cluster: who refuses what, through the proxy and past it
+    /// Send test records around each limit and report which layer refuses them
     Probe(probe::ProbeArgs),
-    /// Judge what is stored in topics by a config, as if it were produced now
+    /// Check the records already stored in topics against the configured limits
     Scan(scan::ScanArgs),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completions(completions::CompletionsArgs),
 }
 
@@ -125,19 +130,20 @@ impl Cli {
     }
 }
 
-/// Where the configuration comes from; the same for every command that needs one.
+/// The configuration arguments that most commands share.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ConfigArgs {
-    /// The config file (YAML). Without one the defaults hold
+    /// Path of the YAML configuration file; defaults apply if omitted
     #[arg(
+        short,
         long,
         value_name = "FILE",
         env = CONFIG_VARIABLE,
         hide_env_values = true
     )]
     pub config: Option<PathBuf>,
-    /// The Kafka brokers, comma-separated; over `cluster.bootstrap_servers` in the config file
-    #[arg(long, value_name = "HOST:PORT,…")]
+    /// Comma-separated Kafka broker addresses; overrides cluster.bootstrap_servers
+    #[arg(long, visible_alias = "bootstrap-server", value_name = "HOST:PORT,…")]
     pub bootstrap_servers: Option<String>,
 }
 
@@ -226,8 +232,8 @@ fn cannot_print(error: &std::io::Error) -> ExitCode {
 /// Prints configuration errors to standard error, one per line.
 fn print_config_errors(errors: &ConfigErrors) {
     let count = errors.mistakes().len();
-    let mistakes = if count == 1 { "mistake" } else { "mistakes" };
-    eprintln!("{errors}\nsizegate: {count} {mistakes} in the configuration");
+    let noun = if count == 1 { "error" } else { "errors" };
+    eprintln!("{errors}\nsizegate: {count} {noun} in the configuration");
 }
 
 /// Reports an error as JSON on standard output if `is_json`, and as text on standard error otherwise.

@@ -118,7 +118,7 @@ async fn serve(
     let server = server.start(start)?;
     log_startup(&config.load(), admin_address);
     notify.ready(&format!(
-        "listening; the page is at http://{admin_address}/"
+        "listening; the status page is at http://{admin_address}/"
     ));
 
     wait_for_termination(signals.terminate, signals.interrupt).await;
@@ -126,7 +126,7 @@ async fn serve(
     tracing::info!(
         target: "sizegate::run",
         sessions = server.sessions().len(),
-        "going down: answering what is in flight"
+        "shutting down: draining in-flight requests"
     );
     // The admin server keeps answering while the proxy drains.
     server.shutdown(options.drain_timeout).await;

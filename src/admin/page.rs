@@ -53,52 +53,53 @@ const FILES: [(&str, &str, &str); 22] = [
 
 /// The endpoints that the page lists: path and description.
 const PATHS: [(&str, &str); 14] = [
-    ("/metrics", "everything that is counted, for Prometheus"),
-    ("/livez", "the process answers"),
-    ("/readyz", "clients can be served, or why not"),
+    ("/metrics", "Prometheus metrics"),
+    ("/livez", "Liveness check"),
+    (
+        "/readyz",
+        "Readiness check, with the reasons if the proxy is not ready",
+    ),
     (
         "/api/v1/status",
-        "how the process fares, as at the top of this page; ?peers=1: its replicas too, here and where counts are",
+        "Status of this process. Add ?peers=1 here, or to an endpoint with counts, to include the other replicas",
     ),
     (
         "/api/v1/topics",
-        "topics, their limits in force and where these come from, the last and the largest sizes; ?topic=",
+        "Topics with their effective limits, the source of each limit, and the latest and largest sizes. Filter: \
+         ?topic=",
     ),
-    (
-        "/api/v1/sizes?topic=",
-        "how the sizes on one topic are distributed",
-    ),
+    ("/api/v1/sizes?topic=", "Size distribution of one topic"),
     (
         "/api/v1/refusals",
-        "the last 1,000 refusals with their full text; ?topic=, ?gate=, ?id=, ?limit=",
+        "The last 1,000 refusals with their full messages. Filters: ?topic=, ?gate=, ?id=, ?limit=",
     ),
     (
         "/api/v1/refusals/recent",
-        "the last hour's refusals by topic, gate and client, minute by minute",
+        "Refusals per minute over the last hour, by topic, gate and client",
     ),
     (
         "/api/v1/families",
-        "main topics with their retry and dead-letter topics, and whether their limits fit",
+        "Main topics, their retry and dead-letter topics, and whether their limits are aligned",
     ),
     (
         "/api/v1/clients",
-        "connected clients by client library and version",
+        "Connected clients by library and version",
     ),
     (
         "/api/v1/lingering",
-        "producers whose large records wait for linger.ms although nothing can join them",
+        "Producers whose large records wait for linger.ms although their batch is already full",
     ),
     (
         "/api/v1/fetch",
-        "batches larger than consumers asked for, and consumers stuck at a large batch",
+        "Batches that exceed a consumer's fetch size, and consumers stuck at a large batch",
     ),
     (
         "/api/v1/claims",
-        "values in the object store: by topic, and how the store fares",
+        "Offloaded values by topic, and the health of the object store",
     ),
     (
         "/api/v1/config",
-        "the configuration in force, secrets hidden",
+        "The effective configuration, with secrets redacted",
     ),
 ];
 
@@ -135,7 +136,7 @@ pub(super) async fn file(Path(name): Path<String>) -> Response {
         Some((_, media_type, content)) => {
             ([(header::CONTENT_TYPE, *media_type)], *content).into_response()
         }
-        None => (StatusCode::NOT_FOUND, "the page has no such file\n").into_response(),
+        None => (StatusCode::NOT_FOUND, "file not found\n").into_response(),
     }
 }
 

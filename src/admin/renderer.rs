@@ -43,14 +43,14 @@ pub(super) struct RenderError;
 
 impl RenderError {
     pub(super) fn because(error: impl std::fmt::Display) -> Self {
-        tracing::error!(target: "sizegate::admin::renderer", %error, "an admin request could not be answered");
+        tracing::error!(target: "sizegate::admin::renderer", %error, "failed to handle an admin request");
         Self
     }
 }
 
 impl IntoResponse for RenderError {
     fn into_response(self) -> Response {
-        let text = "this could not be answered; the log says why\n";
+        let text = "internal error; see the log for details\n";
         (StatusCode::INTERNAL_SERVER_ERROR, text).into_response()
     }
 }

@@ -121,7 +121,7 @@ impl Replicas {
             responses.push(PeerResponse {
                 address: format!("{left_out} more addresses"),
                 instance: None,
-                body: Err(format!("not asked: at most {MAX_PEERS} are")),
+                body: Err(format!("not queried: the maximum is {MAX_PEERS} peers")),
             });
         }
         let targets = targets.into_iter().take(MAX_PEERS);
@@ -165,7 +165,7 @@ impl Replicas {
             Ok(Err(error)) => (None, PeerResponse::failed(address, describe(&error))),
             Err(_) => (
                 None,
-                PeerResponse::failed(address, "it could not be asked".to_owned()),
+                PeerResponse::failed(address, "the request to the peer failed".to_owned()),
             ),
         }
     }
@@ -212,9 +212,9 @@ async fn addresses(peer: HostPort) -> (HostPort, Result<Vec<SocketAddr>, String>
     let lookup = tokio::net::lookup_host((peer.host.as_str(), peer.port));
     let found = match tokio::time::timeout(PEER_TIMEOUT, lookup).await {
         Ok(Ok(found)) => Ok(found.collect()),
-        Ok(Err(error)) => Err(format!("its name is not found: {error}")),
+        Ok(Err(error)) => Err(format!("DNS lookup failed: {error}")),
         Err(_) => Err(format!(
-            "its name is not found within {} s",
+            "DNS lookup timed out after {} s",
             PEER_TIMEOUT.as_secs()
         )),
     };
@@ -229,10 +229,11 @@ fn sanitize(text: &str) -> String {
 fn body_of(response: HttpResponse) -> Result<String, String> {
     match response.status {
         200 => Ok(response.body),
-        401 => Err(
-            "it answers 401 Unauthorized: all replicas need the same admin.token_file".to_owned(),
-        ),
-        _ => Err(format!("it answers `{}`", sanitize(&response.status_line))),
+        401 => Err("401 Unauthorized: all replicas need the same admin.token_file".to_owned()),
+        _ => Err(format!(
+            "unexpected response `{}`",
+            sanitize(&response.status_line)
+        )),
     }
 }
 
@@ -242,7 +243,7 @@ fn no_response() -> String {
 
 fn describe(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::FileTooLarge => format!("it answers more than {MAX_RESPONSE_BYTES} bytes"),
+        io::ErrorKind::FileTooLarge => format!("the response exceeds {MAX_RESPONSE_BYTES} bytes"),
         _ => error.to_string(),
     }
 }
@@ -319,7 +320,7 @@ fn parse_and_merge(
         }
         let body = body.and_then(|body| match serde_json::from_str::<IgnoredAny>(&body) {
             Ok(_) => Ok(body),
-            Err(_) => Err("it answers no JSON".to_owned()),
+            Err(_) => Err("the response is not valid JSON".to_owned()),
         });
         let error = body.as_ref().err();
         statuses.push(json!({"instance": name, "address": address, "error": error}));

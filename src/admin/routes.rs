@@ -111,7 +111,7 @@ async fn reject_foreign_hosts(request: Request, next: Next) -> Response {
     }
     json_error(
         StatusCode::MISDIRECTED_REQUEST,
-        "the admin server listens on loopback and answers to localhost and to addresses only (the Host header)".to_owned(),
+        "the admin server listens on loopback, so the Host header must be localhost or an IP address".to_owned(),
     )
 }
 
@@ -170,7 +170,10 @@ async fn ready(State(state): State<AdminState>) -> (StatusCode, String) {
     let readiness = (state.ready)();
     if readiness.is_ready() {
         let notes = (state.notes)();
-        let notes: String = notes.iter().map(|note| format!("but {note}\n")).collect();
+        let notes: String = notes
+            .iter()
+            .map(|note| format!("warning: {note}\n"))
+            .collect();
         return (StatusCode::OK, format!("ready\n{notes}"));
     }
     let body = format!("not ready: {}\n", readiness.why_not.join("; "));
@@ -195,7 +198,7 @@ async fn metrics(
         Some(Some(wanted)) => wanted,
         Some(None) => {
             let known: Vec<_> = Histograms::ALL.iter().map(|word| word.label()).collect();
-            let error = format!("histograms is none of {}", known.join(", "));
+            let error = format!("histograms must be one of {}", known.join(", "));
             return json_error(StatusCode::BAD_REQUEST, error);
         }
     };
@@ -295,13 +298,13 @@ impl RefusalsQuery {
         let gate = non_empty(self.gate).map(|gate| {
             Gate::from_label(&gate).ok_or_else(|| {
                 let known: Vec<_> = Gate::ALL.iter().map(|gate| gate.label()).collect();
-                format!("gate is none of {}", known.join(", "))
+                format!("gate must be one of {}", known.join(", "))
             })
         });
         let limit = non_empty(self.limit).map(|limit| {
             limit
                 .parse()
-                .map_err(|_| "limit is not a number of refusals".to_owned())
+                .map_err(|_| "limit must be a non-negative integer".to_owned())
         });
         Ok(RefusalQuery {
             topic: non_empty(self.topic),
@@ -401,7 +404,7 @@ async fn explain(
 
 /// Responds with 404, as JSON for API paths.
 async fn not_found(uri: Uri) -> Response {
-    const NOT_FOUND_TEXT: &str = "nothing here; / lists what there is";
+    const NOT_FOUND_TEXT: &str = "not found; see / for a list of endpoints";
     if uri.path() == "/api" || uri.path().starts_with("/api/") {
         return json_error(StatusCode::NOT_FOUND, NOT_FOUND_TEXT.to_owned());
     }

@@ -83,7 +83,7 @@ async fn accept(listener: TcpListener, router: Router, shutdown: CancellationTok
                     && let Some(oldest) = open.pop_front()
                 {
                     oldest.abort();
-                    tracing::debug!(target: "sizegate::admin::server", "an admin connection was closed: its place was needed");
+                    tracing::debug!(target: "sizegate::admin::server", "closed the oldest admin connection because the connection limit was reached");
                 }
                 let served = serve_request(
                     stream,
@@ -96,7 +96,7 @@ async fn accept(listener: TcpListener, router: Router, shutdown: CancellationTok
                         .await
                         .is_err()
                     {
-                        tracing::debug!(target: "sizegate::admin::server", "an admin connection took too long and was closed");
+                        tracing::debug!(target: "sizegate::admin::server", "closed an admin connection that timed out");
                     }
                 });
                 open.push_back(connection.abort_handle());
@@ -151,6 +151,6 @@ async fn serve_request(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(target: "sizegate::admin::server", %error, "an admin connection broke");
+        tracing::debug!(target: "sizegate::admin::server", %error, "an admin connection failed");
     }
 }

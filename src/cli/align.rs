@@ -23,28 +23,31 @@ const READ_BACK_INTERVAL: std::time::Duration = std::time::Duration::from_millis
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate align --config sizegate.yaml
-  sizegate align --config sizegate.yaml --ceiling 16MiB --apply
+  sizegate align -c sizegate.yaml
+  sizegate align --ceiling 16MiB --apply -c sizegate.yaml
 
-Without --apply nothing is changed. Limits are only ever raised.
+Without --apply, this is a dry run. Limits are raised but never lowered.
 
-Exit codes: 0 aligned (or made so), 1 changes are planned, or held back by the ceiling,
-2 could not do it, 64 bad config or usage.")]
+Exit codes:
+  0   All families are aligned, or the changes were applied
+  1   Changes are planned, or some topics cannot be aligned (see --ceiling)
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct AlignArgs {
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Make the changes
+    /// Apply the changes instead of only listing them
     #[arg(long)]
     pub apply: bool,
-    /// Raise nothing above this
+    /// Do not raise any limit above this size
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size)]
     pub ceiling: Option<u64>,
-    /// Align the families too that are known by their topics' names alone
+    /// Also align families that were detected from topic names
     #[arg(long)]
     pub detected: bool,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -58,7 +61,8 @@ enum AlignError {
     #[error("nothing was changed: {why}{grant}")]
     Refused { why: String, grant: String },
     #[error(
-        "the broker stopped answering, so what was changed is not known; run it again without --apply: {0}"
+        "lost the connection to the broker, so it is unknown which changes were applied; run the command without \
+         --apply to see what remains: {0}"
     )]
     ConnectionLost(CallError),
 }
@@ -89,8 +93,8 @@ pub fn run(args: AlignArgs) -> ExitCode {
     match result {
         Ok(outcome) if !outcome.circles.is_empty() => {
             let error = format!(
-                "the configuration's families are in a circle, so nothing can align them: {}; say in families.members \
-                 which is the main topic",
+                "cannot align the configured families because they form a cycle: {}; specify the main topic in \
+                 families.members",
                 outcome.circles.join("; ")
             );
             super::fail(args.output == Format::Json, USAGE, &error)
@@ -267,13 +271,13 @@ impl Applied {
         let plan = &self.plan;
         if plan.changes.is_empty() && !self.is_held_back() && !self.is_incomplete() {
             text.push_str(if plan.detected.is_empty() {
-                "Every family is aligned: nothing to do.\n"
+                "All families are aligned. No changes are needed.\n"
             } else {
                 "No configured family needs a change.\n"
             });
         }
         if !plan.changes.is_empty() {
-            let mut rows = vec![row(["TOPIC", "KEY", "FROM", "TO", "IN FORCE", "REASON"])];
+            let mut rows = vec![row(["TOPIC", "KEY", "FROM", "TO", "CURRENT", "REASON"])];
             for (at, change) in plan.changes.iter().enumerate() {
                 let in_force = match &self.in_force {
                     None => "planned".to_owned(),
@@ -297,7 +301,7 @@ impl Applied {
         for change in &plan.above_ceiling {
             let _ = writeln!(
                 text,
-                "held back by the ceiling: {} needs {} {} (has {}): {}",
+                "blocked by --ceiling: {} needs {} {} (currently {}): {}",
                 change.topic,
                 change.key,
                 grouped(change.to),
@@ -308,27 +312,28 @@ impl Applied {
         if !plan.detected.is_empty() {
             let _ = writeln!(
                 text,
-                "not planned, because they are known by their names alone (--detected does it): {}",
+                "skipped because these families were only detected from topic names (use --detected to include them): \
+                 {}",
                 plan.detected.join(", ")
             );
         }
         if !plan.inline.is_empty() {
             let _ = writeln!(
                 text,
-                "not planned, because their main topic offloads and whoever writes them has the originals, of any size (a rule \
-                 with action: offload for them mends it): {}",
+                "skipped because the main topic offloads, so these topics receive original values of any size (add a \
+                 rule with action: offload for them): {}",
                 plan.inline.join(", ")
             );
         }
         if self.is_incomplete() {
             let _ = writeln!(
                 text,
-                "not planned, because a limit could not be read: {}",
+                "skipped because a limit could not be read: {}",
                 plan.unread.join(", ")
             );
         }
         for unseen in &self.unseen {
-            let _ = writeln!(text, "not seen: {}", unseen.what);
+            let _ = writeln!(text, "incomplete: {}", unseen.what);
             if let Some(grant) = &unseen.grant {
                 let _ = writeln!(text, "  grant: {grant}");
             }
@@ -342,7 +347,7 @@ impl Applied {
                 .collect();
             let _ = writeln!(
                 text,
-                "Nothing was changed at {}; --apply makes these changes.",
+                "Dry run: nothing was changed on {}. Use --apply to make these changes.",
                 servers.join(",")
             );
         }

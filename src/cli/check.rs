@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use sizegate_config::{
-    Advertise, Clients, Config, ConfigErrors, FamilyConfig, Ignore, Limits, NamePattern, Rule,
-    TopicPattern, size_text,
+    Advertise, ClaimCheck, Clients, Config, ConfigErrors, FamilyConfig, Ignore, Limits,
+    NamePattern, Redeem, Rule, TopicPattern, duration_text, size_text,
 };
 use sizegate_protocol::text::{row, table};
 
@@ -25,60 +25,64 @@ const CLIENTS_COLUMN: usize = 2;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate check --config sizegate.yaml
-  sizegate check --config sizegate.yaml --output json | jq .mistakes
-  sizegate check --config sizegate.yaml --cluster
-  sizegate check --config sizegate.yaml --cluster --fail-on error --output json
-  sizegate check --config sizegate.yaml --cluster --ignore override_above_broker:orders
-  sizegate check --config sizegate.yaml --ready
+  sizegate check -c sizegate.yaml
+  sizegate check -c sizegate.yaml --output json | jq .mistakes
+  sizegate check -c sizegate.yaml --cluster
+  sizegate check -c sizegate.yaml --cluster --fail-on error --output json
+  sizegate check -c sizegate.yaml --cluster --ignore override_above_broker
+  sizegate check -c sizegate.yaml --ready
 
-Exit codes: 0 fine, 64 mistakes (each with its file, line, key and what is allowed).
-With --cluster also 1 findings, 2 the cluster could not be read, or not all of it.
-With --ready: 0 ready, 1 not ready (and why not), 2 no response.")]
+Each configuration error is reported with its file, line, key and allowed values.
+
+Exit codes:
+  0   The configuration is valid (--ready: the proxy is ready)
+  1   --cluster reported findings (--ready: the proxy is not ready)
+  2   --cluster could not read the whole cluster (--ready: no response)
+  64  Invalid configuration or usage")]
 pub struct CheckArgs {
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Compare it with the live cluster too: limits, families, brokers' settings
+    /// Also check the live cluster's topic limits, families and broker settings
     #[arg(long)]
     pub cluster: bool,
-    /// The least severe findings that make the exit code 1
+    /// Lowest severity that causes exit code 1
     #[arg(long, value_name = "SEVERITY", value_enum, default_value_t = FailOn::Warning, requires = "cluster")]
     pub fail_on: FailOn,
-    /// Acknowledge a finding, about one topic (a name, a glob, a /regex/) or all; `ignore` in the config does it
-    /// with a reason
+    /// Ignore a finding for all topics, or for those that match TOPIC (a name, glob or /regex/). To record a reason,
+    /// use `ignore` in the configuration instead
     #[arg(long, value_name = "FINDING[:TOPIC]", value_parser = sizegate_config::parse_ignore, requires = "cluster")]
     pub ignore: Vec<Ignore>,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
-    /// Ask the running proxy instead whether it is ready (its /readyz, over loopback): for health checks
+    /// Query the running proxy's /readyz endpoint instead, for use in health checks
     #[arg(long, conflicts_with_all = ["cluster", "fail_on", "ignore"])]
     pub ready: bool,
 }
 
-/// How findings are written.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people
+    /// Human-readable text
     Table,
-    /// One JSON object
+    /// A single JSON object
     Json,
 }
 
-/// Which findings make the exit code 1.
+/// The lowest severity that causes exit code 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum FailOn {
-    /// All
+    /// Warnings and errors
     Warning,
-    /// Errors alone
+    /// Errors only
     Error,
 }
 
 /// Checks the configuration.
 pub fn run(args: CheckArgs) -> ExitCode {
     if args.ready && args.output == Format::Json {
-        let text = "--ready prints one line of text: leave --output out";
+        let text = "--ready prints one line of text and cannot be combined with --output json";
         eprintln!("sizegate: {text}");
         return super::fail(true, USAGE, text);
     }
@@ -97,7 +101,7 @@ pub fn run(args: CheckArgs) -> ExitCode {
             cluster::run(&config, args.fail_on, output)
         }
         (Ok(config), Format::Table) => {
-            print(&format!("{name} is fine.\n\n{}", summary(&config)));
+            print(&format!("{name} is valid.\n\n{}", summary(&config)));
             ExitCode::from(FINE)
         }
         (Ok(config), Format::Json) => {
@@ -185,6 +189,16 @@ pub fn summary(config: &Config) -> String {
         text.push('\n');
         text.push_str(&table(&families));
     }
+    if let Some(claim_check) = &config.claim_check {
+        text.push('\n');
+        text.push_str(&table(&claim_check_rows(claim_check)));
+    }
+    let offloads: Vec<_> = config.rules.iter().filter_map(offload_row).collect();
+    if !offloads.is_empty() {
+        let header = row(["RULE", "OFFLOAD ABOVE", "ON STORE FAILURE", "REDEEM FOR"]);
+        text.push('\n');
+        text.push_str(&table(&[vec![header], offloads].concat()));
+    }
     for advice in advice(config) {
         let _ = write!(text, "\nadvice: {advice}\n");
     }
@@ -240,6 +254,55 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             &size_text(u64::from(config.listener.frame_bytes)),
         ]),
     ]
+}
+
+/// Lists the `claim_check` settings. Store options and keys appear by name only, because their values may be secrets.
+fn claim_check_rows(claim: &ClaimCheck) -> Vec<Vec<String>> {
+    let options: Vec<&str> = claim
+        .store_options
+        .iter()
+        .map(|option| option.key.as_str())
+        .collect();
+    let options = if options.is_empty() {
+        "-".to_owned()
+    } else {
+        format!("{} (values hidden)", options.join(", "))
+    };
+    let mut keys: Vec<String> = claim.keys.iter().map(|key| key.id.clone()).collect();
+    if let Some(signing) = keys.first_mut() {
+        signing.push_str(" (signs new tickets)");
+    }
+    let fallback = format!(
+        "topic={} on_missing={} on_corrupt={}",
+        claim.fallback.topic,
+        claim.fallback.on_missing.label(),
+        claim.fallback.on_corrupt.label()
+    );
+    vec![
+        row(["claim_check.store", &claim.store.to_string()]),
+        row(["claim_check.store_options", &options]),
+        row(["claim_check.keys", &keys.join(", ")]),
+        row(["claim_check.layout", claim.layout.label()]),
+        row(["claim_check.retention", &duration_text(claim.retention)]),
+        row(["claim_check.grace", &duration_text(claim.grace)]),
+        row(["claim_check.fallback", &fallback]),
+    ]
+}
+
+/// Returns the claim-check settings of a rule that offloads or redeems.
+fn offload_row(rule: &Rule) -> Option<Vec<String>> {
+    let redeem = match &rule.offload.as_ref()?.redeem {
+        Redeem::All => "all consumers".to_owned(),
+        Redeem::Nobody => "no consumers".to_owned(),
+        Redeem::Clients(matching) => clients(matching),
+    };
+    let (above, on_failure) = rule.offloading().map_or(("-".to_owned(), "-"), |offload| {
+        (
+            size_text(offload.above_bytes),
+            offload.on_store_failure.label(),
+        )
+    });
+    Some(row([&rule.name, &above, on_failure, &redeem]))
 }
 
 fn rule_row(rule: &Rule, base: &Limits) -> Vec<String> {

@@ -40,49 +40,55 @@ use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, open_store, print};
     arg_required_else_help = true,
     after_help = "\
 Example:
-  sizegate claim doctor --config sizegate.yaml
+  sizegate claim doctor -c sizegate.yaml
 
-Exit codes: 0 fine, 1 findings, 2 could not do it, 64 bad config or usage."
+To generate a secret for claim_check.keys, run `openssl rand -base64 32`.
+
+Exit codes:
+  0   Success
+  1   Problems were found
+  2   The command could not be completed
+  64  Invalid configuration or usage"
 )]
 pub struct ClaimArgs {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: ClaimCommand,
 }
 
-/// What can be asked of the claim check.
+/// The subcommands of `claim`.
 #[derive(Debug, Subcommand)]
 pub enum ClaimCommand {
-    /// Try the store, and say whether topics, keys and retention go together with it
+    /// Test the object store, and check topics, keys and retention
     Doctor(doctor::DoctorArgs),
-    /// Show one record's ticket, who signed it, and whether its object is there
+    /// Show a record's ticket, its signing key and the state of its object
     Inspect(tickets::InspectArgs),
-    /// Write one record's original value to standard output or a file
+    /// Write a record's original value to standard output or a file
     Redeem(tickets::RedeemArgs),
-    /// Look at every ticket's object: is it there, as long as it should be, with the right checksum
+    /// Verify the existence, size and checksum of every ticket's object
     Verify(verify::VerifyArgs),
-    /// Find objects that no ticket names
+    /// List objects that no ticket references
     Orphans(orphans::OrphansArgs),
-    /// Put objects that no ticket names into the trash, and remove those that have lain there
+    /// Move unreferenced objects to the trash, and delete expired trash
     Gc(gc::GcArgs),
-    /// Show what lies in fallback topics, and why
+    /// List the records in fallback topics and why they are there
     Fallback(fallback::FallbackArgs),
-    /// Bring back records from the fallback topic whose objects are there again
+    /// Republish records from a fallback topic after their objects are restored
     Redrive(redrive::RedriveArgs),
-    /// Compare how long objects are kept with how long topics keep their tickets
+    /// Check that objects are retained longer than their tickets
     RetentionCheck(retention::RetentionArgs),
-    /// Compute what values cost in Kafka, and what with tickets in their place
+    /// Estimate storage and cost with and without the claim check
     Capacity(capacity::CapacityArgs),
 }
 
-/// What every command that looks at a store or a cluster takes.
+/// The arguments shared by the subcommands that access the store or the cluster.
 #[derive(Debug, Args)]
 pub struct Common {
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -121,8 +127,8 @@ impl ClaimContext<'_> {
     /// Returns the store namespace of the cluster that `reader` is connected to.
     fn namespace(&self, reader: &TopicReader) -> Result<Namespace, String> {
         let cluster = reader.cluster_id();
-        let cluster =
-            cluster.ok_or("the cluster does not tell its id, which objects' keys begin with")?;
+        let cluster = cluster
+            .ok_or("the cluster does not report its id, which is needed to build object keys")?;
         Ok(Namespace::new(&self.claim.store.to_string(), cluster))
     }
 }
@@ -131,7 +137,8 @@ impl ClaimContext<'_> {
 async fn cluster_namespace(store: &str, cluster: &Cluster) -> Result<Namespace, String> {
     let id = cluster.read_cluster_id().await;
     let id = id.map_err(|error| format!("the cluster could not be read: {error}"))?;
-    let id = id.ok_or("the cluster does not tell its id, which objects' keys begin with")?;
+    let id =
+        id.ok_or("the cluster does not report its id, which is needed to build object keys")?;
     Ok(Namespace::new(store, &id))
 }
 
@@ -146,8 +153,7 @@ fn with_context(
         Err(errors) => return super::fail_on_config_errors(is_json, &errors),
     };
     let Some(claim) = &config.claim_check else {
-        let error =
-            "the configuration has no claim_check: where values go, and what signs their tickets";
+        let error = "the configuration has no claim_check section; add one with the object store and the signing keys";
         return super::fail(is_json, USAGE, error);
     };
     let keys = match claim.signing_keys() {

@@ -11,9 +11,11 @@ use super::{Cli, FINE, print};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
-  sizegate completions bash > ~/.local/share/bash-completion/completions/sizegate")]
+  sizegate completions bash > /etc/bash_completion.d/sizegate
+
+To install the script for one user, write it to ~/.local/share/bash-completion/completions/sizegate.")]
 pub struct CompletionsArgs {
-    /// The shell to print a script for
+    /// Shell to generate the script for
     pub shell: Shell,
 }
 

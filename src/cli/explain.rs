@@ -24,68 +24,74 @@ use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, fail, fail_on_config_erro
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate explain orders --config sizegate.yaml
-  sizegate explain orders --bootstrap-servers localhost:9092 --value-bytes 2000000
-  sizegate explain orders --config sizegate.yaml --value-bytes 1880000 --compressed-bytes 513774
-  sizegate explain orders --config f.yaml --value-bytes 2000000 --max-request-size 1000000
-  sizegate explain orders --config f.yaml --value-bytes 1000000 --client librdkafka
-  sizegate explain orders --config sizegate.yaml --value-file order.json --compression zstd
-  sizegate explain orders --config sizegate.yaml --value-bytes 2000000 --client connect
-  sizegate explain orders --config sizegate.yaml --set max.message.bytes=20971520
+  sizegate explain orders -c sizegate.yaml
+  sizegate explain orders --bootstrap-servers localhost:9092 --value-bytes 2MiB
+  sizegate explain orders --value-bytes 1880000 --compressed-bytes 513774
+  sizegate explain orders --value-bytes 2000000 --max-request-size 1000000
+  sizegate explain orders --value-bytes 1000000 --client librdkafka
+  sizegate explain orders --value-file order.json --compression zstd
+  sizegate explain orders --value-bytes 2000000 --client connect
+  sizegate explain orders --set max.message.bytes=20971520
 
-Exit codes: 0 it passes (or only the limits were asked for), 1 someone refuses it, 2 the topic's
-limits could not be read, 64 bad config or usage.")]
+Examples without -c or --bootstrap-servers assume that SIZEGATE_CONFIG is set.
+
+Exit codes:
+  0   The record or change is accepted, or only the limits were requested
+  1   The client, the proxy or the broker would refuse it
+  2   The topic's limits could not be read
+  64  Invalid configuration or usage")]
 pub struct ExplainArgs {
-    /// The topic
+    /// Topic name
     #[arg(value_name = "TOPIC")]
     pub topic: String,
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Bytes of the record's value; null if not given
+    /// Size of the record's value; the value is null if omitted
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub value_bytes: Option<u64>,
-    /// The record's value itself: its size, and with --compression what the codec makes of it
+    /// File that contains the record's value, to measure its size and, with --compression, its compressed size
     #[arg(long, value_name = "FILE", conflicts_with = "value_bytes")]
     pub value_file: Option<PathBuf>,
-    /// The record's key itself
+    /// File that contains the record's key
     #[arg(long, value_name = "FILE", conflicts_with = "key_bytes")]
     pub key_file: Option<PathBuf>,
-    /// Compress these files as the producer would; another library's encoder may differ by a few percent
+    /// Compress the files as a producer would; a client's own encoder may differ by a few percent
     #[arg(long, value_name = "CODEC", value_parser = PossibleValuesParser::new(codec_names()), conflicts_with = "compressed_bytes", requires = "value_file")]
     pub compression: Option<String>,
-    /// Bytes of the record's key; null if not given
+    /// Size of the record's key; the key is null if omitted
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub key_bytes: Option<u64>,
-    /// Bytes of all header names and values
+    /// Total size of all header names and values
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub headers_bytes: Option<u64>,
-    /// How many headers share these bytes; 1 if not given
+    /// Number of headers that make up --headers-bytes; defaults to 1
     #[arg(long, value_name = "N")]
     pub headers: Option<u32>,
-    /// The batch as it travels compressed, its 61-byte header included; not compressed if not given
+    /// Size of the compressed batch, including its 61-byte header; the batch is uncompressed if omitted
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub compressed_bytes: Option<u64>,
-    /// The producer's max.request.size, or its like in another client; the client's default if not given
+    /// The producer's max.request.size or equivalent setting; defaults to the client's default
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub max_request_size: Option<u64>,
-    /// A Java producer's buffer.memory; its default, 33554432, if not given
+    /// The Java producer's buffer.memory; defaults to 33554432
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub buffer_memory: Option<u64>,
-    /// The client library; java if not given
+    /// Client library; defaults to java
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(sizegate_policy::explain::client_names()))]
     pub client: Option<String>,
-    /// The producer's client.id, which travels in each request; the client's default if not given
+    /// The producer's client.id, which counts towards the request size; defaults to the client's default
     #[arg(long, value_name = "ID")]
     pub client_id: Option<String>,
-    /// Records of these sizes in one batch; 1 if not given
+    /// Number of such records in the batch; defaults to 1
     #[arg(long, value_name = "N")]
     pub records: Option<u32>,
-    /// Whether this config of the topic may be set, and what it would do to families; more than once
+    /// Predict whether this topic configuration change would be allowed. Write values as Kafka expects them: plain
+    /// numbers without units. An empty value removes the override. May be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -216,7 +222,7 @@ fn validate(question: &Question) -> Result<(), String> {
     ] {
         if is_given && !has_record {
             return Err(format!(
-                "{flag} says nothing without a record: give --value-bytes, --key-bytes or --headers-bytes"
+                "{flag} requires a record size: add --value-bytes, --key-bytes or --headers-bytes"
             ));
         }
     }

@@ -19,6 +19,7 @@ use sizegate_config::{Advertise, ClientTls, Config, HostPort};
 use sizegate_net::Connector;
 use sizegate_protocol::error_code::error_name;
 use sizegate_protocol::text::{grouped, row, table};
+use sizegate_protocol::vocabulary::Gate;
 use sizegate_proxy::Shared;
 
 use self::ladder::Step;
@@ -30,39 +31,46 @@ use crate::run::with_learned;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate probe --config sizegate.yaml
-  sizegate probe --like orders --config sizegate.yaml
-  sizegate probe orders-test --config sizegate.yaml --through kafka.example:9092 --ca-file ca.pem
-  sizegate probe --config sizegate.yaml --output json
+  sizegate probe -c sizegate.yaml
+  sizegate probe --like orders -c sizegate.yaml
+  sizegate probe --output json -c sizegate.yaml
+  sizegate probe test --through proxy:9092 --ca-file ca.pem -c sizegate.yaml
 
-Without TOPIC, a scratch topic `sizegate-probe-…` is created and deleted afterwards. With --like it has the limits and the rule of that topic.
+Each test record is sent twice: through the running proxy and directly to the broker. Test records have the header \
+`sizegate-probe`.
 
-With TOPIC, up to a few dozen records are written to that topic and stay there. If it is not empty, probe asks for confirmation on a terminal and warns otherwise. Probe records have the header `sizegate-probe`.
+Without TOPIC, the command creates a scratch topic named `sizegate-probe-…` and deletes it afterwards. With TOPIC, \
+up to a few dozen records are written to that topic and remain there. If the topic is not empty, the command asks \
+for confirmation on a terminal and prints a warning otherwise.
 
-The principal of cluster.admin needs Create and Delete on the scratch topic and DescribeConfigs on the topic in --like, or Write on TOPIC.
+The cluster.admin principal needs Create and Delete on the scratch topic and DescribeConfigs on the --like topic, or \
+Write on TOPIC.
 
-Exit codes: 0 the ladder was climbed, 2 it could not be, 64 bad config or usage.")]
+Exit codes:
+  0   The probe completed
+  2   The probe could not be completed
+  64  Invalid configuration or usage")]
 pub struct ProbeArgs {
-    /// The topic to write to; one of its own if not given
+    /// Existing topic to write to; a scratch topic is used if omitted
     #[arg(value_name = "TOPIC")]
     pub topic: Option<String>,
-    /// Give the scratch topic the limits and the rule of this topic, which is not written to
+    /// Give the scratch topic the limits and rule of this topic, without writing to it
     #[arg(long, value_name = "TOPIC", conflicts_with = "topic")]
     pub like: Option<String>,
     /// Write to a TOPIC that is not empty without asking for confirmation
     #[arg(long, requires = "topic")]
     pub yes: bool,
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// The running proxy; where listener.bind says if not given
+    /// Address of the running proxy; defaults to listener.bind
     #[arg(long, value_name = "HOST:PORT")]
     pub through: Option<String>,
-    /// What its certificate is signed by, where listener.tls is set; the platform's authorities if not given
+    /// CA certificate that verifies the proxy if listener.tls is set; defaults to the system trust store
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -216,7 +224,7 @@ async fn send_steps(
         let through = match shared.cluster.probe(name, &batch).await {
             Ok(response) => SendOutcome::Response(response),
             Err(error) if results.is_empty() => {
-                return Err(format!("the proxy is not reached: {error}"));
+                return Err(format!("cannot reach the proxy: {error}"));
             }
             Err(error) => SendOutcome::Unreachable(error.to_string()),
         };
@@ -245,7 +253,7 @@ impl SendOutcome {
             Self::Response(response) => {
                 let text = response.text.as_deref().unwrap_or_default();
                 // The response may come from any release, and only its text identifies the sender. A text that starts
-                // with "sizegate let" explains a refusal by the broker.
+                // with "sizegate forwarded" (earlier releases: "sizegate let") explains a refusal by the broker.
                 if text.starts_with("sizegate refused ") || text.starts_with("sizegate: ") {
                     "sizegate"
                 } else {
@@ -255,13 +263,32 @@ impl SendOutcome {
         }
     }
 
+    /// Describes the outcome for the table. The refusing gate may differ from the one under test if its limit is lower.
+    fn summary(&self) -> String {
+        match (self.refused_by(), self.gate()) {
+            ("nobody", _) => "accepted".to_owned(),
+            ("unreachable", _) => "unreachable".to_owned(),
+            ("sizegate", Some(gate)) => format!("refused by sizegate (gate {gate})"),
+            (layer, _) => format!("refused by {layer}"),
+        }
+    }
+
+    /// Returns the gate in the bracketed fields at the end of a refusal message.
+    fn gate(&self) -> Option<Gate> {
+        let Self::Response(response) = self else {
+            return None;
+        };
+        let (_, fields) = response.text.as_deref()?.rsplit_once("[gate=")?;
+        Gate::from_label(fields.split([' ', ']']).next()?)
+    }
+
     fn error_text(&self) -> String {
         match self {
             Self::Unreachable(error) => error.clone(),
             Self::Response(response) if response.error_code == 0 => String::new(),
             Self::Response(response) => {
                 let name = error_name(response.error_code);
-                let text = response.text.as_deref().unwrap_or("no words");
+                let text = response.text.as_deref().unwrap_or("no error message");
                 format!("{name}: {text}")
             }
         }
@@ -279,12 +306,12 @@ impl SendOutcome {
 impl ProbeReport {
     fn text(&self) -> String {
         let mut rows = vec![row([
-            "gate",
-            "bytes",
-            "limit",
-            "codec",
-            "through sizegate",
-            "past it",
+            "GATE",
+            "BYTES",
+            "LIMIT",
+            "CODEC",
+            "THROUGH SIZEGATE",
+            "DIRECT TO BROKER",
         ])];
         for (step, through, direct) in &self.steps {
             rows.push(row([
@@ -292,8 +319,8 @@ impl ProbeReport {
                 &grouped(step.size_bytes),
                 &format!("{} ({})", grouped(step.limit_bytes), step.source),
                 step.codec.label(),
-                through.refused_by(),
-                direct.refused_by(),
+                &through.summary(),
+                &direct.summary(),
             ]));
         }
         let like = self.like.as_ref().map_or(String::new(), |model| {
@@ -302,7 +329,7 @@ impl ProbeReport {
         let mut text = format!("topic {}{like}\n{}\n", self.topic, table(&rows));
         let mut error_lines = Vec::new();
         for (_, through, direct) in &self.steps {
-            for (route, found) in [("through sizegate", through), ("past it", direct)] {
+            for (route, found) in [("through sizegate", through), ("direct to broker", direct)] {
                 let line = format!("{route}: {}\n", found.error_text());
                 if !found.error_text().is_empty() && !error_lines.contains(&line) {
                     error_lines.push(line);
@@ -316,10 +343,11 @@ impl ProbeReport {
                 self.topic
             ));
         } else if self.is_scratch {
-            text.push_str("\nThe topic was deleted.\n");
+            text.push_str("\nThe scratch topic was deleted.\n");
         }
         if self.is_scratch && self.may_leave_objects {
-            text.push_str("Its rule offloads: large probe values stay in the object store, under the scratch topic's name.\n");
+            text.push_str("The topic's rule offloads values, so large probe values remain in the object store under the scratch \
+             topic's name.\n");
         }
         text
     }
@@ -336,5 +364,41 @@ impl ProbeReport {
             "topic": self.topic, "like": self.like, "is_deleted": self.is_scratch && self.left_behind.is_none(),
             "left_behind": self.left_behind, "rungs": steps.collect::<Vec<_>>(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_names_the_refusing_layer_and_its_gate() {
+        for (error_code, text, expected) in [
+            (0, None, "accepted"),
+            (10, None, "refused by broker"),
+            (
+                10,
+                Some("sizegate refused t-0: too large. [gate=record size_bytes=9 id=1]"),
+                "refused by sizegate (gate record)",
+            ),
+            (
+                10,
+                Some("sizegate refused t-0: too large. [gate=unheard_of id=1]"),
+                "refused by sizegate",
+            ),
+            (
+                10,
+                Some("sizegate forwarded a batch. [gate=batch id=1]"),
+                "refused by broker",
+            ),
+        ] {
+            let text = text.map(str::to_owned);
+            let outcome = SendOutcome::Response(ProbeResponse { error_code, text });
+            assert_eq!(outcome.summary(), expected);
+        }
+        assert_eq!(
+            SendOutcome::Unreachable("timed out".to_owned()).summary(),
+            "unreachable"
+        );
     }
 }

@@ -19,17 +19,19 @@ Examples:
   sizegate run --config /etc/sizegate/sizegate.yaml --drain-timeout 10s
   SIZEGATE__LISTENER__BIND=0.0.0.0:19092 sizegate run --config sizegate.yaml
 
-Every key of the config file can be set by the environment: SIZEGATE__ and its path, joined by two
-underscores; a key of a list's entry only if the file has that entry.
-SIGHUP or a changed file reloads the config; SIGTERM drains and exits with 0.")]
+Environment variables override the configuration file. A variable's name is SIZEGATE__ followed by the key's path, \
+with two underscores between levels. A key in a list entry can be set only if that entry exists in the file.
+
+The configuration is reloaded on SIGHUP and when the file changes. On SIGTERM, the proxy drains in-flight requests \
+and exits with code 0.")]
 pub struct RunArgs {
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// How long requests in flight may take after SIGTERM
+    /// Maximum time to wait for in-flight requests after SIGTERM
     #[arg(long, value_name = "TIME", default_value = "25s", value_parser = sizegate_config::parse_duration)]
     pub drain_timeout: Duration,
-    /// Worker threads; as many as there are CPUs if not given
+    /// Number of worker threads; defaults to the number of CPUs
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub workers: Option<u16>,
 }

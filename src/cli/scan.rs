@@ -37,39 +37,47 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate scan orders --config sizegate.yaml
-  sizegate scan orders payments --config sizegate.yaml --last 24h --max-rate 20MiB
-  sizegate scan clicks --config sizegate.yaml --sample 50
-  sizegate scan orders --config sizegate.yaml --output json | jq '.topics[].found'
+  sizegate scan orders -c sizegate.yaml
+  sizegate scan orders payments --last 24h --max-rate 20MiB -c sizegate.yaml
+  sizegate scan clicks --sample 50 -c sizegate.yaml
+  sizegate scan orders -c sizegate.yaml --output json | jq '.topics[].found'
 
-Each batch is judged as it is stored: where the topic has a compression.type of its own, its producer sent other
-bytes. The principal of cluster.admin needs Read, Describe and DescribeConfigs on the topics.
+Batches are checked as they are stored. If a topic sets its own compression.type, the stored sizes differ from those \
+that the producer sent. Rules with `clients` are skipped. Batches in the old message formats (magic 0 and 1) are \
+counted but not checked. Percentiles may be too high by up to 1/64.
 
-Exit codes: 0 nothing would be refused, 1 something would, 2 a topic could not be read, 64 bad config or usage.")]
+The cluster.admin principal needs Read, Describe and DescribeConfigs on the topics.
+
+Exit codes:
+  0   Nothing would be refused
+  1   Some batches would be refused
+  2   A topic could not be read
+  64  Invalid configuration or usage")]
 pub struct ScanArgs {
-    /// The topics
+    /// Topics to scan
     #[arg(value_name = "TOPIC", required = true)]
     pub topic: Vec<String>,
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Only what is no older than this
+    /// Scan only records from this recent period, such as 24h
     #[arg(long, value_name = "TIME", value_parser = sizegate_config::parse_duration, conflicts_with = "from")]
     pub last: Option<Duration>,
-    /// In each partition from this offset on; from the first one that is kept if not given
+    /// Offset to start from in each partition; defaults to the earliest offset
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     pub from: Option<i64>,
-    /// Bytes read a second at most; as fast as it goes if not given
+    /// Maximum bytes to read per second; unlimited if omitted
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size)]
     pub max_rate: Option<u64>,
-    /// Measures what is inside one batch in N only, which is faster; all are judged
+    /// Collect record sizes from only one in N batches, which is faster but may miss the largest record. All batches
+    /// are still checked against the limits
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub sample: u64,
-    /// Places that are named of each finding
+    /// Number of example offsets to show per finding
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub examples: usize,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -97,7 +105,11 @@ pub fn run(args: ScanArgs) -> ExitCode {
         .iter()
         .map(|(topic, tally)| (topic.clone(), tally.measured()))
         .collect();
-    let suggested = suggest::of_measured(measured, &args.topic.join(", "));
+    let suggested = suggest::of_measured(
+        measured,
+        &args.topic.join(", "),
+        &config.cluster.bootstrap_servers,
+    );
     match args.output {
         Format::Table => {
             let mut text: String = tallies

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use serde_json::Value;
-use sizegate_config::AdminToken;
+use sizegate_config::{AdminToken, HostPort};
 use sizegate_policy::findings::internal_topic_owner;
 use sizegate_telemetry::OTHER;
 
@@ -31,47 +31,54 @@ Examples:
   sizegate suggest --from http://127.0.0.1:9644 > suggested.yaml
   sizegate suggest --from metrics.txt --topic orders --keep p99.9 --margin 50
 
-Exit codes: 0 fine, 2 nothing could be read or nothing was measured.")]
+The command never suggests a record limit below 16 KiB or a batch limit below 1 MiB, and it skips internal topics. \
+The broker addresses in the output come from the running proxy. If they are unavailable, as with a metrics file, the \
+output has a marked placeholder.
+
+Exit codes:
+  0   Success
+  2   The metrics could not be read, or contain no measurements")]
 pub struct SuggestArgs {
-    /// A running proxy's admin address, or a file in Prometheus' text format; replicas in one file are added up
+    /// Admin URL of a running proxy, or a file in the Prometheus text format. Metrics from several replicas in one file
+    /// are summed
     #[arg(long, value_name = "URL|FILE", default_value = "http://127.0.0.1:9644")]
     pub from: String,
-    /// The file with the admin token, for a proxy that sets admin.metrics_require_token
+    /// File that contains the admin token, for a proxy that requires one
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Only these topics
+    /// Suggest limits only for this topic; may be repeated
     #[arg(long, value_name = "NAME")]
     pub topic: Vec<String>,
-    /// What the limits let pass: all that was measured, or p99.9 of it and a margin
+    /// Share of the measured sizes that the limits must allow
     #[arg(long, value_name = "SHARE", value_enum, default_value_t = Keep::All)]
     pub keep: Keep,
-    /// Percent added to the largest, or to p99.9
+    /// Headroom to add to the largest size, or to p99.9, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 25, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub margin: u16,
-    /// With fewer measured sizes than this, nothing is suggested
+    /// Minimum number of measurements required for a suggestion
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     pub at_least: u32,
-    /// YAML for a config, or JSON for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = RulesFormat::Yaml)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = RulesFormat::Yaml)]
     pub output: RulesFormat,
 }
 
-/// What is to pass.
+/// The share of the measured sizes that the limits must allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Keep {
-    /// Everything that was measured
+    /// All measured sizes
     All,
-    /// The 99.9th percentile and the margin
+    /// Sizes up to the 99.9th percentile, plus the margin
     #[value(name = "p99.9")]
     P999,
 }
 
-/// How suggestions are written.
+/// The output format of `suggest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RulesFormat {
-    /// Rules for a config
+    /// A configuration file with one rule per topic
     Yaml,
-    /// One JSON object
+    /// A single JSON object
     Json,
 }
 
@@ -96,18 +103,23 @@ fn suggested(args: &SuggestArgs) -> Result<String, String> {
     let has_other = topics.remove(OTHER).is_some();
     if let Some(missing) = args.topic.iter().find(|name| !topics.contains_key(*name)) {
         return Err(format!(
-            "{}: nothing was measured of topic `{missing}`",
+            "{}: no sizes were measured for topic `{missing}`",
             source::shown(&args.from)
         ));
     }
     topics.retain(|name, _| args.topic.is_empty() || args.topic.contains(name));
     if topics.is_empty() {
         return Err(format!(
-            "{}: no topic has a size measured. Is it the admin address of a sizegate that clients produce through?",
+            "{}: no sizes were measured for any topic. Check that these are the metrics of a sizegate proxy that \
+             clients produce through",
             source::shown(&args.from)
         ));
     }
-    let found = suggest_all(args, topics, has_other);
+    let brokers = match args.output {
+        RulesFormat::Yaml => source::brokers(&args.from, token.as_ref().map(|token| &token.secret)),
+        RulesFormat::Json => None,
+    };
+    let found = suggest_all(args, topics, has_other, brokers.as_deref());
     Ok(match args.output {
         RulesFormat::Yaml => found.yaml,
         RulesFormat::Json => format!("{:#}\n", found.json),
@@ -127,7 +139,11 @@ struct TopicSuggestions {
 }
 
 /// Suggests limits for sizes that another command measured, using the default options of `suggest`.
-pub(super) fn of_measured(measured: BTreeMap<String, MeasuredTopic>, from: &str) -> Suggested {
+pub(super) fn of_measured(
+    measured: BTreeMap<String, MeasuredTopic>,
+    from: &str,
+    brokers: &[HostPort],
+) -> Suggested {
     let args = SuggestArgs {
         from: from.to_owned(),
         token_file: None,
@@ -137,13 +153,14 @@ pub(super) fn of_measured(measured: BTreeMap<String, MeasuredTopic>, from: &str)
         at_least: 100,
         output: RulesFormat::Yaml,
     };
-    suggest_all(&args, measured, false)
+    suggest_all(&args, measured, false, Some(brokers))
 }
 
 fn suggest_all(
     args: &SuggestArgs,
     topics: BTreeMap<String, MeasuredTopic>,
     has_other: bool,
+    brokers: Option<&[HostPort]>,
 ) -> Suggested {
     let target = Target {
         tight: args.keep == Keep::P999,
@@ -164,7 +181,7 @@ fn suggest_all(
     };
     let found: BTreeMap<_, _> = ours.into_iter().map(found).collect();
     Suggested {
-        yaml: render::yaml(args, &found, &skipped, has_other),
+        yaml: render::yaml(args, &found, &skipped, has_other, brokers),
         json: render::to_json(args, &found, &skipped),
     }
 }

@@ -63,7 +63,7 @@ impl Certificates {
                 shared
                     .certificates
                     .store(Arc::new(sizegate_net::certificate_expiries(config)));
-                tracing::info!(target: "sizegate::run::certificates", "certificates reloaded, for connections from now on");
+                tracing::info!(target: "sizegate::run::certificates", "certificates reloaded; new connections use them");
                 for warning in sizegate_net::expired_certificates(config) {
                     tracing::warn!(target: "sizegate::run::certificates", "{warning}");
                 }
@@ -71,7 +71,7 @@ impl Certificates {
             Err(error) => tracing::error!(
                 target: "sizegate::run::certificates",
                 %error,
-                "the changed certificates cannot be used; those read before stay in force"
+                "the changed certificates are invalid; keeping the previous certificates"
             ),
         }
     }

@@ -41,7 +41,7 @@ pub fn with_learned<T>(
         };
         tokio::select! {
             result = work => result,
-            () = track_cluster(&shared, &shutdown) => Err("the control plane has ended".to_owned()),
+            () = track_cluster(&shared, &shutdown) => Err("the control plane stopped unexpectedly".to_owned()),
         }
     });
     if let Some(claims) = &shared.claims {

@@ -20,7 +20,7 @@ impl Notify {
         match open(&name) {
             Ok(socket) => Self(Some(socket)),
             Err(error) => {
-                tracing::warn!(target: "sizegate::run::notify", %error, socket = ?name, "NOTIFY_SOCKET names no socket: systemd is told nothing");
+                tracing::warn!(target: "sizegate::run::notify", %error, socket = ?name, "cannot open NOTIFY_SOCKET; systemd notifications are disabled");
                 Self::default()
             }
         }
@@ -39,14 +39,14 @@ impl Notify {
 
     /// Reports that shutdown has started.
     pub(super) fn stopping(&self) {
-        self.send("STOPPING=1\nSTATUS=answering what is in flight");
+        self.send("STOPPING=1\nSTATUS=draining in-flight requests");
     }
 
     fn send(&self, state: &str) {
         if let Some((socket, to)) = &self.0 {
             let sent = socket.send_to_addr(state.as_bytes(), to);
             if let Err(error) = sent {
-                tracing::debug!(target: "sizegate::run::notify", %error, "systemd was not told");
+                tracing::debug!(target: "sizegate::run::notify", %error, "failed to notify systemd");
             }
         }
     }

@@ -122,13 +122,13 @@ impl Reloader {
         })));
         self.notify.ready(match &applied {
             Ok(_) => "the configuration was reloaded",
-            Err(_) => "the changed configuration has a mistake; the last good one stays in force",
+            Err(_) => "the changed configuration is invalid; keeping the previous configuration",
         });
         if let Err(mistakes) = applied {
             tracing::error!(
                 target: "sizegate::run::reload",
                 mistakes,
-                "the changed configuration has a mistake; the last good one stays in force"
+                "the changed configuration is invalid; keeping the previous configuration"
             );
         }
     }
@@ -153,7 +153,8 @@ impl Reloader {
         let reload = sizegate_config::reload(&self.config.load(), new);
         if let Some(rule) = offload_rule_without_store(&reload.config) {
             return Err(format!(
-                "rules[{rule}].action: `offload` and `redeem` need `claim_check`, which was not there when the process started: restart it"
+                "rules[{rule}].action: `offload` and `redeem` need `claim_check`, which was not configured at \
+                 startup; restart sizegate"
             ));
         }
         let policy = Policy::compile(&reload.config)?;
@@ -176,7 +177,7 @@ impl Reloader {
             tracing::warn!(
                 target: "sizegate::run::reload",
                 keys = reload.needs_restart.join(","),
-                "changed in the configuration, but in force only after a restart"
+                "some changed settings take effect only after a restart"
             );
         }
         Ok(reload.needs_restart)

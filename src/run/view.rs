@@ -95,9 +95,9 @@ fn store_failures(shared: &Shared) -> impl Iterator<Item = String> {
 /// Lists the degraded states in which this replica still serves clients.
 fn notes(shared: &Shared) -> Vec<String> {
     let status = shared.cluster.status();
-    let unlearned = status
-        .error
-        .map(|error| format!("limits are not learned now, and the last known hold: {error}"));
+    let unlearned = status.error.map(|error| {
+        format!("limits cannot be refreshed, so the last known limits apply: {error}")
+    });
     let outside: Vec<String> = status.nodes_outside.iter().map(outside_text).collect();
     outside
         .into_iter()
@@ -111,7 +111,7 @@ fn notes(shared: &Shared) -> Vec<String> {
 /// Describes a broker that has no port. Clients can still reach the other brokers.
 fn outside_text(node_id: &i32) -> String {
     format!(
-        "broker {node_id} is outside listener.node_ports.node_ids: clients cannot be sent to it; add it there and restart"
+        "broker {node_id} is outside listener.node_ports.node_ids, so clients cannot reach it; add its id and restart"
     )
 }
 
@@ -180,7 +180,7 @@ fn explain(
     }));
     if facts.is_none() {
         unseen.push(UnreadFact {
-            what: format!("the control plane knows no topic {}", question.topic),
+            what: format!("topic {} is unknown to the control plane", question.topic),
             grant: None,
         });
     }

@@ -25,25 +25,25 @@ pub(in crate::admin) fn write_process(text: &mut String, started_at: SystemTime)
     put(
         "process_start_time_seconds",
         "gauge",
-        "When the process started, in seconds since 1970.",
+        "Start time of the process, in seconds since the Unix epoch.",
         Some(started_at),
     );
     put(
         "process_cpu_seconds_total",
         "counter",
-        "Time on all cores since the start.",
+        "Total user and system CPU time, in seconds.",
         cpu_seconds(),
     );
     put(
         "process_resident_memory_bytes",
         "gauge",
-        "Memory of the process that is in RAM.",
+        "Resident memory size, in bytes.",
         resident_bytes(),
     );
     put(
         "process_open_fds",
         "gauge",
-        "Open file descriptors: two for every client, and some.",
+        "Number of open file descriptors. Each client connection uses two.",
         std::fs::read_dir("/proc/self/fd")
             .ok()
             .map(|open| open.count() as f64),
@@ -51,7 +51,7 @@ pub(in crate::admin) fn write_process(text: &mut String, started_at: SystemTime)
     put(
         "process_max_fds",
         "gauge",
-        "File descriptors that may be open at once.",
+        "Maximum number of open file descriptors.",
         max_descriptors(),
     );
 }

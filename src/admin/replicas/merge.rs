@@ -115,7 +115,7 @@ pub(super) fn merge_responses(
 }
 
 /// The error for a response of an unexpected shape, which probably comes from another version.
-const NOT_UNDERSTOOD: &str = "its response is not understood";
+const NOT_UNDERSTOOD: &str = "the response has an unexpected format";
 
 fn not_understood() -> Map<String, Value> {
     Map::from_iter([("error".to_owned(), NOT_UNDERSTOOD.into())])

@@ -130,9 +130,9 @@ fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
         let topic = entry
             .topic
             .as_ref()
-            .map(|topic| format!(" of {}", topic.text()));
+            .map(|topic| format!(" for {}", topic.text()));
         format!(
-            "ignore: there is no {}{} to acknowledge any more ({}): remove it",
+            "ignore: the entry {}{} ({}) matches no finding; remove it",
             entry.finding,
             topic.unwrap_or_default(),
             entry.reason
@@ -168,7 +168,7 @@ fn text(
         let _ = writeln!(text, "advice: {advice}\n");
     }
     for UnreadFact { what, grant } in &facts.unseen {
-        let _ = writeln!(text, "not seen: {what}");
+        let _ = writeln!(text, "incomplete: {what}");
         if let Some(grant) = grant {
             let _ = writeln!(text, "  grant  {grant}");
         }
@@ -180,7 +180,7 @@ fn text(
     };
     let _ = writeln!(
         text,
-        "{} and {} looked at: {}, {}{acknowledged}.",
+        "Checked {} and {}: {}, {}{acknowledged}.",
         counted(facts.topics.len() as u64, "topic"),
         counted(facts.brokers.len() as u64, "broker"),
         counted(errors as u64, "error"),

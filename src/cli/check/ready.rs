@@ -51,7 +51,7 @@ pub(super) fn run(args: &ConfigArgs) -> ExitCode {
 fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::TimedOut => format!(
-            "none within {} s: the process hangs, or another one listens there",
+            "timed out after {} s; the proxy is unresponsive, or another process is listening on that port",
             TIMEOUT.as_secs()
         ),
         _ => error.to_string(),
@@ -105,7 +105,7 @@ mod tests {
         let error = get_readiness(silent.local_addr().unwrap()).unwrap_err();
         assert_eq!(
             describe(&error),
-            "none within 2 s: the process hangs, or another one listens there"
+            "timed out after 2 s; the proxy is unresponsive, or another process is listening on that port"
         );
     }
 }

@@ -19,54 +19,55 @@ use crate::cli::{FINE, USAGE};
 #[command(after_help = "\
 Examples:
   sizegate claim capacity --events-per-day 1000000 --value-bytes 307206
-  sizegate claim capacity --events-per-day 1000000 --value-bytes 307206 --store-gb-month 0.023
+  sizegate claim capacity --events-per-day 9000 --value-bytes 1MiB --reads 3
 
-GB and TB are decimal, months have 30 days. Prices are in any one currency.")]
+GB and TB are decimal units, and a month has 30 days. Costs are shown if you give a price, such as --store-gb-month \
+0.023. Use the same currency for all prices.")]
 pub struct CapacityArgs {
-    /// Records a day whose values are offloaded
+    /// Number of records offloaded per day
     #[arg(long, value_name = "N")]
     pub events_per_day: u64,
-    /// Bytes of one such value
+    /// Size of an offloaded value
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub value_bytes: u64,
-    /// Bytes of a record's key
+    /// Size of a record key
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero, default_value = "23")]
     pub key_bytes: u64,
-    /// Bytes of a ticket; `claim inspect` shows one
+    /// Size of a ticket, as shown by `claim inspect`
     #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value = "233")]
     pub ticket_bytes: u64,
-    /// Records that travel in one batch
+    /// Number of records per batch
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub records_per_batch: u64,
-    /// Copies that Kafka keeps
+    /// Kafka replication factor
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub replication: u64,
-    /// Days that Kafka keeps records
+    /// Retention of records in Kafka, in days
     #[arg(long, value_name = "DAYS", default_value_t = 7)]
     pub kafka_days: u64,
-    /// Days that the store keeps objects
+    /// Retention of objects in the store, in days
     #[arg(long, value_name = "DAYS", default_value_t = 16)]
     pub object_days: u64,
-    /// Times that a value is read
+    /// Number of times each value is read
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub reads: u64,
-    /// Price of a GB on brokers' disks for a month
+    /// Price per GB-month of broker storage
     #[arg(long, value_name = "PRICE", default_value_t = 0.0)]
     pub kafka_gb_month: f64,
-    /// Price of a GB in the store for a month
+    /// Price per GB-month of object storage
     #[arg(long, value_name = "PRICE", default_value_t = 0.0)]
     pub store_gb_month: f64,
-    /// Price of a thousand writes to the store
+    /// Price per 1,000 writes to the store
     #[arg(long, value_name = "PRICE", default_value_t = 0.0)]
     pub puts_1000: f64,
-    /// Price of a thousand reads from the store
+    /// Price per 1,000 reads from the store
     #[arg(long, value_name = "PRICE", default_value_t = 0.0)]
     pub gets_1000: f64,
-    /// Price of a GB that is replicated to another zone
+    /// Price per GB replicated to another zone
     #[arg(long, value_name = "PRICE", default_value_t = 0.0)]
     pub replicated_gb: f64,
-    /// For people or for programs
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Format::Table)]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
@@ -89,7 +90,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
         prices.replicated_gb,
     ];
     if all.iter().any(|price| !price.is_finite() || *price < 0.0) {
-        let error = "a price is a number of 0 or more";
+        let error = "prices must be finite and not negative";
         return crate::cli::fail(args.output == Format::Json, USAGE, error);
     }
     let rates = Workload {
@@ -115,7 +116,7 @@ pub(super) fn run(args: &CapacityArgs) -> ExitCode {
 
 fn text(rates: &Workload, account: &Capacity) -> String {
     let mut text = format!(
-        "{} of {} a day; Kafka keeps {} for {}, the store one for {}.\n\n",
+        "{} of {} per day. Kafka retains {} for {}; the store retains one copy for {}.\n\n",
         counted(rates.events_per_day, "value"),
         counted(rates.value_bytes, "byte"),
         counted(rates.replication, "copy"),
@@ -124,17 +125,17 @@ fn text(rates: &Workload, account: &Capacity) -> String {
     );
     let batched = format!("Kafka, tickets in batches of {}", rates.records_per_batch);
     let lines = [
-        ("Kafka, values", account.kafka_without_bytes),
-        ("Kafka, bare tickets", account.kafka_tickets_bytes),
+        ("Kafka, without claim check", account.kafka_without_bytes),
+        ("Kafka, ticket payloads only", account.kafka_tickets_bytes),
         (batched.as_str(), account.kafka_with_bytes),
         (
-            "Kafka, each ticket in a batch of its own",
+            "Kafka, one ticket per batch",
             account.kafka_with_alone_bytes,
         ),
-        ("store, a day", account.store_bytes_per_day),
-        ("store, kept at once", account.store_bytes),
+        ("store, added per day", account.store_bytes_per_day),
+        ("store, total", account.store_bytes),
     ];
-    let mut rows = vec![row(["WHAT", "SIZE", "BYTES"])];
+    let mut rows = vec![row(["STORAGE", "SIZE", "BYTES"])];
     rows.extend(
         lines
             .iter()
@@ -144,12 +145,12 @@ fn text(rates: &Workload, account: &Capacity) -> String {
     if let Some(costs) = &account.costs {
         let money = |amount: f64| format!("{amount:.2}");
         let rows = [
-            row(["A MONTH", "PRICE"]),
-            row(["without a claim check", &money(costs.without)]),
-            row(["with: Kafka", &money(costs.with_kafka)]),
-            row(["with: store", &money(costs.with_store)]),
-            row(["with: the store's requests", &money(costs.with_requests)]),
-            row(["with, in all", &money(costs.with())]),
+            row(["ITEM", "MONTHLY COST"]),
+            row(["without claim check", &money(costs.without)]),
+            row(["with claim check: Kafka", &money(costs.with_kafka)]),
+            row(["with claim check: storage", &money(costs.with_store)]),
+            row(["with claim check: requests", &money(costs.with_requests)]),
+            row(["with claim check: total", &money(costs.with())]),
         ];
         let _ = write!(text, "\n{}", table(&rows));
     }

@@ -26,14 +26,19 @@ use crate::cli::{FINDINGS, FINE};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
-  sizegate claim doctor --config sizegate.yaml
+  sizegate claim doctor -c sizegate.yaml
 
-It writes, overwrites, copies and deletes objects of a few bytes below =trial/, prints the fingerprint of
-each key, and redeems a recent ticket.
+The command writes, reads, overwrites, copies, lists and deletes small test objects under =trial/. It also compares \
+the store's clock with the local clock, warns about versioned buckets, prints the fingerprint of each signing key, \
+and redeems a recent ticket.
 
-Exit codes: 0 fine, 1 something is not right, 2 the cluster could not be read, 64 bad config or usage.")]
+Exit codes:
+  0   All checks passed
+  1   A check reported a warning or an error
+  2   The cluster could not be read, or the store could not be opened
+  64  Invalid configuration or usage")]
 pub struct DoctorArgs {
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
@@ -134,21 +139,22 @@ pub(super) fn run(args: &DoctorArgs) -> ExitCode {
 /// Suggests a remedy for a store failure. `permission` is the permission that the operation needs.
 fn remedy(failure: &Failure, permission: &str) -> String {
     match (failure.class, StoreCode::parse(&failure.code)) {
-        (_, Some(StoreCode::NoSuchBucket)) => "Create the bucket, or name the right one in claim_check.store".to_owned(),
+        (_, Some(StoreCode::NoSuchBucket)) => "Create the bucket, or correct its name in claim_check.store".to_owned(),
         (
             _,
             Some(StoreCode::InvalidCredentials | StoreCode::AuthenticationRequired | StoreCode::InvalidTokenOrAccount),
         ) => {
-            "Give the right credentials: claim_check.store_options, or the store's usual environment".to_owned()
+            "Provide valid credentials in claim_check.store_options or in the store's standard environment variables".to_owned()
         }
-        (FailureClass::Config, _) => format!("Grant {permission} (or its like, in another store) to the credentials in use"),
+        (FailureClass::Config, _) => format!("Grant {permission} (or your store's equivalent) to the credentials in use"),
         (FailureClass::Transient, _) => {
-            "See that the store is up and can be reached from here: store_options.endpoint, allow_http, the network. Without \
-             credentials of its own a store is asked for them at its cloud's metadata service"
+            "Check that the store is running and reachable from this host: store_options.endpoint, allow_http and the \
+             network. If no credentials are configured, the client requests them from the cloud's metadata service"
                 .to_owned()
         }
         (FailureClass::Missing | FailureClass::Corrupt, _) => {
-            "The store must give back what it was just given: is something deleting or rewriting objects?".to_owned()
+            "The store did not return the object that was just written. Check whether another process deletes or \
+             rewrites objects".to_owned()
         }
     }
 }
@@ -162,8 +168,11 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
         checks.push(
             "topics",
             Diagnosis::Warning,
-            "no topic of the cluster is offloaded by the configuration's rules".to_owned(),
-            Some("A rule with `action: offload` whose `topics` match".to_owned()),
+            "no topic in the cluster matches an offload rule".to_owned(),
+            Some(
+                "Add a rule with `action: offload` whose `topics` match an existing topic"
+                    .to_owned(),
+            ),
         );
     } else {
         checks.add(
@@ -190,7 +199,7 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
             sizegate_policy::findings::AclResource::Topic(&holder.holder),
         );
         let said = format!(
-            "{}: how long it keeps records cannot be read",
+            "{}: the topic's retention settings could not be read",
             holder.holder
         );
         checks.push("retention", Diagnosis::Warning, said, Some(grant));
@@ -200,7 +209,7 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
 fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
     let is_bad = |check: &&Check| matches!(check.verdict, Diagnosis::Warning | Diagnosis::Error);
     let count = checks.iter().filter(is_bad).count();
-    let mut rows = vec![row(["CHECK", "VERDICT", "WHAT"])];
+    let mut rows = vec![row(["CHECK", "VERDICT", "DETAILS"])];
     rows.extend(
         checks
             .iter()
@@ -214,7 +223,7 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
     }
     let _ = write!(
         text,
-        "\nThe store's own lifecycle cannot be read from here: let it keep objects for {} at least.\n",
+        "\nThis command cannot read the store's lifecycle rules. Make sure that they retain objects for at least {}.\n",
         sizegate_config::duration_text(context.claim.retention)
     );
     CommandOutput {

@@ -22,8 +22,8 @@ pub(super) enum Doubt {
     )]
     UnconfirmedTopic(String),
     #[error(
-        "tickets in topic {topic} name the store {theirs}, but claim_check.store is {ours}. Use the same address as the \
-         proxy"
+        "tickets in topic {topic} refer to the store {theirs}, but claim_check.store is {ours}. Use the same address \
+         as the proxy"
     )]
     ForeignStore {
         topic: String,
@@ -37,7 +37,7 @@ pub(super) enum Doubt {
     EmptyStore { store: String, cluster: String },
     #[error(
         "topic {0} has objects and values above its offload threshold, but no ticket. If cluster.bootstrap_servers \
-         names a proxy that redeems tickets, name the brokers instead"
+         points to a proxy that redeems tickets, use the brokers' addresses instead"
     )]
     NoTickets(String),
 }

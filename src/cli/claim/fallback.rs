@@ -29,15 +29,19 @@ const MAX_SHOWN: usize = 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim fallback scans --config sizegate.yaml
-  sizegate claim fallback scans invoices --output json --config sizegate.yaml
+  sizegate claim fallback scans -c sizegate.yaml
+  sizegate claim fallback scans invoices --output json -c sizegate.yaml
 
-Exit codes: 0 nothing lies there, 1 something does, 2 could not do it, 64 bad config or usage.")]
+Exit codes:
+  0   The fallback topics hold no records of these topics
+  1   Records were found
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct FallbackArgs {
-    /// Topics whose fallback topics are looked at
+    /// Main topics whose fallback topics to read
     #[arg(value_name = "TOPIC", required = true)]
     pub topics: Vec<String>,
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
@@ -211,7 +215,7 @@ fn outcome(
             examples.push_str(&format!("{}\n", describe(entry)));
         }
         if let Some(more @ 1..) = all.len().checked_sub(MAX_SHOWN) {
-            examples.push_str(&format!("and {} more of {topic}\n", grouped(more as u64)));
+            examples.push_str(&format!("and {} more for {topic}\n", grouped(more as u64)));
         }
         let records: Vec<Value> = all.iter().map(record_json).collect();
         topics.push(json!({"topic": topic, "fallback_topic": name, "records": records}));
@@ -219,7 +223,7 @@ fn outcome(
     let mut text = table(&rows);
     if !examples.is_empty() {
         text.push_str(&format!(
-            "\n{examples}\nPut the objects back, then: sizegate claim redrive TOPIC --apply\n"
+            "\n{examples}\nRestore the objects, then run: sizegate claim redrive TOPIC --apply\n"
         ));
     }
     let is_any = by_topic.iter().any(|(_, all)| !all.is_empty());

@@ -46,43 +46,47 @@ const MAX_FAILURES: u64 = 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim gc --config sizegate.yaml
-  sizegate claim gc --apply --config sizegate.yaml
-  sizegate claim gc scans --restore --apply --config sizegate.yaml
+  sizegate claim gc -c sizegate.yaml
+  sizegate claim gc --apply -c sizegate.yaml
+  sizegate claim gc scans --restore --apply -c sizegate.yaml
 
-Without --apply it only says what it would do. An object goes into the trash (below trash/ under its
-topic's prefix) if no ticket names it and it is older than a day (half of claim_check.retention, if
-that is less) and claim_check.grace. It is removed from the trash when it has lain there for
---trash-for. Until then it is still found by whoever has a ticket for it, and what a ticket names is
-put back by the next run. Producers and consumers may go on meanwhile.
+Without --apply, this is a dry run. Producers and consumers can keep running during a collection.
 
-Tickets are read from every topic that is named or that a rule offloads or redeems, its fallback, retry
-and dead-letter topics, and those named by --also. Objects of other topics are left alone. Nothing is
-trashed or removed, and the exit code is 2, if one of these topics is hidden or unreadable, if tickets
-name another store, or if the store is empty.
+An object is moved to the trash (trash/ under its topic's prefix) if no ticket references it and it is older than \
+claim_check.grace plus one day. If half of claim_check.retention is less than a day, that time replaces the day. The \
+object is deleted after it has been in the trash for --trash-for. Until then it can still be redeemed, and the next \
+run restores it if a ticket references it.
 
-Exit codes: 0 nothing is left to do, 1 something would be done (without --apply), 2 could not do it
-(or not for all), 64 bad config or usage.")]
+Tickets are read from the topics given as arguments, the topics that a rule offloads or redeems, their fallback, \
+retry and dead-letter topics, and the topics given with --also. Objects of other topics are skipped. If one of these \
+topics is hidden or unreadable, if tickets refer to another store, or if the store is empty, nothing is trashed or \
+deleted and the exit code is 2.
+
+Exit codes:
+  0   Nothing is left to do
+  1   Changes are planned (without --apply), or another run is needed
+  2   The command failed, entirely or for some objects
+  64  Invalid configuration or usage")]
 pub struct GcArgs {
-    /// Topics whose objects are looked at; all that have objects, without any
+    /// Topics whose objects to collect; defaults to all topics that have objects
     #[arg(value_name = "TOPIC")]
     pub topics: Vec<String>,
-    /// A further topic that holds tickets: a mirror, a copy
+    /// Additional topic that holds tickets, such as a mirror or a copy
     #[arg(long, value_name = "TOPIC")]
     pub also: Vec<String>,
-    /// Do it
+    /// Move and delete objects instead of only reporting the plan
     #[arg(long)]
     pub apply: bool,
-    /// How long an object lies in the trash before it is removed; claim_check.grace at least
+    /// Time an object stays in the trash before it is deleted; never less than claim_check.grace
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1d")]
     pub trash_for: Duration,
-    /// Put everything back that lies in the trash, and do nothing else
+    /// Restore all objects from the trash and do nothing else
     #[arg(long, conflicts_with_all = ["trash_for", "gone_topics"])]
     pub restore: bool,
     /// Also collect the objects of topics that the broker confirms no longer exist
     #[arg(long)]
     pub gone_topics: bool,
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }

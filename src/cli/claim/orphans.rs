@@ -27,24 +27,30 @@ const MAX_SHOWN: usize = 5;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim orphans --config sizegate.yaml
-  sizegate claim orphans scans --also scans-mirrored --output json --config sizegate.yaml
+  sizegate claim orphans -c sizegate.yaml
+  sizegate claim orphans scans --also scans-mirrored -c sizegate.yaml
 
-An object without a ticket is left by a Produce that failed after its upload, or its ticket has gone
-with its record. Objects older than claim_check.retention are counted apart: they are the lifecycle's.
-Tickets are read from every topic that has objects, its fallback, retry and dead-letter topics, and
-those named by --also. If one of them cannot be read, no orphans are reported. Objects younger than
-claim_check.grace and objects in the trash are left out. `claim gc` removes orphans.
+An object becomes an orphan when a Produce request fails after the upload, or when Kafka deletes the record that \
+holds its ticket. Objects older than claim_check.retention are counted separately, because the store's lifecycle \
+rules should delete them. Objects newer than claim_check.grace and objects in the trash are not reported. Use `claim \
+gc` to remove orphans.
 
-Exit codes: 0 none, 1 there are some, 2 could not do it (or not for all), 64 bad config or usage.")]
+Tickets are read from every topic that has objects, its fallback, retry and dead-letter topics, and the topics given \
+with --also. If one of them cannot be read, no orphans are reported.
+
+Exit codes:
+  0   No orphans were found
+  1   Orphans were found
+  2   The command failed, or its result is incomplete
+  64  Invalid configuration or usage")]
 pub struct OrphansArgs {
-    /// Topics whose objects are looked at; all that have objects, without any
+    /// Topics whose objects to check; defaults to all topics that have objects
     #[arg(value_name = "TOPIC")]
     pub topics: Vec<String>,
-    /// A further topic that holds tickets: a mirror, a copy
+    /// Additional topic that holds tickets, such as a mirror or a copy
     #[arg(long, value_name = "TOPIC")]
     pub also: Vec<String>,
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
@@ -145,10 +151,10 @@ impl OrphanCounter<'_> {
 fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> CommandOutput {
     let unreadable = read.tickets.unreadable_batches;
     let mut rows = vec![row([
-        "OBJECTS OF",
+        "TOPIC",
         "OBJECTS",
         "WITH TICKET",
-        "YOUNG",
+        "TOO RECENT",
         "PAST RETENTION",
         "ORPHANS",
         "BYTES",
@@ -170,7 +176,7 @@ fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> Command
             examples.push_str(&format!("orphan: {key}\n"));
         }
         if let Some(more @ 1..) = counts.orphans.checked_sub(MAX_SHOWN as u64) {
-            examples.push_str(&format!("and {} more of {topic}\n", grouped(more)));
+            examples.push_str(&format!("and {} more for {topic}\n", grouped(more)));
         }
     }
     let read: Vec<&str> = read.topics.iter().map(String::as_str).collect();
@@ -184,7 +190,7 @@ fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> Command
     }
     if unreadable > 0 {
         text.push_str(&format!(
-            "\n{} could not be read: objects named there may be counted as orphans.\n",
+            "\n{} could not be read, so some referenced objects may be counted as orphans.\n",
             counted(unreadable, "batch")
         ));
     }

@@ -34,22 +34,25 @@ const BUFFER_BYTES: u32 = 1 << 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim redrive scans --config sizegate.yaml
-  sizegate claim redrive scans --apply --config sizegate.yaml
+  sizegate claim redrive scans -c sizegate.yaml
+  sizegate claim redrive scans --apply -c sizegate.yaml
 
-Without --apply it only says what it would do. A record comes back at the end of its original
-partition, with its key, its headers and a new timestamp; groups that had its original before get it a
-second time. The command reads the topic to skip records that it has redriven.
+Without --apply, this is a dry run. Each record is appended to its original partition with its key, its headers and \
+a new timestamp. Consumer groups that already received the original value receive it again. The command reads the \
+main topic to skip records that were already redriven.
 
-Exit codes: 0 nothing is left to do, 1 something cannot be brought back (or would be, without --apply),
-2 could not do it, 64 bad config or usage.")]
+Exit codes:
+  0   Nothing is left to do
+  1   Some records cannot be redriven, or are ready for --apply
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct RedriveArgs {
-    /// The topic that the records come back to
+    /// Main topic to republish the records to
     pub topic: String,
-    /// Do it
+    /// Republish the records instead of only reporting the plan
     #[arg(long)]
     pub apply: bool,
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
@@ -84,7 +87,7 @@ pub(super) fn run(args: &RedriveArgs) -> ExitCode {
         // The producer runs on the control plane.
         tokio::select! {
             outcome = redrive(args, context, cluster, commands, &producer) => outcome,
-            () = cluster.run(shutdown.clone()) => Err("the control plane has ended".to_owned()),
+            () = cluster.run(shutdown.clone()) => Err("the control plane stopped unexpectedly".to_owned()),
         }
     })
 }
@@ -116,7 +119,7 @@ async fn redrive(
         let status = match is_before {
             true => RedriveOutcome::AlreadyRedriven,
             false if !partitions.contains(&partition) => RedriveOutcome::Impossible(format!(
-                "topic {topic} has no partition {partition} any more"
+                "partition {partition} of topic {topic} no longer exists"
             )),
             false => redrive_record(args, context, &entry, producer).await?,
         };
@@ -155,7 +158,8 @@ async fn read_redriven(
                 Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
                 Err(why) => {
                     return Err(format!(
-                        "{topic}-{partition}: the batch at offset {} cannot be read, and might have come back: {why}",
+                        "{topic}-{partition}: the batch at offset {} cannot be read and may contain records that were \
+                         already redriven: {why}",
                         stored.base_offset
                     ));
                 }
@@ -193,7 +197,7 @@ async fn redrive_record(
 ) -> Result<RedriveOutcome, String> {
     let Some((ticket, object_key)) = &entry.ticket else {
         return Ok(RedriveOutcome::Impossible(
-            "its ticket is none of ours".to_owned(),
+            "its ticket could not be verified".to_owned(),
         ));
     };
     match context.store.value(ticket, object_key).await {
@@ -201,7 +205,7 @@ async fn redrive_record(
         Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
             return Ok(RedriveOutcome::Impossible(failure.to_string()));
         }
-        Err(failure) => return Err(format!("the store: {failure}")),
+        Err(failure) => return Err(format!("object store error: {failure}")),
     }
     if !args.apply {
         return Ok(RedriveOutcome::Ready);
@@ -231,7 +235,7 @@ async fn renew(
     ticket: &Ticket,
     object_key: &ObjectKey,
 ) -> Result<(), String> {
-    let describe_error = |failure| format!("the store: {failure}");
+    let describe_error = |failure| format!("object store error: {failure}");
     let bytes = ticket.object_bytes.unwrap_or(ticket.size);
     let object = context
         .store
@@ -262,10 +266,10 @@ fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) ->
     let rows = [
         row([
             "RECORDS",
-            "CAME BACK BEFORE",
+            "ALREADY REDRIVEN",
             "READY",
-            "CAME BACK NOW",
-            "CANNOT",
+            "REDRIVEN",
+            "UNRECOVERABLE",
         ]),
         row([
             &grouped(statuses.len() as u64),
@@ -278,12 +282,15 @@ fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) ->
     let mut text = table(&rows);
     for (entry, status) in statuses {
         if let RedriveOutcome::Impossible(why) = status {
-            text.push_str(&format!("cannot: {} (now: {why})\n", describe(entry)));
+            text.push_str(&format!(
+                "cannot redrive: {} (current state: {why})\n",
+                describe(entry)
+            ));
         }
     }
     if ready > 0 {
         text.push_str(&format!(
-            "\nThis is a plan. To do it: sizegate claim redrive {} --apply\n",
+            "\nDry run: nothing was changed. To redrive the records, run: sizegate claim redrive {} --apply\n",
             args.topic
         ));
     }

@@ -74,7 +74,7 @@ impl References {
         };
         if read.covered.is_empty() && read.doubts.is_empty() {
             return Err(
-                "no topic is there to read tickets from: name one, or a rule that offloads"
+                "no topic to read tickets from; pass a topic as an argument, or configure an offload rule"
                     .to_owned(),
             );
         }
@@ -108,7 +108,7 @@ impl References {
         context: &ClaimContext<'_>,
         mut note: impl FnMut(ObjectInfo),
     ) -> Result<Vec<Doubt>, String> {
-        let store_error = |failure| format!("the store: {failure}");
+        let store_error = |failure| format!("object store error: {failure}");
         let prefixes: BTreeSet<String> = match topics {
             [] => BTreeSet::from([self.namespace.root()]),
             topics => topics
@@ -243,7 +243,7 @@ impl<'a> TopicScan<'a> {
         if reader.partitions().is_empty() {
             return Err(ReadError::Stuck {
                 place: topic.to_owned(),
-                why: "the broker lists no partition of it".to_owned(),
+                why: "the broker lists no partitions for the topic".to_owned(),
             });
         }
         let mut decoders = Decoders::new();

@@ -20,19 +20,23 @@ use crate::cli::{FAILED, FINDINGS, FINE};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim retention-check --config sizegate.yaml
-  sizegate claim retention-check --config sizegate.yaml --lag 2d --output json
+  sizegate claim retention-check -c sizegate.yaml
+  sizegate claim retention-check --lag 2d --output json -c sizegate.yaml
 
-An object must be kept for retention.ms + segment.ms + the longest lag + one day. What is compared is
-claim_check.retention: that the store's own lifecycle keeps objects so long is for you to see to.
+Objects must be retained for retention.ms + segment.ms + the maximum consumer lag + one day. The command compares \
+this sum with claim_check.retention. It cannot read the store's lifecycle rules, so make sure that they retain \
+objects for at least that long.
 
-Exit codes: 0 fine, 1 a topic keeps tickets for longer, or for less than a day less,
-2 could not do it, 64 bad config or usage.")]
+Exit codes:
+  0   The retention is sufficient for all topics
+  1   The retention is too short, or has less than a day's margin
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct RetentionArgs {
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
-    /// How late the latest consumer is
+    /// Maximum consumer lag to allow for
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
     pub lag: Duration,
 }
@@ -57,7 +61,7 @@ fn outcome(
 ) -> CommandOutput {
     let rows = holders.iter().map(|holder| {
         let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| match setting {
-            Some(setting) if setting.value() < 0 => "for ever".to_owned(),
+            Some(setting) if setting.value() < 0 => "forever".to_owned(),
             Some(setting) => duration_text(Duration::from_millis(setting.value().unsigned_abs())),
             None => "unknown".to_owned(),
         };
@@ -65,7 +69,7 @@ fn outcome(
             None => "unknown".to_owned(),
             Some(need) => need
                 .needed
-                .map_or_else(|| "for ever".to_owned(), format_days),
+                .map_or_else(|| "forever".to_owned(), format_days),
         };
         row([
             &holder.holder,
@@ -79,7 +83,7 @@ fn outcome(
     });
     let mut table_rows = vec![row([
         "TOPIC",
-        "TICKETS OF",
+        "TICKETS FROM",
         "ROLE",
         "RETENTION",
         "SEGMENT",
@@ -107,10 +111,10 @@ fn outcome(
         table(&table_rows)
     );
     if holders.is_empty() {
-        text.push_str("\nNo topic of the cluster is offloaded by the configuration's rules.\n");
+        text.push_str("\nNo topic in the cluster matches an offload rule.\n");
     }
     for unseen in unseen.clone().filter(|_| unread) {
-        text.push_str(&format!("\nnot seen: {unseen}\n"));
+        text.push_str(&format!("\nincomplete: {unseen}\n"));
     }
     CommandOutput {
         text,

@@ -77,7 +77,7 @@ impl Sources {
             Extent::Named => BTreeSet::new(),
             Extent::Deleted | Extent::Stored => {
                 let stored = context.store.ticket_topics(namespace).await;
-                stored.map_err(|failure| format!("the store: {failure}"))?
+                stored.map_err(|failure| format!("object store error: {failure}"))?
             }
         };
         let owners = owners(selection, comparison, &stored);
@@ -245,7 +245,7 @@ fn check_named(
             "there is no topic {topic}. Correct the name, or add --gone-topics if the topic was deleted"
         )),
         Some(topic) => Err(format!(
-            "there is no topic {topic}, and the store has no objects of it"
+            "there is no topic {topic}, and the store has no objects for it"
         )),
         None => Ok(()),
     }

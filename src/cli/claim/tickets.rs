@@ -27,14 +27,14 @@ use crate::cli::{FINDINGS, FINE};
 /// The maximum decompressed size of a batch.
 pub(super) const MAX_DECODED_BATCH_BYTES: u64 = 256 << 20;
 
-/// Which record.
+/// The position of a record.
 #[derive(Debug, Args)]
 pub struct Record {
-    /// The topic
+    /// Topic name
     pub topic: String,
-    /// The partition
+    /// Partition number
     pub partition: i32,
-    /// The record's offset
+    /// Offset of the record
     pub offset: i64,
 }
 
@@ -42,15 +42,18 @@ pub struct Record {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
-  sizegate claim inspect scans 0 1234 --config sizegate.yaml
+  sizegate claim inspect scans 0 1234 -c sizegate.yaml
 
-Exit codes: 0 a sound ticket whose object is there, 1 anything else, 2 could not do it,
-64 bad config or usage.")]
+Exit codes:
+  0   The ticket is valid and its object exists
+  1   The record has no valid ticket, or its object is missing or corrupt
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct InspectArgs {
-    /// Which record.
+    /// The record to inspect.
     #[command(flatten)]
     pub record: Record,
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
@@ -59,22 +62,25 @@ pub struct InspectArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim redeem scans 0 1234 --config sizegate.yaml > scan.tiff
-  sizegate claim redeem scans 0 1234 --out scan.tiff --config sizegate.yaml
+  sizegate claim redeem scans 0 1234 -c sizegate.yaml > scan.tiff
+  sizegate claim redeem scans 0 1234 --out scan.tiff -c sizegate.yaml
 
-A record that is no ticket gives its own value. The value is checked against the ticket's size and
-checksum before its first byte is written.
+The value is verified against the ticket's size and checksum before anything is written. If the record is not a \
+ticket, its own value is written.
 
-Exit codes: 0 written, 1 there is no such value (its object is gone, or not what the ticket says),
-2 could not do it, 64 bad config or usage.")]
+Exit codes:
+  0   The value was written
+  1   The value is null, or the ticket or its object is invalid or missing
+  2   The command could not be completed
+  64  Invalid configuration or usage")]
 pub struct RedeemArgs {
-    /// Which record.
+    /// The record to redeem.
     #[command(flatten)]
     pub record: Record,
-    /// Where to write the value, instead of to standard output
+    /// Write the value to this file instead of standard output
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Where the configuration comes from.
+    /// The configuration arguments.
     #[command(flatten)]
     pub config: crate::cli::ConfigArgs,
 }
@@ -96,7 +102,7 @@ pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
                     .store
                     .locate(object_key)
                     .await
-                    .map_err(|failure| format!("the store: {failure}"))?,
+                    .map_err(|failure| format!("object store error: {failure}"))?,
             ),
             _ => None,
         };
@@ -126,7 +132,7 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
             },
             Some(Err(why)) => {
                 return Ok(no_value(format!(
-                    "the record bears the mark of a ticket and is none of ours: {why}"
+                    "the record has a ticket header, but the ticket could not be verified: {why}"
                 )));
             }
             Some(Ok((ticket, object_key))) => match context.store.value(ticket, object_key).await {
@@ -136,7 +142,7 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
                 {
                     return Ok(no_value(format!("{}: {failure}", ticket.uri)));
                 }
-                Err(failure) => return Err(format!("the store: {failure}")),
+                Err(failure) => return Err(format!("object store error: {failure}")),
             },
         };
         write(args.out.as_deref(), &value)?;
@@ -183,20 +189,21 @@ async fn find(
         .map_err(describe_error)?;
     if !(start..end).contains(offset) {
         return Err(format!(
-            "{topic}-{partition} holds offsets from {start} up to, not including, {end}"
+            "the offset is out of range: {topic}-{partition} starts at offset {start} and ends before {end}"
         ));
     }
     let mut batches = reader.batches(*partition, *offset, offset.saturating_add(1));
     let batch = batches.next().await.map_err(describe_error)?;
     let gone = || {
         format!(
-            "{topic}-{partition} has no record at offset {offset}: it was compacted away, or is a gap"
+            "{topic}-{partition} has no record at offset {offset}: it was removed by compaction, or the offset was \
+             never used"
         )
     };
     let batch = batch.ok_or_else(gone)?;
     let open = OpenBatch::open(&batch.bytes, MAX_DECODED_BATCH_BYTES, &mut Decoders::new());
     let batch = open.map_err(|why| match why {
-        OpenBatchError::Control => format!("offset {offset} is the mark of a transaction's end"),
+        OpenBatchError::Control => format!("offset {offset} is a transaction marker"),
         why => format!("the batch at offset {offset} cannot be read: {why}"),
     })?;
     let found = batch
@@ -284,11 +291,11 @@ fn inspected(
     };
     let exit = match (&found.ticket, object) {
         (None, _) => {
-            rows.push(row(["ticket", "none: the value is the record's own"]));
+            rows.push(row(["ticket", "none: the value is stored inline"]));
             FINDINGS
         }
         (Some(Err(why)), _) => {
-            rows.push(row(["ticket", &format!("refuted: {why}")]));
+            rows.push(row(["ticket", &format!("invalid: {why}")]));
             put("refuted", json!(why.label()));
             FINDINGS
         }
@@ -348,17 +355,17 @@ fn describe_object(
     });
     if object.bytes != expected {
         let text = format!(
-            "has {} bytes, not {}",
+            "has {} bytes, expected {}",
             grouped(object.bytes),
             grouped(expected)
         );
         return (text, about, FINDINGS);
     }
     let left = left.map_or_else(
-        || "claim_check.retention is over".to_owned(),
+        || "older than claim_check.retention".to_owned(),
         |left| {
             format!(
-                "kept for {} more at least",
+                "retained for at least another {}",
                 duration_text(Duration::from_secs(
                     (left.as_secs() / 3_600).saturating_mul(3_600)
                 ))
@@ -366,7 +373,7 @@ fn describe_object(
         },
     );
     let text = format!(
-        "there, {} bytes, written {}, {left}",
+        "present, {} bytes, written {}, {left}",
         grouped(object.bytes),
         rfc3339(object.written)
     );

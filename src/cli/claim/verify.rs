@@ -32,21 +32,24 @@ const MAX_SHOWN: usize = 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate claim verify scans --config sizegate.yaml
-  sizegate claim verify scans --sizes-only --output json --config sizegate.yaml
+  sizegate claim verify scans -c sizegate.yaml
+  sizegate claim verify scans --sizes-only --output json -c sizegate.yaml
 
-Every object is read and hashed, which costs what reading it costs; with --sizes-only it is only
-looked at. Records that are produced meanwhile are not looked at.
+Unless --sizes-only is given, every object is downloaded and hashed, which incurs the store's read charges. Records \
+produced while the command runs are not checked.
 
-Exit codes: 0 every ticket has its object, 1 some do not, 2 could not do it (or not for all),
-64 bad config or usage.")]
+Exit codes:
+  0   Every ticket has an intact object
+  1   Some objects are missing or corrupt, or some tickets are forged
+  2   The command failed, or its result is incomplete
+  64  Invalid configuration or usage")]
 pub struct VerifyArgs {
-    /// The topic
+    /// Topic whose tickets to verify
     pub topic: String,
-    /// Compare sizes alone: a request for each object, and none of its bytes
+    /// Compare sizes only, with one request per object and no downloads
     #[arg(long)]
     pub sizes_only: bool,
-    /// What every command takes.
+    /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
@@ -161,7 +164,7 @@ impl Verifier<'_> {
             let (tally, topic, at) = (&self.tally, &self.args.topic, batch.last_offset);
             self.progress.update(|| {
                 format!(
-                    "{topic}-{partition}: offset {} of {}, {} looked at, {} without an object",
+                    "{topic}-{partition}: offset {} of {}, {} checked, {} missing or corrupt",
                     grouped(at.unsigned_abs()),
                     grouped(end.unsigned_abs()),
                     counted(tally.tickets, "ticket"),
@@ -286,15 +289,15 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
     let mut text = table(&[
         row(["records", &grouped(tally.records)]),
         row(["tickets", &grouped(tally.tickets)]),
-        row(["sound", &grouped(tally.sound)]),
+        row(["intact", &grouped(tally.sound)]),
         row(["missing", &grouped(tally.missing)]),
         row(["corrupt", &grouped(tally.corrupt)]),
         row(["forged", &grouped(tally.forged)]),
-        row(["not known", &grouped(tally.unknown)]),
+        row(["unknown", &grouped(tally.unknown)]),
         row(["unreadable batches", &grouped(tally.unreadable_batches)]),
     ]);
     if !tally.bad.is_empty() {
-        let mut rows = vec![row(["PARTITION", "OFFSET", "CLASS", "WHY"])];
+        let mut rows = vec![row(["PARTITION", "OFFSET", "CLASS", "REASON"])];
         rows.extend(tally.bad.iter().take(MAX_SHOWN).map(|bad| {
             row([
                 &bad.partition.to_string(),

@@ -31,7 +31,10 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
         .read_to_end(&mut bytes)
         .map_err(named)?;
     if bytes.len() as u64 > MAX_RECORD_BYTES {
-        return Err(format!("{}: no record is that large", path.display()));
+        return Err(format!(
+            "{}: the file exceeds the maximum size of a Kafka record",
+            path.display()
+        ));
     }
     Ok(bytes)
 }
@@ -56,7 +59,7 @@ pub(super) fn compressed_bytes(
         ) => Encoding::SnappyXerial,
         (codec, _) => Encoding::of(codec, &[]),
     };
-    let failed = |_| format!("{codec} cannot compress that");
+    let failed = |_| format!("cannot compress the record with {codec}");
     let mut encoder = Encoder::new(encoding).map_err(failed)?;
     let mut plain = 0u64;
     for delta in 0..records {

@@ -6,10 +6,11 @@ use serde_json::json;
 use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
-use sizegate_policy::findings::ClusterFacts;
+use sizegate_policy::findings::{ClusterFacts, Setting};
+use sizegate_policy::lifetime::{RetentionKey, RetentionOverrides, RetentionSettings};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
-    ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings,
+    ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings, lifetime,
     topic_config,
 };
 use sizegate_protocol::vocabulary::Action;
@@ -17,8 +18,8 @@ use sizegate_protocol::vocabulary::Action;
 use crate::cli::check::Format;
 use crate::cli::{FAILED, FINDINGS, FINE, print};
 
-/// The requested changes by config name. A config that is not governed has no operation.
-pub(super) type Ops = Vec<(String, Option<(GovernedKey, ConfigOp)>)>;
+/// The requested changes by config name.
+pub(super) type Ops = Vec<(String, ConfigOp)>;
 
 /// Parses `KEY=VALUE` arguments. An empty value deletes the config.
 pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
@@ -33,8 +34,7 @@ pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
             "" => ConfigOp::Delete,
             value => ConfigOp::Set(value.to_owned()),
         };
-        let governed = GovernedKey::from_label(key).map(|key| (key, op));
-        Ok((key.to_owned(), governed))
+        Ok((key.to_owned(), op))
     };
     set.iter().map(one).collect()
 }
@@ -72,11 +72,6 @@ pub(super) fn run(
     output: Format,
 ) -> ExitCode {
     let is_new = facts.absent.iter().any(|absent| absent == topic);
-    let ungoverned: Vec<&str> = ops
-        .iter()
-        .filter(|(_, governed)| governed.is_none())
-        .map(|(key, _)| key.as_str())
-        .collect();
     let change = ConfigChange {
         name: topic.into(),
         is_broker: false,
@@ -87,16 +82,28 @@ pub(super) fn run(
         },
         ops: ops
             .iter()
-            .filter_map(|(_, governed)| governed.clone())
+            .filter_map(|(key, op)| Some((GovernedKey::from_label(key)?, op.clone())))
             .collect(),
     };
-    let outcome = match judge(config, facts, &change) {
-        Ok(outcome) => outcome,
+    let retention_ops: Vec<_> = ops
+        .iter()
+        .filter_map(|(key, op)| Some((RetentionKey::from_label(key)?, op.clone())))
+        .collect();
+    let policy = match compile(config, facts, &change) {
+        Ok(policy) => policy,
         Err(error) => {
             eprintln!("sizegate: {error}");
             return ExitCode::from(FAILED);
         }
     };
+    let outcome = judge(&policy, facts, &change, &retention_ops);
+    let holds_tickets = policy.holds_tickets(topic).is_some();
+    let ungoverned: Vec<&str> = ops
+        .iter()
+        .map(|(key, _)| key.as_str())
+        .filter(|key| GovernedKey::from_label(key).is_none())
+        .filter(|key| !holds_tickets || RetentionKey::from_label(key).is_none())
+        .collect();
     match output {
         Format::Json => print(&format!(
             "{:#}\n",
@@ -111,11 +118,11 @@ pub(super) fn run(
         Format::Table => {
             let mut text = match &outcome.text {
                 Some(text) => format!("{}: {text}\n", outcome.verdict.label()),
-                None => "passes: no rule and no family is against it.\n".to_owned(),
+                None => "passes: the change violates no rule or family.\n".to_owned(),
             };
             if !ungoverned.is_empty() {
                 text.push_str(&format!(
-                    "not governed by anything: {}\n",
+                    "not checked by sizegate for this topic: {}\n",
                     ungoverned.join(", ")
                 ));
             }
@@ -129,16 +136,66 @@ pub(super) fn run(
     })
 }
 
-fn judge(
-    config: &Config,
-    facts: &ClusterFacts,
-    change: &ConfigChange,
-) -> Result<ConfigVerdict, String> {
+/// Compiles the policy with the families that would exist after the change.
+fn compile(config: &Config, facts: &ClusterFacts, change: &ConfigChange) -> Result<Policy, String> {
     let policy = Policy::compile(config)?;
     let topics = facts.topics.iter().map(|topic| &topic.name);
-    let policy = policy
+    Ok(policy
         .with_families_among(topics.chain([&change.name]))
-        .unwrap_or(policy);
+        .unwrap_or(policy))
+}
+
+/// Returns the first refusal, or else the first objection that is only observed.
+fn judge(
+    policy: &Policy,
+    facts: &ClusterFacts,
+    change: &ConfigChange,
+    retention_ops: &[(RetentionKey, ConfigOp)],
+) -> ConfigVerdict {
+    let sizes = judge_sizes(policy, facts, change);
+    match (
+        sizes.verdict,
+        judge_retention(policy, facts, change, retention_ops),
+    ) {
+        (Outcome::Passes, Some(retention)) => retention,
+        (Outcome::Observed, Some(retention)) if retention.verdict == Outcome::Refused => retention,
+        _ => sizes,
+    }
+}
+
+/// Returns the objection to a change that would retain tickets longer than their objects.
+fn judge_retention(
+    policy: &Policy,
+    facts: &ClusterFacts,
+    change: &ConfigChange,
+    ops: &[(RetentionKey, ConfigOp)],
+) -> Option<ConfigVerdict> {
+    let (rule, kept) = policy.holds_tickets(&change.name)?;
+    let before = facts.topic(&change.name).map(|topic| RetentionSettings {
+        retention_ms: topic.kept.retention_ms.as_ref().map(Setting::value),
+        segment_ms: topic.kept.segment_ms.as_ref().map(Setting::value),
+        cleanup: topic
+            .kept
+            .cleanup
+            .as_ref()
+            .map(|cleanup| (cleanup.value().deletes, cleanup.value().compacts)),
+    });
+    // Overrides matter only to requests that replace all of them, which `--set` never describes.
+    let after = before
+        .unwrap_or_default()
+        .after(change.manner, RetentionOverrides::default(), ops);
+    let need = lifetime::retention_shortfall(before.as_ref(), &after, kept)?;
+    let enforcement = if policy.observes() {
+        Enforcement::Observed
+    } else {
+        Enforcement::Refused
+    };
+    let refusal = lifetime::refusal(String::new(), enforcement, change, ops, &need, &rule.name)?;
+    Some(outcome(policy.observes(), &refusal))
+}
+
+/// Checks a change against the rule's `topic_config` and the topic's families.
+fn judge_sizes(policy: &Policy, facts: &ClusterFacts, change: &ConfigChange) -> ConfigVerdict {
     let rule = policy.rule_for(&change.name);
     let observes = policy.observes() || rule.is_some_and(|rule| rule.action == Action::Observe);
     let enforcement = if observes {
@@ -152,14 +209,14 @@ fn judge(
         topic_config::refusal(String::new(), enforcement, change, &breaches, rule)
     });
     if let Some(refusal) = refusal {
-        return Ok(outcome(observes, &refusal));
+        return outcome(observes, &refusal);
     }
     let steps: Vec<TopicChange> = findings::governed::topic_change(change, facts)
         .filter(|_| policy.names_families())
         .into_iter()
         .collect();
     let in_force = |topic: &str| facts.topic(topic).map(findings::governed::in_force);
-    let verdict = opening::judge(&policy, &steps, &in_force);
+    let verdict = opening::judge(policy, &steps, &in_force);
     let headroom = policy.families().headroom_bytes();
     for (found, is_warning) in [(&verdict.refused, false), (&verdict.warned, true)] {
         for (at, opened) in found {
@@ -173,14 +230,14 @@ fn judge(
             let refusal =
                 opening::refusal(String::new(), enforcement, change, step, opened, headroom);
             if let Some(refusal) = refusal {
-                return Ok(outcome(is_observed, &refusal));
+                return outcome(is_observed, &refusal);
             }
         }
     }
-    Ok(ConfigVerdict {
+    ConfigVerdict {
         verdict: Outcome::Passes,
         text: None,
-    })
+    }
 }
 
 fn outcome(is_observed: bool, refusal: &Refusal) -> ConfigVerdict {

@@ -32,7 +32,7 @@ pub(super) async fn prepare(proxy: &Cluster, args: &ProbeArgs) -> Result<ProbeTo
 }
 
 async fn create_scratch(proxy: &Cluster, model: Option<&str>) -> Result<String, String> {
-    let unreached = |error| format!("through the proxy: {error}");
+    let unreached = |error| format!("request through the proxy failed: {error}");
     let (id, ..) = uuid::Uuid::new_v4().as_fields();
     let name = scratch_topic(id, model)
         .ok_or("--like: the topic's name is too long to be part of a scratch topic's name")?;
@@ -47,7 +47,8 @@ async fn create_scratch(proxy: &Cluster, model: Option<&str>) -> Result<String, 
     };
     let created = proxy.create_probe_topic_with(&name, &configs).await;
     created.map_err(unreached)?.map_err(|error| {
-        format!("the topic {name} cannot be created ({error}); name one that may be written to: `sizegate probe TOPIC`")
+        format!("cannot create the scratch topic {name} ({error}); specify an existing topic to write to: `sizegate probe \
+         TOPIC`")
     })?;
     Ok(name)
 }

@@ -139,7 +139,7 @@ impl Pool {
                 None => all = Some(found),
             }
         }
-        all.ok_or_else(|| "nothing was looked at".to_owned())
+        all.ok_or_else(|| "no scan worker was started".to_owned())
     }
 }
 

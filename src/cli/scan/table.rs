@@ -24,7 +24,7 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
         line(
             &mut out,
             format_args!(
-                "  sizes inside are those of one batch in {}; all were judged",
+                "  record sizes were sampled from one in {} batches; all batches were checked against the limits",
                 grouped(tally.sample)
             ),
         );
@@ -33,10 +33,7 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
     for (kind, title) in [
         (FindingKind::Refused, "would be refused"),
         (FindingKind::Observed, "over a limit, observed only"),
-        (
-            FindingKind::Offloaded,
-            "values would go to the object store",
-        ),
+        (FindingKind::Offloaded, "would be offloaded"),
         (FindingKind::Near, "near a limit"),
     ] {
         for (finding, found) in tally
@@ -62,23 +59,15 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
         (
             tally.unevaluated_batches,
             "batch",
-            "not judged by size: an old format, damaged, or the broker's to judge",
+            "not checked (old message format, corrupt, or left to the broker to validate)",
         ),
         (
             tally.unmeasured_batches,
             "batch",
-            "with records that could not be measured to the end",
+            "could not be measured completely",
         ),
-        (
-            tally.control_batches,
-            "transaction marker",
-            "left out: the broker's own",
-        ),
-        (
-            tally.deleted_offsets,
-            "offset",
-            "deleted before they could be read",
-        ),
+        (tally.control_batches, "transaction marker", "skipped"),
+        (tally.deleted_offsets, "offset", "deleted during the scan"),
     ] {
         if count > 0 {
             line(
@@ -126,7 +115,7 @@ fn describe(finding: &ScanFinding, found: &Occurrences) -> String {
         None => {}
     }
     if let Some(size) = found.largest {
-        let _ = write!(description, ", the largest {}", size_text(size));
+        let _ = write!(description, ", largest {}", size_text(size));
     }
     let locations: Vec<String> = found.examples.iter().map(location).collect();
     if !locations.is_empty() {

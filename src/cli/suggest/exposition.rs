@@ -51,7 +51,7 @@ pub(crate) struct Histogram {
 
 /// The error for a line that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: `{text}` is no sample of Prometheus' text format")]
+#[error("line {line}: `{text}` is not a valid sample in the Prometheus text format")]
 pub(super) struct MalformedSample {
     line: usize,
     text: String,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
-use sizegate_config::{OFFLOAD_ABOVE_BYTES, size_text};
+use sizegate_config::{HostPort, OFFLOAD_ABOVE_BYTES, size_text};
 use sizegate_policy::findings::{InternalTopicOwner, internal_topic_owner};
 use sizegate_protocol::text::pluralize;
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
@@ -20,13 +20,12 @@ pub(super) fn yaml(
     found: &BTreeMap<String, TopicSuggestions>,
     skipped: &[String],
     has_other: bool,
+    brokers: Option<&[HostPort]>,
 ) -> String {
     let mut out = String::new();
     let passes = match args.keep {
-        Keep::All => {
-            "each limit lets everything pass that was measured, with room to spare, rounded up"
-        }
-        Keep::P999 => "each limit is p99.9 of what was measured and a margin, rounded up",
+        Keep::All => "Each limit allows all measured sizes plus a margin, rounded up",
+        Keep::P999 => "Each limit is p99.9 of the measured sizes plus a margin, rounded up",
     };
     line(
         &mut out,
@@ -38,13 +37,13 @@ pub(super) fn yaml(
     );
     line(
         &mut out,
-        format_args!("# {passes}. A size not measured yet may be larger: observe first."),
+        format_args!("# {passes}. Future records may be larger, so start in observe mode."),
     );
     if has_other {
         line(
             &mut out,
             format_args!(
-                "# Some topics have no label of their own (telemetry.topics) and are not here."
+                "# Topics without their own metric label (telemetry.topics) are not included."
             ),
         );
     }
@@ -54,9 +53,7 @@ pub(super) fn yaml(
     for (name, found) in &unsure {
         let why = match &found.limits.record {
             Proposal::Withheld { reason, .. } => reason.explanation().to_owned(),
-            Proposal::Leave { .. } => {
-                "some records are too large for a limit to make sense".to_owned()
-            }
+            Proposal::Leave { .. } => "some records are too large for a useful limit".to_owned(),
             other => format!(
                 "{} measured, fewer than {}",
                 counted(other.measured(), "record"),
@@ -65,7 +62,7 @@ pub(super) fn yaml(
         };
         line(
             &mut out,
-            format_args!("# {}: nothing to suggest: {why}", one_line(name)),
+            format_args!("# {}: no suggestion: {why}", one_line(name)),
         );
     }
     for (name, found) in &unsure {
@@ -81,15 +78,12 @@ pub(super) fn yaml(
         line(
             &mut out,
             format_args!(
-                "# {}: left out, one of {owner} topics: whoever writes it cannot leave a record out",
+                "# {}: skipped because it is one of {owner} topics, whose producer cannot skip a refused record",
                 one_line(name)
             ),
         );
     }
-    line(
-        &mut out,
-        format_args!("cluster: {{bootstrap_servers: [localhost:9092]}}   # yours"),
-    );
+    line(&mut out, format_args!("{}", cluster_section(brokers)));
     line(&mut out, format_args!("mode: observe"));
     if ready.is_empty() {
         line(&mut out, format_args!("rules: []"));
@@ -117,10 +111,21 @@ pub(super) fn yaml(
     out
 }
 
+/// Returns the `cluster` section. Unknown brokers get a placeholder, so that the output is still a valid configuration.
+fn cluster_section(brokers: Option<&[HostPort]>) -> String {
+    let Some(brokers) = brokers else {
+        return "# The broker addresses are unknown. Replace this placeholder, or override it with --bootstrap-servers.\n\
+                cluster: {bootstrap_servers: [localhost:9092]}"
+            .to_owned();
+    };
+    let brokers: Value = brokers.iter().map(ToString::to_string).collect();
+    format!("cluster: {{bootstrap_servers: {brokers}}}   # add your TLS and SASL settings, if any")
+}
+
 fn would_gain(gain: &Gain) -> String {
     format!(
-        "a claim check would take {} of {}, and with them at least {:.0} % of its bytes (uncompressed), out of the log: \
-         action: offload, above: {} (docs/claim-check.md)",
+        "the claim check would offload {} of {} and at least {:.0} % of the topic's uncompressed bytes: action: \
+         offload, above: {} (docs/claim-check.md)",
         gain.records,
         counted(gain.measured, "record"),
         (100.0 * gain.share).floor(),
@@ -168,7 +173,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
             line(
                 out,
                 format_args!(
-                    "      # {key}: of {} some are too large for a limit to make sense",
+                    "      # no {key}: {} measured, some too large for a useful limit",
                     counted(*measured, what)
                 ),
             );
@@ -183,7 +188,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
             line(
                 out,
                 format_args!(
-                    "      # {key}: {} measured, which is too few",
+                    "      # no {key}: only {} measured",
                     counted(*measured, what)
                 ),
             );

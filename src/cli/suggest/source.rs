@@ -4,7 +4,8 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use sizegate_config::Secret;
+use serde_json::Value;
+use sizegate_config::{HostPort, Secret};
 use sizegate_net::http::{Get, Scheme, Server};
 
 /// The longest time that a proxy may stay silent.
@@ -13,6 +14,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// The maximum size of the metrics text. A thousand topics produce about 20 MB.
 const MAX_BYTES: usize = 256 * 1024 * 1024;
+/// The timeout for reading the proxy's configuration. It is short because the suggestions do not depend on it.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum size of the proxy's configuration as JSON.
+const MAX_CONFIG_BYTES: usize = 16 * 1024 * 1024;
 
 /// Returns the text at `from`, which is an `http://` or `https://` URL or a file path.
 ///
@@ -30,7 +35,8 @@ pub(super) fn read(from: &str, token: Option<&Secret>) -> Result<String, String>
         Some(("http", rest)) => download(Scheme::Http, rest, token),
         Some(("https", rest)) => download(Scheme::Https, rest, token),
         Some(_) => Err(format!(
-            "only http:// and https:// addresses are read; save the text to a file (curl '{name}?histograms=all' > metrics.txt) and name that"
+            "only http:// and https:// URLs are supported; save the metrics to a file (curl '{name}?histograms=all' > \
+             metrics.txt) and pass the file to --from"
         )),
         None => read_file(Path::new(from)).map_err(|error| error.to_string()),
     };
@@ -88,6 +94,39 @@ fn download(scheme: Scheme, rest: &str, token: Option<&Secret>) -> Result<String
         200 => Ok(response.body),
         401 if token.is_some() => Err("401 Unauthorized: the token in --token-file does not match the proxy's admin.token_file".to_owned()),
         401 => Err("401 Unauthorized: pass the proxy's admin token with --token-file FILE".to_owned()),
-        _ => Err(format!("the response is `{}`", response.status_line)),
+        _ => Err(format!("unexpected response `{}`", response.status_line)),
     }
+}
+
+/// Asks the proxy at the admin URL `from` for its bootstrap servers. Returns `None` if `from` is a file or another
+/// server's URL, or if the proxy does not reveal them, for example because it requires a token.
+pub(super) fn brokers(from: &str, token: Option<&Secret>) -> Option<Vec<HostPort>> {
+    let (scheme, rest) = match from.split_once("://")? {
+        ("http", rest) => (Scheme::Http, rest),
+        ("https", rest) => (Scheme::Https, rest),
+        _ => return None,
+    };
+    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+    if !matches!(path.split('?').next(), Some("" | "metrics")) {
+        return None;
+    }
+    let get = Get {
+        server: Server::Host(scheme, host),
+        path: "/api/v1/config",
+        token,
+        idle_timeout: CONFIG_TIMEOUT,
+        total_timeout: CONFIG_TIMEOUT,
+        max_body_bytes: MAX_CONFIG_BYTES,
+    };
+    let response = get
+        .send_blocking()
+        .ok()
+        .filter(|response| response.status == 200)?;
+    let config: Value = serde_json::from_str(&response.body).ok()?;
+    let servers = config.pointer("/cluster/bootstrap_servers")?.as_array()?;
+    let brokers: Option<Vec<HostPort>> = servers
+        .iter()
+        .map(|server| server.as_str()?.parse().ok())
+        .collect();
+    brokers.filter(|brokers| !brokers.is_empty())
 }

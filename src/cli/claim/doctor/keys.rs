@@ -16,14 +16,17 @@ pub(super) fn list(context: &ClaimContext<'_>, checks: &mut Checks) {
         .map(|key| format!("{} (fingerprint {})", key.id(), key.fingerprint()))
         .collect();
     let first = keys.first().map_or("", |key| key.id());
-    let message = format!("`{first}` signs; accepted: {}", shown.join(", "));
+    let message = format!(
+        "signing key: `{first}`; accepted keys: {}",
+        shown.join(", ")
+    );
     let secrets: BTreeSet<String> = keys.iter().map(|key| key.fingerprint()).collect();
     if secrets.len() < keys.len() {
         checks.push(
             "keys",
             Diagnosis::Warning,
             format!("two keys have the same secret; {message}"),
-            Some("A key is rotated by a new secret under a new id".to_owned()),
+            Some("To rotate a key, add a new secret under a new id".to_owned()),
         );
     } else {
         checks.add("keys", Diagnosis::Fine, message);
@@ -78,8 +81,8 @@ async fn redeem(
     );
     let Ok(object_key) = namespace.find(&seen.topic, &ticket.uri, ticket.form, &ticket.sha256)
     else {
-        let message = format!("{signed}, but names another store: {}", ticket.uri);
-        let remedy = "Set claim_check.store to the address that the tickets name";
+        let message = format!("{signed}, but refers to another store: {}", ticket.uri);
+        let remedy = "Set claim_check.store to the address in the tickets";
         return checks.push(
             "tickets",
             Diagnosis::Error,
@@ -94,7 +97,7 @@ async fn redeem(
             format!("{signed}, and its value is intact"),
         ),
         Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
-            let message = format!("{signed}, but its object is lost: {failure}");
+            let message = format!("{signed}, but its object is missing or corrupt: {failure}");
             let remedy = format!(
                 "Run `sizegate claim verify {}`, and check the store's lifecycle rules",
                 seen.topic

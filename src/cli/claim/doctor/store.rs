@@ -18,7 +18,7 @@ pub(super) async fn try_store(
     checks: &mut Checks,
 ) {
     let object_key = namespace.trial();
-    let object = Bytes::from(format!("a trial of sizegate's, {}", object_key.key()));
+    let object = Bytes::from(format!("sizegate test object {}", object_key.key()));
     let bytes = object.len() as u64;
     let written = context.store.put(&object_key, &object, Duration::MAX).await;
     if let Err(failure) = written {
@@ -34,7 +34,7 @@ pub(super) async fn try_store(
             "delete",
             "versioning",
         ] {
-            checks.add(name, Diagnosis::Skipped, "nothing could be written");
+            checks.add(name, Diagnosis::Skipped, "the write test failed");
         }
         return;
     }
@@ -44,15 +44,17 @@ pub(super) async fn try_store(
         format!("{} was written", namespace.uri(&object_key)),
     );
     match context.store.get(&object_key, bytes).await {
-        Ok(read) if read == object => {
-            checks.add("read", Diagnosis::Fine, "what was written is read, at once")
-        }
+        Ok(read) if read == object => checks.add(
+            "read",
+            Diagnosis::Fine,
+            "a new object can be read immediately",
+        ),
         Ok(_) => checks.push(
             "read",
             Diagnosis::Error,
-            "the store gives back other bytes than it was given".to_owned(),
+            "the store returned different bytes than were written".to_owned(),
             Some(
-                "Something between here and the store changes objects: a proxy, a gateway"
+                "Check whether a proxy or gateway in front of the store modifies objects"
                     .to_owned(),
             ),
         ),
@@ -71,10 +73,10 @@ pub(super) async fn try_store(
     ];
     if let Some(failure) = deleted.into_iter().find_map(Result::err) {
         checks.failed("delete", Diagnosis::Warning, &failure, "s3:DeleteObject");
-        checks.add("versioning", Diagnosis::Skipped, "nothing could be deleted");
+        checks.add("versioning", Diagnosis::Skipped, "the delete test failed");
         return;
     }
-    checks.add("delete", Diagnosis::Fine, "the trial objects were deleted");
+    checks.add("delete", Diagnosis::Fine, "the test objects were deleted");
     match version {
         Ok(version) => versioning(context, &object_key, version, checks).await,
         Err(failure) => checks.failed("versioning", Diagnosis::Warning, &failure, "s3:GetObject"),
@@ -93,7 +95,11 @@ async fn renew(context: &ClaimContext<'_>, object_key: &ObjectKey, checks: &mut 
         context.store.get(object_key, object.len() as u64).await
     };
     match renewed.await {
-        Ok(_) => checks.add("renew", Diagnosis::Fine, "an old object can be overwritten"),
+        Ok(_) => checks.add(
+            "renew",
+            Diagnosis::Fine,
+            "an existing object can be overwritten",
+        ),
         Err(failure) => {
             let permission = "permission to overwrite objects: storage.objects.delete on GCS, s3:PutObject without a \
                          condition on S3";
@@ -112,12 +118,12 @@ async fn copy(
         Ok(true) => checks.add(
             "copy",
             Diagnosis::Fine,
-            "an object can be copied, which claim gc needs",
+            "objects can be copied, as claim gc requires",
         ),
         Ok(false) => checks.add(
             "copy",
             Diagnosis::Warning,
-            "the copy of an object is missing, so claim gc cannot work",
+            "the copied object is missing, so claim gc cannot work",
         ),
         Err(failure) => {
             let permission = "s3:GetObject and s3:PutObject for CopyObject, which claim gc needs";
@@ -163,12 +169,12 @@ async fn rewrite(
     checks: &mut Checks,
 ) {
     match context.store.put(object_key, object, Duration::MAX).await {
-        Ok(PutOutcome::There) => checks.add("again", Diagnosis::Fine, "an object that is there is not written twice"),
+        Ok(PutOutcome::There) => checks.add("again", Diagnosis::Fine, "an existing object is not uploaded again"),
         Ok(put) => checks.push(
             "again",
             Diagnosis::Warning,
-            format!("an object that is there is written again ({})", put.label()),
-            Some("The store takes no conditional writes (If-None-Match): what is sent twice is uploaded twice".to_owned()),
+            format!("an existing object was uploaded again ({})", put.label()),
+            Some("The store does not support conditional writes (If-None-Match), so duplicate values are uploaded again".to_owned()),
         ),
         Err(failure) => checks.failed("again", Diagnosis::Error, &failure, "s3:GetObject"),
     }
@@ -180,7 +186,7 @@ async fn missing(context: &ClaimContext<'_>, absent_key: &ObjectKey, checks: &mu
     match context.store.get(absent_key, 1).await {
         Err(failure) if failure.class == FailureClass::Missing => {
             let message = format!(
-                "an object that is not there is said to be missing ({})",
+                "a nonexistent object is reported as missing ({})",
                 failure.code
             );
             checks.add("missing", Diagnosis::Fine, message);
@@ -188,11 +194,11 @@ async fn missing(context: &ClaimContext<'_>, absent_key: &ObjectKey, checks: &mu
         Ok(_) => checks.add(
             "missing",
             Diagnosis::Error,
-            "the store gives an object that nobody wrote",
+            "the store returned an object that was never written",
         ),
         Err(failure) => {
-            let mut message = format!("asked for an object that is not there: {failure}");
-            message.push_str("; a lost object cannot be told from a missing permission");
+            let mut message = format!("reading a nonexistent object failed: {failure}");
+            message.push_str("; a lost object cannot be distinguished from a missing permission");
             let permission = "s3:ListBucket on the bucket itself";
             checks.push(
                 "missing",
@@ -212,14 +218,18 @@ async fn clock_and_list(context: &ClaimContext<'_>, object_key: &ObjectKey, chec
                 .duration_since(object.written)
                 .unwrap_or_else(|ahead| ahead.duration());
             if skew <= MAX_CLOCK_SKEW {
-                checks.add("clock", Diagnosis::Fine, "the store's clock is ours");
+                checks.add(
+                    "clock",
+                    Diagnosis::Fine,
+                    "the store's clock agrees with the local clock",
+                );
             } else {
                 checks.push(
                     "clock",
                     Diagnosis::Warning,
-                    format!("the store's clock and ours are {} s apart", skew.as_secs()),
+                    format!("the store's clock differs from the local clock by {} s", skew.as_secs()),
                     Some(
-                        "Set both by NTP: an object's age decides whether it is written again"
+                        "Synchronise both clocks with NTP, because an object's age determines whether it is rewritten"
                             .to_owned(),
                     ),
                 );
@@ -228,7 +238,7 @@ async fn clock_and_list(context: &ClaimContext<'_>, object_key: &ObjectKey, chec
         Ok(None) => checks.add(
             "clock",
             Diagnosis::Error,
-            "what was just written is not there",
+            "the object that was just written is missing",
         ),
         Err(failure) => checks.failed("clock", Diagnosis::Error, &failure, "s3:GetObject"),
     }
@@ -246,7 +256,7 @@ async fn clock_and_list(context: &ClaimContext<'_>, object_key: &ObjectKey, chec
         Ok(()) => checks.add(
             "list",
             Diagnosis::Warning,
-            "what was just written is not listed yet",
+            "the object that was just written is not listed yet",
         ),
         Err(failure) => {
             checks.failed(

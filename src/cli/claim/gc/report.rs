@@ -60,12 +60,12 @@ impl GcReport {
 
     fn text(&self, args: &GcArgs, is_any: bool) -> String {
         let mut rows = vec![row([
-            "OBJECTS OF",
+            "TOPIC",
             "OBJECTS",
             "WITH TICKET",
-            "YOUNG",
-            "LEFT",
-            "INTO TRASH",
+            "TOO RECENT",
+            "SKIPPED",
+            "TRASHED",
             "BYTES",
             "IN TRASH",
             "RESTORED",
@@ -101,20 +101,21 @@ impl GcReport {
             .fold(0, u64::saturating_add);
         if self.unreadable > 0 {
             push_paragraph(format!(
-                "{} could not be read: what is named there is not known, so nothing goes.",
+                "{} could not be read and may contain tickets, so nothing is trashed or removed.",
                 counted(self.unreadable, "batch")
             ));
         } else if !self.doubts.is_empty() {
             push_paragraph("Nothing is trashed or removed, because it is uncertain which objects are still needed.".to_owned());
         } else if left > 0 && !args.restore {
             push_paragraph(format!(
-                "{} left alone, because the tickets of their topics were not read: name these topics, or --gone-topics.",
+                "Skipped {} of topics whose tickets were not read. Pass these topics as arguments, or use \
+                 --gone-topics if they were deleted.",
                 counted(left, "object")
             ));
         }
         if self.foreign > 0 {
             push_paragraph(format!(
-                "{} left alone, written by no sizegate.",
+                "Skipped {} that sizegate did not write.",
                 counted(self.foreign, "object")
             ));
         }
@@ -122,10 +123,15 @@ impl GcReport {
             push_paragraph(format!("{key}: {failure}"));
         }
         if self.is_truncated {
-            push_paragraph("More is left than one run moves: run it again.".to_owned());
+            push_paragraph(
+                "The limit on objects per run was reached. Run the command again to continue."
+                    .to_owned(),
+            );
         }
         if is_any && !args.apply {
-            push_paragraph("This is a plan. To do it: the same with --apply".to_owned());
+            push_paragraph(
+                "Dry run: nothing was changed. Use --apply to make these changes.".to_owned(),
+            );
         }
         text
     }
