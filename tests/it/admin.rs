@@ -633,9 +633,9 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
     );
     for (address, error) in [
         (silent_at, "no response within 3 s"),
-        (endless, "it answers more than 8388608 bytes"),
+        (endless, "the response exceeds 8388608 bytes"),
         (foreign, "the server does not speak HTTP"),
-        (wrong, "its response is not understood"),
+        (wrong, "the response has an unexpected format"),
         (honest, ""),
         (refused, "Connection refused"),
     ] {
@@ -645,7 +645,7 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
             "{address}: {said}"
         );
     }
-    assert!(error_at("no-such-host.invalid:9644").starts_with("its name is not found"));
+    assert!(error_at("no-such-host.invalid:9644").starts_with("DNS lookup"));
     let groups = body["groups"].as_array().unwrap();
     let theirs = groups
         .iter()
@@ -735,7 +735,7 @@ async fn a_question_that_makes_no_sense_is_told_so() {
     assert!(
         response
             .body
-            .contains("gate is none of batch, uncompressed, record"),
+            .contains("gate must be one of batch, uncompressed, record"),
         "{}",
         response.body
     );
@@ -1030,15 +1030,11 @@ async fn what_is_not_there_is_answered_as_json_to_programs_and_as_text_to_people
         );
         let body: Value = serde_json::from_str(&response.body).unwrap();
         assert!(
-            body["error"].as_str().unwrap().contains("nothing here"),
+            body["error"].as_str().unwrap().contains("not found"),
             "{body}"
         );
     }
     let response = server.get("/nothing-here").await;
     assert_eq!(response.status, 404);
-    assert!(
-        response.body.starts_with("nothing here"),
-        "{}",
-        response.body
-    );
+    assert!(response.body.starts_with("not found"), "{}", response.body);
 }

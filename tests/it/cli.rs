@@ -90,3 +90,19 @@ fn the_bash_completion_completes() {
         .expect("bash runs");
     assert_eq!(out(&output).trim(), "--drain-timeout", "{}", err(&output));
 }
+
+/// Clap wraps the help to the terminal, so a hard line break inside a paragraph would leave orphaned words.
+#[test]
+fn help_paragraphs_have_no_hard_line_breaks_and_lists_fit_80_columns() {
+    fn visit(command: &clap::Command) {
+        let help = command.get_after_help().expect("examples").to_string();
+        for block in help.split("\n\n") {
+            for line in block.lines().skip(1) {
+                assert!(line.starts_with("  "), "a hard line break: {block}");
+                assert!(line.chars().count() <= 80, "too long: {line}");
+            }
+        }
+        command.get_subcommands().for_each(visit);
+    }
+    visit(&Cli::command());
+}

@@ -64,11 +64,11 @@ fn capacity_gives_the_published_account_and_takes_every_price() {
         "docs/claim-check.md does not show:\n{out}"
     );
     for (what, size) in [
-        ("Kafka, values", "6.45 TB"),
-        ("Kafka, bare tickets", "4.89 GB"),
+        ("Kafka, without claim check", "6.45 TB"),
+        ("Kafka, ticket payloads only", "4.89 GB"),
         ("Kafka, tickets in batches of 10", "6.60 GB"),
-        ("Kafka, each ticket in a batch of its own", "7.75 GB"),
-        ("store, a day", "307 GB"),
+        ("Kafka, one ticket per batch", "7.75 GB"),
+        ("store, added per day", "307 GB"),
     ] {
         let line = out.lines().find(|line| line.starts_with(what));
         assert!(
@@ -76,7 +76,7 @@ fn capacity_gives_the_published_account_and_takes_every_price() {
             "{what} {size}: {out}"
         );
     }
-    assert!(!out.contains("A MONTH"));
+    assert!(!out.contains("MONTHLY COST"));
     let (code, out) = run(&["--kafka-gb-month", "0.1", "--output", "json"]);
     let account: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!(code, 0);

@@ -10,7 +10,7 @@ fn check_says_what_a_config_means() {
     let output = sizegate(&["check", "--config", "config/libraryd.yaml"], &[]);
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
     let expected = "\
-config/libraryd.yaml is fine.
+config/libraryd.yaml is valid.
 
 brokers      localhost:9092
 clients      127.0.0.1:19092
@@ -74,7 +74,7 @@ fn check_and_run_say_the_same_mistakes_and_exit_with_64() {
     let path = path.to_str().expect("a path");
     let expected = format!(
         "{path}:2: mode: `on` is not `enforce` or `observe`\n{path}:3: near_limit: `2` is not a fraction above 0 and \
-         at most 1, such as `0.8`\nsizegate: 2 mistakes in the configuration\n"
+         at most 1, such as `0.8`\nsizegate: 2 errors in the configuration\n"
     );
     for command in ["check", "run"] {
         let output = sizegate(&[command, "--config", path], &[]);
@@ -154,8 +154,7 @@ fn the_version_tells_the_commit_and_the_compiler() {
 #[test]
 fn flags_that_say_nothing_alone_are_refused_with_what_is_missing() {
     let brokers = "--bootstrap-servers=127.0.0.1:1";
-    let lacking =
-        "says nothing without a record: give --value-bytes, --key-bytes or --headers-bytes\n";
+    let lacking = "requires a record size: add --value-bytes, --key-bytes or --headers-bytes\n";
     for (arguments, expected) in [
         (
             &["explain", "orders", brokers, "--max-request-size=10"][..],
@@ -186,7 +185,7 @@ fn flags_that_say_nothing_alone_are_refused_with_what_is_missing() {
         ),
         (
             &["check", brokers, "--ready", "--output=json"],
-            "sizegate: --ready prints one line of text: leave --output out\n",
+            "sizegate: --ready prints one line of text and cannot be combined with --output json\n",
         ),
     ] {
         let output = sizegate(arguments, &[]);
@@ -270,7 +269,7 @@ fn what_fails_with_json_asked_for_says_so_as_json() {
         (
             vec!["explain", "orders", "--records", "3", "--config", good],
             64,
-            "--records says nothing",
+            "--records requires a record size",
         ),
         (vec!["align", "--config", bad], 64, "mode"),
         (vec!["align", "--config", good], 2, "127.0.0.1:1"),
@@ -324,4 +323,51 @@ fn a_file_that_is_no_text_is_said_to_be_none() {
         "{}",
         err(&output)
     );
+}
+
+#[test]
+fn check_shows_the_claim_check_settings_without_secrets() {
+    let (_dir, path) = file(
+        "cluster: {bootstrap_servers: [b:9092]}\nclaim_check:\n  store: s3://claims/kafka\n  retention: 20d\n  \
+         store_options: {endpoint: 'https://127.0.0.1:1', access_key_id: hunter2-id, secret_access_key: hunter2-key}\n  \
+         keys: [{id: k2, secret: hunter2-of-at-least-thirty-two-bytes}, {id: k1, secret: hunter2-that-was-used-before-the-other}]\n\
+         rules:\n- {name: new, topics: [a], limits: {record_bytes: 1MiB}, action: offload, offload: {above: 64KiB}}\n\
+         - {name: old, topics: [b], action: redeem}\n",
+    );
+    let output = sizegate(&["check", "-c", path.to_str().expect("a path")], &[]);
+    assert_eq!(output.status.code(), Some(0), "{}", err(&output));
+    let text = out(&output);
+    for words in [
+        "\nclaim_check.store          s3://claims/kafka\n",
+        "secret_access_key",
+        "\nclaim_check.keys           k2 (signs new tickets), k1\n",
+        "\nclaim_check.retention      20d\n",
+        "on_missing=fallback",
+        "\nnew   64KiB          refuse            all consumers\n",
+        "\nold   -              -                 all consumers\n",
+    ] {
+        assert!(text.contains(words), "{words}: {text}");
+    }
+    assert!(!text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn the_short_config_flag_and_kafkas_spelling_of_bootstrap_server_work() {
+    let (_dir, path) = file("mode: observe\n");
+    let path = path.to_str().expect("a path");
+    let output = sizegate(
+        &[
+            "check",
+            "-c",
+            path,
+            "--bootstrap-server",
+            "b:9092",
+            "--output",
+            "json",
+        ],
+        &[],
+    );
+    let found: serde_json::Value = serde_json::from_str(&out(&output)).expect("JSON");
+    assert_eq!(found["config"]["mode"], "observe");
+    assert_eq!(found["config"]["cluster"]["bootstrap_servers"][0], "b:9092");
 }

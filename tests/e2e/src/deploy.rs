@@ -52,7 +52,7 @@ fn systemd_is_told_of_ready_reloading_and_stopping() {
             .start_unready();
         let ready = hear();
         assert!(
-            ready.starts_with("READY=1\nSTATUS=listening; the page is at http://127.0.0.1:"),
+            ready.starts_with("READY=1\nSTATUS=listening; the status page is at http://127.0.0.1:"),
             "{ready}"
         );
         sizegate.process().signal("HUP");
@@ -62,7 +62,7 @@ fn systemd_is_told_of_ready_reloading_and_stopping() {
         fs::write(&file, "mood: enforce\n").unwrap();
         sizegate.process().signal("HUP");
         assert_eq!(hear(), "RELOADING=1");
-        assert!(hear().starts_with("READY=1\nSTATUS=the changed configuration has a mistake"));
+        assert!(hear().starts_with("READY=1\nSTATUS=the changed configuration is invalid"));
         sizegate.process().signal("TERM");
         // It may have found the changed file by itself before the signal came: then it reloads twice.
         let mut heard = hear();

@@ -133,7 +133,7 @@ fn what_nothing_names_goes_into_the_trash_and_is_gone_a_while_later() {
         assert_eq!(setup.store.keys().len(), 4);
         let table = setup.run(&["gc"]);
         assert!(
-            table.out.contains("To do it: the same with --apply"),
+            table.out.contains("Use --apply to make these changes"),
             "{table:?}"
         );
         // Into the trash; what lies there is young, and nothing else is left to do.

@@ -90,8 +90,10 @@ fn a_family_is_planned_aligned_and_found_aligned() {
     let table = align(&kafka, families, &[]);
     assert!(table.out.contains("orders accepts 10,000,000 bytes (source=topic), and its failed records arrive here with 65,536 bytes of additional headers"), "{table:?}");
     assert!(
-        table.out.contains("Nothing was changed")
-            && table.out.contains("--detected does it): payments-dlt"),
+        table.out.contains("Dry run: nothing was changed")
+            && table
+                .out
+                .contains("use --detected to include them): payments-dlt"),
         "{table:?}"
     );
 
@@ -341,9 +343,7 @@ fn what_is_aligned_is_not_found_again_and_what_is_left_can_be_acknowledged(kafka
     assert_eq!(json["ignored"][0]["reason"], "it is meant so");
     assert_eq!(
         json["advice"],
-        json!([
-            "ignore: there is no family_circle of orders to acknowledge any more (once): remove it"
-        ])
+        json!(["ignore: the entry family_circle for orders (once) matches no finding; remove it"])
     );
     let wrong = check(&known, &["--ignore", "override"]);
     assert_eq!(wrong.code, 64, "{wrong:?}");
@@ -373,7 +373,7 @@ fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
     let again = align(kafka, families, &["--apply"]);
     assert_eq!(
         (again.code, &*again.out),
-        (FINE, "Every family is aligned: nothing to do.\n")
+        (FINE, "All families are aligned. No changes are needed.\n")
     );
     // Batches are left to the broker: that is no limit that could not be read.
     let left_alone = format!(
@@ -394,7 +394,7 @@ fn families_in_a_circle_are_a_mistake_where_topics_close_it(kafka: &Kafka) {
         let ran = align(kafka, families, &["--apply"]);
         assert_eq!(ran.code, 64, "{ran:?}");
         assert!(
-            ran.err.contains("in a circle") && ran.err.contains("circle-a1, circle-b1"),
+            ran.err.contains("form a cycle") && ran.err.contains("circle-a1, circle-b1"),
             "{ran:?}"
         );
     }

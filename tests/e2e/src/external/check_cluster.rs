@@ -80,7 +80,7 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
     assert_eq!(clean.code, EXIT_FINE, "{clean:?}");
     assert_eq!(
         clean.out,
-        "1 topic and 1 broker looked at: 0 errors, 0 warnings.\n"
+        "Checked 1 topic and 1 broker: 0 errors, 0 warnings.\n"
     );
 
     create("wide", &[("max.message.bytes", "4194304")]);

@@ -115,22 +115,20 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
     for words in [
         "ticket        s3://",
         "original      300,000 bytes, image/tiff",
-        "there, 300,000 bytes",
+        "present, 300,000 bytes",
     ] {
         assert!(table.out.contains(words), "{words}: {table:?}");
     }
     let plain = setup.run(&["inspect", name, "1", "0"]);
     assert_eq!(plain.code, 1);
     assert!(
-        plain.out.contains("none: the value is the record's own"),
+        plain.out.contains("none: the value is stored inline"),
         "{plain:?}"
     );
     let beyond = setup.run(&["inspect", name, "1", "4"]);
     assert_eq!(beyond.code, 2);
     assert!(
-        beyond
-            .err
-            .contains("holds offsets from 0 up to, not including, 4"),
+        beyond.err.contains("starts at offset 0 and ends before 4"),
         "{beyond:?}"
     );
     let nowhere = setup.run(&["inspect", "nowhere", "0", "0"]);
@@ -285,12 +283,12 @@ fn what_is_long_says_at_a_terminal_how_far_it_has_come() {
     assert!(output.status.success(), "{out}");
     let said = format!("\r{}-0: offset ", topic.name);
     assert!(
-        out.contains(&said) && out.contains(" tickets looked at, 0 without an object"),
+        out.contains(&said) && out.contains(" tickets checked, 0 missing or corrupt"),
         "{out}"
     );
     let (_, table) = out.rsplit_once('\r').unwrap();
     assert!(
-        out.contains("sound") && !table.contains("looked at"),
+        out.contains("intact") && !table.contains("checked"),
         "{out}"
     );
     let _ = std::fs::remove_dir_all(&dir);
@@ -431,7 +429,7 @@ fn doctor_says_what_is_wrong_with_a_store() {
         "access_key_id: access-key",
         "access_key_id: another",
     );
-    assert!(key.contains("Give the right credentials"), "{key}");
+    assert!(key.contains("Provide valid credentials"), "{key}");
     let bucket = with(
         &moto,
         &format!("s3://{}", moto.bucket.name),
@@ -484,7 +482,7 @@ fn doctor_tells_a_missing_right_to_list_before_it_pins_a_partition() {
     let (verdict, said, remedy) = of(&denied, "missing");
     assert_eq!(verdict, "error");
     assert!(
-        said.contains("AccessDenied") && said.contains("cannot be told"),
+        said.contains("AccessDenied") && said.contains("cannot be distinguished"),
         "{said}"
     );
     assert!(
@@ -533,15 +531,15 @@ fn a_google_store_is_tried_and_its_credentials_are_asked_for() {
     let fine = doctor(&google.google_yaml(), 1);
     for words in [
         "was written",
-        "is not written twice",
-        "said to be missing",
+        "is not uploaded again",
+        "reported as missing",
         "can be listed",
     ] {
         assert!(fine.contains(words), "{words}: {fine}");
     }
     google.always("PUT", Some(Fault::Error(401, "AuthenticationRequired")));
     let refused = doctor(&google.google_yaml(), 1);
-    assert!(refused.contains("Give the right credentials"), "{refused}");
+    assert!(refused.contains("Provide valid credentials"), "{refused}");
     // What the account's file is not, or is not there.
     for (option, words) in [
         ("service_account: /no/such/file.json", "/no/such/file.json"),

@@ -696,7 +696,7 @@ fn explain_tells_beforehand_what_the_proxy_would_say() {
             &governed,
             "retention.ms=1",
             0,
-            vec!["not governed by anything: retention.ms"],
+            vec!["not checked by sizegate for this topic: retention.ms"],
         ),
         (
             &new,
@@ -920,6 +920,43 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     eventually(PATIENCE, "the topic keeps three days", || {
         (value(kafka, &own, "retention.ms") == (days(3), true)).then_some(())
     });
+    // `explain --set` predicts the same verdicts.
+    let config = file(kafka.bootstrap(), &rules);
+    let (new, three_days) = (
+        format!("{stem}-explained"),
+        format!("retention.ms={}", days(3)),
+    );
+    for (topic, change, code, words) in [
+        (
+            &own,
+            "retention.ms=-1",
+            1,
+            "[gate=config key=retention.ms value=-1 source=rule",
+        ),
+        (
+            &own,
+            "cleanup.policy=compact",
+            1,
+            "[gate=config key=cleanup.policy value=compact source=rule",
+        ),
+        (
+            &new,
+            "retention.ms=-1",
+            1,
+            "refused: sizegate refused to create ",
+        ),
+        (&own, &three_days, 0, "passes: "),
+        (&other, "retention.ms=-1", 0, "passes: "),
+    ] {
+        let (exit, said) = self::sizegate(&["explain", topic, "--set", change], &config);
+        assert_eq!(exit, Some(code), "{topic} {change}: {said}");
+        assert!(said.contains(words), "{words}: {said}");
+        assert_eq!(
+            said.contains("not checked by sizegate"),
+            *topic == other,
+            "{said}"
+        );
+    }
     // A list's words come and go one by one, too: APPEND and SUBTRACT.
     for (operation, word) in [(2, "compact"), (3, "delete")] {
         let change = [(operation, "cleanup.policy", Some(word))];

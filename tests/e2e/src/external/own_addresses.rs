@@ -61,7 +61,7 @@ fn a_broker_outside_node_ids_leaves_the_replica_ready_for_the_others() {
     let (status, body) = sizegate.get("/readyz");
     assert_eq!(status, 200, "{body}");
     assert!(
-        body.starts_with("ready\n") && body.contains(&format!("but {named}")),
+        body.starts_with("ready\n") && body.contains(&format!("warning: {named}")),
         "{body}"
     );
     sizegate.log_line(&["listener.node_ports.node_ids", "[1]"]);

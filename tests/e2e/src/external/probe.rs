@@ -98,6 +98,21 @@ fn each_rung_is_refused_by_whom_the_limits_say_and_the_topic_is_gone_afterwards(
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_rungs(&ran.json(), 100_000);
     assert!(admin::latest_offset(&kafka.bootstrap(), &topic, 0) > 10);
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: [{:?}]}}\n{RULES}\n",
+        kafka.bootstrap()
+    );
+    let table = command::sizegate(
+        &["probe", &topic, "--through", &sizegate.bootstrap()],
+        &yaml,
+    );
+    for words in [
+        "refused by sizegate (gate key)",
+        "refused by broker",
+        "accepted",
+    ] {
+        assert!(table.out.contains(words), "{words}: {table:?}");
+    }
 }
 
 #[test]

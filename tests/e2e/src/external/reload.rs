@@ -166,7 +166,7 @@ fn a_mistake_changes_nothing_and_is_said_once() {
         assert_eq!((running.code(1_000), running.code(1_001)), (0, 10));
     }
     let line = running.proxy.log_line(&[
-        "the last good one stays in force",
+        "keeping the previous configuration",
         "batch_byte",
         "did you mean",
     ]);

@@ -279,6 +279,13 @@ fn only_what_is_asked_for_is_read_and_a_table_names_places_but_no_content() {
         "{}",
         all.out
     );
+    let (_, suggested) = all.out.split_at(all.out.find("# Suggested by").unwrap());
+    let brokers = &crate::suggest::check(suggested)["config"]["cluster"]["bootstrap_servers"];
+    assert_eq!(
+        *brokers,
+        serde_json::Value::from_iter(kafka.bootstrap().split(',')),
+        "{suggested}"
+    );
     assert!(all.out.contains("; at 0@1"), "{}", all.out);
     assert!(
         !all.out.contains("secret") && !all.out.contains("whose") && !all.err.contains("secret")

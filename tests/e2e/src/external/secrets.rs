@@ -63,7 +63,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
             let last_reload = |proxy: &Sizegate| {
                 let log = proxy.log();
                 log.matches("configuration reloaded").count()
-                    + log.matches("the last good one stays").count()
+                    + log.matches("keeping the previous configuration").count()
             };
             let before = last_reload(&proxy);
             folder.write(name, damaged);

@@ -34,7 +34,12 @@ fn a_running_proxy_suggests_limits_that_would_have_refused_nothing_of_what_passe
         yaml.contains("batch_bytes: inherit   # 201 batches, none above 64KiB"),
         "{yaml}"
     );
-    check(&yaml);
+    let brokers = &check(&yaml)["config"]["cluster"]["bootstrap_servers"];
+    assert_eq!(
+        *brokers,
+        serde_json::Value::from_iter(kafka.bootstrap().split(',')),
+        "{yaml}"
+    );
     // In force, they let the same pass; one byte above, they do not.
     let rules = &yaml[yaml.find("rules:").unwrap()..];
     let enforced = Sizegate::start(kafka, rules);

@@ -252,7 +252,7 @@ fn certificates_that_change_are_taken_over_and_open_connections_live_on() {
 
     // A certificate without its key is a file half written, or a mistake. It changes nothing.
     put("tls.crt", &certs().cert("expired"));
-    sizegate.log_line(&["the changed certificates cannot be used", "listener.tls"]);
+    sizegate.log_line(&["the changed certificates are invalid", "listener.tls"]);
     assert_eq!(
         sizegate.metrics().sum("config_last_reload_success", &[]),
         0.0

@@ -99,7 +99,7 @@ fn sizes_and_times_are_read_and_an_ambiguous_unit_is_rejected() {
     let text = String::from_utf8(sample("sizes.yaml")).unwrap();
     let error = mistakes(&text);
     assert_has(&error, "F:7: limits.key_bytes: `4k` is not");
-    assert_has(&error, "did you mean `4KiB` or `4KB`?\nsizegate: 1 mistake");
+    assert_has(&error, "did you mean `4KiB` or `4KB`?\nsizegate: 1 error");
     let config = config(text.replace("4k", "4KiB"));
     // 1,536 KiB are 1,572,864 bytes.
     assert_eq!(config["limits"]["record_bytes"], "1536KiB");

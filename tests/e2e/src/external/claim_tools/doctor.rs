@@ -65,7 +65,7 @@ fn the_newest_ticket_is_redeemed() {
     let other = Store::folder();
     let moved = &diagnosed(&settings.with_store(&other.yaml()), "tickets")[0];
     assert_eq!(moved["verdict"], "error");
-    assert_says(&moved["said"], "names another store");
+    assert_says(&moved["said"], "refers to another store");
     for key in deployment
         .store
         .keys()
@@ -76,6 +76,6 @@ fn the_newest_ticket_is_redeemed() {
     }
     assert_says(
         &diagnosed(settings, "tickets")[0]["said"],
-        "its object is lost",
+        "its object is missing or corrupt",
     );
 }

@@ -49,7 +49,10 @@ fn tickets_protect_their_objects_when_the_store_has_another_address() {
     let moved = deployment
         .settings
         .with_store(&format!("  store: file://{}\n", mount.display()));
-    let theirs = format!("name the store file://{}", deployment.folder().display());
+    let theirs = format!(
+        "refer to the store file://{}",
+        deployment.folder().display()
+    );
     for _ in 0..2 {
         deployment.age();
         assert_stops(&moved.claim(&["gc", "--apply"]), &theirs);
@@ -284,7 +287,7 @@ fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
     delete_records(&broker, &deployment.topic.name, 1);
     deployment.age();
     let ran = deployment.settings.claim(&["gc", "--apply"]);
-    assert_stops(&ran, "name the brokers instead");
+    assert_stops(&ran, "use the brokers' addresses instead");
     assert_eq!(deployment.objects(), 1);
 }
 
@@ -329,7 +332,7 @@ fn an_unrecognised_response_to_a_listing_stops_gc() {
         for command in [&["gc", "--apply"][..], &["orphans"]] {
             assert_stops(
                 &deployment.settings.with_store(&broken).claim(command),
-                "the store",
+                "object store error",
             );
         }
     }

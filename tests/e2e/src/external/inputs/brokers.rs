@@ -162,7 +162,10 @@ fn the_control_planes_certificate_is_reloaded() {
 
     // Clients are served meanwhile, so the replica is ready.
     proxy.wait_until_ready();
-    assert_has(&proxy.get("/readyz").1, "but limits are not learned now");
+    assert_has(
+        &proxy.get("/readyz").1,
+        "warning: limits cannot be refreshed",
+    );
     let part = Part::new(&kafka.topic("served", 1, &[]), batch_of_bytes(100).build());
     assert_eq!(
         Connection::open(proxy.bootstrap()).produce(8, -1, &[part])[0].code,

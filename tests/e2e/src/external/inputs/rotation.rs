@@ -49,7 +49,7 @@ fn a_rotated_password_file_is_applied_without_a_restart() {
 
     // A file that cannot be used changes nothing, and its repair is noticed too.
     folder.write("password", "");
-    proxy.log_line(&["the last good one stays in force", "is empty"]);
+    proxy.log_line(&["keeping the previous configuration", "is empty"]);
     // As kubelet does it: a symlink is renamed over the old file.
     symlink(folder.write("next", "second\n"), folder.0.join("link")).unwrap();
     std::fs::rename(folder.0.join("link"), &file).unwrap();
