@@ -1,5 +1,5 @@
-# promtool test rules alerts.test.yml
-# Every alert: when it fires, with which words, and that it does not before.
+# Run with: promtool test rules alerts.test.yml
+# Checks that each alert fires at the expected time, not earlier, and with the expected annotations.
 rule_files:
   - recording.yml
   - alerts.yml
@@ -7,7 +7,7 @@ rule_files:
 evaluation_interval: 1m
 
 tests:
-  - name: a process that is gone, and one that is there
+  - name: only the replica that is down alerts
     interval: 1m
     input_series:
       - series: 'up{job="sizegate", instance="a:9644"}'
@@ -25,10 +25,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: sizegate, instance: "a:9644"}
             exp_annotations:
-              summary: "sizegate at a:9644 does not answer"
-              description: "Its clients have lost their connections; those with other replicas in bootstrap.servers go there."
+              summary: "sizegate at a:9644 is down"
+              description: "Prometheus cannot scrape this replica, and its clients have probably lost their connections. Clients that list other replicas in bootstrap.servers fail over to them."
 
-  - name: a replica that is not ready for long, and certificates
+  - name: a replica stays unready, and a certificate is about to expire
     interval: 1m
     input_series:
       - series: 'sizegate_ready{instance="a:9644"}'
@@ -49,7 +49,7 @@ tests:
           - exp_labels: {severity: page, instance: "a:9644"}
             exp_annotations:
               summary: "sizegate at a:9644 is not ready"
-              description: "It gets no new clients. /readyz and the page say why."
+              description: "This replica receives no new clients. See /readyz or the admin page for the cause."
       - eval_time: 60m
         alertname: SizegateCertificateEnds
         exp_alerts: []
@@ -58,10 +58,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "a:9644", key: listener.tls.cert_file}
             exp_annotations:
-              summary: "A certificate of sizegate at a:9644 ends in 13d 22h 30m 0s"
-              description: "The file that listener.tls.cert_file names. A renewed file is reloaded by itself."
+              summary: "A certificate used by sizegate at a:9644 expires in 13d 22h 30m 0s"
+              description: "Renew the certificate in the file set by listener.tls.cert_file. sizegate reloads the file automatically."
 
-  - name: a control plane that is down, and limits that age
+  - name: the control plane is down, and limits become stale
     interval: 1m
     input_series:
       - series: 'sizegate_control_plane_up{instance="a:9644"}'
@@ -77,8 +77,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: "a:9644"}
             exp_annotations:
-              summary: "sizegate at a:9644 cannot read topics and limits"
-              description: "Rules hold, but limits learned from the cluster are not confirmed any longer: the brokers judge those. /readyz and the log say why."
+              summary: "sizegate at a:9644 cannot read topics and limits from the cluster"
+              description: "Rules still apply. Limits read from the cluster can no longer be confirmed, so the brokers enforce them instead. See /readyz and the log for the cause."
       - eval_time: 7m
         alertname: SizegateControlPlaneDown
         exp_alerts: []
@@ -90,13 +90,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "a:9644"}
             exp_annotations:
-              summary: "sizegate at a:9644 last read limits 6m 10s ago"
-              description: "cluster.admin.refresh_interval sets how often they are read; 30 s if left out."
+              summary: "sizegate at a:9644 last refreshed its limits 6m 10s ago"
+              description: "Limits should be refreshed every cluster.admin.refresh_interval (default: 30s)."
       - eval_time: 7m
         alertname: SizegateLimitsStale
         exp_alerts: []
 
-  - name: a broker that clients cannot be sent to; replicas agree and tell once
+  - name: an unusable broker alerts once for all replicas
     interval: 1m
     input_series:
       - series: 'sizegate_broker_unusable{instance="a:9644", node_id="7", reason="outside_node_ids"}'
@@ -112,13 +112,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, node_id: "7", reason: outside_node_ids}
             exp_annotations:
-              summary: "Clients cannot be sent to broker 7 (outside_node_ids)"
-              description: "outside_node_ids: add it to listener.node_ports.node_ids and restart. own_address: its advertised.listeners name sizegate itself."
+              summary: "sizegate cannot route clients to broker 7 (outside_node_ids)"
+              description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
       - eval_time: 6m
         alertname: SizegateBrokerUnusable
         exp_alerts: []
 
-  - name: configs set against a rule
+  - name: a topic configuration change violates a rule
     interval: 1m
     input_series:
       - series: 'sizegate_config_requests_total{verdict="refused", instance="a:9644"}'
@@ -134,10 +134,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, verdict: refused}
             exp_annotations:
-              summary: "Somebody tries to set configs of topics against their rules or families"
-              description: "About 4 requests (refused) in the last 10 minutes. Who, which topic and what to do: /api/v1/refusals?gate=config"
+              summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
+              description: "About 4 requests had the verdict refused in the last 10 minutes. For the client, topic and remedy, see /api/v1/refusals?gate=config"
 
-  - name: a configuration with a mistake, and its repair
+  - name: a reload fails and later succeeds
     interval: 1m
     input_series:
       - series: 'sizegate_config_last_reload_success{instance="a:9644"}'
@@ -151,13 +151,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "a:9644"}
             exp_annotations:
-              summary: "sizegate at a:9644 runs on its last good configuration: the file has a mistake"
-              description: "The page and the log show line, key and remedy."
+              summary: "sizegate at a:9644 failed to reload its configuration"
+              description: "The last valid configuration remains in effect. The admin page and the log show the line, the key and how to fix it."
       - eval_time: 5m
         alertname: SizegateReloadFailed
         exp_alerts: []
 
-  - name: memory that is short for a moment, and for long
+  - name: only sustained memory waits alert
     interval: 1m
     input_series:
       - series: 'sizegate_memory_waits_total{instance="a:9644"}'
@@ -173,10 +173,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "a:9644"}
             exp_annotations:
-              summary: "Connections of sizegate at a:9644 wait for memory (1/s)"
-              description: "Nobody is refused for it, but producers are slowed down: raise memory.budget, or see who sends so much at once."
+              summary: "Connections to sizegate at a:9644 are waiting for memory (1/s)"
+              description: "No requests are refused, but producers are slowed down. Raise memory.budget, or find the clients that send the most data at once."
 
-  - name: one refusal among many batches is told of, and is no reason to wake anyone
+  - name: one refusal among many batches alerts but does not page
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="forwarded"}'
@@ -194,8 +194,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Batches for orders are refused for their size"
-              description: "About 1 in the last 10 minutes. Who, by which gate and what to do: the page of sizegate, or /api/v1/refusals?topic=orders"
+              summary: "sizegate is refusing oversized batches for orders"
+              description: "About 1 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
       - eval_time: 10m
         alertname: SizegateManyRefusals
         exp_alerts: []
@@ -203,7 +203,7 @@ tests:
         alertname: SizegateRefusals
         exp_alerts: []
 
-  - name: a topic of which a tenth is refused wakes someone, whichever replica it went through
+  - name: a refusal rate of 10% across replicas pages
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="forwarded"}'
@@ -219,8 +219,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
-              summary: "10% of the batches for orders are refused"
-              description: "A limit, a producer or a codec has changed. /api/v1/refusals?topic=orders"
+              summary: "sizegate is refusing 10% of the batches for orders"
+              description: "Check for a recent change to a limit, a producer or a compression codec. See /api/v1/refusals?topic=orders"
     promql_expr_test:
       - expr: sizegate:refused:ratio_rate5m
         eval_time: 12m
@@ -231,7 +231,7 @@ tests:
         exp_samples:
           - {labels: 'sizegate:batches:rate5m{topic="orders", verdict="forwarded"}', value: 1.5}
 
-  - name: two refusals are all of a quiet topic, and no reason to wake anyone
+  - name: two refusals on a quiet topic do not page
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="refused"}'
@@ -241,7 +241,7 @@ tests:
         alertname: SizegateManyRefusals
         exp_alerts: []
 
-  - name: what enforcing would refuse, and what is near a limit
+  - name: observed violations and sizes near a limit
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="observed"}'
@@ -259,8 +259,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Enforcing would refuse batches for orders"
-              description: "About 60 in the last hour went on because the rule or the whole proxy only observes."
+              summary: "sizegate would refuse batches for orders if it enforced the limits"
+              description: "About 60 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
       - eval_time: 10m
         alertname: SizegateNearLimit
         exp_alerts: []
@@ -269,10 +269,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders, gate: record}
             exp_annotations:
-              summary: "Sizes on orders are near the limit of the gate record"
-              description: "About 120 in the last hour were above near_limit of it: tomorrow's refusals."
+              summary: "Sizes on orders are close to the record limit"
+              description: "About 120 sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
 
-  - name: a broker that refuses what passed, and a client that loops
+  - name: broker refusals and retry loops
     interval: 1m
     input_series:
       - series: 'sizegate_broker_refusals_total{instance="a:9644", topic="orders", code="MESSAGE_TOO_LARGE"}'
@@ -288,8 +288,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders, code: MESSAGE_TOO_LARGE}
             exp_annotations:
-              summary: "The broker refuses batches for orders that sizegate let pass (MESSAGE_TOO_LARGE)"
-              description: "A topic that recompresses, a limit just lowered, or one that sizegate may not read: the answer and the log say which is likely."
+              summary: "The broker is refusing batches for orders that sizegate forwarded (MESSAGE_TOO_LARGE)"
+              description: "The broker may be recompressing the batches, the limit may have just been lowered, or sizegate may lack permission to read it. The error message and the log name the likely cause."
       - eval_time: 3m
         alertname: SizegateRefusalLoop
         exp_alerts: []
@@ -298,10 +298,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "A client sends the same refused batch for orders again and again"
-              description: "sizegate ends each loop; the records are lost to the client. Most likely a Java client before 4.2 whose batch.size is above the limit (KAFKA-8350): prefer record_bytes to a small batch_bytes."
+              summary: "A client keeps resending a refused batch for orders"
+              description: "sizegate ends each retry loop, and the records are not delivered. The likely cause is a Java client older than 4.2 whose batch.size exceeds the limit (KAFKA-8350). Use record_bytes instead of a small batch_bytes."
 
-  - name: a family with a gap; replicas agree and tell once
+  - name: a misaligned family alerts once for all replicas
     interval: 1m
     input_series:
       - series: 'sizegate_family_aligned{instance="a:9644", main="orders", member="orders-dlt"}'
@@ -319,10 +319,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, main: orders, member: orders-dlt}
             exp_annotations:
-              summary: "orders-dlt cannot take everything that orders takes"
-              description: "A dead letter may not fit; with alignment: enforce, producers of orders are refused earlier than its own limit says. sizegate_family_gap_bytes says how much is missing, `sizegate align` plans the change; where only the producer of dead letters lacks it (/api/v1/families, holder=writer), families.members[].writer_max_request_size says what it takes."
+              summary: "orders-dlt is too small for the largest records that orders accepts"
+              description: "A dead letter may not fit. With alignment: enforce, sizegate lowers the effective limit of orders instead. sizegate_family_gap_bytes shows the gap, and 'sizegate align' plans the fix. If only the dead-letter producer is too small (holder=writer in /api/v1/families), raise its max.request.size and record the value in families.members[].writer_max_request_size."
 
-  - name: a consumer that is stuck, and a producer that lingers
+  - name: a stuck consumer and a lingering producer
     interval: 1m
     input_series:
       - series: 'sizegate_fetch_stuck_total{instance="a:9644", topic="orders"}'
@@ -340,8 +340,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
-              summary: "A consumer of orders does not get past a large batch"
-              description: "It asks for the same offset again and again: out of memory, or a record it cannot read. Partition, offset and client: /api/v1/fetch"
+              summary: "A consumer of orders is stuck on a large batch"
+              description: "The consumer keeps fetching the same offset. It may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
       - eval_time: 10m
         alertname: SizegateLingering
         exp_alerts: []
@@ -350,11 +350,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Large records for orders wait for linger.ms in their producer although nothing can join them"
-              description: "KAFKA-21068. A smaller linger.ms, a larger batch.size or a claim check helps; who and for how long: /api/v1/lingering"
+              summary: "A producer is delaying large records for orders"
+              description: "The records wait for linger.ms although their batch is already full (KAFKA-21068). Lower linger.ms, raise batch.size or use the claim check. For the client and the delay, see /api/v1/lingering"
 
-  # A counter by topic is not there before its first event: no series, then one that begins at its value.
-  - name: the first event of a series is told of, although there was no series before
+  # A per-topic counter has no series until its first event, so the series starts at a nonzero value.
+  - name: the first event of a new series alerts
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="refused"}'
@@ -382,8 +382,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Batches for orders are refused for their size"
-              description: "About 40 in the last 10 minutes. Who, by which gate and what to do: the page of sizegate, or /api/v1/refusals?topic=orders"
+              summary: "sizegate is refusing oversized batches for orders"
+              description: "About 40 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
       - eval_time: 13m
         alertname: SizegateRefusals
         exp_alerts: []
@@ -392,8 +392,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
-              summary: "100% of the batches for orders are refused"
-              description: "A limit, a producer or a codec has changed. /api/v1/refusals?topic=orders"
+              summary: "sizegate is refusing 100% of the batches for orders"
+              description: "Check for a recent change to a limit, a producer or a compression codec. See /api/v1/refusals?topic=orders"
       - eval_time: 9m
         alertname: SizegateManyRefusals
         exp_alerts: []
@@ -402,8 +402,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: invoices}
             exp_annotations:
-              summary: "Enforcing would refuse batches for invoices"
-              description: "About 1 in the last hour went on because the rule or the whole proxy only observes."
+              summary: "sizegate would refuse batches for invoices if it enforced the limits"
+              description: "About 1 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
       - eval_time: 70m
         alertname: SizegateWouldRefuse
         exp_alerts: []
@@ -412,38 +412,38 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders, gate: record}
             exp_annotations:
-              summary: "Sizes on orders are near the limit of the gate record"
-              description: "About 1 in the last hour were above near_limit of it: tomorrow's refusals."
+              summary: "Sizes on orders are close to the record limit"
+              description: "About 1 sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
       - eval_time: 2m
         alertname: SizegateBrokerRefusals
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders, code: MESSAGE_TOO_LARGE}
             exp_annotations:
-              summary: "The broker refuses batches for orders that sizegate let pass (MESSAGE_TOO_LARGE)"
-              description: "A topic that recompresses, a limit just lowered, or one that sizegate may not read: the answer and the log say which is likely."
+              summary: "The broker is refusing batches for orders that sizegate forwarded (MESSAGE_TOO_LARGE)"
+              description: "The broker may be recompressing the batches, the limit may have just been lowered, or sizegate may lack permission to read it. The error message and the log name the likely cause."
       - eval_time: 2m
         alertname: SizegateRefusalLoop
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "A client sends the same refused batch for orders again and again"
-              description: "sizegate ends each loop; the records are lost to the client. Most likely a Java client before 4.2 whose batch.size is above the limit (KAFKA-8350): prefer record_bytes to a small batch_bytes."
+              summary: "A client keeps resending a refused batch for orders"
+              description: "sizegate ends each retry loop, and the records are not delivered. The likely cause is a Java client older than 4.2 whose batch.size exceeds the limit (KAFKA-8350). Use record_bytes instead of a small batch_bytes."
       - eval_time: 8m
         alertname: SizegateStuckConsumer
         exp_alerts:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
-              summary: "A consumer of orders does not get past a large batch"
-              description: "It asks for the same offset again and again: out of memory, or a record it cannot read. Partition, offset and client: /api/v1/fetch"
+              summary: "A consumer of orders is stuck on a large batch"
+              description: "The consumer keeps fetching the same offset. It may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
       - eval_time: 20m
         alertname: SizegateLingering
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Large records for orders wait for linger.ms in their producer although nothing can join them"
-              description: "KAFKA-21068. A smaller linger.ms, a larger batch.size or a claim check helps; who and for how long: /api/v1/lingering"
+              summary: "A producer is delaying large records for orders"
+              description: "The records wait for linger.ms although their batch is already full (KAFKA-21068). Lower linger.ms, raise batch.size or use the claim check. For the client and the delay, see /api/v1/lingering"
 
-  - name: what is counted on after its birth is counted once
+  - name: later events of a new series are counted once
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="refused"}'
@@ -454,7 +454,7 @@ tests:
         exp_samples:
           - {labels: 'sizegate:refused:ratio_rate5m{topic="orders"}', value: 1}
 
-  - name: a topic that is deleted and made again is told of again, also with the number it had
+  - name: a recreated topic alerts again, even with the same count
     interval: 1m
     input_series:
       - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders", verdict="refused"}'
@@ -465,8 +465,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Batches for orders are refused for their size"
-              description: "About 1 in the last 10 minutes. Who, by which gate and what to do: the page of sizegate, or /api/v1/refusals?topic=orders"
+              summary: "sizegate is refusing oversized batches for orders"
+              description: "About 1 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
       - eval_time: 20m
         alertname: SizegateRefusals
         exp_alerts: []
@@ -475,13 +475,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "Batches for orders are refused for their size"
-              description: "About 1 in the last 10 minutes. Who, by which gate and what to do: the page of sizegate, or /api/v1/refusals?topic=orders"
+              summary: "sizegate is refusing oversized batches for orders"
+              description: "About 1 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
       - eval_time: 40m
         alertname: SizegateRefusals
         exp_alerts: []
 
-  - name: a loop on a topic that comes back, with the number that it had
+  - name: a retry loop on a recreated topic alerts again with the same count
     interval: 1m
     input_series:
       - series: 'sizegate_refusal_loops_total{instance="a:9644", topic="orders"}'
@@ -495,10 +495,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "A client sends the same refused batch for orders again and again"
-              description: "sizegate ends each loop; the records are lost to the client. Most likely a Java client before 4.2 whose batch.size is above the limit (KAFKA-8350): prefer record_bytes to a small batch_bytes."
+              summary: "A client keeps resending a refused batch for orders"
+              description: "sizegate ends each retry loop, and the records are not delivered. The likely cause is a Java client older than 4.2 whose batch.size exceeds the limit (KAFKA-8350). Use record_bytes instead of a small batch_bytes."
 
-  - name: a process that could not be reached for a while, and Prometheus without a memory, tell nothing again
+  - name: old events do not alert again after a scrape gap or a loss of Prometheus data
     interval: 1m
     input_series:
       - series: 'up{job="sizegate", instance="a:9644"}'
@@ -526,7 +526,7 @@ tests:
         alertname: SizegateRefusals
         exp_alerts: []
 
-  - name: a process that restarted tells of what happened since, although it has not counted as far as before
+  - name: events after a restart alert even if the counter is lower than before
     interval: 1m
     input_series:
       - series: 'up{job="sizegate", instance="a:9644"}'
@@ -545,8 +545,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: payments, code: INVALID_RECORD}
             exp_annotations:
-              summary: "The broker refuses batches for payments that sizegate let pass (INVALID_RECORD)"
-              description: "A topic that recompresses, a limit just lowered, or one that sizegate may not read: the answer and the log say which is likely."
+              summary: "The broker is refusing batches for payments that sizegate forwarded (INVALID_RECORD)"
+              description: "The broker may be recompressing the batches, the limit may have just been lowered, or sizegate may lack permission to read it. The error message and the log name the likely cause."
       - eval_time: 16m
         alertname: SizegateBrokerRefusals
         exp_alerts: []
@@ -556,7 +556,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SizegateRefusals", alertstate="firing", severity="ticket", topic="orders"}', value: 1}
 
-  - name: sizes and limits come together by topic
+  - name: sizes and limits are joined by topic
     interval: 1m
     input_series:
       - series: 'sizegate_batch_wire_bytes_bucket{instance="a:9644", topic="orders", le="524288"}'
@@ -591,7 +591,7 @@ tests:
         exp_samples:
           - {labels: 'sizegate:compression:ratio_rate1h{topic="orders"}', value: 4}
 
-  - name: values that are lost, and consumers that wait for them
+  - name: lost values and blocked consumers
     interval: 1m
     input_series:
       - series: 'sizegate_claim_fallback_records_total{instance="a:9644", topic="scans", class="missing"}'
@@ -613,8 +613,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: scans, class: missing}
             exp_annotations:
-              summary: "Values of scans are lost (missing): their tickets went to the fallback topic"
-              description: "About 2 in the last 10 minutes; consumers went on without them. missing: the object is not in the store; corrupt: it is not what was offloaded. The fallback topic has key, ticket and place of each."
+              summary: "Offloaded values for scans are lost (missing)"
+              description: "About 2 tickets went to the fallback topic in the last 10 minutes, and consumers continued without their values. The class missing means that the object is not in the store; corrupt means that it differs from the offloaded value. The fallback topic has the key, ticket and position of each record."
       - eval_time: 2m
         alertname: SizegateClaimHeld
         exp_alerts: []
@@ -623,8 +623,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: scans}
             exp_annotations:
-              summary: "Consumers of scans wait for values that the object store does not give"
-              description: "1 partitions. Nothing is skipped; they go on by themselves when it is mended. The log says which record and why."
+              summary: "Consumers of scans are blocked by values that cannot be read from the object store"
+              description: "Blocked partitions: 1. No records are skipped, and consumers resume automatically when the values can be read. The log names the record and the cause."
       - eval_time: 3m
         alertname: SizegateClaimFallbackFails
         exp_alerts: []
@@ -633,8 +633,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: scans}
             exp_annotations:
-              summary: "The fallback topic of scans does not take records"
-              description: "Consumers wait until it does. Does it exist, and may cluster.admin.sasl write to it?"
+              summary: "Writes to the fallback topic for scans are failing"
+              description: "Consumers are blocked until a write succeeds. Check that the fallback topic exists and that the cluster.admin.sasl user has permission to write to it."
       - eval_time: 4m
         alertname: SizegateClaimStoreFails
         exp_alerts: []
@@ -643,8 +643,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, operation: get, outcome: transient}
             exp_annotations:
-              summary: "The object store fails (get: transient)"
-              description: "transient: it is slow, busy or not reached; config: rights, bucket or credentials. Producers are told to send again, consumers wait."
+              summary: "Object store get requests are failing (transient)"
+              description: "The outcome transient means that the store is slow, busy or unreachable; config means that the permissions, bucket or credentials are wrong. Producers get a retriable error, and consumers wait."
 
   - name: tickets that may outlive their objects
     interval: 1m
@@ -661,9 +661,9 @@ tests:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
               summary: "Tickets on scans may outlive their objects"
-              description: "Left over: 12h 0m 0s (below 0: too little already; -Inf: tickets stay for ever). Lengthen claim_check.retention and the store's lifecycle with it, or shorten retention.ms and segment.ms. `sizegate claim retention-check` has the arithmetic."
+              description: "The retention margin is 12h 0m 0s. A negative margin means that objects already expire too early, and -Inf means that tickets never expire. Increase claim_check.retention and the store's lifecycle rule, or decrease retention.ms and segment.ms. Run 'sizegate claim retention-check' for the calculation."
 
-  - name: objects without a ticket that gather
+  - name: orphaned objects accumulate
     interval: 1m
     input_series:
       - series: 'sizegate_claim_orphans_total{instance="a:9644", topic="scans"}'
@@ -677,10 +677,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
-              summary: "Objects without a ticket gather for scans"
-              description: "About 59 in the last hour: a broker refuses batches whose values are in the store already. Why: sizegate's log and sizegate_broker_refusals_total. `sizegate claim gc scans` plans what to remove."
+              summary: "Orphaned objects are accumulating for scans"
+              description: "About 59 objects were orphaned in the last hour because a broker refused batches whose values were already stored. See the sizegate log and sizegate_broker_refusals_total for the cause. Run 'sizegate claim gc scans' to list the objects that can be removed."
 
-  - name: tickets that are forged
+  - name: forged tickets
     interval: 1m
     input_series:
       - series: 'sizegate_claim_forged_total{instance="a:9644", topic="scans"}'
@@ -694,5 +694,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
-              summary: "Records on scans bear the header of a ticket and are none of ours"
-              description: "A key that was taken out of claim_check.keys too early, a ticket copied from another topic or cluster, or somebody who makes tickets. Who: /api/v1/refusals?topic=scans; `sizegate claim verify scans` finds those that are stored."
+              summary: "Records on scans have a ticket header that sizegate cannot verify"
+              description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from another topic or cluster. Run 'sizegate claim verify scans' to find such records in the topic. For the client, see /api/v1/refusals?topic=scans"

@@ -1,11 +1,13 @@
-# What is worth waking or telling someone for. `severity: page` is for now, `ticket` for this week.
-# Thresholds are a start: change them to what your topics are like. recording.yml is needed, too.
+# Alerting rules for sizegate. They require recording.yml.
+# `severity: page` needs an immediate response, and `severity: ticket` needs one within the week.
+# The thresholds are starting points. Adjust them to your traffic.
 #
-# A counter by topic has no series before its first event, and increase() of a series that begins at its value is 0. So
-# every count below is increase() and, under the label born="yes", the first value of each series that was not there a
-# minute before: `x unless x offset 1m`, for every minute of the window. What a process had counted before Prometheus
-# saw it is no news: a series is not new if its process is older than five minutes and was not scraped a minute before
-# (process_start_time_seconds, up), nor if Prometheus itself was not there a minute before (sizegate:watching).
+# A per-topic counter has no series until its first event, and increase() ignores the first value of a series. To catch
+# that first event, the counts below add the first value of each new series to increase(), under the label born="yes".
+# A series is new if it was absent a minute earlier (`x unless x offset 1m`, evaluated for every minute of the window).
+# Two exceptions prevent alerts for events that were counted before Prometheus saw the process:
+#   - The process is more than five minutes old and was not scraped a minute earlier (process_start_time_seconds, up).
+#   - Prometheus itself was not running a minute earlier (sizegate:watching).
 groups:
   - name: sizegate-process
     rules:
@@ -14,32 +16,32 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "sizegate at {{ $labels.instance }} does not answer"
-          description: "Its clients have lost their connections; those with other replicas in bootstrap.servers go there."
+          summary: "sizegate at {{ $labels.instance }} is down"
+          description: "Prometheus cannot scrape this replica, and its clients have probably lost their connections. Clients that list other replicas in bootstrap.servers fail over to them."
 
       - alert: SizegateControlPlaneDown
         expr: sizegate_control_plane_up == 0
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "sizegate at {{ $labels.instance }} cannot read topics and limits"
-          description: "Rules hold, but limits learned from the cluster are not confirmed any longer: the brokers judge those. /readyz and the log say why."
+          summary: "sizegate at {{ $labels.instance }} cannot read topics and limits from the cluster"
+          description: "Rules still apply. Limits read from the cluster can no longer be confirmed, so the brokers enforce them instead. See /readyz and the log for the cause."
 
       - alert: SizegateLimitsStale
         expr: sizegate_limits_age_seconds > 300
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "sizegate at {{ $labels.instance }} last read limits {{ $value | humanizeDuration }} ago"
-          description: "cluster.admin.refresh_interval sets how often they are read; 30 s if left out."
+          summary: "sizegate at {{ $labels.instance }} last refreshed its limits {{ $value | humanizeDuration }} ago"
+          description: "Limits should be refreshed every cluster.admin.refresh_interval (default: 30s)."
 
       - alert: SizegateBrokerUnusable
         expr: max by (node_id, reason) (sizegate_broker_unusable) > 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "Clients cannot be sent to broker {{ $labels.node_id }} ({{ $labels.reason }})"
-          description: "outside_node_ids: add it to listener.node_ports.node_ids and restart. own_address: its advertised.listeners name sizegate itself."
+          summary: "sizegate cannot route clients to broker {{ $labels.node_id }} ({{ $labels.reason }})"
+          description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
 
       - alert: SizegateNotReady
         expr: sizegate_ready == 0
@@ -47,31 +49,31 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "sizegate at {{ $labels.instance }} is not ready"
-          description: "It gets no new clients. /readyz and the page say why."
+          description: "This replica receives no new clients. See /readyz or the admin page for the cause."
 
       - alert: SizegateCertificateEnds
         expr: sizegate_certificate_expires_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "A certificate of sizegate at {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          description: "The file that {{ $labels.key }} names. A renewed file is reloaded by itself."
+          summary: "A certificate used by sizegate at {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Renew the certificate in the file set by {{ $labels.key }}. sizegate reloads the file automatically."
 
       - alert: SizegateReloadFailed
         expr: sizegate_config_last_reload_success == 0
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "sizegate at {{ $labels.instance }} runs on its last good configuration: the file has a mistake"
-          description: "The page and the log show line, key and remedy."
+          summary: "sizegate at {{ $labels.instance }} failed to reload its configuration"
+          description: "The last valid configuration remains in effect. The admin page and the log show the line, the key and how to fix it."
 
       - alert: SizegateMemoryWaits
         expr: rate(sizegate_memory_waits_total[5m]) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Connections of sizegate at {{ $labels.instance }} wait for memory ({{ $value | humanize }}/s)"
-          description: "Nobody is refused for it, but producers are slowed down: raise memory.budget, or see who sends so much at once."
+          summary: "Connections to sizegate at {{ $labels.instance }} are waiting for memory ({{ $value | humanize }}/s)"
+          description: "No requests are refused, but producers are slowed down. Raise memory.budget, or find the clients that send the most data at once."
 
   - name: sizegate-sizes
     rules:
@@ -95,8 +97,8 @@ groups:
           ) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "Batches for {{ $labels.topic }} are refused for their size"
-          description: "About {{ $value | humanize }} in the last 10 minutes. Who, by which gate and what to do: the page of sizegate, or /api/v1/refusals?topic={{ $labels.topic }}"
+          summary: "sizegate is refusing oversized batches for {{ $labels.topic }}"
+          description: "About {{ $value | humanize }} batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic={{ $labels.topic }}"
 
       - alert: SizegateManyRefusals
         expr: |
@@ -121,8 +123,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the batches for {{ $labels.topic }} are refused"
-          description: "A limit, a producer or a codec has changed. /api/v1/refusals?topic={{ $labels.topic }}"
+          summary: "sizegate is refusing {{ $value | humanizePercentage }} of the batches for {{ $labels.topic }}"
+          description: "Check for a recent change to a limit, a producer or a compression codec. See /api/v1/refusals?topic={{ $labels.topic }}"
 
       - alert: SizegateWouldRefuse
         expr: |
@@ -145,8 +147,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "Enforcing would refuse batches for {{ $labels.topic }}"
-          description: "About {{ $value | humanize }} in the last hour went on because the rule or the whole proxy only observes."
+          summary: "sizegate would refuse batches for {{ $labels.topic }} if it enforced the limits"
+          description: "About {{ $value | humanize }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
 
       - alert: SizegateNearLimit
         expr: |
@@ -169,8 +171,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "Sizes on {{ $labels.topic }} are near the limit of the gate {{ $labels.gate }}"
-          description: "About {{ $value | humanize }} in the last hour were above near_limit of it: tomorrow's refusals."
+          summary: "Sizes on {{ $labels.topic }} are close to the {{ $labels.gate }} limit"
+          description: "About {{ $value | humanize }} sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
 
       - alert: SizegateBrokerRefusals
         expr: |
@@ -192,8 +194,8 @@ groups:
           ) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "The broker refuses batches for {{ $labels.topic }} that sizegate let pass ({{ $labels.code }})"
-          description: "A topic that recompresses, a limit just lowered, or one that sizegate may not read: the answer and the log say which is likely."
+          summary: "The broker is refusing batches for {{ $labels.topic }} that sizegate forwarded ({{ $labels.code }})"
+          description: "The broker may be recompressing the batches, the limit may have just been lowered, or sizegate may lack permission to read it. The error message and the log name the likely cause."
 
       - alert: SizegateRefusalLoop
         expr: |
@@ -215,23 +217,23 @@ groups:
           ) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "A client sends the same refused batch for {{ $labels.topic }} again and again"
-          description: "sizegate ends each loop; the records are lost to the client. Most likely a Java client before 4.2 whose batch.size is above the limit (KAFKA-8350): prefer record_bytes to a small batch_bytes."
+          summary: "A client keeps resending a refused batch for {{ $labels.topic }}"
+          description: "sizegate ends each retry loop, and the records are not delivered. The likely cause is a Java client older than 4.2 whose batch.size exceeds the limit (KAFKA-8350). Use record_bytes instead of a small batch_bytes."
 
       - alert: SizegateConfigRefused
         expr: sum by (verdict) (increase(sizegate_config_requests_total{verdict=~"refused|partial"}[10m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "Somebody tries to set configs of topics against their rules or families"
-          description: "About {{ $value | humanize }} requests ({{ $labels.verdict }}) in the last 10 minutes. Who, which topic and what to do: /api/v1/refusals?gate=config"
+          summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
+          description: "About {{ $value | humanize }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. For the client, topic and remedy, see /api/v1/refusals?gate=config"
 
       - alert: SizegateFamilyMisaligned
         expr: min by (main, member) (sizegate_family_aligned) == 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.member }} cannot take everything that {{ $labels.main }} takes"
-          description: "A dead letter may not fit; with alignment: enforce, producers of {{ $labels.main }} are refused earlier than its own limit says. sizegate_family_gap_bytes says how much is missing, `sizegate align` plans the change; where only the producer of dead letters lacks it (/api/v1/families, holder=writer), families.members[].writer_max_request_size says what it takes."
+          summary: "{{ $labels.member }} is too small for the largest records that {{ $labels.main }} accepts"
+          description: "A dead letter may not fit. With alignment: enforce, sizegate lowers the effective limit of {{ $labels.main }} instead. sizegate_family_gap_bytes shows the gap, and 'sizegate align' plans the fix. If only the dead-letter producer is too small (holder=writer in /api/v1/families), raise its max.request.size and record the value in families.members[].writer_max_request_size."
 
   - name: sizegate-clients
     rules:
@@ -256,8 +258,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "A consumer of {{ $labels.topic }} does not get past a large batch"
-          description: "It asks for the same offset again and again: out of memory, or a record it cannot read. Partition, offset and client: /api/v1/fetch"
+          summary: "A consumer of {{ $labels.topic }} is stuck on a large batch"
+          description: "The consumer keeps fetching the same offset. It may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
 
       - alert: SizegateLingering
         expr: |
@@ -280,8 +282,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "Large records for {{ $labels.topic }} wait for linger.ms in their producer although nothing can join them"
-          description: "KAFKA-21068. A smaller linger.ms, a larger batch.size or a claim check helps; who and for how long: /api/v1/lingering"
+          summary: "A producer is delaying large records for {{ $labels.topic }}"
+          description: "The records wait for linger.ms although their batch is already full (KAFKA-21068). Lower linger.ms, raise batch.size or use the claim check. For the client and the delay, see /api/v1/lingering"
 
   - name: sizegate-claims
     rules:
@@ -305,16 +307,16 @@ groups:
           ) > 0
         labels: {severity: page}
         annotations:
-          summary: "Values of {{ $labels.topic }} are lost ({{ $labels.class }}): their tickets went to the fallback topic"
-          description: "About {{ $value | humanize }} in the last 10 minutes; consumers went on without them. missing: the object is not in the store; corrupt: it is not what was offloaded. The fallback topic has key, ticket and place of each."
+          summary: "Offloaded values for {{ $labels.topic }} are lost ({{ $labels.class }})"
+          description: "About {{ $value | humanize }} tickets went to the fallback topic in the last 10 minutes, and consumers continued without their values. The class missing means that the object is not in the store; corrupt means that it differs from the offloaded value. The fallback topic has the key, ticket and position of each record."
 
       - alert: SizegateClaimHeld
         expr: sum by (topic) (sizegate_claim_held_partitions) > 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "Consumers of {{ $labels.topic }} wait for values that the object store does not give"
-          description: "{{ $value }} partitions. Nothing is skipped; they go on by themselves when it is mended. The log says which record and why."
+          summary: "Consumers of {{ $labels.topic }} are blocked by values that cannot be read from the object store"
+          description: "Blocked partitions: {{ $value }}. No records are skipped, and consumers resume automatically when the values can be read. The log names the record and the cause."
 
       - alert: SizegateClaimFallbackFails
         expr: |
@@ -336,8 +338,8 @@ groups:
           ) > 0
         labels: {severity: page}
         annotations:
-          summary: "The fallback topic of {{ $labels.topic }} does not take records"
-          description: "Consumers wait until it does. Does it exist, and may cluster.admin.sasl write to it?"
+          summary: "Writes to the fallback topic for {{ $labels.topic }} are failing"
+          description: "Consumers are blocked until a write succeeds. Check that the fallback topic exists and that the cluster.admin.sasl user has permission to write to it."
 
       - alert: SizegateClaimStoreFails
         expr: |
@@ -345,8 +347,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "The object store fails ({{ $labels.operation }}: {{ $labels.outcome }})"
-          description: "transient: it is slow, busy or not reached; config: rights, bucket or credentials. Producers are told to send again, consumers wait."
+          summary: "Object store {{ $labels.operation }} requests are failing ({{ $labels.outcome }})"
+          description: "The outcome transient means that the store is slow, busy or unreachable; config means that the permissions, bucket or credentials are wrong. Producers get a retriable error, and consumers wait."
 
       - alert: SizegateClaimMargin
         expr: min by (topic) (sizegate_claim_retention_margin_seconds) < 86400
@@ -354,15 +356,15 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Tickets on {{ $labels.topic }} may outlive their objects"
-          description: "Left over: {{ $value | humanizeDuration }} (below 0: too little already; -Inf: tickets stay for ever). Lengthen claim_check.retention and the store's lifecycle with it, or shorten retention.ms and segment.ms. `sizegate claim retention-check` has the arithmetic."
+          description: "The retention margin is {{ $value | humanizeDuration }}. A negative margin means that objects already expire too early, and -Inf means that tickets never expire. Increase claim_check.retention and the store's lifecycle rule, or decrease retention.ms and segment.ms. Run 'sizegate claim retention-check' for the calculation."
 
       - alert: SizegateClaimOrphans
         expr: sum by (topic) (increase(sizegate_claim_orphans_total[1h])) > 10
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "Objects without a ticket gather for {{ $labels.topic }}"
-          description: "About {{ $value | humanize }} in the last hour: a broker refuses batches whose values are in the store already. Why: sizegate's log and sizegate_broker_refusals_total. `sizegate claim gc {{ $labels.topic }}` plans what to remove."
+          summary: "Orphaned objects are accumulating for {{ $labels.topic }}"
+          description: "About {{ $value | humanize }} objects were orphaned in the last hour because a broker refused batches whose values were already stored. See the sizegate log and sizegate_broker_refusals_total for the cause. Run 'sizegate claim gc {{ $labels.topic }}' to list the objects that can be removed."
 
       - alert: SizegateClaimForged
         expr: |
@@ -384,5 +386,5 @@ groups:
           ) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "Records on {{ $labels.topic }} bear the header of a ticket and are none of ours"
-          description: "A key that was taken out of claim_check.keys too early, a ticket copied from another topic or cluster, or somebody who makes tickets. Who: /api/v1/refusals?topic={{ $labels.topic }}; `sizegate claim verify {{ $labels.topic }}` finds those that are stored."
+          summary: "Records on {{ $labels.topic }} have a ticket header that sizegate cannot verify"
+          description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from another topic or cluster. Run 'sizegate claim verify {{ $labels.topic }}' to find such records in the topic. For the client, see /api/v1/refusals?topic={{ $labels.topic }}"

@@ -1,4 +1,4 @@
-# How Prometheus scrapes sizegate and where it finds the rules. Each process is scraped by itself, at admin.bind.
+# Example Prometheus configuration for sizegate. Scrape each replica separately at its admin.bind address.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

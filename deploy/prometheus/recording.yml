@@ -1,15 +1,15 @@
-# What dashboards and alerts ask again and again. Summed over replicas: a topic's traffic is what all of them saw.
+# Recording rules for frequently used sizegate queries. Traffic is summed across replicas.
 groups:
   - name: sizegate-traffic
     rules:
-      # That Prometheus was here: a counter that appears now and was not there a minute ago is new only if it was.
+      # Records that Prometheus was running, so that alerts can tell a new counter from a gap in the data.
       - record: sizegate:watching
         expr: vector(1)
 
       - record: sizegate:batches:rate5m
         expr: sum by (topic, verdict) (rate(sizegate_produce_batches_total[5m]))
 
-      # As in alerts.yml: with what a new series begins with.
+      # Includes the first value of each new series. See the comment at the top of alerts.yml.
       - record: sizegate:refused:ratio_rate5m
         expr: |
           sum by (topic) (
@@ -51,7 +51,7 @@ groups:
       - record: sizegate:wire_bytes:rate5m
         expr: sum by (topic, codec) (rate(sizegate_wire_bytes_total[5m]))
 
-      # How many bytes one compressed byte becomes in a consumer.
+      # The mean uncompressed batch size divided by the mean wire size.
       - record: sizegate:compression:ratio_rate1h
         expr: |
           sum by (topic) (rate(sizegate_batch_uncompressed_bytes_sum[1h]))
@@ -66,14 +66,14 @@ groups:
 
   - name: sizegate-limits
     rules:
-      # Replicas with the same configuration agree; while one of them reloads, the stricter counts.
+      # Replicas can report different limits during a reload. The lowest limit is used.
       - record: sizegate:limit_bytes:min
         expr: min by (topic, gate) (sizegate_limit_bytes)
 
       - record: sizegate:batch_wire_bytes:p99_1h
         expr: histogram_quantile(0.99, sum by (topic, le) (rate(sizegate_batch_wire_bytes_bucket[1h])))
 
-      # Sizes fall into powers of two, so this is an estimate: near_limit_total counts what was near exactly.
+      # An estimate, because the buckets are powers of two. sizegate_near_limit_total has exact counts.
       - record: sizegate:batch_limit_share:p99_1h
         expr: |
           sizegate:batch_wire_bytes:p99_1h
