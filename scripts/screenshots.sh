@@ -1,7 +1,11 @@
 #!/usr/bin/env bash
-# screenshots.sh [FOLDER]   the pictures of README and docs/ again, into FOLDER (docs/images): the page in Chromium, and every
-# panel of the dashboards drawn from what a real Prometheus answers to its queries. They show the runs that
-# tests/it/external/page.rs and tests/e2e/src/external/dashboards.rs make: a real Kafka, real traffic, real refusals.
+# Regenerates the screenshots in the README and docs/.
+#
+#   scripts/screenshots.sh [FOLDER]    (default: docs/images)
+#
+# The admin page is captured in Chromium. The dashboard panels are drawn from the results of their queries against a
+# real Prometheus, without Grafana. The traffic comes from two tests that use a real Kafka broker: see
+# tests/it/external/page.rs and tests/e2e/src/external/dashboards.rs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -10,5 +14,5 @@ need_rust
 folder=${1:-docs/images}
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
-SIZEGATE_SCREENSHOTS=$folder cargo test --locked --workspace --tests -- page:: dashboards:: </dev/null
+SIZEGATE_SCREENSHOTS=$folder cargo test --locked --workspace --tests -- page::a_healthy_system dashboards::every_query </dev/null
 ls -l "$folder"

@@ -29,7 +29,7 @@ export function written(value, unit) {
 const last = ({ points }) => points[points.length - 1][1];
 
 export function chart(panel, series, room) {
-  if (!series.length) return '<p class="none">no data</p>';
+  if (!series.length) return '<p class="none">No data</p>';
   const { unit, thresholds, mappings } = panel.fieldConfig.defaults;
   switch (panel.type) {
     case "stat": return stat(last(series[0]), unit, thresholds, mappings);
@@ -132,7 +132,7 @@ function heatmap(series, { width, height }) {
   const high = (height - 22) / shown.length;
   const rects = shown.flatMap(({ points }, row) => points.filter(([, value]) => value > 0.01).map(([at, value]) =>
     `<rect x="${(left + times.indexOf(at) * wide).toFixed(1)}" y="${((shown.length - 1 - row) * high).toFixed(1)}" width="${(wide - 0.6).toFixed(1)}" height="${(high - 0.8).toFixed(1)}" fill="#1f6f8b" fill-opacity="${(0.12 + 0.88 * Math.sqrt(value / most)).toFixed(2)}"/>`));
-  const labels = shown.map(({ bound: le }, row) => (high > 13 || row % 2 === 0 ? `<text x="${left - 6}" y="${(shown.length - row - 0.5) * high + 4}" text-anchor="end">${le === Infinity ? "more" : written(le, "bytes")}</text>` : ""));
+  const labels = shown.map(({ bound: le }, row) => (high > 13 || row % 2 === 0 ? `<text x="${left - 6}" y="${(shown.length - row - 0.5) * high + 4}" text-anchor="end">${le === Infinity ? "+Inf" : written(le, "bytes")}</text>` : ""));
   const clock = (at) => new Date(at * 1000).toISOString().slice(11, 19);
   return `<svg width="${width}" height="${height}">${rects.join("")}${labels.join("")}<text x="${left}" y="${height - 4}">${clock(times[0])}</text><text x="${width}" y="${height - 4}" text-anchor="end">${clock(times[times.length - 1])}</text></svg>`;
 }

@@ -24,7 +24,7 @@ await run({
   "1,000 topics come in pages that can be walked": async (open) => {
     const page = await open();
     assert.equal(await rows(page).count(), 50);
-    await page.getByText("1,000 topics, 1 to 50 shown").waitFor();
+    await page.getByText("1,000 topics, showing 1 to 50").waitFor();
     const first = await rows(page).first().innerText();
     await page.getByRole("link", { name: "Next" }).click();
     await page.getByText("Page 2 of 20").waitFor();
@@ -72,6 +72,7 @@ await run({
         assert.ok((await page.locator("main").innerText()).includes(hostile), view);
       }
     }
+    await go(page, "#/topics");
     const attention = await page.getByRole("region", { name: "Needs attention" }).innerText();
     assert.equal(attention.split(hostile).length - 1, 9,
       "not ready, the control plane's error, the configuration's mistake, a broker outside, a topic and a client refused, a partition that waits, a lost value, a fallback topic");

@@ -40,7 +40,11 @@ export async function run(checks) {
       } catch (error) {
         line.error = `${error.stack ?? error}\n${opened.map(({ faults }) => faults.join("\n")).join("\n")}`;
       }
-      for (const { context } of opened) await context.close();
+      for (const { context } of opened) {
+        // A periodic refresh may still be inside a route handler.
+        for (const page of context.pages()) await page.unrouteAll({ behavior: "ignoreErrors" });
+        await context.close();
+      }
       console.log(JSON.stringify({ ...line, ms: Date.now() - began }));
     }
   } finally {
@@ -49,9 +53,9 @@ export async function run(checks) {
 }
 
 /** A page of its own: `hash` is the view; `mayFail`: requests are meant to fail; `token` answers the password prompt. */
-async function open(browser, opened, { hash = "", width = 1200, height = 900, scheme = "light", script = true, mayFail = false, wait = true, token } = {}) {
+async function open(browser, opened, { hash = "", width = 1200, height = 900, scheme = "light", script = true, mayFail = false, wait = true, token, timezoneId } = {}) {
   const httpCredentials = token && { username: "anyone", password: token };
-  const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, javaScriptEnabled: script, httpCredentials });
+  const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, javaScriptEnabled: script, httpCredentials, timezoneId });
   context.setDefaultTimeout(PATIENCE_MS);
   const faults = [];
   opened.push({ context, faults });
@@ -106,6 +110,30 @@ export async function assertNoSidewaysScroll(page, what) {
       .map((node) => `${node.nodeName}.${node.getAttribute("class")} ${node.textContent.slice(0, 40)}`);
   });
   assert.deepEqual(wide, [], what);
+}
+
+/** Asserts that no word of ordinary length is split across lines. Breaking after punctuation is allowed. */
+export async function assertNoBrokenWords(page, what) {
+  const broken = await page.evaluate(() => {
+    const found = [];
+    const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+    const range = document.createRange();
+    while (walker.nextNode()) {
+      const node = walker.currentNode;
+      // Narrow screens keep table headings for screen readers only.
+      if (node.parentElement.closest(".hidden") || node.parentElement.closest("thead")?.offsetWidth <= 1) continue;
+      for (const run of node.data.matchAll(/\S+/g)) {
+        if (run[0].length > 30) continue;
+        for (const word of run[0].matchAll(/\w(?:[\w.,]*\w)?/g)) {
+          range.setStart(node, run.index + word.index);
+          range.setEnd(node, run.index + word.index + word[0].length);
+          if (new Set([...range.getClientRects()].map(({ top }) => Math.round(top))).size > 1) found.push(word[0]);
+        }
+      }
+    }
+    return found;
+  });
+  assert.deepEqual(broken, [], what);
 }
 
 /** axe-core's rules of WCAG 2.2 A and AA and its best practices, or `only` some of them, find nothing. */

@@ -45,8 +45,8 @@ const withoutFallback = {
 await run(phase === "fallback" ? withoutFallback : phase === "token" ? withToken : phase === "together" ? {
   "refusals of both are one group that says where, and what only one had says so": async (open) => {
     const page = await open();
-    assert.match(await text(group(page, ", app")), /^5 refused in the last ten minutes: .*gate record, app.* at .*:\d+, .*:\d+$/);
-    assert.match(await text(group(page, ", job")), /^1 refused .* at [^ ,]+:\d+$/);
+    assert.match(await text(group(page, "client app")), /: 5 batches refused in the last 10 minutes at the record gate \(latest: .*, limit .*\), client app.* replicas .*:\d+, .*:\d+$/);
+    assert.match(await text(group(page, "client job")), /: 1 batch refused .*\(latest: .*, limit .* replica [^ ,]+:\d+$/);
     assert.match(await text(page.locator("#instance")), /:\d+ and 1 more$/);
     assert.match(await text(page.locator("#summary")), /2 of 2 replicas/);
   },
@@ -61,7 +61,7 @@ await run(phase === "fallback" ? withoutFallback : phase === "token" ? withToken
     });
     await page.reload();
     await attention(page).getByText("Warning: the cluster id changed").waitFor();
-    await attention(page).getByText("warns: it changed there too").waitFor();
+    await attention(page).getByText("reports a warning: it changed there too").waitFor();
   },
 
   "the replicas are listed, on a phone too": async (open) => {
@@ -75,19 +75,19 @@ await run(phase === "fallback" ? withoutFallback : phase === "token" ? withToken
 
   "a refusal of the other replica has an address here": async (open) => {
     const page = await open();
-    await group(page, ", job").getByRole("link").last().click();
+    await group(page, "client job").getByRole("link").last().click();
     await page.getByRole("article").waitFor();
-    assert.match(await text(page.getByRole("article")), /client id job .* at .*:\d+/);
+    assert.match(await text(page.getByRole("article")), /Client ID job .* replica .*:\d+/);
     assert.match(new URL(page.url()).hash, /^#\/refusal\/[0-9a-f]+$/);
   },
 } : {
   "one that does not answer is named, and what is shown is of the rest": async (open) => {
     const page = await open();
-    await attention(page).getByText(`Replica ${gone} does not answer:`).waitFor();
-    assert.match(await text(group(page, ", app")), /^2 refused/);
+    await attention(page).getByText(`Replica ${gone} is not responding:`).waitFor();
+    assert.match(await text(group(page, "client app")), /: 2 batches refused/);
     assert.match(await text(page.locator("#summary")), /1 of 2 replicas/);
     await go(page, "#/replicas");
     const row = page.getByRole("table", { name: "Replicas" }).getByRole("row").filter({ hasText: gone });
-    assert.match(await text(row), /does not answer/);
+    assert.match(await text(row), /not responding/);
   },
 });

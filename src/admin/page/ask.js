@@ -10,7 +10,7 @@ async function json(path, options) {
   const response = await fetch(new URL(path, location.origin), { signal: AbortSignal.timeout(PATIENCE_MS), cache: "no-store", ...options });
   if (response.status === 404) throw new Missing(path);
   const text = await response.text();
-  if (!response.ok) throw new Error(sentence(text) ?? `${path} answered ${response.status}`);
+  if (!response.ok) throw new Error(sentence(text) ?? `${path} returned HTTP ${response.status}`);
   return JSON.parse(text);
 }
 
@@ -30,8 +30,19 @@ const attempt = (path) => json(ofAll(path)).catch((error) => error);
 
 const usable = (response) => (response instanceof Error ? null : response);
 
+/** The refusals that the alerts on display refer to, by id. A refusal never changes, so each is fetched once. */
+let refusalsById = new Map();
+
 export const ask = {
   path: attempt,
+
+  /** Returns the refusals with these ids, by id, except for those that the server no longer retains. */
+  async refusals(ids) {
+    const load = async (id) => refusalsById.get(id) ?? usable(await attempt(`/api/v1/refusals?id=${encodeURIComponent(id)}`))?.refusals[0];
+    const found = await Promise.all(ids.map(load));
+    refusalsById = new Map(found.filter(Boolean).map((refusal) => [refusal.id, refusal]));
+    return refusalsById;
+  },
 
   post: (path, body) => json(path, {
     method: "POST",

@@ -31,7 +31,7 @@ export function bar({ share, kind }, nearShare) {
     el("rect", { class: "mark", x: nearShare * 100 - 0.4, width: 0.8, height: 8 }));
 }
 
-export const percent = (share) => (share > 0 && share < 0.01 ? "under 1 %" : `${number(Math.floor(share * 100))} %`);
+export const percent = (share) => (share > 0 && share < 0.01 ? "<1%" : `${number(Math.floor(share * 100))}%`);
 
 /** One line of a list: gate, bar, words. */
 export function gateLine(gate, nearShare) {
@@ -43,7 +43,7 @@ export function gateLine(gate, nearShare) {
     bar(gate, nearShare),
     el("span", { class: "share" }, words,
       el("span", { class: "quiet" }, ` · ${sourceWord(gate)}`),
-      gate.over ? el("span", { class: "overtext" }, ` · ${number(gate.over)} over`) : null));
+      gate.over ? el("span", { class: "overtext" }, ` · ${number(gate.over)} over limit`) : null));
 }
 
 /** The words for "largest that passed" in a table. */
@@ -51,4 +51,4 @@ export const largestText = (gate) =>
   gate.largest === null ? "not measured" : number(gate.largest);
 
 export const countText = (gate) =>
-  [gate.near ? `${number(gate.near)} near` : null, gate.over ? `${number(gate.over)} over` : null].filter(Boolean).join(", ") || "none";
+  [gate.near ? `${number(gate.near)}\u00a0near` : null, gate.over ? `${number(gate.over)}\u00a0over` : null].filter(Boolean).join(", ") || "none";

@@ -4,32 +4,59 @@
 // that the rare large sizes, which are the point, stay visible. A table says the same in words.
 
 import { el } from "./dom.js";
-import { count, number, size, sourceText } from "./words.js";
+import { number, size, sourceText } from "./words.js";
 
 export const MEASURES = {
-  batch: "batches, on the wire",
-  uncompressed: "batches, uncompressed",
-  record: "records",
-  estimate: "records, as Java estimates",
+  batch: "Batches (wire size)",
+  uncompressed: "Batches (uncompressed)",
+  record: "Records",
+  estimate: "Records (Java estimate)",
 };
 
 const HEIGHT = 260;
-const TOP = 46;
+const TOP = 52;
 const BOTTOM = 34;
 const MIB = 1 << 20;
 
-/** `sizes` as `/api/v1/sizes` has them; the limits are those of `gate`. */
-export function distribution(sizes, gate, limits, width) {
-  if (!sizes?.count) return el("p", { class: "empty" }, "None was measured yet.");
-  const buckets = merged(sizes.buckets);
-  const mine = limits.filter((limit) => limit.gate === gate);
-  const words = `${count(sizes.count, "size")} so far, the largest ${number(sizes.largest_bytes)} bytes, on average ${number(sizes.sum_bytes / sizes.count)}` +
-    mine.map((limit) => `; the limit is ${number(limit.limit_bytes)} bytes, ${sourceText(limit)}`).join("");
-  return el("figure", { class: "chart" },
-    el("figcaption", {}, `${words}.`),
-    drawing(buckets, mine, sizes.largest_bytes, Math.max(280, width - 34)),
-    el("details", {}, el("summary", {}, "As a table"), asTable(buckets)));
+/** Returns the size that a refusal contributes to the chart of `gate`, or null if that size was not measured. */
+function refusedBytes(refusal, gate) {
+  if (refusal.gate === gate) return refusal.size_bytes;
+  return { batch: refusal.batch_bytes, uncompressed: refusal.uncompressed_bytes }[gate] ?? null;
 }
+
+/**
+ * `sizes` as `/api/v1/sizes` has them; the limits are those of `gate`. `sizes` counts only forwarded batches, so the
+ * sizes of `refusals` are stacked on top.
+ */
+export function distribution(sizes, gate, limits, refusals, width) {
+  const refused = refusals.filter((refusal) => refusedBytes(refusal, gate) !== null);
+  if (!sizes || sizes.count + refused.length === 0) return el("p", { class: "empty" }, "No sizes have been measured yet.");
+  const buckets = merged(sizes.buckets).map((bucket) => ({
+    ...bucket,
+    refused: refused.map((refusal) => refusedBytes(refusal, gate)).filter((bytes) => bytes > bucket.from && bytes <= bucket.to).length,
+  }));
+  const mine = limits.filter((limit) => limit.gate === gate);
+  const key = (kind, text) => el("li", {}, el("span", { class: `swatch ${kind}`, "aria-hidden": "true" }), text);
+  return el("figure", { class: "chart" },
+    el("figcaption", {}, el("ul", { class: "legend" },
+      key("forwarded", sizes.count
+        ? `${number(sizes.count)} forwarded: largest ${number(sizes.largest_bytes)} bytes, average ${number(sizes.sum_bytes / sizes.count)}`
+        : "0 forwarded"),
+      refused.length ? key("refused", refusedText(refused, gate)) : null,
+      mine.map((limit) => key("line", `Limit: ${number(limit.limit_bytes)} bytes, ${sourceText(limit)}`)))),
+    drawing(buckets, mine, sizes.largest_bytes, Math.max(240, width - 34)),
+    el("details", {}, el("summary", {}, "Show as a table"), asTable(buckets)),
+    refused.length ? el("p", { class: "quiet block" }, "Refused sizes come from the last 1,000 refusals.") : null);
+}
+
+function refusedText(refused, gate) {
+  const largest = refused.reduce((a, b) => (refusedBytes(b, gate) > refusedBytes(a, gate) ? b : a));
+  const gates = [...new Set(refused.map((refusal) => refusal.gate))];
+  return `${number(refused.length)} refused at the ${gates.join(", ")} ${gates.length === 1 ? "gate" : "gates"}: ` +
+    `largest ${largest.at_least && largest.gate === gate ? "at least " : ""}${number(refusedBytes(largest, gate))} bytes`;
+}
+
+const total = (bucket) => bucket.count + bucket.refused;
 
 /** The bucket of the broker's default limit is 12 bytes wide: no bar could show it. */
 function merged(buckets) {
@@ -51,7 +78,7 @@ function merged(buckets) {
 const place = (bytes) => Math.log2(Math.max(bytes, 128));
 
 function drawing(buckets, limits, largest, width) {
-  const used = buckets.filter((bucket) => bucket.count > 0);
+  const used = buckets.filter((bucket) => total(bucket) > 0);
   const high = Math.max(...used.map((bucket) => (bucket.to === Infinity ? bucket.from * 2 : bucket.to)), ...limits.map((limit) => limit.limit_bytes * 1.6));
   const low = Math.min(...used.map((bucket) => bucket.from), ...limits.map((limit) => limit.limit_bytes / 2));
   const first = Math.max(7, Math.floor(place(low)) - 1);
@@ -59,19 +86,25 @@ function drawing(buckets, limits, largest, width) {
   const left = 8;
   const inner = width - 2 * left;
   const x = (bytes) => left + ((place(bytes) - first) / (lastPower - first)) * inner;
-  const tallest = Math.max(...used.map((bucket) => bucket.count));
+  const tallest = Math.max(...used.map(total));
   const y = (n) => (HEIGHT - TOP - BOTTOM) * Math.sqrt(n / tallest);
   const floor = HEIGHT - BOTTOM;
   const bars = used.map((bucket) => {
     const from = Math.max(x(bucket.from || 128), left);
     const to = bucket.to === Infinity ? width - left : x(bucket.to);
-    const height = Math.max(2, y(bucket.count));
+    const forwarded = bucket.count ? Math.max(2, y(bucket.count)) : 0;
+    const refused = bucket.refused ? Math.max(4, y(total(bucket)) - forwarded) : 0;
+    const column = (kind, base, height) => height > 0 &&
+      el("rect", { class: kind, x: (from + 1.5).toFixed(1), y: (floor - base - height).toFixed(1), width: Math.max(1, to - from - 3).toFixed(1), height: height.toFixed(1), rx: 2 });
+    const label = (kind, n, base) =>
+      el("text", { class: kind, x: ((from + to) / 2).toFixed(1), y: (floor - base - 5).toFixed(1), "text-anchor": "middle" }, short(n));
     const isOver = limits.some((limit) => bucket.from >= limit.limit_bytes);
+    const hasLabel = bucket.count > 0 && (to - from > 26 || width > 600);
     return el("g", {},
-      el("rect", { class: isOver ? "column over" : "column", x: (from + 1.5).toFixed(1), y: (floor - height).toFixed(1), width: Math.max(1, to - from - 3).toFixed(1), height: height.toFixed(1), rx: 2 }),
-      to - from > 26 || width > 600
-        ? el("text", { class: "value", x: ((from + to) / 2).toFixed(1), y: (floor - height - 5).toFixed(1), "text-anchor": "middle" }, short(bucket.count))
-        : null);
+      column(isOver ? "column over" : "column", 0, forwarded),
+      column("column refused", forwarded, refused),
+      hasLabel && label("value", bucket.count, forwarded + refused),
+      bucket.refused > 0 && label("value refused", bucket.refused, forwarded + refused + (hasLabel ? 14 : 0)));
   });
   const step = Math.max(1, Math.ceil((lastPower - first) / (inner / 58)));
   const ticks = [];
@@ -89,17 +122,17 @@ function drawing(buckets, limits, largest, width) {
       el("text", { x: (at + (isRight ? 4 : -4)).toFixed(1), y: 12, "text-anchor": isRight ? "end" : "start" }, `limit ${size(limit.limit_bytes)}`));
   });
   const most = x(largest);
-  const marker = el("path", { class: "largest", d: `M${most.toFixed(1)} ${floor + 1}l-5 8h10z` });
+  const marker = largest > 0 && el("path", { class: "largest", d: `M${most.toFixed(1)} ${floor + 1}l-5 8h10z` });
   return el("svg", { class: "drawing", width, height: HEIGHT, viewBox: `0 0 ${width} ${HEIGHT}`, "aria-hidden": "true" },
     el("line", { class: "axis", x1: left, x2: width - left, y1: floor, y2: floor }), bars, ticks, marker, lines);
 }
 
 function asTable(buckets) {
-  const rows = buckets.filter((bucket) => bucket.count > 0).map((bucket) => el("tr", {},
-    el("th", { scope: "row" }, bucket.to === Infinity ? `over ${size(bucket.from)}` : `over ${number(bucket.from)}, up to ${number(bucket.to)}`),
-    el("td", { class: "num" }, number(bucket.count))));
+  const rows = buckets.filter((bucket) => total(bucket) > 0).map((bucket) => el("tr", {},
+    el("th", { scope: "row" }, bucket.to === Infinity ? `over ${size(bucket.from)}` : `${number(bucket.from + 1)} to ${number(bucket.to)}`),
+    el("td", { class: "num" }, number(bucket.count)), el("td", { class: "num" }, number(bucket.refused))));
   return el("table", { class: "plain" },
-    el("thead", {}, el("tr", {}, el("th", { scope: "col" }, "Bytes"), el("th", { scope: "col", class: "num" }, "How many"))),
+    el("thead", {}, el("tr", {}, el("th", { scope: "col" }, "Bytes"), el("th", { scope: "col", class: "num" }, "Forwarded"), el("th", { scope: "col", class: "num" }, "Refused"))),
     el("tbody", {}, rows));
 }
 

@@ -16,11 +16,11 @@ export const areThere = ({ claims }) => Boolean(claims && (claims.topics.length 
 const DAY_S = 86_400;
 
 const sum = (counts) => Object.values(counts).reduce((all, n) => all + n, 0);
-const byClass = (counts) => Object.entries(counts).map(([word, n]) => `${number(n)} ${word}`).join(", ");
+const byClass = (counts) => Object.entries(counts).map(([word, n]) => `${number(n)} ${word === "there" ? "already stored" : word}`).join(", ");
 const fellBack = (claims) => claims.topics.filter((topic) => sum(topic.fallback_records) > 0);
 const failing = (claims) => claims.store.filter((operation) => operation.failing);
 const topicLink = (name, ...more) => link(`topics/${encodeURIComponent(name)}`, { class: "name" }, name, ...more);
-const lasting = (seconds) => ago(seconds).replace(" ago", "").replace("just now", "a moment");
+const lasting = (seconds) => ago(seconds).replace(" ago", "").replace("just now", "under 1 s");
 
 /** What of it needs attention: class, what it is, words. */
 export function troubles({ claims }) {
@@ -31,18 +31,18 @@ export function troubles({ claims }) {
     const [longest] = claims.held;
     // Consumers may wait at several offsets of one.
     const partitions = new Set(claims.held.map((held) => `${held.topic} ${held.partition}`)).size;
-    found.push(["over", el("strong", {}, `${count(partitions, "partition")} ${partitions === 1 ? "waits" : "wait"} for a value that cannot be read now. `),
-      `The longest is ${longest.topic}-${longest.partition}, at offset ${number(longest.offset)} for ${lasting(longest.seconds)}.`, more()]);
+    found.push(["over", el("strong", {}, `${count(partitions, "partition")} ${partitions === 1 ? "is" : "are"} blocked by a value that cannot be read. `),
+      `Longest wait: ${lasting(longest.seconds)}, on ${longest.topic}-${longest.partition} at offset ${number(longest.offset)}.`, more()]);
   }
   for (const { operation, failing: why, failing_seconds: since, failed_age_seconds: last } of failing(claims)) {
-    found.push(["over", el("strong", {}, `The object store does not do ${operation}: `), `${why}, for ${lasting(since)}, the last time ${ago(last)}.`, more()]);
+    found.push(["over", el("strong", {}, `Object store ${operation} requests are failing `), `(${why}). The failures have lasted ${lasting(since)}, most recently ${ago(last)}.`, more()]);
   }
   for (const topic of fellBack(claims).filter((topic) => (topic.fallback_age_seconds ?? DAY_S) < DAY_S)) {
-    found.push(["over", el("strong", {}, `${count(sum(topic.fallback_records), "record")} of ${topic.topic} went to the fallback topic `),
-      `(${byClass(topic.fallback_records)}), the last ${ago(topic.fallback_age_seconds)}.`, more()]);
+    found.push(["over", el("strong", {}, `${count(sum(topic.fallback_records), "record")} from ${topic.topic} went to the fallback topic `),
+      `(${byClass(topic.fallback_records)}), most recently ${ago(topic.fallback_age_seconds)}.`, more()]);
   }
   for (const topic of claims.topics.filter((topic) => topic.fallback_failures > 0 && claims.held.some((held) => held.topic === topic.topic))) {
-    found.push(["over", el("strong", {}, `The fallback topic of ${topic.topic} does not take records: `), `${count(topic.fallback_failures, "attempt")} failed, and consumers wait meanwhile.`, more()]);
+    found.push(["over", el("strong", {}, `Writes to the fallback topic for ${topic.topic} are failing. `), `${count(topic.fallback_failures, "attempt")} failed. Consumers are blocked until a write succeeds.`, more()]);
   }
   const missing = claims.missing_fallback_topics ?? [];
   if (missing.length) {
@@ -56,14 +56,14 @@ export function troubles({ claims }) {
 
 export function body({ claims }) {
   if (!claims.topics.length && !claims.store.length) {
-    return el("p", { class: "empty" }, "Nothing was offloaded or redeemed since the start.");
+    return el("p", { class: "empty" }, "No values have been offloaded or redeemed since startup.");
   }
   return [
     saved(claims),
-    section("topics", "By topic", "Values in the object store by topic", topics(claims), "Nothing was offloaded or redeemed."),
-    section("held", "Partitions that wait", "Partitions that wait for a value", held(claims), "No consumer waits for a value."),
-    section("fallback", "In the fallback topic", "Records that went to the fallback topic", fallback(claims), "No record went to a fallback topic."),
-    section("store", "The store", "Operations on the object store", store(claims), "The store was not asked."),
+    section("topics", "By topic", "Offloaded values by topic", topics(claims), "No values have been offloaded or redeemed."),
+    section("held", "Blocked partitions", "Blocked partitions", held(claims), "No consumer is waiting for a value."),
+    section("fallback", "Fallback topics", "Records sent to fallback topics", fallback(claims), "No records have been sent to a fallback topic."),
+    section("store", "Object store", "Object store operations", store(claims), "No requests have been sent to the object store."),
   ];
 }
 
@@ -77,12 +77,12 @@ function saved(claims) {
   const offloaded = claims.topics.reduce((all, topic) => all + topic.offloaded_bytes, 0);
   const inLog = claims.topics.filter((topic) => topic.offloaded_bytes).reduce((all, topic) => all + (topic.log_bytes ?? 0), 0);
   return el("p", { role: "status", class: "quiet" },
-    `${size(offloaded)} of values are not in the log of these topics, which got ${size(inLog)}: `,
+    `Since startup, these topics offloaded ${size(offloaded)} and wrote ${size(inLog)} to Kafka, so their logs are `,
     el("strong", {}, smaller(offloaded, inLog)),
-    ` since the start. ${number(claims.cache_hits)} tickets were redeemed from memory, ${size(claims.cache_bytes)} are kept there.`);
+    `. The cache holds ${size(claims.cache_bytes)} and has served ${count(claims.cache_hits, "ticket")}.`);
 }
 
-const smaller = (offloaded, inLog) => (offloaded ? `${Math.floor((100 * offloaded) / (offloaded + inLog))} % smaller` : "no smaller");
+const smaller = (offloaded, inLog) => (offloaded ? `${Math.floor((100 * offloaded) / (offloaded + inLog))}% smaller` : "no smaller");
 
 function topics(claims) {
   const rows = claims.topics.map((topic) => ({
@@ -94,11 +94,11 @@ function topics(claims) {
       [number(topic.redeemed_records), el("span", { class: "quiet block" }, size(topic.redeemed_bytes))],
       sum(topic.redeem_failures) ? el("span", { class: "neartext" }, byClass(topic.redeem_failures)) : el("span", { class: "quiet" }, "none"),
       [topic.forged ? el("span", { class: "overtext block" }, `${number(topic.forged)} forged`) : null,
-        topic.orphans ? el("span", { class: "neartext block" }, `${number(topic.orphans)} orphans`) : null,
+        topic.orphans ? el("span", { class: "neartext block" }, `${number(topic.orphans)} orphaned`) : null,
         topic.forged || topic.orphans ? null : el("span", { class: "quiet" }, "none")],
     ],
   }));
-  return [["Topic", { label: "Offloaded", kind: "num" }, { label: "The log is", kind: "num" }, { label: "Redeemed", kind: "num" }, "Failed attempts", "Forged, orphans"], rows];
+  return [["Topic", { label: "Offloaded", kind: "num" }, { label: "Log size", kind: "num" }, { label: "Redeemed", kind: "num" }, "Redeem failures", "Forged or orphaned"], rows];
 }
 
 function held(claims) {
@@ -107,7 +107,7 @@ function held(claims) {
     cells: [[topicLink(held.topic, `-${held.partition}`), whose(held)], number(held.offset), el("span", { class: "overtext" }, lasting(held.seconds)),
       command(`sizegate claim inspect ${held.topic} ${held.partition} ${held.offset}`)],
   }));
-  return [["Partition", { label: "At offset", kind: "num" }, { label: "Waits for", kind: "num" }, { label: "What it waits for", kind: "half" }], rows];
+  return [["Partition", { label: "Offset", kind: "num" }, { label: "Blocked for", kind: "num" }, { label: "Inspect the ticket", kind: "third" }], rows];
 }
 
 function fallback(claims) {
@@ -116,7 +116,7 @@ function fallback(claims) {
     cells: [topicLink(topic.topic), byClass(topic.fallback_records), topic.fallback_age_seconds === null ? "" : ago(topic.fallback_age_seconds),
       [command(`sizegate claim fallback ${topic.topic}`), command(`sizegate claim redrive ${topic.topic}`)]],
   }));
-  return [["Topic", "By class", { label: "The last", kind: "num" }, { label: "What lies there, and what can come back", kind: "half" }], rows];
+  return [["Topic", "Records by cause", { label: "Latest", kind: "num" }, { label: "List or redrive the records", kind: "third" }], rows];
 }
 
 const command = (text) => el("p", { class: "command" }, el("code", {}, text), " ", copyButton(text, "the command"));
@@ -126,10 +126,10 @@ function store(claims) {
     key: `${operation.operation} ${operation.replica ?? ""}`,
     cells: [
       [el("span", { class: "name" }, operation.operation), whose(operation)],
-      operation.failing ? el("span", { class: "overtext" }, `fails (${operation.failing}) for ${lasting(operation.failing_seconds)}`) : el("span", { class: "good" }, "fine"),
+      operation.failing ? el("span", { class: "overtext" }, `failing (${operation.failing}) for ${lasting(operation.failing_seconds)}`) : el("span", { class: "good" }, "healthy"),
       byClass(operation.outcomes),
       `${number(operation.mean_seconds * 1000)} ms`,
     ],
   }));
-  return [["Operation", "Now", { label: "What came of it since the start", kind: "half" }, { label: "On average", kind: "num" }], rows];
+  return [["Operation", "Status", { label: "Outcomes since startup", kind: "half" }, { label: "Average latency", kind: "num" }], rows];
 }

@@ -9,7 +9,7 @@ export const title = () => "Clients";
 export const asks = () => ({ clients: "/api/v1/clients" });
 
 export function body({ clients: { clients } }) {
-  if (!clients.length) return el("p", { class: "empty" }, "No client has connected since the start.");
+  if (!clients.length) return el("p", { class: "empty" }, "No clients have connected since startup.");
   const open = clients.reduce((sum, client) => sum + client.connections, 0);
   const rows = clients.map((client) => ({
     key: `${client.software}/${client.version}`,
@@ -18,15 +18,15 @@ export function body({ clients: { clients } }) {
       number(client.connections),
       number(client.connections_total),
       client.client_ids.length
-        ? el("ul", { class: "ids" }, client.client_ids.map((id) => el("li", {}, el("bdi", {}, id))), client.more_client_ids ? el("li", { class: "quiet" }, "and more") : null)
-        : el("span", { class: "quiet" }, "none given"),
+        ? el("ul", { class: "ids" }, client.client_ids.map((id) => el("li", {}, el("bdi", {}, id))), client.more_client_ids ? el("li", { class: "quiet" }, "and others") : null)
+        : el("span", { class: "quiet" }, "none"),
     ],
   }));
   return [
-    el("p", { role: "status", class: "quiet" }, `${count(open, "open connection")}, ${count(clients.length, "client library", "client libraries")} since the start`),
+    el("p", { role: "status", class: "quiet" }, `${count(open, "open connection")}, ${count(clients.length, "client library", "client libraries")} seen since startup`),
     table("Clients by client library and version",
-      ["Client library", { label: "Open now", kind: "num" }, { label: "Since the start", kind: "num" }, { label: "Client ids", kind: "grow" }], rows),
+      ["Client library", { label: "Open connections", kind: "num" }, { label: "Total since startup", kind: "num" }, { label: "Client IDs", kind: "grow" }], rows),
   ];
 }
 
-const software = (name) => ({ unknown: "does not say (before KIP-511)", _other: "all others" })[name] ?? name;
+const software = (name) => ({ unknown: "Unknown (not reported; see KIP-511)", _other: "All others" })[name] ?? name;

@@ -1,6 +1,6 @@
 // What large batches do to consumers: those that do not get past one, and batches larger than was asked for.
 
-import { el } from "./dom.js";
+import { el, prose } from "./dom.js";
 import { section } from "./lingering.js";
 import { number, size } from "./words.js";
 
@@ -11,18 +11,18 @@ export const asks = () => ({ fetch: "/api/v1/fetch" });
 export const stuck = (seen) => seen?.stuck ?? [];
 
 export const stuckLine = (seen) =>
-  [el("bdi", {}, seen.client_id || "no client id"), ` (${seen.software || "does not say what it is"}) was served the batch of ${size(seen.batch_bytes)} at offset ${number(seen.offset)} of partition ${seen.partition} ${number(seen.served)} times. `,
-    el("span", { class: "quiet" }, seen.note)];
+  [el("bdi", {}, seen.client_id || "(no client ID)"), ` (${seen.software || "unknown library"}) fetched the same ${size(seen.batch_bytes)} batch ${number(seen.served)} times (partition ${seen.partition}, offset ${number(seen.offset)}). `,
+    el("span", { class: "quiet" }, prose(seen.note))];
 
 export function body({ fetch }) {
   return [
-    section("stuck", "Consumers stuck behind a large batch", stuck(fetch),
-      "None comes back to the same large batch again and again.",
-      ["Topic", { label: "Client", kind: "third" }, { label: "At offset", kind: "num" }, { label: "Batch", kind: "num" }, { label: "Served", kind: "num" }, { label: "Seen", kind: "num" }],
+    section("stuck", "Consumers stuck on a large batch", stuck(fetch),
+      "No consumer is repeatedly fetching the same large batch.",
+      ["Topic", { label: "Client", kind: "third" }, { label: "Offset", kind: "num" }, { label: "Batch size", kind: "num" }, { label: "Fetched", kind: "num" }, { label: "Detected", kind: "num" }],
       (seen) => [number(seen.offset), size(seen.batch_bytes), `${number(seen.served)} times`], "note"),
-    section("oversized", "Batches larger than their consumer asked for", fetch?.oversized ?? [],
-      "None was served.",
-      ["Topic", { label: "Client", kind: "third" }, { label: "Its setting", kind: "num" }, { label: "Batch", kind: "num" }, { label: "Largest", kind: "num" }, { label: "Seen", kind: "num" }],
+    section("oversized", "Batches larger than the consumer’s fetch size", fetch?.oversized ?? [],
+      "No consumer has received a batch larger than its fetch size.",
+      ["Topic", { label: "Client", kind: "third" }, { label: "Fetch size", kind: "num" }, { label: "Batch size", kind: "num" }, { label: "Largest", kind: "num" }, { label: "Detected", kind: "num" }],
       (seen) => [[size(seen.setting_bytes), el("span", { class: "quiet block" }, seen.setting)], size(seen.batch_bytes), size(seen.largest_bytes)], "note"),
   ];
 }

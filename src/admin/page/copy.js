@@ -17,7 +17,7 @@ document.addEventListener("click", async (event) => {
   const button = event.target.closest?.("button[data-copy]");
   if (!button) return;
   const isDone = await copied(button.dataset.copy);
-  const words = isDone ? "Copied" : "Not copied";
+  const words = isDone ? "Copied" : "Copy failed";
   button.textContent = words;
   document.getElementById("said").textContent = words;
   setTimeout(() => {

@@ -25,8 +25,15 @@ export function link(hash, attributes, ...children) {
   return node;
 }
 
+/** Renders a message from the server. Spans in backticks become code, and `plain` renders the rest. */
+export function prose(text, plain = (part) => part) {
+  return text.split(/`([^`\n]+)`/).map((part, i) => (i % 2 === 0 ? plain(part) : el("code", {}, part)));
+}
+
 /** Text whose http(s) addresses can be followed; only for texts that the configuration wrote. */
-export function linked(text) {
+export const linked = (text) => prose(text, withLinks);
+
+function withLinks(text) {
   return text.split(/(https?:\/\/[^\s"'<>\])]+[^\s"'<>\]).,;:])/).map((part, i) => {
     if (i % 2 === 0) return part;
     const node = el("a", {}, part);
@@ -75,6 +82,13 @@ function morph(old, next) {
   morphChildren(old, next);
 }
 
+/** Matches a name that is too long for a table column. Only cells that contain one may break inside a word. */
+const LONG_NAME = /\S{41}/;
+
+function hasLongName(node) {
+  return node.nodeType === Node.TEXT_NODE ? LONG_NAME.test(node.data) : [...node.childNodes].some(hasLongName);
+}
+
 /** A table that stays one for screen readers when narrow screens lay its rows out as cards. */
 export function table(caption, heads, rows) {
   const labels = heads.map((head) => (typeof head === "string" ? { label: head } : head));
@@ -82,12 +96,14 @@ export function table(caption, heads, rows) {
     const { label, kind } = labels[i];
     const tag = i === 0 ? "th" : "td";
     const attributes = i === 0 ? { scope: "row", role: "rowheader" } : { role: "cell" };
-    return el(tag, { ...attributes, class: kind, "data-label": label }, el("div", {}, content));
+    const inner = el("div", {}, content);
+    inner.classList.toggle("long", hasLongName(inner));
+    return el(tag, { ...attributes, class: kind, "data-label": label }, inner);
   };
-  return el("table", { role: "table" },
+  return el("div", { class: "table" }, el("table", { role: "table" },
     el("caption", { class: "hidden" }, caption),
     el("thead", { role: "rowgroup" }, el("tr", { role: "row" },
       labels.map(({ label, kind }) => el("th", { scope: "col", role: "columnheader", class: kind }, label)))),
     el("tbody", { role: "rowgroup" }, rows.map(({ key, cells }) =>
-      el("tr", { role: "row", "data-key": key }, cells.map(cell)))));
+      el("tr", { role: "row", "data-key": key }, cells.map(cell))))));
 }

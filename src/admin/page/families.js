@@ -1,6 +1,6 @@
 // Main topics with their retry and dead-letter topics, and where one of these could not take what the main one took.
 
-import { el, link, table } from "./dom.js";
+import { el, link, prose, table } from "./dom.js";
 import { copyButton } from "./copy.js";
 import { count, number, size } from "./words.js";
 
@@ -28,18 +28,18 @@ export function fixes(members) {
 
 const fixLine = (member, { gate, holder, gap_bytes: gap, fix }) =>
   el("li", { "data-key": `${member.topic} ${gate} ${holder}` },
-    topicLink(member.topic), ` lacks ${number(gap)} bytes at ${holder === "writer" ? "its writer" : `the gate ${gate}`}: ${fix.text}`,
+    topicLink(member.topic), ` needs ${number(gap)} more bytes ${holder === "writer" ? "in its producer" : `at the ${gate} gate`}: `, prose(fix.text),
     fix.command ? el("p", { class: "command" }, el("code", {}, fix.command), " ", copyButton(fix.command, "the command")) : null);
 
 export function body({ families }) {
   const all = list(families);
   if (!all.length) {
-    return el("p", { class: "empty" }, "No family is configured or was detected: no topic is named like the retry or dead-letter topic of another.");
+    return el("p", { class: "empty" }, "No families are configured, and no topic name matches a retry or dead-letter naming pattern.");
   }
   const gaps = misaligned(families).length;
   return [
     el("p", { role: "status", class: "quiet" }, `${count(all.length, "family", "families")}, ${gaps ? `${count(gaps, "member")} misaligned` : "all aligned"}`),
-    el("p", { class: "facts" }, "A dead letter is the original record and more headers: what enters the main topic must fit all of its family."),
+    el("p", { class: "facts" }, "A dead letter is the original record plus extra headers, so each retry and dead-letter topic needs a higher limit than its main topic."),
     all.map((family) => el("section", { "data-key": family.main }, el("h2", {}, topicLink(family.main)), one(family))),
   ];
 }
@@ -50,27 +50,27 @@ function one(family) {
   const rows = family.members.map((member) => ({
     key: member.topic,
     cells: [
-      [topicLink(member.topic), el("span", { class: "quiet block" }, `${member.kind.replace("_", " ")}, ${member.membership}`)],
+      [topicLink(member.topic), el("span", { class: "quiet block" }, `${member.kind.replace("_", "-")}, ${member.membership}`)],
       fit(member),
       el("ul", { class: "plain" }, member.gates.map((gap) => el("li", {},
-        `${gap.holder === "writer" ? "its writer’s max.request.size" : gap.gate}: ${number(gap.member_bytes)}`,
-        gap.main_bytes === null ? el("span", { class: "quiet" }, ", the main topic has no limit")
-          : el("span", { class: gap.gap_bytes ? "neartext" : "quiet" }, ` of ${number(gap.main_bytes + gap.headroom_bytes)} needed`)))),
-      member.warnings.length ? el("ul", { class: "plain" }, member.warnings.map((text) => el("li", {}, text))) : el("span", { class: "quiet" }, "none"),
+        `${gap.holder === "writer" ? "producer’s max.request.size" : gap.gate}: ${number(gap.member_bytes)}`,
+        gap.main_bytes === null ? el("span", { class: "quiet" }, " (the main topic has no limit)")
+          : el("span", { class: gap.gap_bytes ? "neartext" : "quiet" }, ` (needs\u00a0${number(gap.main_bytes + gap.headroom_bytes)})`)))),
+      member.warnings.length ? el("ul", { class: "plain" }, member.warnings.map((text) => el("li", {}, prose(text)))) : el("span", { class: "quiet" }, "none"),
     ],
   }));
   return [
     el("p", { class: "facts above" }, family.alignment === "enforce"
-      ? "Enforced: the main topic’s limits in force allow for the members that the configuration names."
-      : "Only watched: the main topic’s limits are left as they are."),
+      ? "Alignment is enforced: sizegate lowers the main topic’s limits as needed to fit the configured members."
+      : "Alignment is not enforced: sizegate reports gaps and leaves the main topic’s limits unchanged."),
     fixes(family.members),
-    rows.length ? table(`Family of ${family.main}`, ["Member", "Against the main topic", { label: "Its limits, bytes", kind: "third" }, { label: "Warnings", kind: "third" }], rows) : null,
-    family.absent.length ? el("p", { class: "neartext" }, `Named in the configuration, but not there: ${family.absent.join(", ")}`) : null,
+    rows.length ? table(`Family of ${family.main}`, ["Member", "Alignment", { label: "Limits (bytes)", kind: "third" }, { label: "Warnings", kind: "third" }], rows) : null,
+    family.absent.length ? el("p", { class: "neartext" }, `Configured topics that do not exist: ${family.absent.join(", ")}`) : null,
   ];
 }
 
 function fit({ aligned, gap_bytes: gap }) {
   if (aligned === null) return el("span", { class: "quiet" }, "not known yet");
-  if (aligned) return el("span", { class: "good" }, "takes all");
-  return el("span", { class: "neartext" }, gap === null ? "takes less" : `${number(gap)} bytes short (${size(gap)})`);
+  if (aligned) return el("span", { class: "good" }, "aligned");
+  return el("span", { class: "neartext" }, gap === null ? "too small" : `${number(gap)} bytes short (${size(gap)})`);
 }

@@ -1,6 +1,6 @@
 // Records that wait in their producer for nothing (KAFKA-21068).
 
-import { el, link, table } from "./dom.js";
+import { el, link, prose, table } from "./dom.js";
 import { whose } from "./replicas.js";
 import { ago, count, number, size } from "./words.js";
 
@@ -13,13 +13,13 @@ export const suspects = (seen) => seen?.lingering ?? [];
 const seconds = (suspect) => `${Number(suspect.linger_seconds.toPrecision(2))} s`;
 
 export const suspectLine = (suspect) =>
-  [el("bdi", {}, suspect.client_id), ` (${suspect.software || "does not say what it is"}): a batch of ${size(suspect.batch_bytes)} seems to have waited about ${seconds(suspect)}. `,
-    el("span", { class: "quiet" }, suspect.suggestion)];
+  [el("bdi", {}, suspect.client_id), ` (${suspect.software || "unknown library"}): a ${size(suspect.batch_bytes)} batch appears to have waited about ${seconds(suspect)} in the producer. `,
+    el("span", { class: "quiet" }, prose(suspect.suggestion))];
 
 export function body({ lingering }) {
-  return section("lingering", "Producers that let large records wait", suspects(lingering),
-    "None is suspected.",
-    ["Topic", { label: "Client", kind: "third" }, { label: "Waited about", kind: "num" }, { label: "Batch", kind: "num" }, { label: "Largest", kind: "num" }, { label: "Seen", kind: "num" }],
+  return section("lingering", "Producers that delay large records", suspects(lingering),
+    "No producer appears to delay large records.",
+    ["Topic", { label: "Client", kind: "third" }, { label: "Estimated delay", kind: "num" }, { label: "Batch size", kind: "num" }, { label: "Largest", kind: "num" }, { label: "Detected", kind: "num" }],
     (seen) => [seconds(seen), size(seen.batch_bytes), size(seen.largest_bytes)], "suggestion");
 }
 
@@ -29,7 +29,7 @@ export function section(id, heading, all, none, heads, numbers, advice) {
     key: `${seen.topic} ${seen.partition ?? ""} ${seen.client_id} ${seen.software} ${seen.setting ?? ""} ${seen.replica ?? ""}`,
     cells: [
       link(`topics/${encodeURIComponent(seen.topic)}`, { class: "name" }, seen.topic, "partition" in seen ? `-${seen.partition}` : ""),
-      [el("bdi", {}, seen.client_id || "no client id"), el("span", { class: "quiet block" }, seen.software || "does not say what it is", ` · ${seen.address}`), whose(seen)],
+      [el("bdi", {}, seen.client_id || "(no client ID)"), el("span", { class: "quiet block" }, seen.software || "unknown library", ` · ${seen.address}`), whose(seen)],
       ...numbers(seen),
       [`${count(seen.count, "time")}`, el("span", { class: "quiet block" }, ago((Date.now() - new Date(seen.last_at)) / 1000))],
     ],
@@ -38,6 +38,6 @@ export function section(id, heading, all, none, heads, numbers, advice) {
   return el("section", { "aria-labelledby": `h-${id}` },
     el("h2", { id: `h-${id}` }, heading),
     rows.length
-      ? [texts.map((text) => el("p", { class: "facts above" }, text)), table(heading, heads, rows)]
+      ? [texts.map((text) => el("p", { class: "facts above" }, prose(text))), table(heading, heads, rows)]
       : el("p", { class: "empty" }, none));
 }

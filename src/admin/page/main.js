@@ -5,7 +5,9 @@
 
 import { el, link, show } from "./dom.js";
 import { ask, Missing } from "./ask.js";
-import { attention, refusedNow, summary } from "./state.js";
+import { attention, refusalsOnDisplay, refusedNow, summary } from "./state.js";
+import { now } from "./recent.js";
+import { clock, count } from "./words.js";
 import * as topics from "./topics.js";
 import * as topic from "./topic.js";
 import * as refusals from "./refusals.js";
@@ -32,6 +34,9 @@ let current = null;
 let isPaused = false;
 let timer = 0;
 let asked = 0;
+/** The most recent state. It keeps the badges in place while another tab loads. */
+let lastState = { badges: {} };
+let alertCount = 0;
 
 function place() {
   const [path, query = ""] = location.hash.replace(/^#\//, "").split("?");
@@ -78,7 +83,8 @@ function open() {
   current = { ...to, view, region, data: null };
   main.replaceChildren(...[view.trail?.(to.name), heading, view.toolbar?.(to.params, choose), region].filter(Boolean));
   document.title = `${title} · sizegate`;
-  sections();
+  sections(lastState);
+  placeAttention();
   if (!isFirst) {
     heading.focus({ preventScroll: true });
     scrollTo(0, 0);
@@ -88,7 +94,7 @@ function open() {
 }
 
 /** Sections that have nothing to show are left out, but for the one that is shown. */
-function sections(state = { badges: {} }) {
+function sections(state) {
   const shown = WITHIN[current.section] ?? current.section;
   const isThere = (name) => name === shown || (SECTIONS[name].areThere?.(state) ?? true);
   const item = (name) => {
@@ -109,6 +115,7 @@ async function refresh() {
     ask.state(),
     ...Object.values(asks).map((path) => ask.path(path)),
   ]);
+  state.refusalsById = await ask.refusals(refusalsOnDisplay(state).map((group) => group.last_id));
   // Someone went elsewhere meanwhile: their own question is under way.
   if (mine !== asked) return;
   state.failed = responses.find((response) => response instanceof Error && !(response instanceof Missing)) ?? state.failed;
@@ -128,13 +135,24 @@ function paintState(state) {
   show($("instance"), status?.instance ?? "", (status?.replicas?.length ?? 0) > 1 ? ` and ${status.replicas.length - 1} more` : "");
   show($("summary"), summary(state));
   const [items, refused] = [attention(state), refusedNow(state)];
-  $("attention").hidden = items.length === 0 && !refused;
+  alertCount = items.length + now(state.recent).length;
+  const isUrgent = items.some((item) => item.className === "over") || state.badges.refusals?.kind === "over";
+  show($("attention-link"), link("topics", { class: isUrgent ? "overtext" : "neartext" }, `View ${count(alertCount, "alert")}`));
+  placeAttention();
   // What is broken, what was refused, what will be a matter of time.
   const list = (kind) => el("ul", {}, items.filter((item) => item.className === kind));
   show($("attention"), items.length || refused ? [el("h2", {}, "Needs attention"), list("over"), refused, list("near")] : []);
-  show($("updated"), state.failed ? "not up to date" : `Updated ${new Date().toLocaleTimeString("en-GB")}`);
+  show($("updated"), state.failed ? "Out of date" : `Updated ${clock(Date.now())}`);
   $("pause").hidden = false;
+  lastState = state;
   sections(state);
+}
+
+/** Shows the alerts on the first tab only. Other views get a one-line link, so that their content starts on screen. */
+function placeAttention() {
+  const isHome = current.view === topics;
+  $("attention").hidden = alertCount === 0 || !isHome;
+  $("attention-link").hidden = alertCount === 0 || isHome;
 }
 
 function paint() {
@@ -143,9 +161,9 @@ function paint() {
   const failed = Object.values(data).find((response) => response instanceof Error);
   region.setAttribute("aria-busy", "false");
   if (failed instanceof Missing) {
-    show(region, el("p", { class: "quiet" }, "This sizegate does not have that yet."));
+    show(region, el("p", { class: "quiet" }, "This version of sizegate does not provide this data."));
   } else if (failed) {
-    show(region, el("p", { class: "quiet" }, "Nothing to show: the server does not answer."));
+    show(region, el("p", { class: "quiet" }, "The data could not be loaded because sizegate is not responding."));
   } else {
     show(region, view.body(data, { name, params, width: region.clientWidth }));
   }

@@ -2,7 +2,7 @@
 
 import { el, link, table } from "./dom.js";
 import { whose } from "./replicas.js";
-import { ago, clock, count, number } from "./words.js";
+import { ago, clock, count, isInvalidTicket, number, size } from "./words.js";
 
 /** Those that refused, or would have, in the last ten minutes; what was refused before what would have been. */
 export const now = (groups) =>
@@ -12,7 +12,7 @@ const gateOf = (group) => group.gate ?? "broker";
 const verb = (group) => (group.is_observed ? "would have been refused" : group.refused_by === "broker" ? "refused by the broker" : "refused");
 const since = (at) => ago((Date.now() - new Date(at)) / 1000);
 const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${group.refused_by} ${group.is_observed}`;
-const client = (group) => el("bdi", {}, group.client_id || "no client id");
+const client = (group) => el("bdi", {}, group.client_id || "(no client ID)");
 
 /** A link to the last refusal of the group. */
 const lastOne = (group) => link(`refusal/${encodeURIComponent(group.last_id)}`, {}, since(group.last_at));
@@ -25,13 +25,25 @@ export function minutes(byMinute) {
     el("line", { class: "axis", x1: 0, x2: 120, y1: 17, y2: 17 }), bars);
 }
 
-/** One line under "Needs attention". */
-export function groupLine(group) {
+/** Formats a refusal's size and limit. Exact byte counts are used if rounding would make the two look equal. */
+function sizeAndLimit({ size_bytes: bytes, limit_bytes: limit, at_least: isLowerBound }) {
+  const isAmbiguous = limit && size(bytes) === size(limit);
+  const format = (n) => (isAmbiguous ? `${number(n)} B` : size(n));
+  return `${isLowerBound ? "at least " : ""}${format(bytes)}${limit ? `, limit ${format(limit)}` : ""}`;
+}
+
+/** One line under "Needs attention". `latest` is the group's most recent refusal, if the server still retains it. */
+export function groupLine(group, latest) {
+  const units = ["config", "frame"].includes(group.gate) ? ["request"] : ["batch", "batches"];
   return el("li", { class: group.is_observed ? "near" : "over", "data-key": keyOf(group) },
-    el("strong", {}, `${number(group.last_ten_minutes)} ${verb(group)}`), " in the last ten minutes: ",
-    link(`topics/${encodeURIComponent(group.topic)}`, {}, group.topic), ", gate ", gateOf(group), ", ", client(group),
-    el("span", { class: "quiet" }, `. ${number(group.last_hour)} in the last hour, the first at ${clock(group.first_at)}, the last `), lastOne(group), " ",
-    minutes(group.by_minute), whose(group));
+    el("strong", {}, link(`topics/${encodeURIComponent(group.topic)}`, {}, group.topic), `: ${count(group.last_ten_minutes, ...units)} ${verb(group)}`),
+    " in the last 10 minutes",
+    group.gate ? ` at the ${group.gate} gate` : null,
+    latest?.size_bytes ? ` (latest: ${isInvalidTicket(latest) ? "invalid ticket" : sizeAndLimit(latest)})` : null,
+    ", client ", client(group),
+    el("span", { class: "quiet block" }, `${number(group.last_hour)} in the last hour, first at ${clock(group.first_at)}, latest `, lastOne(group), " ",
+      minutes(group.by_minute)),
+    whose(group));
 }
 
 /** All groups of the last hour that `matches`. */
@@ -41,7 +53,7 @@ export function recentTable(groups, matches) {
     cells: [
       [link(`topics/${encodeURIComponent(group.topic)}`, { class: "name" }, group.topic), whose(group)],
       el("span", { class: `chip ${group.is_observed ? "near" : "over"}`, title: verb(group) }, gateOf(group)),
-      [client(group), el("span", { class: "quiet block" }, group.software || "does not say what it is")],
+      [client(group), el("span", { class: "quiet block" }, group.software || "unknown library")],
       number(group.last_ten_minutes),
       [number(group.last_hour), " ", minutes(group.by_minute)],
       clock(group.first_at),
@@ -50,7 +62,7 @@ export function recentTable(groups, matches) {
   }));
   if (!rows.length) return null;
   return el("section", { "aria-labelledby": "h-recent" },
-    el("h2", { id: "h-recent" }, "In the last hour"),
-    el("p", { class: "quiet above" }, count(rows.length, "group"), " of topic, gate and client, minute by minute"),
-    table("Refused in the last hour", ["Topic", "Gate", "Client", { label: "Last ten minutes", kind: "num" }, { label: "Last hour", kind: "num" }, "First", "Last"], rows));
+    el("h2", { id: "h-recent" }, "Last hour"),
+    el("p", { class: "quiet above" }, count(rows.length, "group"), " by topic, gate and client. Each bar is one minute."),
+    table("Refusals in the last hour", ["Topic", "Gate", "Client", { label: "Last 10 minutes", kind: "num" }, { label: "Last hour", kind: "num" }, "First", "Latest"], rows));
 }

@@ -10,6 +10,6 @@ export const asks = (id) => ({ refusals: `/api/v1/refusals?id=${encodeURICompone
 export function body({ refusals: { refusals }, state }, { name }) {
   if (refusals.length) return el("ol", { class: "refusals" }, refusals.map(entry));
   const replicas = state.status?.replicas ?? [];
-  const where = replicas.length > 1 ? "these replicas keep" : "this sizegate keeps";
-  return el("p", { class: "empty" }, `It is not among the last 1,000 refusals that ${where}. The log has it: look for id=${name}.`);
+  const where = replicas.length > 1 ? "these replicas retain" : "this instance retains";
+  return el("p", { class: "empty" }, `This refusal is not among the last 1,000 that ${where}. Search the log for id=${name}.`);
 }

@@ -1,10 +1,10 @@
 // The last 1,000 refusals: the whole text as the client got it (many clients show none of it), and who sent it.
 
-import { el, link, linked } from "./dom.js";
+import { el, link, linked, prose } from "./dom.js";
 import { addressOf, copyButton } from "./copy.js";
 import { recentTable } from "./recent.js";
 import { whose } from "./replicas.js";
-import { GATES, ago, clock, count, errorText, number } from "./words.js";
+import { GATES, ago, clock, count, errorText, isInvalidTicket, number } from "./words.js";
 
 export const label = "Refusals";
 export const title = () => "Refusals";
@@ -17,11 +17,11 @@ export function toolbar(params, choose) {
   topic.addEventListener("input", () => choose({ topic: topic.value.trim(), shown: null }));
   const chosen = params.get("gate") ?? "";
   const gate = el("select", { id: "gate" },
-    el("option", { value: "" }, "every gate"),
+    el("option", { value: "" }, "All gates"),
     Object.keys(GATES).map((name) => el("option", { value: name, selected: name === chosen }, name)));
   gate.addEventListener("change", () => choose({ gate: gate.value, shown: null }));
   return el("div", { class: "toolbar", role: "search", "aria-label": "Refusals" },
-    el("p", { class: "wide" }, el("label", { for: "topic" }, "Topic, client, client library or id"), topic),
+    el("p", { class: "wide" }, el("label", { for: "topic" }, "Filter by topic, client, library or refusal ID"), topic),
     el("p", {}, el("label", { for: "gate" }, "Gate"), gate));
 }
 
@@ -48,12 +48,12 @@ export function body({ refusals: { refusals }, state }, { params }) {
     recentTitle(found),
     found.length
       ? el("ol", { class: "refusals" }, found.slice(0, shown).map(entry))
-      : el("p", { class: "empty" }, refusals.length ? "No refusal matches." : "Nothing was refused since the start."),
+      : el("p", { class: "empty" }, refusals.length ? "No refusals match." : "No refusals since startup."),
     found.length > shown ? el("p", {}, link(`refusals?${more}`, { class: "button" }, "Show more")) : null,
   ];
 }
 
-const recentTitle = (found) => (found.length ? el("h2", {}, "One by one") : null);
+const recentTitle = (found) => (found.length ? el("h2", {}, "Details") : null);
 
 /** Of one refusal, or of a group of them. */
 const speaksOf = (refusal, words) =>
@@ -71,24 +71,24 @@ export function entry(refusal) {
       link(`topics/${encodeURIComponent(refusal.topic)}`, { class: "name" }, refusal.topic, refusal.partition < 0 ? null : `-${refusal.partition}`),
       el("span", { class: "measure" },
         // A word that a config is set to has no size, and the broker's limit may not be known.
-        refusal.limit_bytes || refusal.size_bytes
-          ? [refusal.at_least ? "at least " : "", el("strong", {}, number(refusal.size_bytes)), refusal.limit_bytes === null ? " bytes" : ` of ${number(refusal.limit_bytes)}`]
+        (refusal.limit_bytes || refusal.size_bytes) && !isInvalidTicket(refusal)
+          ? [refusal.at_least ? "at least " : "", el("strong", {}, number(refusal.size_bytes)), refusal.limit_bytes === null ? " bytes" : ` bytes, limit ${number(refusal.limit_bytes)}`]
           : null),
-      link(here, { class: "quiet id" }, `id ${refusal.id}`),
+      link(here, { class: "quiet id" }, `ID ${refusal.id}`),
       el("time", { datetime: refusal.at, title: refusal.at, class: "quiet" }, `${clock(refusal.at)}, ${ago((Date.now() - at) / 1000)}`)),
-    el("p", { class: "text" }, sentence || "The broker gave no reason."),
+    el("p", { class: "text" }, prose(sentence || "The broker gave no reason.")),
     advice ? el("p", { class: "advice" }, linked(advice)) : null,
     tail ? el("p", { class: "tail" }, tail) : null,
     el("dl", { class: "who" },
-      fact("client id", refusal.client_id || "none"),
-      fact("client library", refusal.software || "does not say"),
-      fact("from", refusal.address),
-      refusal.principal ? fact("principal", refusal.principal) : null,
-      refusal.record_key ? fact("record key", refusal.record_key) : null,
-      refusal.member ? fact("kept for", refusal.member) : null,
-      fact("response", refusal.action === "observe" ? "observed only: forwarded" : errorText(refusal.error_code)),
-      refusal.refused_by === "broker" ? fact("refused by", "the broker") : null,
-      refusal.is_loop ? fact("loop", "sent again and again; ended") : null),
+      fact("Client ID", refusal.client_id || "none"),
+      fact("Client library", refusal.software || "unknown"),
+      fact("Address", refusal.address),
+      refusal.principal ? fact("Principal", refusal.principal) : null,
+      refusal.record_key ? fact("Record key", refusal.record_key) : null,
+      refusal.member ? fact("Limit protects", refusal.member) : null,
+      fact("Response", refusal.action === "observe" ? "forwarded (observe only)" : errorText(refusal.error_code)),
+      refusal.refused_by === "broker" ? fact("Refused by", "the broker") : null,
+      refusal.is_loop ? fact("Retry loop", "ended by sizegate") : null),
     whose(refusal),
     el("p", { class: "copies" }, copyButton(`${refusal.at} ${refusal.text}\n${addressOf(here)}`, `refusal ${refusal.id}`))));
 }

@@ -1,7 +1,7 @@
 // The process at a glance: one line, and what someone should look at. Screen readers are told of the latter as it
 // changes, not of the former: it changes all the time.
 
-import { el, link } from "./dom.js";
+import { el, link, prose } from "./dom.js";
 import { ago, clock, count, number, size } from "./words.js";
 import * as claims from "./claims.js";
 import { stuck } from "./consumers.js";
@@ -14,7 +14,7 @@ import * as replicas from "./replicas.js";
 const MOST = 5;
 
 export function summary({ status, failed }) {
-  if (!status) return [el("strong", { class: "bad" }, "No response"), `: ${failed?.message ?? "no connection"}`];
+  if (!status) return [el("strong", { class: "bad" }, "No response"), ": ", prose(failed?.message ?? "no connection")];
   const isReady = status.why_not_ready.length === 0;
   const { control_plane: plane } = status;
   // Of the replicas that answer: the others are named below.
@@ -24,8 +24,8 @@ export function summary({ status, failed }) {
     replicas.areThere({ status }) ? `${number(all.length)} of ${count(status.replicas.length, "replica")}` : null,
     count(sum("connections"), "client connection"),
     `${count(plane.topics, "topic")} on ${count(plane.brokers, "broker")}`,
-    plane.limits_age_seconds === null ? "limits not read yet" : `limits read ${ago(plane.limits_age_seconds)}`,
-    `${size(sum("held_bytes"))} of ${size(sum("memory_budget_bytes"))} held`,
+    plane.limits_age_seconds === null ? "limits not loaded yet" : `limits refreshed ${ago(plane.limits_age_seconds)}`,
+    `${size(sum("held_bytes"))} of ${size(sum("memory_budget_bytes"))} memory budget in use`,
   ].filter(Boolean);
   return [
     el("strong", { class: isReady ? "good" : "bad" }, isReady ? "Ready" : "Not ready"),
@@ -39,59 +39,63 @@ export function attention(state) {
   const items = [];
   const add = (kind, ...what) => items.push(el("li", { class: kind }, ...what));
   if (!status) {
-    add("over", el("strong", {}, "sizegate does not answer. "), "What stands below is what it said last.");
+    add("over", el("strong", {}, "sizegate is not responding. "), "The page shows the last data that it received.");
     return items;
   }
-  for (const why of status.why_not_ready) add("over", el("strong", {}, "Not ready: "), why);
+  for (const why of status.why_not_ready) add("over", el("strong", {}, "Not ready: "), prose(why));
   const { control_plane: plane, reload } = status;
   if (!plane.is_up) {
-    add("over", el("strong", {}, "Topics and limits cannot be read. "),
-      plane.error ? `${plane.error}. ` : "", "Rules hold; limits of topics are judged by the brokers.");
+    add("over", el("strong", {}, "The control plane cannot read topics and limits. "),
+      plane.error ? prose(`${plane.error}. `) : "", "Rules still apply, and the brokers enforce topic limits.");
   }
   if (reload?.error) {
-    add("over", el("strong", {}, "The changed configuration has a mistake"),
-      ` (read at ${clock(reload.at)}); the last good one stays in force.`, el("pre", {}, reload.error));
+    add("over", el("strong", {}, "The configuration reload failed"),
+      ` at ${clock(reload.at)}. The last valid configuration remains in effect.`, el("pre", {}, prose(reload.error)));
   }
   if (reload?.needs_restart.length) {
-    add("near", el("strong", {}, "Changed, but in force only after a restart: "), reload.needs_restart.join(", "));
+    add("near", el("strong", {}, "Restart required to apply these settings: "), reload.needs_restart.join(", "));
   }
-  for (const outside of plane.brokers_outside) add("over", el("strong", {}, "A broker cannot be reached. "), outside);
-  for (const warning of status.warnings ?? []) add("over", el("strong", {}, "Warning: "), warning);
-  if (plane.missing_rights) add("near", el("strong", {}, "ACLs are missing. "), plane.missing_rights);
+  for (const outside of plane.brokers_outside) add("over", el("strong", {}, "Clients cannot reach a broker. "), prose(outside));
+  for (const warning of status.warnings ?? []) add("over", el("strong", {}, "Warning: "), prose(warning));
+  if (plane.missing_rights) add("near", el("strong", {}, "ACLs are missing. "), prose(plane.missing_rights));
   for (const trouble of [...replicas.troubles(state), ...claims.troubles(state)]) add(...trouble);
   const groups = now(state.recent);
   if (groups.length) {
     const refused = groups.filter((group) => !group.is_observed);
-    state.badges.refusals = { kind: refused.length ? "over" : "near", text: number(groups.length), words: `${groups.length === 1 ? "kind" : "kinds"} in the last ten minutes` };
+    state.badges.refusals = { kind: refused.length ? "over" : "near", text: number(groups.length), words: `${groups.length === 1 ? "group" : "groups"} in the last 10 minutes` };
   }
   const gaps = misaligned(state.families);
   if (gaps.length) {
+    const lines = fixes(gaps.slice(0, MOST));
     state.badges.families = { kind: "near", text: number(gaps.length), words: "misaligned" };
-    add("near", el("strong", {}, `${count(gaps.length, "family member")} cannot take what the main topic takes. `),
-      link("families", {}, "Families"), fixes(gaps.slice(0, MOST)));
+    add("near", el("strong", {}, `${count(gaps.length, "family member is", "family members are")} too small for the main topic. `),
+      link("families", {}, "Families"), lines && el("details", {}, el("summary", {}, "Show fixes"), lines));
   }
   const waiting = suspects(state.lingering);
   if (waiting.length) {
     state.badges.lingering = { kind: "near", text: number(waiting.length), words: "suspected" };
-    add("near", el("strong", {}, `${count(waiting.length, "producer")} may let large records wait. `), link("lingering", {}, "Lingering"));
+    add("near", el("strong", {}, `${count(waiting.length, "producer")} may be delaying large records. `), link("lingering", {}, "Lingering"));
   }
   const held = stuck(state.lingering);
   if (held.length) {
     state.badges.consumers = { kind: "over", text: number(held.length), words: "stuck" };
-    add("over", el("strong", {}, `${count(held.length, "consumer")} stuck behind a large batch. `), link("consumers", {}, "Consumers"));
+    add("over", el("strong", {}, `${count(held.length, "consumer is", "consumers are")} stuck on a large batch. `), link("consumers", {}, "Consumers"));
   }
   if (status.memory_waits > 0) {
     add("near", el("strong", {}, `Connections waited for memory ${count(status.memory_waits, "time")} `),
-      "since the start: see memory.budget.");
+      "since startup. Consider raising memory.budget.");
   }
   return items;
 }
+
+/** Returns the refusal groups that get an alert of their own. */
+export const refusalsOnDisplay = (state) => now(state.recent).slice(0, MOST);
 
 /** What was refused in the last ten minutes, by topic, gate and client. It changes all the time: nobody is told aloud. */
 export function refusedNow(state) {
   const groups = now(state.recent);
   if (!groups.length) return null;
   return el("ul", { class: "groups", "aria-live": "off" },
-    groups.slice(0, MOST).map(groupLine),
-    groups.length > MOST ? el("li", {}, link("refusals", {}, `All ${number(groups.length)} kinds of refusals`)) : null);
+    refusalsOnDisplay(state).map((group) => groupLine(group, state.refusalsById.get(group.last_id))),
+    groups.length > MOST ? el("li", {}, link("refusals", {}, `View all ${number(groups.length)} refusal groups`)) : null);
 }

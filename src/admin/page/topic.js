@@ -21,13 +21,13 @@ export const asks = (name) => {
   return {
     topics: `/api/v1/topics?topic=${topic}`,
     sizes: `/api/v1/sizes?topic=${topic}`,
-    refusals: `/api/v1/refusals?topic=${topic}&limit=${REFUSALS + 1}`,
+    refusals: `/api/v1/refusals?topic=${topic}`,
   };
 };
 
 export function body({ topics, sizes, refusals, state }, { name, params, width }) {
   const [topic] = topics.topics;
-  if (!topic) return el("p", { class: "empty" }, "The cluster has no topic of that name, as far as this sizegate knows.");
+  if (!topic) return el("p", { class: "empty" }, "sizegate does not know a topic with this name.");
   const nearShare = state.status?.near_limit ?? 0.8;
   const here = `topics/${encodeURIComponent(name)}`;
   return [
@@ -36,13 +36,13 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
       el("h2", { id: "h-gates" }, "Gates"),
       gateTable(topic, nearShare)),
     el("section", { "aria-labelledby": "h-sizes" },
-      el("h2", { id: "h-sizes" }, "Sizes that went on to the broker"),
-      chart(topic, sizes.sizes, here, params, width)),
+      el("h2", { id: "h-sizes" }, "Size distribution"),
+      chart(topic, sizes.sizes, refusals.refusals, here, params, width)),
     family(state.families, name),
     consumers(state.lingering, name),
     waiting(state.lingering, name),
     el("section", { "aria-labelledby": "h-refusals" },
-      el("h2", { id: "h-refusals" }, "Last refusals"),
+      el("h2", { id: "h-refusals" }, "Recent refusals"),
       last(refusals.refusals, name)),
   ];
 }
@@ -50,15 +50,15 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
 function facts(topic) {
   const { batches } = topic;
   const words = [
-    topic.rule ? `Rule “${topic.rule}”` : "No rule names it",
-    topic.action === "reject" ? "above a limit: refused" : topic.action === "observe" ? "above a limit: counted and forwarded" : "above a limit: offloaded",
-    batches ? `${count(batches.forwarded, "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "nothing produced through here since the start",
-    batches?.offloaded ? `${number(batches.offloaded)} with values in the object store` : null,
+    topic.rule ? `Rule “${topic.rule}”` : "No matching rule",
+    topic.action === "reject" ? "oversized batches are refused" : topic.action === "observe" ? "oversized batches are counted and forwarded" : "oversized values are offloaded",
+    batches ? `${count(batches.forwarded, "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "no produce traffic since startup",
+    batches?.offloaded ? `${number(batches.offloaded)} with offloaded values` : null,
     batches?.observed ? `${number(batches.observed)} would have been refused` : null,
   ].filter(Boolean);
   return el("p", { class: "facts" },
     words.join(" · "), " · ",
-    link(`explain?topic=${encodeURIComponent(topic.topic)}`, {}, "Try sizes on this topic"), whose(topic));
+    link(`explain?topic=${encodeURIComponent(topic.topic)}`, {}, "Check a record size"), whose(topic));
 }
 
 function gateTable(topic, nearShare) {
@@ -72,25 +72,28 @@ function gateTable(topic, nearShare) {
       el("span", { class: gate.over ? "overtext" : gate.near ? "neartext" : "quiet" }, countText(gate)),
     ],
   }));
-  if (!rows.length) return el("p", { class: "empty" }, "No limit is known: the broker judges.");
-  return table("Gates of this topic", ["Gate", "Limit in force, bytes", { label: "Largest that passed", kind: "num" }, { label: "How near", kind: "half" }, { label: "Near, over", kind: "num" }], rows);
+  if (!rows.length) return el("p", { class: "empty" }, "No limit is known. The broker enforces its own limit.");
+  return table("Gates of this topic", ["Gate", "Limit (bytes)", { label: "Largest forwarded", kind: "num" }, { label: "Share of limit", kind: "half" }, { label: "Near or over limit", kind: "num" }], rows);
 }
 
-function chart(topic, sizes, here, params, width) {
-  if (!sizes) return el("p", { class: "empty" }, "Nothing was produced to it through here, or it has no metrics of its own (telemetry.topics).");
-  const chosen = Object.hasOwn(MEASURES, params.get("of") ?? "") ? params.get("of") : "batch";
-  const choice = (gate) => el("li", {}, link(gate === "batch" ? here : `${here}?of=${gate}`, { "aria-current": gate === chosen ? "true" : null }, MEASURES[gate]));
+function chart(topic, sizes, refusals, here, params, width) {
+  if (!sizes) return el("p", { class: "empty" }, "No sizes are recorded. The topic has had no produce traffic through sizegate, or it has no per-topic metrics (see telemetry.topics).");
+  // Observed batches and those that the broker refused were forwarded, so `sizes` already counts them.
+  const refused = refusals.filter((refusal) => refusal.refused_by === "sizegate" && refusal.error_code !== 0);
+  // By default, chart the gate of the most recent refusal.
+  const chosen = [params.get("of"), refused[0]?.gate, "batch"].find((gate) => Object.hasOwn(MEASURES, gate ?? ""));
+  const choice = (gate) => el("li", {}, link(`${here}?of=${gate}`, { "aria-current": gate === chosen ? "true" : null }, MEASURES[gate]));
   return [
-    el("ul", { class: "choices", "aria-label": "Which sizes" }, Object.keys(MEASURES).map(choice)),
-    distribution(sizes[chosen], chosen, topic.limits, width),
+    el("ul", { class: "choices", "aria-label": "Size to chart" }, Object.keys(MEASURES).map(choice)),
+    distribution(sizes[chosen], chosen, topic.limits, refused, width),
   ];
 }
 
 function last(refusals, name) {
-  if (!refusals.length) return el("p", { class: "empty" }, "None among the last 1,000 refusals.");
+  if (!refusals.length) return el("p", { class: "empty" }, "None of the last 1,000 refusals is for this topic.");
   return [
     el("ol", { class: "refusals" }, refusals.slice(0, REFUSALS).map(entry)),
-    refusals.length > REFUSALS ? el("p", {}, link(`refusals?topic=${encodeURIComponent(name)}`, {}, "All refusals of this topic")) : null,
+    refusals.length > REFUSALS ? el("p", {}, link(`refusals?topic=${encodeURIComponent(name)}`, {}, "All refusals for this topic")) : null,
   ];
 }
 
@@ -103,7 +106,7 @@ function consumers(seen, name) {
   const mine = stuck(seen).filter((consumer) => consumer.topic === name);
   if (!mine.length) return null;
   return el("section", { "aria-labelledby": "h-stuck" },
-    el("h2", { id: "h-stuck" }, "Consumers stuck behind a large batch"),
+    el("h2", { id: "h-stuck" }, "Consumers stuck on a large batch"),
     el("ul", { class: "plain" }, mine.map((consumer) => el("li", {}, stuckLine(consumer)))));
 }
 
@@ -111,6 +114,6 @@ function waiting(lingering, name) {
   const mine = suspects(lingering).filter((suspect) => suspect.topic === name);
   if (!mine.length) return null;
   return el("section", { "aria-labelledby": "h-lingering" },
-    el("h2", { id: "h-lingering" }, "Lingering"),
+    el("h2", { id: "h-lingering" }, "Producers that delay large records"),
     el("ul", { class: "plain" }, mine.map((suspect) => el("li", {}, suspectLine(suspect)))));
 }

@@ -11,13 +11,13 @@ export const asks = () => ({ topics: "/api/v1/topics" });
 
 const PAGE = 50;
 const SHOWN = {
-  "": "all",
-  used: "produced to since the start",
-  near: "near or over a limit",
-  refused: "with refusals",
-  ruled: "named by a rule",
+  "": "All topics",
+  used: "With produce traffic",
+  near: "Near or over a limit",
+  refused: "With refusals",
+  ruled: "Matched by a rule",
 };
-const ORDERS = { "": "attention first", name: "by name", batches: "most batches first" };
+const ORDERS = { "": "Most urgent", name: "Name", batches: "Most batches" };
 
 export function toolbar(params, choose) {
   const filter = el("input", { id: "filter", type: "search", value: params.get("q") ?? "", autocomplete: "off", spellcheck: "false" });
@@ -32,7 +32,7 @@ export function toolbar(params, choose) {
   return el("div", { class: "toolbar", role: "search", "aria-label": "Topics" },
     el("p", { class: "wide" }, el("label", { for: "filter" }, "Filter by name"), filter),
     select("shown", "Show", SHOWN, "show"),
-    select("order", "Order", ORDERS, "order"));
+    select("order", "Sort by", ORDERS, "order"));
 }
 
 /** The address changed (back, a link): the fields follow, unless someone is typing there. */
@@ -54,10 +54,10 @@ export function body({ topics, state }, { params }) {
   return [
     el("p", { role: "status", class: "quiet" },
       found.length === all.length ? count(all.length, "topic") : `${number(found.length)} of ${count(all.length, "topic")}`,
-      pages > 1 ? `, ${number((page - 1) * PAGE + 1)} to ${number((page - 1) * PAGE + shown.length)} shown` : ""),
+      pages > 1 ? `, showing ${number((page - 1) * PAGE + 1)} to ${number((page - 1) * PAGE + shown.length)}` : ""),
     rows.length
-      ? table("Topics", ["Topic", { label: "Limits, and the largest size that passed", kind: "grow" }, { label: "Forwarded", kind: "num" }, { label: "Refused", kind: "num" }], rows)
-      : el("p", { class: "empty" }, all.length ? "No topic matches." : "No topic is known yet."),
+      ? table("Topics", ["Topic", { label: "Largest forwarded size as a share of each limit", kind: "grow" }, { label: "Forwarded", kind: "num" }, { label: "Refused", kind: "num" }], rows)
+      : el("p", { class: "empty" }, all.length ? "No topics match." : "No topics have been loaded yet."),
     pages > 1 ? pager(page, pages, params) : null,
   ];
 }
@@ -70,10 +70,10 @@ function cells(topic, nearShare) {
       topic.rule ? el("span", { class: "quiet block" }, `rule “${topic.rule}”`, topic.action === "reject" ? "" : `, ${topic.action}`) : null, whose(topic)],
     topic.gates.length
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
-      : el("span", { class: "quiet" }, "no limit known: the broker judges"),
-    batches ? number(batches.forwarded + batches.offloaded) : el("span", { class: "quiet" }, "none"),
+      : el("span", { class: "quiet" }, "No limit is known. The broker enforces its own limit."),
+    batches ? number(batches.forwarded + batches.offloaded) : el("span", { class: "quiet" }, "0"),
     [el("span", { class: batches?.refused ? "overtext" : "quiet" }, number(batches?.refused ?? 0)),
-      observed ? el("span", { class: "neartext block" }, `${number(observed)} would be`) : null],
+      observed ? el("span", { class: "neartext block" }, `${number(observed)} observed`) : null],
   ];
 }
 

@@ -17,7 +17,7 @@ export function size(n) {
 }
 
 /** A limit: the gate `ratio` has no unit. */
-export const limitText = (gate, n) => (gate === "ratio" ? `${number(n)} : 1` : size(n));
+export const limitText = (gate, n) => (gate === "ratio" ? `${number(n)}:1` : size(n));
 
 /** `64KiB`, `1 MiB`, `70000`, `1MB` as bytes; NaN otherwise. */
 export function parseSize(text) {
@@ -37,10 +37,10 @@ export function ago(seconds) {
   return `${Math.round(seconds / 86400)} days ago`;
 }
 
-/** 12:03:04, with the date when it is not today's. */
+/** 12:03:04 CET, in the browser's time zone, with the date when it is not today's. */
 export function clock(at) {
   const moment = new Date(at);
-  const time = moment.toLocaleTimeString("en-GB");
+  const time = moment.toLocaleTimeString("en-GB", { timeZoneName: "short" });
   const isToday = moment.toDateString() === new Date().toDateString();
   return isToday ? time : `${moment.toLocaleDateString("en-CA")} ${time}`;
 }
@@ -49,23 +49,23 @@ export function clock(at) {
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 
 export const GATES = {
-  batch: "one partition's batch as it travels, compressed",
-  uncompressed: "one batch after decompression",
-  record: "one record as encoded",
-  estimate: "what the Java producer compares with max.request.size",
-  key: "one record's key",
-  value: "one record's value",
-  headers: "all headers of one record",
-  ratio: "uncompressed by wire bytes",
-  frame: "one whole request",
-  codec: "the codec of a large batch",
-  config: "what a request sets the configs of a topic to",
+  batch: "Wire size of one partition's batch, after compression",
+  uncompressed: "Size of one batch after decompression",
+  record: "Encoded size of one record",
+  estimate: "Size that the Java producer compares with max.request.size",
+  key: "Size of one record's key",
+  value: "Size of one record's value",
+  headers: "Total size of one record's headers",
+  ratio: "Uncompressed size divided by wire size",
+  frame: "Size of one request",
+  codec: "Compression codec of a large batch",
+  config: "Topic configuration that a request sets",
 };
 
 /** Where a limit comes from, in a word. */
 export function sourceWord({ source, name }) {
   switch (source) {
-    case "rule": return name && name !== "limits" ? `rule “${name}”` : "limits";
+    case "rule": return name && name !== "limits" ? `rule “${name}”` : "default limits";
     case "topic": return "topic";
     case "broker": return "broker";
     case "family": return name ? `family, ${name}` : "family";
@@ -76,11 +76,11 @@ export function sourceWord({ source, name }) {
 /** Where a limit comes from, in words. */
 export function sourceText({ source, name }) {
   switch (source) {
-    case "rule": return name && name !== "limits" ? `rule “${name}”` : "limits in the configuration";
-    case "topic": return "the topic’s own";
+    case "rule": return name && name !== "limits" ? `rule “${name}”` : "default limits in the configuration";
+    case "topic": return "set on the topic";
     case "broker": return "inherited from the broker";
     case "segment": return "segment.bytes";
-    case "family": return name ? `family: ${name} must take it too` : "family";
+    case "family": return name ? `lowered to fit family member ${name}` : "family";
     default: return source;
   }
 }
@@ -88,5 +88,8 @@ export function sourceText({ source, name }) {
 /** The size measured at a gate, of a topic's `last` or `largest`; null where none is measured. */
 export const measured = (sizes, gate) => sizes?.[`${gate}_bytes`] ?? null;
 
+/** Whether a refusal is for an invalid ticket. Its size and limit are placeholders. */
+export const isInvalidTicket = (refusal) => refusal.rule === "claim_check" && refusal.gate === "headers" && refusal.limit_bytes === 0;
+
 const ERRORS = { 10: "MESSAGE_TOO_LARGE", 44: "POLICY_VIOLATION", 87: "INVALID_RECORD" };
-export const errorText = (code) => (code === 0 ? "forwarded" : `answered ${code} ${ERRORS[code] ?? ""}`.trim());
+export const errorText = (code) => (code === 0 ? "forwarded" : ERRORS[code] ? `${ERRORS[code]} (${code})` : `error ${code}`);

@@ -62,6 +62,34 @@ fn assert_all_passed(output: &Output, at_least: usize) {
 /// No time: a batch of another day would be deleted, and one built slowly would look as if it had lingered.
 const NO_TIME: i64 = -1;
 
+/// Opens a connection that identifies its client id and client library.
+fn connect(sizegate: &Sizegate, id: &str, software: &str, version: &str) -> Connection {
+    let mut connection = Connection::open(sizegate.node(1).as_str());
+    connection.client_id = Some(id.into());
+    connection.api_versions(software, version);
+    connection
+}
+
+/// Produces one single-record batch for each value size and returns the error codes.
+fn send(connection: &mut Connection, topic: &str, values: &[usize]) -> Vec<i16> {
+    let topic = Topic {
+        name: topic.to_owned(),
+        id: Uuid::nil(),
+    };
+    let mut code = |bytes: usize| {
+        let record = Record::of_random(bytes, bytes as u64);
+        let records = batch([record]).base_timestamp(NO_TIME).build();
+        connection.produce(9, 1, &[Part::new(&topic, records)])[0].code
+    };
+    values.iter().map(|bytes| code(*bytes)).collect()
+}
+
+/// Returns `count` value sizes between 200 bytes and 170 KB, capped at `max_bytes`. They are the same in every run.
+fn typical_sizes(count: usize, max_bytes: usize) -> Vec<usize> {
+    let size = |n: usize| 200 * (1 + n * 7919 % 50) * (1 + n * 104_729 % 17);
+    (0..count).map(|n| size(n).min(max_bytes)).collect()
+}
+
 /// The topics of a small shop, and what was produced to them through `sizegate`.
 struct Shop<'a> {
     kafka: &'a Kafka,
@@ -100,57 +128,35 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// One connection of a client that says what it is.
-    fn client(&self, id: &str, software: &str, version: &str) -> Connection {
-        let mut connection = Connection::open(self.sizegate.node(1).as_str());
-        connection.client_id = Some(id.into());
-        connection.api_versions(software, version);
-        connection
-    }
-
-    /// Error codes of batches with one record each of these value sizes.
-    fn send(&self, connection: &mut Connection, topic: &str, values: &[usize]) -> Vec<i16> {
-        let topic = Topic {
-            name: topic.to_owned(),
-            id: Uuid::nil(),
-        };
-        let mut code = |bytes: usize| {
-            let record = Record::of_random(bytes, bytes as u64);
-            let records = batch([record]).base_timestamp(NO_TIME).build();
-            connection.produce(9, 1, &[Part::new(&topic, records)])[0].code
-        };
-        values.iter().map(|bytes| code(*bytes)).collect()
-    }
-
     /// Everything a page can show happens; the clients that did it stay connected.
     fn trade(&self) -> Vec<Connection> {
-        let mut checkout = self.client("checkout-7d9f", "apache-kafka-java", "4.3.0");
-        let mut invoicing = self.client("invoicing", "librdkafka", "2.16.1");
-        let mut library = self.client("library-import", "kafka-python", "3.0.12");
-        // Sizes around 8 KiB, a few small and a few large ones, the same in every run.
-        let sizes = |count: usize, most: usize| -> Vec<usize> {
-            let size = |n: usize| 200 * (1 + n * 7919 % 50) * (1 + n * 104_729 % 17);
-            (0..count).map(|n| size(n).min(most)).collect()
-        };
+        let mut checkout = connect(
+            &self.sizegate,
+            "checkout-7d9f",
+            "apache-kafka-java",
+            "4.3.0",
+        );
+        let mut invoicing = connect(&self.sizegate, "invoicing", "librdkafka", "2.16.1");
+        let mut library = connect(&self.sizegate, "library-import", "kafka-python", "3.0.12");
         for (topic, count, most) in [
             ("orders", 120, 900_000),
             ("shipments", 80, 900_000),
             ("clicks", 40, 90_000),
             (EVENTS, 90, 60_000),
         ] {
-            let codes = self.send(&mut checkout, topic, &sizes(count, most));
+            let codes = send(&mut checkout, topic, &typical_sizes(count, most));
             assert!(codes.iter().all(|code| *code == 0), "{topic}: {codes:?}");
         }
-        let fine = self.send(&mut checkout, "orders", &[1_300_000, 1_900_000]);
+        let fine = send(&mut checkout, "orders", &[1_300_000, 1_900_000]);
         assert_eq!(fine, [0, 0]);
-        assert_eq!(self.send(&mut checkout, "shipments", &[880_000]), [0]);
-        let observed = self.send(&mut invoicing, "invoices", &[9_000, 20_000, 40_000, 50_000]);
+        assert_eq!(send(&mut checkout, "shipments", &[880_000]), [0]);
+        let observed = send(&mut invoicing, "invoices", &[9_000, 20_000, 40_000, 50_000]);
         assert_eq!(observed, [0, 0, 0, 0]);
-        let refused = self.send(&mut library, EVENTS, &[64_000, 70_000, 66_000, 181_000]);
+        let refused = send(&mut library, EVENTS, &[64_000, 70_000, 66_000, 181_000]);
         assert_eq!(refused, [0, 10, 10, 10]);
         // The page lists five kinds of refusals, and the claim check adds one.
-        assert_eq!(self.send(&mut invoicing, EVENTS, &[80_000]), [10]);
-        assert_eq!(self.send(&mut checkout, "orders", &[2_400_000]), [10]);
+        assert_eq!(send(&mut invoicing, EVENTS, &[80_000]), [10]);
+        assert_eq!(send(&mut checkout, "orders", &[2_400_000]), [10]);
         vec![checkout, invoicing, library]
     }
 
@@ -174,8 +180,13 @@ impl<'a> Shop<'a> {
 
     /// A consumer that does not get past the first, large batch.
     fn get_stuck(&self) {
-        let mut checkout = self.client("checkout-7d9f", "apache-kafka-java", "4.3.0");
-        assert_eq!(self.send(&mut checkout, "orders-dlt", &[300_000]), [0]);
+        let mut checkout = connect(
+            &self.sizegate,
+            "checkout-7d9f",
+            "apache-kafka-java",
+            "4.3.0",
+        );
+        assert_eq!(send(&mut checkout, "orders-dlt", &[300_000]), [0]);
         for _ in 0..5 {
             sizegate_test_support::admin::fetch_stored(
                 &self.sizegate.bootstrap(),
@@ -251,7 +262,6 @@ fn a_person_on_call_finds_their_way_in_a_real_browser() {
     shop.assert_nearness_is_known();
     let url = format!("http://{}", shop.sizegate.admin());
     let waiting = Waiting::start(&shop.sizegate);
-    take_pictures(&url);
     let output = Program::browser("page.mjs")
         .arg("url", &url)
         .arg("topic", EVENTS)
@@ -266,7 +276,7 @@ fn a_person_on_call_finds_their_way_in_a_real_browser() {
         .limit(BROWSING)
         .run();
     drop(waiting);
-    assert_all_passed(&output, 16);
+    assert_all_passed(&output, 25);
     assert_eq!(shop.kafka.latest_offset("orders", 0), 122);
 }
 
@@ -302,17 +312,51 @@ impl Drop for Waiting {
     }
 }
 
-/// `scripts/screenshots.sh` asks for pictures of what this run looks like.
-fn take_pictures(url: &str) {
-    let Some(folder) = std::env::var_os("SIZEGATE_SCREENSHOTS") else {
-        return;
-    };
-    let output = Program::browser("pictures.mjs")
-        .arg("url", url)
-        .arg("topic", EVENTS)
-        .arg("folder", Path::new(&folder).display())
-        .run();
-    assert_eq!(output.lines.len(), 4, "{:?}", output.lines);
+/// `scripts/screenshots.sh` takes the manual's screenshots from this run.
+#[test]
+fn a_healthy_system_shows_only_its_few_refusals() {
+    // The page lists every topic, so the cluster cannot be shared.
+    let kafka = Kafka::start("4.3.0", KafkaOptions::default());
+    kafka.create_topic("orders", 1, 1, &[("max.message.bytes", "524288")]);
+    for name in ["orders-dlt", PAYMENTS, "shipments", "clicks", EVENTS] {
+        kafka.create_topic(name, 1, 1, &[]);
+    }
+    let rules = format!(
+        "rules:\n  - name: library-events\n    topics: [{EVENTS}]\n    limits: {{record_bytes: 64KiB}}\n    \
+         remedy: \"{REMEDY}\"\n  - name: payments\n    topics: [{PAYMENTS}]\n    limits: {{record_bytes: 256KiB}}\n"
+    );
+    let sizegate = Sizegate::start(&kafka, &rules);
+    let mut checkout = connect(&sizegate, "checkout-7d9f", "apache-kafka-java", "4.3.0");
+    let mut library = connect(&sizegate, "library-import", "kafka-python", "3.0.12");
+    for (topic, count, max_bytes) in [
+        ("orders", 412, 170_000),
+        ("orders-dlt", 3, 170_000),
+        (PAYMENTS, 268, 110_000),
+        ("shipments", 157, 170_000),
+        ("clicks", 934, 12_000),
+    ] {
+        let codes = send(&mut checkout, topic, &typical_sizes(count, max_bytes));
+        assert!(codes.iter().all(|code| *code == 0), "{topic}: {codes:?}");
+    }
+    let events: Vec<usize> = typical_sizes(486, usize::MAX)
+        .iter()
+        .map(|bytes| bytes / 4)
+        .collect();
+    assert!(
+        send(&mut library, EVENTS, &events)
+            .iter()
+            .all(|code| *code == 0)
+    );
+    let refused = send(&mut library, EVENTS, &[70_000, 96_000, 307_000]);
+    assert_eq!(refused, [10, 10, 10]);
+
+    let mut browser = Program::browser("pictures.mjs")
+        .arg("url", format!("http://{}", sizegate.admin()))
+        .arg("topic", EVENTS);
+    if let Some(folder) = std::env::var_os("SIZEGATE_SCREENSHOTS") {
+        browser = browser.arg("folder", Path::new(&folder).display());
+    }
+    assert_all_passed(&browser.limit(BROWSING).run(), 4);
 }
 
 #[tokio::test]
