@@ -239,7 +239,7 @@ await run({
     await outcome.getByText(/The client refuses it first/).waitFor();
     await page.getByLabel("Value", { exact: true }).fill("100");
     await page.getByLabel("Value", { exact: true }).press("Enter");
-    await outcome.getByText(/Nobody refuses it/).waitFor();
+    await outcome.getByText(/No limit is exceeded/).waitFor();
     await page.getByLabel("Value", { exact: true }).fill("many");
     await page.getByRole("button", { name: "Explain" }).click();
     assert.equal(await page.getByLabel("Value", { exact: true }).getAttribute("aria-invalid"), "true");
