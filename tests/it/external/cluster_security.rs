@@ -65,7 +65,7 @@ fn a_wrong_password_is_said_with_user_and_mechanism() {
         let running = Running::start(&guarded().sasl_bootstrap(), &credentials);
         let error = running.error();
         assert!(
-            error.contains(&format!("user \"{username}\" by {mechanism}")),
+            error.contains(&format!("user \"{username}\" with {mechanism}")),
             "{error}"
         );
         assert!(running.cluster.is_reached() && !running.cluster.status().is_up);

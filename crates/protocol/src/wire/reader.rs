@@ -74,13 +74,13 @@ impl Malformed {
 /// # Examples
 ///
 /// ```
-/// use sizegate_protocol::wire::{Malformed, Reader, Reason};
+/// use sizegate_protocol::wire::{Malformed, Reader, MalformedReason};
 ///
 /// // An INT16 and a STRING, followed by a truncated INT32.
 /// let mut reader = Reader::new(b"\x00\x01\x00\x06orders\x00");
 /// assert_eq!(reader.int16("acks"), Ok(1));
 /// assert_eq!(reader.string(false, "topic"), Ok(Some(&b"orders"[..])));
-/// assert_eq!(reader.int32("index"), Err(Malformed::new("index", Reason::Truncated)));
+/// assert_eq!(reader.int32("index"), Err(Malformed::new("index", MalformedReason::Truncated)));
 /// ```
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {

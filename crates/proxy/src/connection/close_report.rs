@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use sizegate_net::{TlsPeer, tls_reason};
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
@@ -13,8 +12,8 @@ use crate::client::ClientInfo;
 use crate::pipeline::Close;
 use crate::shared::Shared;
 
-/// A guard that counts a connection as open. If it is dropped without a reported reason, the session has panicked,
-/// which affects only that connection.
+/// A guard that counts a connection as open. If it is dropped without a reported reason, the session was cut off at
+/// shutdown or has panicked. A panic affects only that connection.
 pub(crate) struct OpenConnection {
     shared: Arc<Shared>,
     address: SocketAddr,
@@ -41,19 +40,16 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        if !self.is_reported {
-            // A session that outlasts the drain timeout is dropped with its worker.
-            let is_cut_off =
-                self.shared.is_draining.load(Ordering::Relaxed) && !std::thread::panicking();
-            let reason = if is_cut_off {
-                Close::Shutdown.label()
-            } else {
-                "internal_error"
-            };
-            self.shared.metrics.connection_closed(reason);
-            if std::thread::panicking() {
-                tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; see the preceding log lines for the location");
-            }
+        if self.is_reported {
+            return;
+        }
+        let metrics = &self.shared.metrics;
+        if std::thread::panicking() {
+            metrics.connection_closed("internal_error");
+            tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; see the preceding log lines for the location");
+        } else {
+            // The session outlasted the drain timeout and was dropped with its worker.
+            metrics.connection_closed(Close::Shutdown.label());
         }
     }
 }

@@ -106,7 +106,7 @@ fn a_topic_is_not_created_against_its_rule_and_its_neighbours_are() {
                         "sizegate refused to create {}: max.message.bytes=10,485,761 is 1 more than the maximum of 10,485,760 set by rule \"bounded\".",
                         names[0]
                     ),
-                    "Set max.message.bytes to 10485760 at most",
+                    "Set max.message.bytes to at most 10485760",
                     "[gate=config key=max.message.bytes size_bytes=10485761 limit_bytes=10485760 source=rule bound=max rule=bounded topic=gov-a",
                 ],
             );

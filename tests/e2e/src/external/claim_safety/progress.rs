@@ -169,7 +169,7 @@ fn a_topic_whose_id_was_unknown_keeps_its_fetch_size() {
 
 #[test]
 fn consumers_are_served_while_producers_wait_for_long_decodes() {
-    const PRODUCERS: usize = 6;
+    const PRODUCERS: usize = 18;
     let kafka = Kafka::shared("4.4.0");
     let store = Store::folder();
     let (topic, bombs) = (kafka.topic("claims", 1, &[]), kafka.topic("bombs", 1, &[]));

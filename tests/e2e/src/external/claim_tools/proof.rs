@@ -325,14 +325,14 @@ fn a_listing_resumes_after_a_failed_page_and_markers_are_not_objects() {
 fn an_unrecognised_response_to_a_listing_stops_gc() {
     let deployment = Deployment::start(Store::bucket(Server::Moto));
     deployment.produce(1);
-    for status in [200, 404] {
+    for (status, reason) in [(200, "is empty"), (404, "object store error")] {
         let broken = gateway::before(&deployment.store.yaml(), move |_| {
             Some((status, "page not found"))
         });
         for command in [&["gc", "--apply"][..], &["orphans"]] {
             assert_stops(
                 &deployment.settings.with_store(&broken).claim(command),
-                "object store error",
+                reason,
             );
         }
     }

@@ -59,7 +59,7 @@ fn other_formats_are_named_and_the_advised_commands_convert_them() {
             "binary (DER)",
             false,
         ),
-        ("base64 < server.key > FILE", "is base64-encoded PEM", false),
+        ("base64 < server.key > FILE", "base64-encoded PEM", false),
         (&format!("{keystore} -out FILE"), "a PKCS#12 keystore", true),
         (
             &format!(
