@@ -263,7 +263,7 @@ impl Pacer {
         let percent = 100.0 * self.passed as f64 / self.offsets.max(1) as f64;
         let seconds = self.started.elapsed().as_secs_f64().max(0.001);
         eprint!(
-            "\r\u{1b}[K{}: {:.0} %, {}, {:.1} MB/s",
+            "\r\u{1b}[K{}: {:.0}%, {}, {:.1} MB/s",
             self.topic,
             percent.min(100.0),
             counted(self.batches, "batch"),

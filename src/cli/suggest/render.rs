@@ -124,7 +124,7 @@ fn cluster_section(brokers: Option<&[HostPort]>) -> String {
 
 fn would_gain(gain: &Gain) -> String {
     format!(
-        "the claim check would offload {} of {} and at least {:.0} % of the topic's uncompressed bytes: action: \
+        "the claim check would offload {} of {} and at least {:.0}% of the topic's uncompressed bytes: action: \
          offload, above: {} (docs/claim-check.md)",
         gain.records,
         counted(gain.measured, "record"),
@@ -141,7 +141,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
             let tighter = found.tighter.map_or(String::new(), |(bytes, refuses)| {
                 let refuses = refusing(refuses, found.measured, what);
                 format!(
-                    "; p99.9 + {} %: {}, {refuses}",
+                    "; p99.9 + {}%: {}, {refuses}",
                     args.margin,
                     size_text(bytes)
                 )
@@ -212,7 +212,7 @@ fn refusing(refuses: f64, measured: f64, what: &str) -> String {
     } else {
         format!("{percent:.2}")
     };
-    format!("refuses {refuses} of {all} ({percent} %)")
+    format!("refuses {refuses} of {all} ({percent}%)")
 }
 
 /// Describes the suggestions as JSON.

@@ -38,7 +38,12 @@ pub(super) fn read(from: &str, token: Option<&Secret>) -> Result<String, String>
             "only http:// and https:// URLs are supported; save the metrics to a file (curl '{name}?histograms=all' > \
              metrics.txt) and pass the file to --from"
         )),
-        None => read_file(Path::new(from)).map_err(|error| error.to_string()),
+        None => read_file(Path::new(from)).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound if from.contains(':') => {
+                format!("{error}; to read from a running sizegate, use http://{name}")
+            }
+            _ => error.to_string(),
+        }),
     };
     text.map_err(|error| format!("{name}: {error}"))
 }

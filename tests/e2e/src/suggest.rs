@@ -128,7 +128,7 @@ fn a_file_of_measurements_becomes_rules_that_check_accepts() {
     assert_eq!(rule("logs")["batch_bytes"], "4MiB", "{yaml}");
     assert_eq!(rule("logs")["record_bytes"], "16KiB", "{yaml}");
     for words in [
-        "record_bytes: 128KiB   # refuses none of 100000 records; p99.9 + 25 %: 16KiB, refuses 20 of 100000 records (0.02 %)",
+        "record_bytes: 128KiB   # refuses none of 100000 records; p99.9 + 25%: 16KiB, refuses 20 of 100000 records (0.02%)",
         "# app-store-changelog: skipped because it is one of Kafka Streams' topics",
         "# mm2-offset-syncs.west.internal: skipped because it is one of MirrorMaker's topics",
         "# connect-offsets: skipped because it is one of Kafka Connect's topics",
@@ -136,7 +136,7 @@ fn a_file_of_measurements_becomes_rules_that_check_accepts() {
         "# Topics without their own metric label",
         "batch_bytes: inherit   # 9100 batches, none above 64KiB; a limit under 1MiB makes clients lose small records",
         "batch_bytes: 4MiB   # refuses none of 903 batches",
-        "# the claim check would offload 100 of 1000 records and at least 96 % of the topic's uncompressed bytes",
+        "# the claim check would offload 100 of 1000 records and at least 96% of the topic's uncompressed bytes",
         "# The broker addresses are unknown. Replace this placeholder",
     ] {
         assert!(yaml.contains(words), "{words} in\n{yaml}");
@@ -190,6 +190,7 @@ fn what_cannot_be_read_is_said_with_what_to_do() {
     let empty = written(dir.path(), "up 1\n");
     for (from, words) in [
         ("/no/such/file", "No such file"),
+        ("127.0.0.1:1", "use http://127.0.0.1:1"),
         ("http://127.0.0.1:1", "refused"),
         ("ftp://127.0.0.1:9644", "only http:// and https:// URLs"),
         (empty.as_str(), "no sizes were measured for any topic"),

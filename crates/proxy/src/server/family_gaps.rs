@@ -206,15 +206,16 @@ fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
     } = gap;
     match (main_bytes, missing_bytes) {
         (Some(main), Some(missing)) if *holder == LimitOwner::Writer => format!(
-            "its producer accepts records of up to {} estimated bytes, but its main topic's limits allow {}: with {} \
-             of headroom it is {} bytes short{fix_suffix}",
+            "its producer accepts records of up to {} estimated bytes, but its main topic's limits allow {}. With {} \
+             bytes of headroom, it is {} bytes short{fix_suffix}",
             grouped(*member_bytes),
             grouped(*main),
             grouped(*headroom_bytes),
             grouped(*missing)
         ),
         (Some(main), Some(missing)) => format!(
-            "its {gate} limit is {} and its main topic's is {}: with {} of headroom it is {} bytes short{fix_suffix}",
+            "its {gate} limit is {}, and its main topic's limit is {}. With {} bytes of headroom, \
+             it is {} bytes short{fix_suffix}",
             grouped(*member_bytes),
             grouped(*main),
             grouped(*headroom_bytes),

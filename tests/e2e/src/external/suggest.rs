@@ -29,7 +29,7 @@ fn a_running_proxy_suggests_limits_that_would_have_refused_nothing_of_what_passe
             output.status.success().then(|| stdout(&output))
         },
     );
-    assert!(yaml.contains("record_bytes: 128KiB   # refuses none of 2001 records; p99.9 + 25 %: 16KiB, refuses 1 of 2001"), "{yaml}");
+    assert!(yaml.contains("record_bytes: 128KiB   # refuses none of 2001 records; p99.9 + 25%: 16KiB, refuses 1 of 2001"), "{yaml}");
     assert!(
         yaml.contains("batch_bytes: inherit   # 201 batches, none above 64KiB"),
         "{yaml}"
