@@ -67,6 +67,11 @@ impl Advertised {
         (node_id >= 0 && node_id.to_string() == id).then_some(Route::Node(node_id))
     }
 
+    /// Returns the broker that a route leads to, or `None` for the bootstrap route and for a port without a known broker.
+    pub fn resolve(&self, route: Route) -> Option<i32> {
+        route.node_id()
+    }
+
     /// Returns a node's advertised address, or `None` if the configuration has none for it.
     pub fn advertised(&self, node_id: i32) -> Option<HostPort> {
         match &self.advertise {
