@@ -95,7 +95,11 @@ fn count(close: &Close, shared: &Shared) {
 /// failure.
 fn detail(close: &Close) -> Option<String> {
     match close {
-        Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => None,
+        Close::ByClient
+        | Close::ByBroker
+        | Close::Idle
+        | Close::Shutdown
+        | Close::AddressLearned => None,
         Close::Downstream(error) => tls_reason(error, TlsPeer::Client),
         Close::Upstream(error) => tls_reason(error, TlsPeer::Broker),
         Close::MalformedRequest(malformed) | Close::MalformedResponse(malformed) => {
@@ -120,7 +124,11 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
     let client_id = info.client_id_text();
     let reason = close.label();
     match close {
-        Close::ByClient | Close::ByBroker | Close::Idle | Close::Shutdown => {}
+        Close::ByClient
+        | Close::ByBroker
+        | Close::Idle
+        | Close::Shutdown
+        | Close::AddressLearned => {}
         Close::MalformedRequest(malformed) => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request does not follow the Kafka protocol");
         }

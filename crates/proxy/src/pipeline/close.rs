@@ -35,6 +35,8 @@ pub(crate) enum Close {
     Unauthenticated,
     /// No broker could be reached.
     Unreachable(io::Error),
+    /// The connection went to another broker in order to learn the address of the client's own. The client reconnects.
+    AddressLearned,
     /// There was no traffic for `idle_timeout`.
     Idle,
     /// A request's head did not arrive completely in time.
@@ -73,6 +75,7 @@ impl Close {
             Self::RetryOverdue => "retry_overdue",
             Self::Unauthenticated => "unauthenticated",
             Self::Unreachable(_) => "broker_unreachable",
+            Self::AddressLearned => "address_learned",
             Self::Idle => "idle",
             Self::HeadLate => "head_late",
             Self::Stalled => "stalled",
