@@ -27,6 +27,7 @@ step ./kafka-libs.sh 3.9.1 broker
 step ./kafka-libs.sh 3.9.1 client
 step ./kafka-libs.sh 4.3.0 streams
 step ./kafka-libs.sh 4.3.0 connect
+step ./kafka-libs.sh 4.3.0 mirror
 step ./kafka-libs.sh 4.4.0 tools
 step ./kafka-libs.sh 4.3.0 spring
 step ./kafka-libs.sh 4.3.0 debezium

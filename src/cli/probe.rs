@@ -128,9 +128,11 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
     config.cluster.tls = config.listener.tls.is_some().then(|| ClientTls {
         ca_file: args.ca_file.clone(),
         identity: config.control_plane().tls.and_then(|tls| tls.identity),
-        server_name: None,
+        ..ClientTls::default()
     });
     config.control_plane_tls = None;
+    config.control_plane_tls_overrides = sizegate_config::TlsOverrides::None;
+    config.control_plane_servers.clear();
     let unbound = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     (config.listener.bind, config.admin_bind) = (unbound, unbound);
     config.listener.advertise = Advertise::NodePorts {

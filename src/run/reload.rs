@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use sizegate_config::{Config, Overrides};
+use sizegate_config::{Config, Lifetime, Offload, Overrides};
 use sizegate_policy::Policy;
 use sizegate_proxy::Shared;
 use sizegate_telemetry::log::LevelHandle;
@@ -157,6 +157,12 @@ impl Reloader {
                  startup; restart sizegate"
             ));
         }
+        if let Some(rule) = reference_rule_without_store(&reload.config) {
+            return Err(format!(
+                "rules[{rule}].offload.lifetime: `reference` needs `claim_check.reference_store`, which was not \
+                 configured at startup; restart sizegate"
+            ));
+        }
         let policy = Policy::compile(&reload.config)?;
         if let (Some(claims), Some(config)) = (&self.shared.claims, &reload.config.claim_check) {
             claims
@@ -190,4 +196,16 @@ fn offload_rule_without_store(config: &Config) -> Option<usize> {
         return None;
     }
     config.rules.iter().position(|rule| rule.offload.is_some())
+}
+
+/// Returns the index of the first rule that keeps objects by reference although the process has no store for them.
+fn reference_rule_without_store(config: &Config) -> Option<usize> {
+    if config.claim_check.as_ref()?.reference_store.is_some() {
+        return None;
+    }
+    let is_by_reference = |offload: &Offload| offload.lifetime == Lifetime::Reference;
+    config
+        .rules
+        .iter()
+        .position(|rule| rule.offload.as_ref().is_some_and(is_by_reference))
 }

@@ -40,6 +40,10 @@ pub(crate) async fn authenticate(
         }
         SaslMechanism::ScramSha256 => scram(connection, sasl, Hash::Sha256, deadline).await,
         SaslMechanism::ScramSha512 => scram(connection, sasl, Hash::Sha512, deadline).await,
+        SaslMechanism::OAuthBearer => Err(CallError::Unsupported {
+            peer: connection.peer.clone(),
+            api: kafka_protocol::messages::ApiKey::SaslAuthenticate,
+        }),
     }
 }
 

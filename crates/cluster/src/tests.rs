@@ -526,5 +526,6 @@ fn plain(username: &str) -> Sasl {
         mechanism: SaslMechanism::Plain,
         username: username.to_owned(),
         password: "secret".to_owned(),
+        bearer: None,
     }
 }

@@ -4,9 +4,13 @@
 mod redundant_limits;
 
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
+use url::{Host, Url};
 
 use self::redundant_limits::redundant_limits;
-use crate::{Advertise, BatchLimit, Config, NamePattern, SaslMechanism, TopicPattern, size_text};
+use crate::{
+    Advertise, BatchLimit, ClaimCheck, Config, NamePattern, SaslMechanism, TokenSource,
+    TopicPattern, size_text,
+};
 
 /// The smallest value worth offloading. Smaller values are cheaper to keep in Kafka.
 const MIN_USEFUL_OFFLOAD_BYTES: u64 = 16 * 1024;
@@ -21,6 +25,7 @@ impl Config {
         self.advise_on_small_batches(&mut advice);
         self.advise_on_redundant_limits(&mut advice);
         self.advise_on_small_values(&mut advice);
+        self.advise_on_shared_bucket(&mut advice);
         advice
     }
 
@@ -85,15 +90,54 @@ impl Config {
     }
 
     fn advise_on_password(&self, advice: &mut Vec<String>) {
-        let plain = self
-            .cluster
-            .admin_sasl
-            .as_ref()
-            .is_some_and(|sasl| sasl.mechanism == SaslMechanism::Plain);
-        if plain && self.cluster.tls.is_none() {
+        let Some(sasl) = &self.cluster.admin_sasl else {
+            return;
+        };
+        let secret = match sasl.mechanism {
+            SaslMechanism::Plain => Some("password"),
+            SaslMechanism::OAuthBearer => Some("token"),
+            SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => None,
+        };
+        if let Some(secret) = secret.filter(|_| self.control_plane().tls.is_none()) {
+            let tls = if self.control_plane_servers.is_empty() {
+                "cluster.tls"
+            } else {
+                "cluster.admin.tls"
+            };
+            advice.push(format!(
+                "cluster.admin.sasl.mechanism is `{}` without {tls}: the {secret} is sent unencrypted",
+                sasl.mechanism
+            ));
+        }
+        if let Some(TokenSource::ClientCredentials(oauth)) =
+            sasl.bearer.as_ref().map(|bearer| &bearer.source)
+            && is_remote_plaintext(&oauth.token_endpoint)
+        {
             advice.push(
-                "cluster.admin.sasl.mechanism is `PLAIN` without cluster.tls: the password is sent unencrypted".to_owned(),
+                "cluster.admin.sasl.oauth.token_endpoint is not an `https` URL: the client secret is sent unencrypted"
+                    .to_owned(),
             );
+        }
+    }
+
+    /// Advises on a reference store that a lifecycle rule for the whole bucket would expire.
+    fn advise_on_shared_bucket(&self, advice: &mut Vec<String>) {
+        let Some(ClaimCheck {
+            store,
+            reference_store: Some(reference),
+            ..
+        }) = &self.claim_check
+        else {
+            return;
+        };
+        let is_same_bucket =
+            (store.scheme(), &store.bucket) == (reference.uri.scheme(), &reference.uri.bucket);
+        if is_same_bucket && !store.bucket.is_empty() {
+            advice.push(format!(
+                "claim_check.reference_store is in the same bucket as claim_check.store: restrict the bucket's \
+                 lifecycle rule to the prefix `{}/`, or it deletes objects that are still referenced",
+                store.folder()
+            ));
         }
     }
 
@@ -148,6 +192,19 @@ impl Config {
             ));
         }
     }
+}
+
+/// Returns whether a request to `url` leaves this machine unencrypted.
+fn is_remote_plaintext(url: &str) -> bool {
+    Url::parse(url).is_ok_and(|url| {
+        let is_loopback = match url.host() {
+            Some(Host::Domain(name)) => name == "localhost",
+            Some(Host::Ipv4(ip)) => ip.is_loopback(),
+            Some(Host::Ipv6(ip)) => ip.is_loopback(),
+            None => false,
+        };
+        url.scheme() == "http" && !is_loopback
+    })
 }
 
 fn topic_globs<'a>(

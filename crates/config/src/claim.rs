@@ -6,7 +6,7 @@ use std::time::Duration;
 use sizegate_protocol::vocabulary::{Action, labelled};
 use sizegate_ticket::{KeyError, KeyLayout, Keys, SigningKey, StoreUri};
 
-use crate::Clients;
+use crate::{Clients, Mirror, TrustedOrigin};
 
 /// The maximum of [`ClaimCheck::renew_after`].
 const MAX_RENEW_AFTER: Duration = Duration::from_secs(86_400);
@@ -18,6 +18,10 @@ pub struct ClaimCheck {
     pub store: StoreUri,
     /// Options for the store's client.
     pub store_options: Vec<StoreOption>,
+    /// Earlier addresses of `store`. A ticket that names one is redeemed from `store`.
+    pub earlier_stores: Vec<StoreUri>,
+    /// The location of objects with [`Lifetime::Reference`].
+    pub reference_store: Option<ReferenceStore>,
     /// The ticket signing keys; at least one. The first signs, and all are accepted.
     pub keys: Vec<ClaimKey>,
     /// The naming scheme of objects.
@@ -28,15 +32,39 @@ pub struct ClaimCheck {
     pub grace: Duration,
     /// The handling of records whose ticket cannot be redeemed.
     pub fallback: Fallback,
+    /// The other clusters and topics whose tickets are valid in this cluster's topics.
+    pub trusted_origins: Vec<TrustedOrigin>,
+    /// The other clusters that hold copies of this cluster's tickets.
+    pub mirrors: Vec<Mirror>,
+}
+
+/// A location that no age-based lifecycle rule covers. It does not overlap [`ClaimCheck::store`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct ReferenceStore {
+    /// The store's address.
+    pub uri: StoreUri,
+    /// Options for the store's client.
+    pub options: Vec<StoreOption>,
+    /// Earlier addresses of this store. A ticket that names one is redeemed from this store.
+    pub earlier: Vec<StoreUri>,
+}
+
+impl ReferenceStore {
+    /// Returns the store's options as key-value pairs.
+    pub fn option_pairs(&self) -> Vec<(String, String)> {
+        pairs(&self.options)
+    }
+}
+
+fn pairs(options: &[StoreOption]) -> Vec<(String, String)> {
+    let pair = |option: &StoreOption| (option.key.clone(), option.value.clone());
+    options.iter().map(pair).collect()
 }
 
 impl ClaimCheck {
     /// Returns the store's options as key-value pairs.
     pub fn store_option_pairs(&self) -> Vec<(String, String)> {
-        self.store_options
-            .iter()
-            .map(|option| (option.key.clone(), option.value.clone()))
-            .collect()
+        pairs(&self.store_options)
     }
 
     /// Builds the key set that signs and verifies tickets.
@@ -137,11 +165,23 @@ labelled! {
     }
 }
 
+labelled! {
+    /// The event that ends an object's life.
+    Lifetime {
+        /// The object expires after `claim_check.retention`.
+        Age = "age",
+        /// The object is kept in the reference store until no ticket refers to it.
+        Reference = "reference",
+    }
+}
+
 /// The settings of a rule with `action: offload` or `action: redeem`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Offload {
     /// The threshold above which values are offloaded.
     pub above_bytes: u64,
+    /// The lifetime of the objects, which also selects their store.
+    pub lifetime: Lifetime,
     /// The action when the store is down.
     pub on_store_failure: StoreFailureAction,
     /// The consumers that receive the original values.

@@ -36,7 +36,6 @@ pub(crate) fn find(config: &Config, report: &mut Report) {
 fn ports(config: &Config, report: &mut Report) {
     const BIND: &str = "listener.bind";
     const FIRST: &str = "listener.node_ports.first";
-    const IDS: &str = "listener.node_ports.node_ids";
     const ADMIN: &str = "admin.bind";
     let (bind, admin) = (config.listener.bind, config.admin_bind);
     if conflicts(bind, admin) {
@@ -56,25 +55,43 @@ fn ports(config: &Config, report: &mut Report) {
         return;
     }
     let last = first.saturating_add(count).saturating_sub(1);
-    if last > usize::from(u16::MAX) {
-        let text = format!(
-            "`{first}` is too high: {count} brokers (node_ids) would reach port {last}, but the highest port is 65535"
-        );
-        report.contradiction(&[FIRST, IDS, BIND], text);
+    let (ids_key, ids_name) = if config.listener.derives_ports {
+        ("listener.node_ports.count", "count")
+    } else {
+        ("listener.node_ports.node_ids", "node_ids")
+    };
+    let too_high = |first: usize| {
+        let last = first.saturating_add(count).saturating_sub(1);
+        (last > usize::from(u16::MAX)).then(|| {
+            format!(
+                "`{first}` is too high: {count} brokers ({ids_name}) would reach port {last}, but the highest port is 65535"
+            )
+        })
+    };
+    if let Some(text) = config
+        .listener
+        .advertised_first_port
+        .map(usize::from)
+        .and_then(too_high)
+    {
+        report.contradiction(&["listener.node_ports.advertised_first", ids_key], text);
+    }
+    if let Some(text) = too_high(first) {
+        report.contradiction(&[FIRST, ids_key, BIND], text);
         return;
     }
     let nodes = first..=last;
     if nodes.contains(&usize::from(bind.port())) {
         let text =
             format!("`{bind}` overlaps the broker ports, {first} to {last} (listener.node_ports)");
-        report.contradiction(&[BIND, FIRST, IDS], text);
+        report.contradiction(&[BIND, FIRST, ids_key], text);
     }
     // The brokers' ports are bound on the address of `listener.bind`.
     let taken = nodes.contains(&usize::from(admin.port()));
     if taken && conflicts(SocketAddr::new(bind.ip(), admin.port()), admin) {
         let text =
             format!("`{admin}` overlaps the broker ports, {first} to {last} (listener.node_ports)");
-        report.contradiction(&[ADMIN, FIRST, IDS, BIND], text);
+        report.contradiction(&[ADMIN, FIRST, ids_key, BIND], text);
     }
 }
 
@@ -82,6 +99,14 @@ fn ports(config: &Config, report: &mut Report) {
 fn own_addresses(config: &Config, report: &mut Report) {
     const SERVERS: &str = "cluster.bootstrap_servers";
     let own = OwnAddresses::new(config);
+    for server in &config.control_plane_servers {
+        if let Some(key) = own.key_of(server) {
+            let text = format!(
+                "`{server}` is sizegate's own address ({key}): list the Kafka brokers here"
+            );
+            report.contradiction(&["cluster.admin.bootstrap_servers", key], text);
+        }
+    }
     for server in &config.cluster.bootstrap_servers {
         if let Some(key) = own.key_of(server) {
             let text = format!(

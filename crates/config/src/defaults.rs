@@ -73,3 +73,5 @@ pub(crate) const ON_CORRUPT: UnredeemedAction = UnredeemedAction::Fallback;
 
 /// `admin.metrics_require_token`: scrapers keep working when a token is added.
 pub(crate) const METRICS_REQUIRE_TOKEN: bool = false;
+pub(crate) const LIFETIME: crate::Lifetime = crate::Lifetime::Age;
+pub(crate) const TRUST_TICKETS: bool = false;

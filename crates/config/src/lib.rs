@@ -47,6 +47,7 @@ mod interpolate;
 mod kafka_keys;
 mod layers;
 mod mistakes;
+mod origins;
 mod own_addresses;
 pub mod patterns;
 mod pem;
@@ -68,14 +69,15 @@ mod yaml;
 use std::path::Path;
 
 pub use claim::{
-    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, StoreFailureAction, StoreOption,
-    StoreOptionCheck, UnredeemedAction,
+    ClaimCheck, ClaimKey, Fallback, Lifetime, Offload, Redeem, ReferenceStore, StoreFailureAction,
+    StoreOption, StoreOptionCheck, UnredeemedAction,
 };
 pub use clients::Clients;
 pub use defaults::OFFLOAD_ABOVE_BYTES;
 pub use ignore::{Ignore, parse_ignore};
 pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
 pub use mistakes::{ConfigErrors, Mistake};
+pub use origins::{Mirror, TrustedOrigin};
 pub use own_addresses::OwnAddresses;
 pub use patterns::{MAIN, NamePattern, TopicPattern};
 pub use pem::{
@@ -90,9 +92,10 @@ pub use scalars::{duration_text, parse_duration, parse_size, parse_size_or_zero,
 pub use secret::{AdminToken, Secret, trim_secret};
 pub use sizegate_protocol::vocabulary::{Histograms, LogFormat, LogLevel, RecordKey};
 pub use types::{
-    Advertise, BatchLimit, ClientTls, Cluster, Config, ConfigOrigin, ConfiguredLimit,
-    ControlPlaneTls, Decode, FamiliesConfig, FamilyConfig, HostPort, Identity, Limits, Listener,
-    Mode, RefusalsConfig, Rule, Sasl, SaslMechanism, ServerTls, Telemetry,
+    Advertise, BatchLimit, Bearer, ClientCredentials, ClientTls, Cluster, Config, ConfigOrigin,
+    ConfiguredLimit, ControlPlaneTls, Decode, FamiliesConfig, FamilyConfig, HostPort, Identity,
+    Limits, Listener, Mode, ProxyProtocol, RefusalsConfig, Rule, Sasl, SaslMechanism, ServerTls,
+    Telemetry, TlsOverrides, TokenSource,
 };
 pub use unknown_variables::unknown_variables;
 pub use watched_file::WatchedFile;

@@ -9,6 +9,7 @@ use crate::{Advertise, Config, HostPort};
 pub struct OwnAddresses {
     bind: SocketAddr,
     advertise: Advertise,
+    advertised_first_port: Option<u16>,
 }
 
 impl OwnAddresses {
@@ -17,6 +18,7 @@ impl OwnAddresses {
         Self {
             bind: config.listener.bind,
             advertise: config.listener.advertise.clone(),
+            advertised_first_port: config.listener.advertised_first_port,
         }
     }
 
@@ -35,9 +37,17 @@ impl OwnAddresses {
             }
         }
         match &self.advertise {
-            Advertise::NodePorts { host, .. } => (host.eq_ignore_ascii_case(&to.host)
-                && self.port_key(to.port).is_some())
-            .then_some("listener.advertised_host"),
+            Advertise::NodePorts { host, node_ids, .. } => {
+                let is_our_port = match self.advertised_first_port {
+                    Some(first) => to
+                        .port
+                        .checked_sub(first)
+                        .is_some_and(|n| usize::from(n) < node_ids.len()),
+                    None => self.port_key(to.port).is_some(),
+                };
+                (host.eq_ignore_ascii_case(&to.host) && is_our_port)
+                    .then_some("listener.advertised_host")
+            }
             Advertise::Sni {
                 bootstrap,
                 node,

@@ -10,6 +10,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule};
@@ -17,10 +18,11 @@ use sizegate_ticket::{KeyLayout, StoreUri};
 
 pub(crate) use self::field::{Field, Key, List, Text};
 pub use self::key_table::{AcceptedValue, KnownKey, key_table, known_keys};
-use crate::claim::{StoreFailureAction, UnredeemedAction};
+use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
 use crate::scalars::{
-    AlignmentSetting, BootstrapServer, CommaList, Count, FallbackTopic, HostName, Interval, KeyId,
-    NodeIds, NodeName, OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar, Share, Size,
+    AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, FallbackTopic,
+    HostName, HttpUrl, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio,
+    RefusalTopicName, RuleName, Scalar, Share, Size,
 };
 use crate::topics::MemberPattern;
 use crate::{
@@ -64,21 +66,44 @@ section! {
         cert_file: Key<PathBuf>,
         key_file: Key<PathBuf>,
         server_name: Key<HostName>,
+        sni_name: Key<HostName>,
+        verify_name: Key<HostName>,
     }
     RawClusterAdmin {
+        bootstrap_servers: List<Text<CommaList<BootstrapServer>>>,
         sasl: Field<RawSasl>,
         tls: Field<RawControlPlaneTls>,
         refresh_interval: Key<Interval<100>>,
     }
     RawControlPlaneTls {
+        enabled: Key<bool>,
+        ca_file: Key<PathBuf>,
         cert_file: Key<PathBuf>,
         key_file: Key<PathBuf>,
+        server_name: Key<HostName>,
+        sni_name: Key<HostName>,
+        verify_name: Key<HostName>,
     }
     RawSasl {
         mechanism: Key<SaslMechanism>,
         username: Key<OneLine<1024>>,
         password: Key<Secret>,
         password_file: Key<PathBuf>,
+        oauth: Field<RawOAuth>,
+        token_file: Key<PathBuf>,
+        aws_msk_iam: Field<RawMskIam>,
+        extensions: Field<RawOptions>,
+    }
+    RawOAuth {
+        token_endpoint: Key<HttpUrl>,
+        client_id: Key<OneLine<1024>>,
+        client_secret: Key<Secret>,
+        client_secret_file: Key<PathBuf>,
+        scope: Key<OneLine<1024>>,
+        ca_file: Key<PathBuf>,
+    }
+    RawMskIam {
+        region: Key<AwsRegion>,
     }
     RawListener {
         bind: Key<SocketAddr>,
@@ -86,6 +111,7 @@ section! {
         node_ports: Field<RawNodePorts>,
         sni: Field<RawSni>,
         tls: Field<RawServerTls>,
+        proxy_protocol: Field<RawProxyProtocol>,
         // Below 1 KiB a client could not complete its handshake. The maximum is that of the frame's signed 32-bit
         // length.
         frame_bytes: Key<Size<1024, 2_147_483_647>>,
@@ -95,6 +121,11 @@ section! {
     RawNodePorts {
         first: Key<Count<1, 65_535>>,
         node_ids: List<Text<NodeIds>>,
+        count: Key<Count<1, 10_000>>,
+        advertised_first: Key<Count<1, 65_535>>,
+    }
+    RawProxyProtocol {
+        trusted_networks: List<Text<CommaList<IpNet>>>,
     }
     RawSni {
         bootstrap: Key<HostName>,
@@ -162,6 +193,7 @@ section! {
         alignment: Key<AlignmentSetting>,
         // The minimum is that of `limits.estimate_bytes`: no record has a smaller estimate.
         writer_max_request_size: Key<OrNone<Size<68>>>,
+        trust_tickets: Key<bool>,
     }
     RawIgnore {
         finding: Key<FindingRule>,
@@ -171,6 +203,7 @@ section! {
     RawOffload {
         // A ticket is about 400 bytes, so offloading smaller values gains nothing.
         above: Key<Size<1024>>,
+        lifetime: Key<Lifetime>,
         on_store_failure: Key<StoreFailureAction>,
         redeem: Field<RawRedeem>,
     }
@@ -180,11 +213,26 @@ section! {
     RawClaimCheck {
         store: Key<StoreUri>,
         store_options: Field<RawOptions>,
+        earlier_stores: List<Text<StoreUri>>,
+        reference_store: Key<StoreUri>,
+        reference_store_options: Field<RawOptions>,
+        earlier_reference_stores: List<Text<StoreUri>>,
         keys: List<RawClaimKey>,
         layout: Key<KeyLayout>,
         retention: Key<Interval<1_000>>,
         grace: Key<Interval<0>>,
         fallback: Field<RawFallback>,
+        trusted_origins: List<RawTrustedOrigin>,
+        mirrors: List<RawMirror>,
+    }
+    RawTrustedOrigin {
+        cluster_id: Key<OneLine<255>>,
+        topics: List<Text<TopicPattern>>,
+        copied_to: Key<CopyName>,
+    }
+    RawMirror {
+        cluster_id: Key<OneLine<255>>,
+        config_file: Key<PathBuf>,
     }
     RawClaimKey {
         id: Key<KeyId>,
@@ -258,7 +306,7 @@ impl<'de> Deserialize<'de> for RawRedeem {
 /// The newtype name that asks the deserializer for either a scalar or a section.
 pub(crate) const WORD_OR_SECTION: &str = "word or section";
 
-/// A section of string values whose keys the object store defines.
+/// A section of string values whose keys the object store or the broker defines.
 #[derive(Default)]
 pub(crate) struct RawOptions(pub(super) Vec<(String, Key<Secret>)>);
 
@@ -270,7 +318,7 @@ impl<'de> Deserialize<'de> for RawOptions {
             type Value = RawOptions;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a section with options of the object store")
+                f.write_str("a section of names and values")
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawOptions, A::Error> {

@@ -12,6 +12,16 @@ const FILE_EXTENSIONS: [&str; 10] = [
     "cer", "crt", "der", "jks", "json", "key", "p12", "pem", "pfx", "txt",
 ];
 
+/// The keys whose values are secrets, or sections that may contain secrets.
+const SECRET_KEYS: [&str; 6] = [
+    "client_secret",
+    "password",
+    "reference_store_options",
+    "secret",
+    "store_options",
+    "token",
+];
+
 /// Formats a path for an error message. A long path keeps its end, which names the file.
 pub fn quoted_path(path: &Path) -> String {
     const MAX_CHARS: usize = 59;
@@ -42,8 +52,7 @@ pub(crate) fn may_be_secret(path: &Path) -> bool {
 
 /// Returns whether the value at a dotted path is a secret or is nested in one.
 pub(crate) fn is_secret_key(path: &str) -> bool {
-    path.split(['.', '['])
-        .any(|key| matches!(key, "password" | "secret" | "store_options" | "token"))
+    path.split(['.', '[']).any(|key| SECRET_KEYS.contains(&key))
 }
 
 /// Returns whether an unknown key next to a secret may be a piece of that secret. YAML parses `{password: ab,cd}` and

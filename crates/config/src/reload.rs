@@ -6,7 +6,7 @@ use serde_json::Value;
 use sizegate_ticket::StoreUri;
 
 use crate::mistakes::child_path;
-use crate::{ClaimCheck, Config, Telemetry};
+use crate::{ClaimCheck, Config, Sasl, Secret, StoreOption, Telemetry, TokenSource};
 
 /// The result of comparing the running configuration with a new one.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,11 +20,13 @@ pub struct Reload {
 }
 
 const PASSWORD_FILE: &str = "cluster.admin.sasl.password_file";
+const CLIENT_SECRET_FILE: &str = "cluster.admin.sasl.oauth.client_secret_file";
 
 /// The keys, including everything nested in them, that a reload applies to a running process. `inspection` is live
 /// because limits are: a new limit may need decoding that the old value forbids.
 const LIVE_KEYS: &[&str] = &[
     PASSWORD_FILE,
+    CLIENT_SECRET_FILE,
     "mode",
     "limits",
     "rules",
@@ -32,6 +34,11 @@ const LIVE_KEYS: &[&str] = &[
     "ignore",
     "claim_check.keys",
     "claim_check.store_options",
+    "claim_check.earlier_stores",
+    "claim_check.reference_store_options",
+    "claim_check.earlier_reference_stores",
+    "claim_check.trusted_origins",
+    "claim_check.mirrors",
     "claim_check.layout",
     "claim_check.retention",
     "claim_check.grace",
@@ -49,23 +56,7 @@ const LIVE_KEYS: &[&str] = &[
 pub fn reload(old: &Config, new: &Config) -> Reload {
     let mut changed = Vec::new();
     compare(String::new(), &old.to_json(), &new.to_json(), &mut changed);
-    let password_key = if has_live_password(old, new) {
-        PASSWORD_FILE
-    } else {
-        "cluster.admin.sasl.password"
-    };
-    let password = |config: &Config| {
-        config
-            .cluster
-            .admin_sasl
-            .as_ref()
-            .map(|sasl| sasl.password.clone())
-    };
-    if let (Some(old), Some(new)) = (password(old), password(new))
-        && old != new
-    {
-        changed.push(password_key.to_owned());
-    }
+    changed.extend(changed_login_secret(old, new).map(str::to_owned));
     let token = (old.admin_token != new.admin_token).then(|| "admin.token_file".to_owned());
     for key in changed_secrets(old, new).into_iter().chain(token) {
         if !changed.contains(&key) {
@@ -73,8 +64,17 @@ pub fn reload(old: &Config, new: &Config) -> Reload {
         }
     }
     let is_same_store = store_of(old).is_some() && store_of(old) == store_of(new);
+    let is_same_reference_store =
+        reference_store_of(old).is_some() && reference_store_of(old) == reference_store_of(new);
     let (live, needs_restart) = changed.into_iter().partition(|key| {
-        is_live(key) && (is_same_store || !key.starts_with("claim_check.store_options"))
+        let field = key
+            .strip_prefix("claim_check.")
+            .and_then(|rest| rest.split('.').next());
+        match field {
+            Some("store_options" | "earlier_stores") => is_same_store,
+            Some("reference_store_options" | "earlier_reference_stores") => is_same_reference_store,
+            _ => is_live(key),
+        }
     });
     Reload {
         config: merged(old, new),
@@ -93,11 +93,17 @@ fn changed_secrets(old: &Config, new: &Config) -> Vec<String> {
     if old.keys != new.keys {
         changed.push("claim_check.keys".to_owned());
     }
-    for option in &new.store_options {
-        let before = old.store_options.iter().find(|old| old.key == option.key);
-        if before.is_some_and(|before| before != option) {
-            changed.push(format!("claim_check.store_options.{}", option.key));
-        }
+    changed.extend(changed_options(
+        "store_options",
+        &old.store_options,
+        &new.store_options,
+    ));
+    if let (Some(old), Some(new)) = (&old.reference_store, &new.reference_store) {
+        changed.extend(changed_options(
+            "reference_store_options",
+            &old.options,
+            &new.options,
+        ));
     }
     changed
 }
@@ -106,37 +112,86 @@ fn store_of(config: &Config) -> Option<&StoreUri> {
     config.claim_check.as_ref().map(|claim| &claim.store)
 }
 
-/// Keeps the store that was opened at start. The options of another store do not apply to it.
+fn reference_store_of(config: &Config) -> Option<&StoreUri> {
+    Some(&config.claim_check.as_ref()?.reference_store.as_ref()?.uri)
+}
+
+fn changed_options(section: &str, old: &[StoreOption], new: &[StoreOption]) -> Vec<String> {
+    let has_changed = |option: &&StoreOption| {
+        old.iter()
+            .any(|old| old.key == option.key && old != *option)
+    };
+    let key = |option: &StoreOption| format!("claim_check.{section}.{}", option.key);
+    new.iter().filter(has_changed).map(key).collect()
+}
+
+/// Keeps the stores that were opened at start. The options and earlier addresses of another store do not apply to them.
 fn merged_claim_check(old: &Config, new: &Config) -> Option<ClaimCheck> {
+    let is_same_reference_store = reference_store_of(old) == reference_store_of(new);
     let (Some(old), Some(new)) = (&old.claim_check, &new.claim_check) else {
         return old.claim_check.clone();
     };
     let store_source = if old.store == new.store { new } else { old };
+    let reference_source = if is_same_reference_store { new } else { old };
     Some(ClaimCheck {
         store: store_source.store.clone(),
         store_options: store_source.store_options.clone(),
+        earlier_stores: store_source.earlier_stores.clone(),
+        reference_store: reference_source.reference_store.clone(),
         ..new.clone()
     })
 }
 
-/// Returns whether the new SASL password can be applied: it comes from a file and belongs to the current user.
-fn has_live_password(old: &Config, new: &Config) -> bool {
-    let (Some(before), Some(after)) = (&old.cluster.admin_sasl, &new.cluster.admin_sasl) else {
-        return false;
+/// Splits a login into its password or client secret and everything else.
+fn split_secret(sasl: &Sasl) -> (Secret, Sasl) {
+    let mut rest = sasl.clone();
+    let secret = match rest.bearer.as_mut().map(|bearer| &mut bearer.source) {
+        Some(TokenSource::ClientCredentials(oauth)) => {
+            std::mem::replace(&mut oauth.client_secret, Secret::new(""))
+        }
+        _ => Secret::new(std::mem::take(&mut rest.password)),
     };
-    let mut files = new.origin.secret_files.iter();
-    (before.mechanism, &before.username) == (after.mechanism, &after.username)
-        && files.any(|file| file.key == PASSWORD_FILE)
+    (secret, rest)
+}
+
+/// Returns the key of the control plane's password or client secret if it changed.
+fn changed_login_secret(old: &Config, new: &Config) -> Option<&'static str> {
+    let (before, after) = (
+        old.cluster.admin_sasl.as_ref()?,
+        new.cluster.admin_sasl.as_ref()?,
+    );
+    let restart_key = match after.bearer {
+        Some(_) => "cluster.admin.sasl.oauth.client_secret",
+        None => "cluster.admin.sasl.password",
+    };
+    (split_secret(before).0 != split_secret(after).0)
+        .then(|| live_login_secret(old, new).unwrap_or(restart_key))
+}
+
+/// Returns the key of the new password or client secret if it can be applied: it comes from a file, and the rest of the
+/// login is unchanged.
+fn live_login_secret(old: &Config, new: &Config) -> Option<&'static str> {
+    let (before, after) = (
+        old.cluster.admin_sasl.as_ref()?,
+        new.cluster.admin_sasl.as_ref()?,
+    );
+    let is_watched = |key: &&str| new.origin.secret_files.iter().any(|file| file.key == *key);
+    let key = [PASSWORD_FILE, CLIENT_SECRET_FILE]
+        .into_iter()
+        .find(is_watched)?;
+    (split_secret(before).1 == split_secret(after).1).then_some(key)
 }
 
 fn merged(old: &Config, new: &Config) -> Config {
     let mut cluster = old.cluster.clone();
-    if has_live_password(old, new) {
+    if live_login_secret(old, new).is_some() {
         cluster.admin_sasl.clone_from(&new.cluster.admin_sasl);
     }
     Config {
         cluster,
         control_plane_tls: old.control_plane_tls.clone(),
+        control_plane_tls_overrides: old.control_plane_tls_overrides.clone(),
+        control_plane_servers: old.control_plane_servers.clone(),
         listener: old.listener.clone(),
         mode: new.mode,
         limits: new.limits.clone(),

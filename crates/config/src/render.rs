@@ -3,15 +3,15 @@
 //!
 //! Invariant: loading the rendered output yields the same configuration, except for the secrets.
 
+mod claim;
+mod network;
+
 use serde_json::{Map, Value, json};
 
-use crate::redact::{HIDDEN, without_credentials};
-use crate::scalars::{duration_text, size_text};
+use crate::scalars::size_text;
 use crate::{
-    Advertise, BatchLimit, ClaimCheck, ClaimKey, ClientTls, Clients, Cluster, Codecs, Config,
-    ConfiguredLimit, ControlPlaneTls, FamiliesConfig, FamilyConfig, Identity, Ignore, Limits,
-    Listener, NamePattern, Offload, Redeem, Rule, ServerTls, StoreOption, TopicConfig,
-    TopicPattern,
+    BatchLimit, Clients, Codecs, Config, ConfiguredLimit, FamiliesConfig, FamilyConfig, Ignore,
+    Limits, NamePattern, Offload, Redeem, Rule, TopicConfig, TopicPattern,
 };
 
 impl Config {
@@ -19,8 +19,8 @@ impl Config {
     /// as `(hidden)`, and unset keys are left out.
     pub fn to_json(&self) -> Value {
         let mut json = json!({
-            "cluster": cluster(&self.cluster, self.control_plane_tls.as_ref()),
-            "listener": listener(&self.listener),
+            "cluster": network::cluster(self),
+            "listener": network::listener(&self.listener),
             "mode": self.mode,
             "limits": limits(&self.limits),
             "rules": self.rules.iter().map(rule).collect::<Vec<_>>(),
@@ -42,7 +42,7 @@ impl Config {
             },
         });
         if let (Some(claim), Value::Object(keys)) = (&self.claim_check, &mut json) {
-            keys.insert("claim_check".to_owned(), claim_check(claim));
+            keys.insert("claim_check".to_owned(), claim::claim_check(claim));
         }
         json
     }
@@ -62,6 +62,11 @@ fn path(path: &std::path::Path) -> Value {
     json!(path.display().to_string())
 }
 
+/// Renders a list of values by their text. An empty list is left out.
+fn texts(values: &[impl ToString]) -> Option<Value> {
+    (!values.is_empty()).then(|| values.iter().map(ToString::to_string).collect())
+}
+
 fn admin(config: &Config) -> Value {
     let token = config.admin_token.as_ref();
     let peers = config.admin_peers.iter().map(ToString::to_string);
@@ -72,110 +77,6 @@ fn admin(config: &Config) -> Value {
         (
             "metrics_require_token",
             Some(json!(config.admin_metrics_require_token)),
-        ),
-    ])
-}
-
-fn control_plane_tls(tls: &ControlPlaneTls) -> Value {
-    json!({"cert_file": path(&tls.identity.cert_file), "key_file": path(&tls.identity.key_file)})
-}
-
-fn cluster(cluster: &Cluster, own_tls: Option<&ControlPlaneTls>) -> Value {
-    let sasl = cluster.admin_sasl.as_ref().map(
-        |sasl| json!({"mechanism": sasl.mechanism, "username": sasl.username, "password": HIDDEN}),
-    );
-    section([
-        (
-            "bootstrap_servers",
-            Some(
-                cluster
-                    .bootstrap_servers
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect(),
-            ),
-        ),
-        ("tls", cluster.tls.as_ref().map(client_tls)),
-        (
-            "admin",
-            Some(section([
-                ("sasl", sasl),
-                ("tls", own_tls.map(control_plane_tls)),
-                (
-                    "refresh_interval",
-                    Some(json!(duration_text(cluster.refresh_interval))),
-                ),
-            ])),
-        ),
-    ])
-}
-
-fn client_tls(tls: &ClientTls) -> Value {
-    let identity = tls.identity.as_ref();
-    section([
-        ("ca_file", tls.ca_file.as_deref().map(path)),
-        (
-            "cert_file",
-            identity.map(|identity| path(&identity.cert_file)),
-        ),
-        (
-            "key_file",
-            identity.map(|identity| path(&identity.key_file)),
-        ),
-        (
-            "server_name",
-            tls.server_name.as_ref().map(|name| json!(name)),
-        ),
-    ])
-}
-
-fn server_tls(tls: &ServerTls) -> Value {
-    let Identity {
-        cert_file,
-        key_file,
-    } = &tls.identity;
-    section([
-        ("cert_file", Some(path(cert_file))),
-        ("key_file", Some(path(key_file))),
-        ("client_ca_file", tls.client_ca_file.as_deref().map(path)),
-    ])
-}
-
-fn listener(listener: &Listener) -> Value {
-    let (host, node_ports, sni) = match &listener.advertise {
-        Advertise::NodePorts {
-            host,
-            first,
-            node_ids,
-        } => (
-            Some(json!(host)),
-            Some(json!({"first": first, "node_ids": format_ranges(node_ids)})),
-            None,
-        ),
-        Advertise::Sni {
-            bootstrap,
-            node,
-            advertised_port,
-        } => (
-            None,
-            None,
-            Some(json!({"bootstrap": bootstrap, "node": node, "advertised_port": advertised_port})),
-        ),
-    };
-    section([
-        ("bind", Some(json!(listener.bind.to_string()))),
-        ("advertised_host", host),
-        ("node_ports", node_ports),
-        ("sni", sni),
-        ("tls", listener.tls.as_ref().map(server_tls)),
-        (
-            "frame_bytes",
-            Some(json!(size_text(u64::from(listener.frame_bytes)))),
-        ),
-        ("max_connections", Some(json!(listener.max_connections))),
-        (
-            "idle_timeout",
-            Some(json!(duration_text(listener.idle_timeout))),
         ),
     ])
 }
@@ -275,6 +176,7 @@ fn rule(rule: &Rule) -> Value {
 fn offload(offload: &Offload) -> Value {
     json!({
         "above": size_text(offload.above_bytes),
+        "lifetime": offload.lifetime,
         "on_store_failure": offload.on_store_failure,
         "redeem": match &offload.redeem {
             Redeem::All => json!(true),
@@ -282,47 +184,6 @@ fn offload(offload: &Offload) -> Value {
             Redeem::Clients(some) => json!({"clients": clients(some)}),
         },
     })
-}
-
-/// The store options that are not secret.
-const SHOWN_OPTIONS: [&str; 4] = [
-    "allow_http",
-    "endpoint",
-    "region",
-    "virtual_hosted_style_request",
-];
-
-fn claim_check(claim: &ClaimCheck) -> Value {
-    let option = |option: &StoreOption| {
-        let is_shown = SHOWN_OPTIONS.contains(&option.key.as_str());
-        let value = if is_shown {
-            without_credentials(&option.value)
-        } else {
-            HIDDEN.to_owned()
-        };
-        (option.key.clone(), json!(value))
-    };
-    let options: Map<_, _> = claim.store_options.iter().map(option).collect();
-    let key = |key: &ClaimKey| json!({"id": key.id, "secret": HIDDEN});
-    section([
-        ("store", Some(json!(claim.store.to_string()))),
-        (
-            "store_options",
-            (!options.is_empty()).then_some(Value::Object(options)),
-        ),
-        ("keys", Some(claim.keys.iter().map(key).collect())),
-        ("layout", Some(json!(claim.layout))),
-        ("retention", Some(json!(duration_text(claim.retention)))),
-        ("grace", Some(json!(duration_text(claim.grace)))),
-        (
-            "fallback",
-            Some(json!({
-                "topic": claim.fallback.topic,
-                "on_missing": claim.fallback.on_missing,
-                "on_corrupt": claim.fallback.on_corrupt,
-            })),
-        ),
-    ])
 }
 
 fn clients(clients: &Clients) -> Value {
@@ -356,6 +217,7 @@ fn family(family: &FamilyConfig) -> Value {
         "dead_letter": patterns(&family.dead_letter),
         "alignment": if family.enforce { "enforce" } else { "warn" },
         "writer_max_request_size": family.writer_max_request_size.text(),
+        "trust_tickets": family.trusts_tickets,
     })
 }
 

@@ -8,13 +8,13 @@ mod amounts;
 
 use std::path::PathBuf;
 
-pub(crate) use addresses::{BootstrapServer, HostName, NodeIds, NodeName};
+pub(crate) use addresses::{AwsRegion, BootstrapServer, HostName, HttpUrl, NodeIds, NodeName};
 pub(crate) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
 pub use amounts::{duration_text, parse_duration, parse_size, parse_size_or_zero, size_text};
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule, LIMITS};
 use sizegate_ticket::{KeyLayout, StoreUri};
 
-use crate::claim::{StoreFailureAction, UnredeemedAction};
+use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
 use crate::{
     Compression, Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey, SaslMechanism, Secret,
 };
@@ -103,6 +103,7 @@ impl_scalar_by_label!(
     ErrorCode,
     FindingRule,
     KeyLayout,
+    Lifetime,
     LogFormat,
     RecordKey,
     Histograms,
@@ -160,6 +161,24 @@ impl Scalar for FallbackTopic {
             Ok(Self(text.to_owned()))
         } else {
             Err(String::new())
+        }
+    }
+}
+
+/// The name of a topic's copy, in which `{topic}` may stand for the original's name.
+#[derive(Debug, Clone)]
+pub(crate) struct CopyName(pub(super) String);
+
+impl Scalar for CopyName {
+    fn allowed() -> String {
+        "a topic name, in which one `{topic}` may stand for the original topic".to_owned()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text.matches("{topic}").count() {
+            1 if text == "{topic}" => Ok(Self(text.to_owned())),
+            0 | 1 => FallbackTopic::read(text).map(|name| Self(name.0)),
+            _ => Err(String::new()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod limits;
 mod network;
+mod sasl;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,9 +15,10 @@ use sizegate_protocol::vocabulary::{
 
 pub use self::limits::{BatchLimit, ConfiguredLimit, Limits};
 pub use self::network::{
-    Advertise, ClientTls, Cluster, ControlPlaneTls, HostPort, Identity, Listener, Sasl,
-    SaslMechanism, ServerTls,
+    Advertise, ClientTls, Cluster, ControlPlaneTls, HostPort, Identity, Listener, ProxyProtocol,
+    ServerTls, TlsOverrides,
 };
+pub use self::sasl::{Bearer, ClientCredentials, Sasl, SaslMechanism, TokenSource};
 use crate::{
     AdminToken, ClaimCheck, Clients, Codecs, ConfigErrors, Ignore, Offload, TopicConfig,
     TopicPattern, WatchedFile, families, mistakes,
@@ -27,8 +29,13 @@ use crate::{
 pub struct Config {
     /// The Kafka cluster behind the proxy.
     pub cluster: Cluster,
-    /// TLS settings of the control plane alone (`cluster.admin.tls`); see [`Config::control_plane`].
+    /// The control plane's own certificate (`cluster.admin.tls`); see [`Config::control_plane`].
     pub control_plane_tls: Option<ControlPlaneTls>,
+    /// The other keys of `cluster.admin.tls`.
+    pub control_plane_tls_overrides: TlsOverrides,
+    /// The bootstrap addresses of the control plane's own listener (`cluster.admin.bootstrap_servers`). If there are
+    /// none, the control plane uses the same listener as clients.
+    pub control_plane_servers: Vec<HostPort>,
     /// The listener that clients connect to.
     pub listener: Listener,
     /// Whether violations are refused or only counted and logged.
@@ -66,9 +73,16 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the cluster settings for sizegate's own connections: `cluster`, with `cluster.admin.tls` applied.
+    /// Returns the cluster settings for sizegate's own connections: `cluster`, with the servers and the TLS settings of
+    /// `cluster.admin` applied.
     pub fn control_plane(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
+        if !self.control_plane_servers.is_empty() {
+            cluster
+                .bootstrap_servers
+                .clone_from(&self.control_plane_servers);
+        }
+        cluster.tls = self.control_plane_tls_overrides.apply(cluster.tls);
         if let (Some(tls), Some(own)) = (&mut cluster.tls, &self.control_plane_tls) {
             tls.identity = Some(own.identity.clone());
         }
@@ -181,6 +195,8 @@ pub struct FamilyConfig {
     pub enforce: bool,
     /// The largest record that the producer of the members accepts, by its own estimate.
     pub writer_max_request_size: ConfiguredLimit,
+    /// Whether the main topic's tickets are valid in the retry and dead-letter topics.
+    pub trusts_tickets: bool,
 }
 
 labelled! {

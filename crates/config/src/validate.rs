@@ -5,23 +5,23 @@
 
 mod claim;
 mod credentials;
+mod listener;
+mod origins;
+mod sasl;
 mod servers;
-
-use std::net::SocketAddr;
 
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, FindingRule};
 
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
-    Field, List, RawClients, RawCluster, RawConfig, RawFamily, RawIgnore, RawLimits, RawListener,
-    RawNodePorts, RawRule, RawSni, Text,
+    Field, List, RawClients, RawCluster, RawConfig, RawFamily, RawIgnore, RawLimits, RawRule, Text,
 };
-use crate::scalars::{AlignmentSetting, Count, HostName, Interval, OrNone, Share, Size};
+use crate::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size};
 use crate::topics::MemberPattern;
 use crate::{
-    Advertise, BatchLimit, Clients, Cluster, Config, ConfigOrigin, ConfiguredLimit,
-    ControlPlaneTls, FamiliesConfig, FamilyConfig, Ignore, Limits, Listener, NamePattern,
-    RefusalsConfig, Rule, Telemetry, TopicPattern, defaults, restrictions,
+    BatchLimit, Clients, Cluster, Config, ConfigOrigin, ConfiguredLimit, ControlPlaneTls,
+    FamiliesConfig, FamilyConfig, HostPort, Ignore, Limits, NamePattern, RefusalsConfig, Rule,
+    Telemetry, TlsOverrides, TopicPattern, defaults, restrictions,
 };
 
 /// Builds the configuration. The result is usable only if `report` is empty afterwards.
@@ -37,14 +37,16 @@ pub(crate) fn config(
     // This section has no base whose limits it could lift, so `none` is the same as unset.
     let mut limits = limits(raw.limits.section()).without_none();
     limits.batch_bytes = limits.batch_bytes.or(Some(BatchLimit::Inherit));
-    let (cluster, control_plane_tls) = cluster(raw.cluster.section(), report);
+    let (cluster, control_plane) = cluster(raw.cluster.section(), report);
     let admin_metrics_require_token = admin
         .metrics_require_token
         .or(defaults::METRICS_REQUIRE_TOKEN);
     Config {
         cluster,
-        control_plane_tls,
-        listener: listener(raw.listener.section(), report),
+        control_plane_tls: control_plane.certificate,
+        control_plane_tls_overrides: control_plane.tls,
+        control_plane_servers: control_plane.servers,
+        listener: listener::section(raw.listener.section(), report),
         mode: raw.mode.or(defaults::MODE),
         limits,
         rules: entries(raw.rules, "rules", report, rule),
@@ -91,14 +93,29 @@ pub(crate) fn config(
     }
 }
 
-fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, Option<ControlPlaneTls>) {
+/// The keys of `cluster.admin` that select the control plane's listener.
+struct ControlPlane {
+    servers: Vec<HostPort>,
+    tls: TlsOverrides,
+    certificate: Option<ControlPlaneTls>,
+}
+
+fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, ControlPlane) {
     let has_tls = !raw.tls.is_absent();
     let bootstrap_servers = servers::bootstrap_servers(raw.bootstrap_servers, has_tls, report);
     let admin = raw.admin.section();
-    let control_plane_tls = admin
+    let has_own_servers = !admin.bootstrap_servers.is_absent();
+    let (tls, certificate) = admin
         .tls
         .valid()
-        .and_then(|tls| credentials::control_plane_tls(tls, has_tls, report));
+        .map(|tls| credentials::control_plane_tls(tls, has_tls, has_own_servers, report))
+        .unwrap_or_default();
+    let uses_tls = tls.apply(has_tls.then(Default::default)).is_some();
+    let control_plane = ControlPlane {
+        servers: servers::control_plane_servers(admin.bootstrap_servers, uses_tls, report),
+        tls,
+        certificate,
+    };
     let cluster = Cluster {
         bootstrap_servers,
         tls: raw
@@ -108,117 +125,13 @@ fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, Option<ControlPlan
         admin_sasl: admin
             .sasl
             .valid()
-            .and_then(|raw| credentials::sasl(raw, report)),
+            .and_then(|raw| sasl::section(raw, report)),
         refresh_interval: admin
             .refresh_interval
             .or(Interval(defaults::REFRESH_INTERVAL))
             .0,
     };
-    (cluster, control_plane_tls)
-}
-
-fn listener(raw: RawListener, report: &mut Report) -> Listener {
-    let bind = raw.bind.or(defaults::BIND);
-    if !raw.node_ports.is_absent() && !raw.sni.is_absent() {
-        report.add(
-            "listener.sni",
-            "cannot be combined with `node_ports`: write one of the two (sni: one port for all brokers, selected by \
-             host name; node_ports: one port per broker)",
-        );
-    } else if !raw.sni.is_absent() && !raw.advertised_host.is_absent() {
-        report.add(
-            "listener.advertised_host",
-            "has no effect with `sni`, which advertises `sni.bootstrap` and `sni.node` to clients: remove it",
-        );
-    }
-    if !raw.sni.is_absent() && raw.tls.is_absent() {
-        report.contradiction(
-            &["listener.sni", "listener.tls"],
-            "needs `listener.tls`: the broker is selected by the server name in the client's TLS hello",
-        );
-    }
-    let advertised_host = raw
-        .advertised_host
-        .or(HostName(defaults::ADVERTISED_HOST.to_owned()))
-        .0;
-    let sni = raw.sni.valid().and_then(|raw| sni(raw, bind, report));
-    let node_ports = raw.node_ports.section();
-    Listener {
-        bind,
-        advertise: sni
-            .unwrap_or_else(|| self::node_ports(node_ports, advertised_host, bind, report)),
-        tls: raw
-            .tls
-            .valid()
-            .and_then(|tls| credentials::server_tls(tls, report)),
-        frame_bytes: u32::try_from(raw.frame_bytes.or(Size(defaults::FRAME_BYTES)).0)
-            .unwrap_or(u32::MAX),
-        max_connections: number(raw.max_connections.or(Count(defaults::MAX_CONNECTIONS))),
-        idle_timeout: raw.idle_timeout.or(Interval(defaults::IDLE_TIMEOUT)).0,
-    }
-}
-
-fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Report) -> Advertise {
-    const IDS: &str = "listener.node_ports.node_ids";
-    let first = port(
-        raw.first
-            .or(Count(u64::from(bind.port().saturating_add(1)))),
-    );
-    let mut node_ids: Vec<i32> = Vec::new();
-    if raw.node_ids.is_absent() {
-        node_ids.extend(0..=9);
-    } else if matches!(&raw.node_ids, Field::Valid(ranges) if ranges.is_empty()) {
-        report.add(IDS, "is an empty list: no broker would have a port");
-    }
-    // Bound the number of ids before expanding the ranges. `contradictions` checks that they fit above `first`.
-    let mut ports_left = usize::from(u16::MAX);
-    for range in raw.node_ids.entries() {
-        let range = range.0.0;
-        let count = i64::from(*range.end()).saturating_sub(i64::from(*range.start()));
-        let count = usize::try_from(count.saturating_add(1)).unwrap_or(usize::MAX);
-        if let Some(duplicate) = node_ids.iter().find(|id| range.contains(id)) {
-            report.add(IDS, format!("names broker {duplicate} twice"));
-        } else if let Some(left) = ports_left.checked_sub(count) {
-            ports_left = left;
-            node_ids.extend(range);
-        } else {
-            report.add(IDS, "names more brokers than there are ports (65,535)");
-            break;
-        }
-    }
-    Advertise::NodePorts {
-        host,
-        first,
-        node_ids,
-    }
-}
-
-fn sni(raw: RawSni, bind: SocketAddr, report: &mut Report) -> Option<Advertise> {
-    for (key, absent, hint) in [
-        (
-            "bootstrap",
-            raw.bootstrap.is_absent(),
-            "set the host name that clients use in `bootstrap.servers`, such as `kafka.example.com`",
-        ),
-        (
-            "node",
-            raw.node.is_absent(),
-            "set the host names that clients use for brokers, such as `b{node_id}.kafka.example.com`",
-        ),
-    ] {
-        if absent {
-            report.missing(&child_path("listener.sni", key), hint);
-        }
-    }
-    let advertised_port = match raw.advertised_port {
-        Field::Absent => bind.port(),
-        valid => port(valid.or(Count(1))),
-    };
-    Some(Advertise::Sni {
-        bootstrap: raw.bootstrap.value()?.0,
-        node: raw.node.value()?.0,
-        advertised_port,
-    })
+    (cluster, control_plane)
 }
 
 fn limits(raw: RawLimits) -> Limits {
@@ -378,6 +291,7 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> FamilyConfig {
             .writer_max_request_size
             .value()
             .map_or(ConfiguredLimit::At(DEFAULT_MAX_REQUEST_SIZE), bytes),
+        trusts_tickets: raw.trust_tickets.or(defaults::TRUST_TICKETS),
     }
 }
 
@@ -396,11 +310,6 @@ fn entries<R: Default, T>(
             None => read(R::default(), path, &mut Report::default()),
         })
         .collect()
-}
-
-/// Converts a validated number to a port.
-fn port(count: Count<1, 65_535>) -> u16 {
-    u16::try_from(count.0).unwrap_or(u16::MAX)
 }
 
 fn number<const MIN: u64, const MAX: u64>(count: Count<MIN, MAX>) -> usize {

@@ -63,6 +63,7 @@ impl Certs {
             ca_file: Some(self.path("ca.pem")),
             identity,
             server_name: server_name.map(str::to_owned),
+            ..ClientTls::default()
         })))
         .unwrap()
     }
@@ -185,7 +186,7 @@ fn mistakes_in_pem_files_name_the_key_and_the_file() {
                 cert_file: certs.path(cert),
                 key_file: certs.path(key),
             }),
-            server_name: None,
+            ..ClientTls::default()
         };
         match Connector::new(&cluster(Some(tls))) {
             Ok(_) => String::new(),
@@ -226,6 +227,7 @@ fn mistakes_in_pem_files_name_the_key_and_the_file() {
         ca_file: Some(certs.path("ca.pem")),
         identity: None,
         server_name: Some("not a name".to_owned()),
+        ..ClientTls::default()
     };
     let error = Connector::new(&cluster(Some(named))).unwrap_err();
     assert!(matches!(error, TlsConfigError::ServerName { .. }));

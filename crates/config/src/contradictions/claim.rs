@@ -1,14 +1,21 @@
 //! Finds settings that contradict the claim check.
 
+use sizegate_ticket::StoreUri;
+
 use crate::mistakes::{Report, child_path};
-use crate::{Config, Decode, TopicPattern};
+use crate::{ClaimCheck, Config, Decode, Lifetime, TopicPattern};
+
+const REFERENCE_STORE: &str = "claim_check.reference_store";
 
 pub(super) fn find(config: &Config, report: &mut Report) {
     const SECTION: &str = "claim_check";
+    if let Some(claim_check) = &config.claim_check {
+        stores(claim_check, report);
+    }
     for (i, rule) in config.rules.iter().enumerate() {
-        if rule.offload.is_none() {
+        let Some(offload) = &rule.offload else {
             continue;
-        }
+        };
         let path = format!("rules[{i}]");
         let action = &child_path(&path, "action");
         let Some(claim_check) = &config.claim_check else {
@@ -21,6 +28,12 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             }
             continue;
         };
+        if offload.lifetime == Lifetime::Reference && claim_check.reference_store.is_none() {
+            report.contradiction(
+                &[&format!("{path}.offload.lifetime"), REFERENCE_STORE],
+                "`reference` needs `claim_check.reference_store`, a bucket or folder that no lifecycle rule expires",
+            );
+        }
         if rule.offloading().is_none() {
             continue;
         }
@@ -51,4 +64,44 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             }
         }
     }
+}
+
+/// Reports stores that overlap, and addresses that do not identify one store.
+fn stores(claim_check: &ClaimCheck, report: &mut Report) {
+    const STORE: &str = "claim_check.store";
+    let earlier = |key: &'static str, uris: &[StoreUri]| -> Vec<(String, StoreUri)> {
+        let entry = |(i, uri): (usize, &StoreUri)| (format!("claim_check.{key}[{i}]"), uri.clone());
+        uris.iter().enumerate().map(entry).collect()
+    };
+    let store = &claim_check.store;
+    let mut known = vec![(STORE.to_owned(), store.clone())];
+    let mut addresses = earlier("earlier_stores", &claim_check.earlier_stores);
+    if let Some(reference) = &claim_check.reference_store {
+        if contains(store, &reference.uri) || contains(&reference.uri, store) {
+            report.contradiction(
+                &[REFERENCE_STORE, STORE],
+                format!(
+                    "`{}` overlaps `claim_check.store: {store}`, whose objects expire by age: use another bucket or a \
+                     separate folder",
+                    reference.uri
+                ),
+            );
+        }
+        known.push((REFERENCE_STORE.to_owned(), reference.uri.clone()));
+        addresses.extend(earlier("earlier_reference_stores", &reference.earlier));
+    }
+    for (key, uri) in addresses {
+        if let Some((other, _)) = known.iter().find(|(_, other)| *other == uri) {
+            report.contradiction(
+                &[&key, other],
+                format!("`{uri}` is already named by `{other}`"),
+            );
+        }
+        known.push((key, uri));
+    }
+}
+
+/// Returns whether `inner` is the same location as `outer` or is below it.
+fn contains(outer: &StoreUri, inner: &StoreUri) -> bool {
+    format!("{inner}/").starts_with(&format!("{outer}/"))
 }

@@ -32,7 +32,7 @@ pub struct KnownKey {
 pub enum AcceptedValue {
     /// A section of sizegate's own keys.
     Section,
-    /// A section of string values whose keys the object store defines.
+    /// A section of string values whose keys the object store or the broker defines.
     Options,
     /// A scalar, with a description of the allowed values.
     Text(String),

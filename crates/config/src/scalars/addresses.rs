@@ -1,8 +1,11 @@
-//! Parses hosts, ports and broker ids.
+//! Parses hosts, ports, networks, URLs and broker ids.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
+
+use ipnet::IpNet;
+use url::Url;
 
 use super::Scalar;
 use crate::HostPort;
@@ -120,8 +123,60 @@ impl Scalar for HostName {
             && text
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
-        let address = text.parse::<std::net::IpAddr>().is_ok();
+        let address = text.parse::<IpAddr>().is_ok();
         if name || address {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(String::new())
+        }
+    }
+}
+
+impl Scalar for IpNet {
+    fn allowed() -> String {
+        "a network or an IP address, such as `10.0.0.0/8`, `fd00::/8` or `192.0.2.7`".to_owned()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        let address = |_| text.parse::<IpAddr>().map(Self::from);
+        let network: Self = text.parse().or_else(address).map_err(|_| String::new())?;
+        Ok(network.trunc())
+    }
+}
+
+/// An `http` or `https` URL without credentials.
+#[derive(Debug, Clone)]
+pub(crate) struct HttpUrl(pub(crate) String);
+
+impl Scalar for HttpUrl {
+    fn allowed() -> String {
+        "a URL, such as `https://login.example.com/oauth2/token`".to_owned()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        let url = Url::parse(text).map_err(|error| error.to_string())?;
+        if !matches!(url.scheme(), "http" | "https") {
+            Err("it must start with `https://` or `http://`".to_owned())
+        } else if !url.username().is_empty() || url.password().is_some() {
+            Err("it must not contain a user name or password".to_owned())
+        } else {
+            Ok(Self(url.into()))
+        }
+    }
+}
+
+/// The name of an AWS region.
+#[derive(Debug, Clone)]
+pub(crate) struct AwsRegion(pub(crate) String);
+
+impl Scalar for AwsRegion {
+    fn allowed() -> String {
+        "an AWS region, such as `eu-west-1`".to_owned()
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        let is_legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        if (1..=63).contains(&text.len()) && text.chars().all(is_legal) {
             Ok(Self(text.to_owned()))
         } else {
             Err(String::new())

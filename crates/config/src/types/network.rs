@@ -1,11 +1,12 @@
-//! The validated `cluster` and `listener` sections: addresses, TLS and SASL.
+//! The validated `cluster` and `listener` sections: addresses and TLS.
 
-use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sizegate_protocol::vocabulary::labelled;
+use ipnet::IpNet;
+
+use super::Sasl;
 
 /// The Kafka cluster behind the proxy.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,17 +31,57 @@ pub struct HostPort {
 }
 
 /// TLS settings for connections to brokers. All files are PEM.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClientTls {
     /// The trusted CAs; `None` means those of the platform.
     pub ca_file: Option<PathBuf>,
     /// The client certificate and key, for brokers that request one.
     pub identity: Option<Identity>,
-    /// The name to verify instead of the broker's host name.
+    /// The name to send and to verify instead of the broker's host name.
     pub server_name: Option<String>,
+    /// The name to send in the TLS hello (SNI). It overrides `server_name`.
+    pub sni_name: Option<String>,
+    /// The name to verify in the broker's certificate. It overrides `server_name`.
+    pub verify_name: Option<String>,
 }
 
-/// TLS settings that replace those of [`ClientTls`] for the control plane and for commands, never for clients.
+/// The way in which the control plane's TLS differs from that of clients' broker connections, except for its
+/// certificate ([`ControlPlaneTls`]).
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum TlsOverrides {
+    /// The settings are those of `cluster.tls`.
+    #[default]
+    None,
+    /// The control plane's listener is plaintext.
+    Disabled,
+    /// The control plane uses TLS. The settings that are unset here come from `cluster.tls`.
+    Enabled(ClientTls),
+}
+
+impl TlsOverrides {
+    /// Returns `base` with these overrides applied.
+    pub(crate) fn apply(&self, base: Option<ClientTls>) -> Option<ClientTls> {
+        let own = match self {
+            Self::None => return base,
+            Self::Disabled => return None,
+            Self::Enabled(own) => own.clone(),
+        };
+        let base = base.unwrap_or_default();
+        // `server_name` sets both names, so it also overrides the base's separate ones.
+        let inherits_names = own.server_name.is_none();
+        Some(ClientTls {
+            ca_file: own.ca_file.or(base.ca_file),
+            identity: base.identity,
+            server_name: own.server_name.or(base.server_name),
+            sni_name: own.sni_name.or(base.sni_name.filter(|_| inherits_names)),
+            verify_name: own
+                .verify_name
+                .or(base.verify_name.filter(|_| inherits_names)),
+        })
+    }
+}
+
+/// The certificate that replaces that of [`ClientTls`] for the control plane and for commands, never for clients.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct ControlPlaneTls {
@@ -57,38 +98,6 @@ pub struct Identity {
     pub key_file: PathBuf,
 }
 
-/// SASL credentials of the control plane.
-#[derive(Clone, PartialEq)]
-pub struct Sasl {
-    /// Mechanism.
-    pub mechanism: SaslMechanism,
-    /// User name.
-    pub username: String,
-    /// Password. `Debug` omits it.
-    pub password: String,
-}
-
-impl fmt::Debug for Sasl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sasl")
-            .field("mechanism", &self.mechanism)
-            .field("username", &self.username)
-            .finish_non_exhaustive()
-    }
-}
-
-labelled! {
-    /// A SASL mechanism that the control plane supports.
-    SaslMechanism {
-        /// RFC 4616. Sends the password itself, so it is safe only over TLS.
-        Plain = "PLAIN",
-        /// RFC 5802 with SHA-256.
-        ScramSha256 = "SCRAM-SHA-256",
-        /// RFC 5802 with SHA-512.
-        ScramSha512 = "SCRAM-SHA-512",
-    }
-}
-
 /// The listener that clients connect to, and the addresses that it advertises.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listener {
@@ -96,14 +105,39 @@ pub struct Listener {
     pub bind: SocketAddr,
     /// The scheme for advertising brokers to clients.
     pub advertise: Advertise,
+    /// Whether a broker's port is derived from its id (`node_ports.count`). The `node_ids` of
+    /// [`Advertise::NodePorts`] are then `0..count`, and a broker gets the port of its id modulo `count`.
+    pub derives_ports: bool,
+    /// The port that clients receive for the first broker port, if it differs from the bound one. The others follow in
+    /// order, and the last is at most 65535.
+    pub advertised_first_port: Option<u16>,
     /// TLS towards clients; `None` means plaintext.
     pub tls: Option<ServerTls>,
+    /// The PROXY protocol's settings; `None` means that no header is accepted.
+    pub proxy_protocol: Option<ProxyProtocol>,
     /// The limit of the frame gate: one whole request, without its 4-byte length prefix.
     pub frame_bytes: u32,
     /// The maximum number of concurrent client connections.
     pub max_connections: usize,
     /// The time without traffic after which a connection is closed.
     pub idle_timeout: Duration,
+}
+
+/// The settings of the PROXY protocol, with which a load balancer passes on a client's address.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ProxyProtocol {
+    pub(crate) trusted_networks: Vec<IpNet>,
+}
+
+impl ProxyProtocol {
+    /// Returns whether a header from this peer is accepted.
+    pub fn trusts(&self, peer: IpAddr) -> bool {
+        // A listener on `[::]` sees IPv4 peers as mapped addresses.
+        let peer = peer.to_canonical();
+        self.trusted_networks
+            .iter()
+            .any(|network| network.contains(&peer))
+    }
 }
 
 /// The scheme for advertising brokers to clients.

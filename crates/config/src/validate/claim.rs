@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use sizegate_protocol::vocabulary::Action;
 use sizegate_ticket::{KeyError, Keys, SigningKey, StoreUri};
 
-use super::entries;
-use crate::claim::{ClaimCheck, ClaimKey, Fallback, Offload, Redeem, StoreOption};
+use super::{entries, origins};
+use crate::claim::{ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption};
 use crate::interpolate::read_secret_file;
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
@@ -38,16 +38,64 @@ pub(super) fn section(
     let options = raw.store_options.section();
     let store_options = store
         .as_ref()
-        .map(|store| store_options(options, store, is_store_option, report))
+        .map(|store| self::store_options(options, "store_options", store, is_store_option, report))
         .unwrap_or_default();
+    for (key, is_absent) in [
+        (
+            "reference_store_options",
+            raw.reference_store_options.is_absent(),
+        ),
+        (
+            "earlier_reference_stores",
+            raw.earlier_reference_stores.is_absent(),
+        ),
+    ] {
+        if raw.reference_store.is_absent() && !is_absent {
+            report.add(
+                &child_path(SECTION, key),
+                "has no effect without `reference_store`",
+            );
+        }
+    }
+    let reference_store = raw.reference_store.value().map(|uri| {
+        let is_same_provider = store
+            .as_ref()
+            .is_some_and(|store| store.scheme() == uri.scheme());
+        let options = match raw.reference_store_options {
+            Field::Absent if is_same_provider => store_options.clone(),
+            own => self::store_options(
+                own.section(),
+                "reference_store_options",
+                &uri,
+                is_store_option,
+                report,
+            ),
+        };
+        ReferenceStore {
+            uri,
+            options,
+            earlier: raw.earlier_reference_stores.texts(),
+        }
+    });
+    let trusted_origins = entries(
+        raw.trusted_origins,
+        "claim_check.trusted_origins",
+        report,
+        origins::trusted_origin,
+    );
+    let mirrors = entries(raw.mirrors, "claim_check.mirrors", report, origins::mirror);
     Some(ClaimCheck {
         store: store?,
         store_options,
+        earlier_stores: raw.earlier_stores.texts(),
+        reference_store,
         keys,
         layout: raw.layout.or(defaults::LAYOUT),
         retention: raw.retention.or(Interval(defaults::RETENTION)).0,
         grace: raw.grace.or(Interval(defaults::GRACE)).0,
         fallback: fallback(raw.fallback.section()),
+        trusted_origins,
+        mirrors,
     })
 }
 
@@ -145,16 +193,17 @@ fn secret(
     }
 }
 
-/// Validates `store_options`. A key that ends in `_file` and is unknown to the store names a file that holds the value.
+/// Validates the store options in `section`. A key that ends in `_file` and is unknown to the store names a file that holds the value.
 fn store_options(
     raw: RawOptions,
+    section: &str,
     store: &StoreUri,
     is_store_option: StoreOptionCheck,
     report: &mut Report,
 ) -> Vec<StoreOption> {
     let mut options: Vec<StoreOption> = Vec::new();
     for (written, value) in raw.0 {
-        let path = &child_path("claim_check.store_options", &written);
+        let path = &child_path(&child_path(SECTION, section), &written);
         let Some(text) = value.value() else {
             continue;
         };
@@ -227,6 +276,7 @@ pub(super) fn offload(
     };
     Some(Offload {
         above_bytes: raw.above.or(Size(defaults::OFFLOAD_ABOVE_BYTES)).0,
+        lifetime: raw.lifetime.or(defaults::LIFETIME),
         on_store_failure: raw.on_store_failure.or(defaults::ON_STORE_FAILURE),
         redeem,
     })

@@ -1,15 +1,14 @@
-//! Validates the TLS and SASL sections. The files that they name are parsed too, so a configuration that loads has
+//! Validates the TLS sections and the admin token. The files that they name are parsed too, so a configuration that loads has
 //! usable certificates.
 //!
-//! Invariant: every certificate has a key, and every user has a password.
+//! Invariant: every certificate has a key.
 
 use std::path::PathBuf;
 
-use crate::interpolate::read_secret_file;
 use crate::mistakes::{Report, child_path};
 use crate::pem::{read_certificates, read_private_key};
-use crate::raw::{Field, Key, RawClientTls, RawControlPlaneTls, RawSasl, RawServerTls};
-use crate::{AdminToken, ClientTls, ControlPlaneTls, Identity, Sasl, ServerTls};
+use crate::raw::{Key, RawClientTls, RawControlPlaneTls, RawServerTls};
+use crate::{AdminToken, ClientTls, ControlPlaneTls, Identity, ServerTls, TlsOverrides};
 
 pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {
     const SECTION: &str = "cluster.tls";
@@ -25,24 +24,61 @@ pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {
             None
         },
         server_name: raw.server_name.value().map(|name| name.0),
+        sni_name: raw.sni_name.value().map(|name| name.0),
+        verify_name: raw.verify_name.value().map(|name| name.0),
     }
 }
 
-/// Validates `cluster.admin.tls`. `has_tls`: the section `cluster.tls` is present.
+/// Validates `cluster.admin.tls`. `has_tls`: the section `cluster.tls` is present. `has_own_servers`: so is
+/// `cluster.admin.bootstrap_servers`.
 pub(super) fn control_plane_tls(
     raw: RawControlPlaneTls,
     has_tls: bool,
+    has_own_servers: bool,
     report: &mut Report,
-) -> Option<ControlPlaneTls> {
+) -> (TlsOverrides, Option<ControlPlaneTls>) {
     const SECTION: &str = "cluster.admin.tls";
-    if !has_tls {
+    let wants_identity = !raw.cert_file.is_absent() || !raw.key_file.is_absent();
+    let own = ClientTls {
+        ca_file: raw
+            .ca_file
+            .value()
+            .map(|path| certificates(SECTION, "ca_file", path, report)),
+        identity: None,
+        server_name: raw.server_name.value().map(|name| name.0),
+        sni_name: raw.sni_name.value().map(|name| name.0),
+        verify_name: raw.verify_name.value().map(|name| name.0),
+    };
+    if !raw.enabled.or(true) {
+        let key = &child_path(SECTION, "enabled");
+        if wants_identity || own != ClientTls::default() {
+            report.add(
+                key,
+                "is `false`, so the section's other keys have no effect: remove them",
+            );
+        } else if has_tls && !has_own_servers {
+            report.add(
+                key,
+                "is `false`, but `cluster.bootstrap_servers` use TLS: name a plaintext listener in \
+                 `cluster.admin.bootstrap_servers`",
+            );
+        }
+        return (TlsOverrides::Disabled, None);
+    }
+    if !has_tls && !has_own_servers {
         report.add(
             SECTION,
-            "needs `cluster.tls`, which enables TLS to the brokers: write at least `tls: {}` under `cluster`",
+            "needs `cluster.tls`, which enables TLS to the brokers: write at least `tls: {}` under `cluster`, or name a \
+             TLS listener in `cluster.admin.bootstrap_servers`",
         );
     }
-    let identity = identity(SECTION, raw.cert_file, raw.key_file, report)?;
-    Some(ControlPlaneTls { identity })
+    let certificate = wants_identity
+        .then(|| identity(SECTION, raw.cert_file, raw.key_file, report))
+        .flatten();
+    (
+        TlsOverrides::Enabled(own),
+        certificate.map(|identity| ControlPlaneTls { identity }),
+    )
 }
 
 /// Reads `admin.token_file`. `is_required`: `admin.metrics_require_token` is true.
@@ -63,53 +99,6 @@ pub(super) fn admin_token(
     AdminToken::read(&file)
         .map_err(|problem| report.add(KEY, problem))
         .ok()
-}
-
-pub(super) fn sasl(raw: RawSasl, report: &mut Report) -> Option<Sasl> {
-    const SECTION: &str = "cluster.admin.sasl";
-    for (key, absent, hint) in [
-        (
-            "mechanism",
-            raw.mechanism.is_absent(),
-            "`PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`",
-        ),
-        (
-            "username",
-            raw.username.is_absent(),
-            "set the user name for the control plane",
-        ),
-    ] {
-        if absent {
-            report.missing(&child_path(SECTION, key), hint);
-        }
-    }
-    let password_file = &child_path(SECTION, "password_file");
-    let password = match (raw.password, raw.password_file) {
-        (Field::Absent, Field::Absent) => {
-            report.missing(
-                &child_path(SECTION, "password"),
-                "write `password_file: FILE`, or `password: ${VARIABLE}` to take it from the environment",
-            );
-            None
-        }
-        (Field::Absent, file) => file.value().and_then(|file| {
-            report.watch(password_file, &file);
-            read_secret_file(&file, password_file, report)
-        }),
-        (password, Field::Absent) => password.value(),
-        _ => {
-            report.add(
-                password_file,
-                "cannot be combined with `password`: write one of the two",
-            );
-            None
-        }
-    };
-    Some(Sasl {
-        mechanism: raw.mechanism.value()?,
-        username: raw.username.value()?.0,
-        password: password?.expose().to_owned(),
-    })
 }
 
 pub(super) fn server_tls(raw: RawServerTls, report: &mut Report) -> Option<ServerTls> {
@@ -164,7 +153,12 @@ fn identity(
 }
 
 /// Reports a mistake if the file at `path` holds no certificate, and returns the path.
-fn certificates(section: &str, key: &str, path: PathBuf, report: &mut Report) -> PathBuf {
+pub(super) fn certificates(
+    section: &str,
+    key: &str,
+    path: PathBuf,
+    report: &mut Report,
+) -> PathBuf {
     if let Err(problem) = read_certificates(&path) {
         report.add(&child_path(section, key), problem);
     }

@@ -1,4 +1,4 @@
-//! Validates `cluster.bootstrap_servers`, including the security protocol that an entry may name.
+//! Validates the lists of bootstrap servers, including the security protocol that an entry may name.
 
 use crate::HostPort;
 use crate::mistakes::Report;
@@ -32,6 +32,34 @@ pub(super) fn bootstrap_servers(
                 "`{protocol}://` needs `cluster.tls`: write `tls: {{}}` under `cluster`, or `tls: {{ca_file: FILE}}` for \
                  a private CA"
             )
+        };
+        report.add(KEY, text);
+    }
+    servers.into_iter().map(|server| server.address).collect()
+}
+
+/// Returns the addresses of the control plane's own listener, if any. `uses_tls`: the control plane connects with TLS.
+pub(super) fn control_plane_servers(
+    raw: List<Text<CommaList<BootstrapServer>>>,
+    uses_tls: bool,
+    report: &mut Report,
+) -> Vec<HostPort> {
+    const KEY: &str = "cluster.admin.bootstrap_servers";
+    if matches!(&raw, Field::Valid(entries) if entries.is_empty()) {
+        report.add(
+            KEY,
+            "is an empty list: name at least one Kafka broker, or remove the key",
+        );
+    }
+    let servers = raw.flattened();
+    let mut protocols = servers.iter().filter_map(|server| server.protocol);
+    if let Some(protocol) = protocols.find(|protocol| protocol.ends_with("SSL") != uses_tls) {
+        let text = if uses_tls {
+            format!(
+                "`{protocol}://` means no TLS: write `tls: {{enabled: false}}` under `cluster.admin`"
+            )
+        } else {
+            format!("`{protocol}://` needs TLS: write `tls: {{}}` under `cluster.admin`")
         };
         report.add(KEY, text);
     }

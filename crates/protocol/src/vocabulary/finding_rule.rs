@@ -74,5 +74,7 @@ labelled! {
         PatternMatchesNoTopic = "pattern_matches_no_topic",
         /// The brokers accept the control plane's connections, but not those made for clients.
         ClientsCannotConnect = "clients_cannot_connect",
+        /// Two live brokers map to the same port of `listener.node_ports.count`.
+        BrokerPortConflict = "broker_port_conflict",
     }
 }

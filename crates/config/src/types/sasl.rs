@@ -1,0 +1,83 @@
+//! The validated `cluster.admin.sasl` section: the control plane's login.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use sizegate_protocol::vocabulary::labelled;
+
+use crate::Secret;
+
+/// SASL credentials of the control plane.
+#[derive(Clone, PartialEq)]
+pub struct Sasl {
+    /// Mechanism.
+    pub mechanism: SaslMechanism,
+    /// User name; empty for OAUTHBEARER.
+    pub username: String,
+    /// Password; empty for OAUTHBEARER. `Debug` omits it.
+    pub password: String,
+    /// The token's settings. Present exactly when the mechanism is OAUTHBEARER.
+    pub bearer: Option<Bearer>,
+}
+
+impl fmt::Debug for Sasl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sasl")
+            .field("mechanism", &self.mechanism)
+            .field("username", &self.username)
+            .field("bearer", &self.bearer)
+            .finish_non_exhaustive()
+    }
+}
+
+labelled! {
+    /// A SASL mechanism that the control plane supports.
+    SaslMechanism {
+        /// RFC 4616. Sends the password itself, so it is safe only over TLS.
+        Plain = "PLAIN",
+        /// RFC 5802 with SHA-256.
+        ScramSha256 = "SCRAM-SHA-256",
+        /// RFC 5802 with SHA-512.
+        ScramSha512 = "SCRAM-SHA-512",
+        /// RFC 7628. Sends a token, so it is safe only over TLS.
+        OAuthBearer = "OAUTHBEARER",
+    }
+}
+
+/// The settings of an OAUTHBEARER login.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Bearer {
+    /// The source of tokens.
+    pub source: TokenSource,
+    /// The SASL extensions (KIP-342), sorted by name. Names are ASCII letters, and values are printable ASCII.
+    pub extensions: Vec<(String, String)>,
+}
+
+/// The source of OAUTHBEARER tokens.
+#[derive(Debug, Clone, PartialEq)]
+pub enum TokenSource {
+    /// An OAuth server's token endpoint.
+    ClientCredentials(ClientCredentials),
+    /// A file that another program keeps current. It is read for each login, so it need not exist at startup.
+    File(PathBuf),
+    /// A URL that is signed with AWS credentials, as Amazon MSK's IAM access control requires.
+    MskIam {
+        /// The cluster's AWS region.
+        region: String,
+    },
+}
+
+/// The settings of OAuth's client credentials grant (RFC 6749, section 4.4).
+#[derive(Debug, Clone, PartialEq)]
+pub struct ClientCredentials {
+    /// The `http` or `https` URL of the token endpoint, without credentials.
+    pub token_endpoint: String,
+    /// The client's id.
+    pub client_id: String,
+    /// The client's secret, without a byte order mark or trailing line ends.
+    pub client_secret: Secret,
+    /// The scope to request.
+    pub scope: Option<String>,
+    /// The CAs to trust for the endpoint; `None` means those of the platform.
+    pub ca_file: Option<PathBuf>,
+}

@@ -1,0 +1,1 @@
+//! Ports that are derived from broker ids.

@@ -1,0 +1,1 @@
+//! `claim gc` and `claim erase`.

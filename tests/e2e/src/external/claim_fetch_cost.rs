@@ -1,0 +1,1 @@
+//! The cost of fetching from an offloaded topic.

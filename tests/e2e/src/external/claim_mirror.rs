@@ -1,0 +1,1 @@
+//! Tickets that MirrorMaker 2 has copied.

@@ -1,0 +1,1 @@
+//! Tickets after a move, and erased values.

@@ -1,0 +1,1 @@
+//! Kafka Streams with offloaded values.

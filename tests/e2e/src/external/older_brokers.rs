@@ -1,0 +1,1 @@
+//! Brokers with older protocol versions, and brokers other than Apache Kafka.

@@ -1,0 +1,1 @@
+//! The control plane's OAUTHBEARER and MSK IAM logins.

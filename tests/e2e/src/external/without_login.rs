@@ -1,0 +1,1 @@
+//! The proxy without a control-plane login.
