@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use host::Guest;
+pub(crate) use host::oauth_server_address;
 
 use super::certs::Certs;
 use super::client::{Connection, Topic};

@@ -29,6 +29,7 @@ pub mod fixtures;
 pub mod http;
 pub mod inspect;
 pub mod kafka;
+pub mod oauth;
 pub mod ports;
 pub mod process;
 pub mod programs;

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use super::START_LIMIT;
 use crate::process::{Supervised, new_dir};
 use crate::programs::{repo, script};
-use crate::{eventually, lock};
+use crate::{eventually, lock, ports};
 
 /// By release: its port and its process.
 static HOSTS: Mutex<BTreeMap<String, (u16, Supervised)>> = Mutex::new(BTreeMap::new());
@@ -46,13 +46,25 @@ impl Guest {
     }
 }
 
+/// Returns the address reserved for the OAuth server. Kafka reads signing keys only from URLs that a JVM option allows, so
+/// the address is chosen before the JVM starts.
+pub(crate) fn oauth_server_address() -> SocketAddr {
+    static PORT: OnceLock<u16> = OnceLock::new();
+    SocketAddr::from(([127, 0, 0, 1], *PORT.get_or_init(|| ports::free_ports(1))))
+}
+
 fn start(version: &str) -> (u16, Supervised) {
     let dir = new_dir("brokers");
     let mut command = Command::new(repo().join("scripts/kafka-java.sh"));
+    let allowed_urls = format!(
+        "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=http://{}/jwks",
+        oauth_server_address()
+    );
     command.arg(version).arg(&dir).args([
         "-Xmx3g",
         "-Xmn64m",
         "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+        &allowed_urls,
         "Host",
     ]);
     command.env("KAFKA_CLASSES", script("java-classes.sh", &["host"]));
