@@ -76,6 +76,8 @@ pub(crate) struct AdminOptions {
     pub access: access::CurrentAccess,
     /// Degraded states that have no field of their own in [`StatusView`], one sentence each.
     pub warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    /// The features that are off because the control plane cannot log in.
+    pub degradation: Arc<dyn Fn() -> Option<sizegate_cluster::Degradation> + Send + Sync>,
 }
 
 impl Default for AdminOptions {
@@ -83,6 +85,7 @@ impl Default for AdminOptions {
         Self {
             access: Arc::new(Access::default),
             warnings: Arc::new(Vec::new),
+            degradation: Arc::new(|| None),
         }
     }
 }

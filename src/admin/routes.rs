@@ -153,6 +153,8 @@ struct StatusResponse {
     notes: Vec<String>,
     /// The notes that no other field of the API describes.
     warnings: Vec<String>,
+    /// The features that are off because the control plane cannot log in; `None` if all are on.
+    degraded: Option<sizegate_cluster::Degradation>,
 }
 
 async fn status(
@@ -163,6 +165,7 @@ async fn status(
         status: (state.status)(),
         notes: (state.notes)(),
         warnings: (options.warnings)(),
+        degraded: (options.degradation)(),
     })
 }
 

@@ -61,7 +61,9 @@ pub(super) fn admin_state(
 /// Returns the admin server's warnings and its access control, which follows the active configuration.
 pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>) -> AdminOptions {
     let (config, shared) = (Arc::clone(config), Arc::clone(shared));
+    let cluster = shared.cluster.clone();
     AdminOptions {
+        degradation: Arc::new(move || cluster.degradation()),
         access: Arc::new(move || {
             let config = config.load();
             Access {
@@ -103,6 +105,7 @@ fn notes(shared: &Shared) -> Vec<String> {
         .into_iter()
         .chain(status.missing_rights)
         .chain(unlearned)
+        .chain(shared.cluster.degradation().map(|off| off.to_string()))
         .chain(store_failures(shared))
         .chain(warnings(shared))
         .collect()

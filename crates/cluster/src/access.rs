@@ -39,11 +39,24 @@ impl Cluster {
     pub async fn client_connection_error(&self, connector: Connector) -> Option<String> {
         let control_plane = &self.0.control_plane;
         let connector = connector.with_own(Arc::clone(control_plane.connector.own()));
-        let answered = race(control_plane.candidates(), |to| {
+        let answered = race(control_plane.client_candidates(), |to| {
             connect_anonymously(&connector, to)
         })
         .await;
         Some(CallError::combine(answered.err()?).to_string())
+    }
+
+    /// Asks each bootstrap server of the clients' listener for its cluster id through `connector`, the one that
+    /// sessions use, if the control plane uses another listener. Leaves out servers that require a login.
+    pub async fn client_cluster_ids(&self, connector: &Connector) -> Vec<(HostPort, String)> {
+        let listener = self.0.control_plane.client_listener.iter();
+        let servers = listener.flat_map(|listener| &listener.bootstrap_servers);
+        let ids = servers.map(async |server| {
+            let mut link = connect_anonymously(connector, server.clone()).await.ok()?;
+            let metadata = link.brokers(deadline_in(OPEN_TIMEOUT)).await.ok()?;
+            Some((server.clone(), metadata.cluster_id()?.to_owned()))
+        });
+        join_all(ids).await.into_iter().flatten().collect()
     }
 
     async fn id_at(&self, server: &HostPort) -> Option<String> {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::call_error::CallError;
 use crate::responses::Versions;
-use crate::{responses, shape};
+use crate::{describe_configs_v0, responses, shape};
 
 /// The maximum size of a response other than Metadata and Fetch. The configs of 500 topics with their synonyms take
 /// under 1 MiB, and decoding can use about thirty times the response's size.
@@ -120,10 +120,15 @@ impl Connection {
             peer: self.peer.clone(),
             api,
         })?;
-        let version = self.version(api, versions)?;
+        let mut version = self.version(api, versions)?;
         let mut body = self
             .exchange(request, api, version, DECODED_RESPONSE_SIZE, deadline)
             .await?;
+        if is_describe_configs_v0(R::KEY, version) {
+            body = describe_configs_v0::upgrade_response(&body)
+                .map_err(|what| self.malformed(api, what, ""))?;
+            version = 1;
+        }
         shape::check_shape(api, version, &body).map_err(|what| self.malformed(api, what, ""))?;
         R::Response::decode(&mut body, version).map_err(|_| {
             let what = Malformed::new("body", MalformedReason::InvalidValue);
@@ -342,12 +347,18 @@ fn read_response_header(
     Ok(())
 }
 
+const fn is_describe_configs_v0(api_key: i16, version: i16) -> bool {
+    api_key == ApiKey::DescribeConfigs as i16 && version == 0
+}
+
 fn encode<R: Request>(
     request: &R,
     version: i16,
     correlation_id: i32,
     client_id: &StrBytes,
 ) -> io::Result<BytesMut> {
+    let is_downgraded = is_describe_configs_v0(R::KEY, version);
+    let version = if is_downgraded { 1 } else { version };
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)
@@ -359,6 +370,9 @@ fn encode<R: Request>(
         .encode(&mut frame, R::header_version(version))
         .and_then(|()| request.encode(&mut frame, version))
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.to_string()))?;
+    if is_downgraded {
+        describe_configs_v0::downgrade_request(&mut frame);
+    }
     let length = u32::try_from(frame.len().saturating_sub(4)).unwrap_or(u32::MAX);
     if let Some(prefix) = frame.first_chunk_mut() {
         *prefix = length.to_be_bytes();

@@ -12,13 +12,16 @@ use tokio::sync::Notify;
 
 use crate::anonymous::AnonymousBroker;
 use crate::call_error::CallError;
+use crate::client_listener::ClientListener;
+use crate::degradation::DegradationCause;
 use crate::health_state::Health;
 use crate::identity::ClusterIdentity;
 use crate::link::Link;
+use crate::live_brokers::LiveBrokers;
 use crate::ranking::Ranking;
 use crate::registry::{LookupKey, LookupStatus, Registry};
 use crate::responses::Metadata;
-use crate::status::{OwnNode, StatusTracker};
+use crate::status::{OwnNode, StatusTracker, reached_a_broker};
 
 /// The timeout for resolving a name, and for re-testing an address that looped back.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,7 +31,11 @@ pub(crate) struct ControlPlane {
     pub(crate) registry: Registry,
     pub(crate) status: StatusTracker,
     pub(crate) connector: Connector,
+    /// The bootstrap servers of the control plane's own connections.
     pub(crate) bootstrap_servers: Vec<HostPort>,
+    /// The clients' listener, unless the control plane uses the same one.
+    pub(crate) client_listener: Option<ClientListener>,
+    pub(crate) live_brokers: LiveBrokers,
     pub(crate) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(crate) refresh_interval: Duration,
     pub(crate) ranking: Ranking,
@@ -36,18 +43,23 @@ pub(crate) struct ControlPlane {
     /// Starts the next refresh early, on a new connection.
     pub(crate) refresh_now: Notify,
     pub(crate) health: Health,
-    /// Whether the control plane presents the same TLS identity as the sessions.
-    shares_certificate: bool,
+    /// Whether the control plane uses the same listener and TLS settings as the sessions.
+    connects_like_clients: bool,
     pub(crate) anonymous_broker: AnonymousBroker,
 }
 
 impl ControlPlane {
     pub(crate) fn new(config: &Config, connector: Connector) -> Self {
+        let own = config.control_plane();
+        let has_own_listener = !config.control_plane_servers.is_empty();
+        let client_servers = &config.cluster.bootstrap_servers;
         Self {
             registry: Registry::default(),
             status: StatusTracker::new(config),
             connector,
-            bootstrap_servers: config.cluster.bootstrap_servers.clone(),
+            bootstrap_servers: own.bootstrap_servers,
+            client_listener: has_own_listener.then(|| ClientListener::new(client_servers.clone())),
+            live_brokers: LiveBrokers::default(),
             sasl: Arc::new(ArcSwapOption::from_pointee(
                 config.cluster.admin_sasl.clone(),
             )),
@@ -56,7 +68,9 @@ impl ControlPlane {
             identity: ClusterIdentity::default(),
             refresh_now: Notify::new(),
             health: Health::default(),
-            shares_certificate: config.control_plane_tls.is_none(),
+            connects_like_clients: !has_own_listener
+                && config.control_plane_tls.is_none()
+                && own.tls == config.cluster.tls,
             anonymous_broker: AnonymousBroker::default(),
         }
     }
@@ -76,6 +90,48 @@ impl ControlPlane {
     pub(crate) fn candidates(&self) -> Vec<HostPort> {
         let known = self.registry.addresses();
         self.ranking.order(&self.bootstrap_servers, &known)
+    }
+
+    /// Lists where a client's connection may find a broker, best first.
+    pub(crate) fn client_candidates(&self) -> Vec<HostPort> {
+        let listener = self.client_listener.as_ref();
+        listener.map_or_else(|| self.candidates(), ClientListener::candidates)
+    }
+
+    /// Returns the ranking of [`ControlPlane::client_candidates`].
+    pub(crate) fn client_ranking(&self) -> &Ranking {
+        let listener = self.client_listener.as_ref();
+        listener.map_or(&self.ranking, |listener| &listener.ranking)
+    }
+
+    /// Returns the cached address at which clients' connections reach a broker.
+    pub(crate) fn client_address(&self, node_id: i32) -> Option<HostPort> {
+        match &self.client_listener {
+            Some(listener) => listener.address(node_id),
+            None => Some(self.registry.node(node_id)?.address.clone()),
+        }
+    }
+
+    /// Returns the cause of a failed refresh, if it affects only the control plane and not the clients.
+    pub(crate) fn degradation_cause(&self, error: &CallError) -> Option<DegradationCause> {
+        match error {
+            CallError::Every(errors) => {
+                let causes = errors
+                    .iter()
+                    .filter_map(|error| self.degradation_cause(error));
+                // A broker that was reached explains more than one that was not.
+                causes.min_by_key(|cause| *cause == DegradationCause::AdminUnreachable)
+            }
+            CallError::Authentication { .. } => Some(DegradationCause::LoginFailed),
+            _ if error.closed_at_metadata().is_some() && self.sasl.load().is_none() => {
+                Some(DegradationCause::NoLogin)
+            }
+            _ => {
+                let serves_clients = matches!(*self.health.lock(), Some(Ok(())));
+                (!self.connects_like_clients && serves_clients && !reached_a_broker(error))
+                    .then_some(DegradationCause::AdminUnreachable)
+            }
+        }
     }
 
     /// Races `attempt`, which must end with a Metadata request, over the candidates. The winner becomes the last good
@@ -147,22 +203,28 @@ impl ControlPlane {
         self.learn_cluster_id(metadata.cluster_id());
         let nodes = metadata.nodes();
         // A broker that has just started may not know any yet.
-        if !nodes.is_empty() && self.registry.learn_nodes(nodes) {
+        if nodes.is_empty() {
+            return;
+        }
+        let ids = nodes.iter().map(|(node_id, _)| *node_id).collect();
+        let has_moved = self.registry.learn_nodes(nodes);
+        if self.live_brokers.replace(ids) || has_moved {
             self.brokers_changed();
         }
     }
 
     /// Reacts to a broker that joined, left or changed its address.
     pub(crate) fn brokers_changed(&self) {
-        self.status.nodes(&self.registry.node_ids());
+        self.status.nodes(&self.live_brokers.ids());
+        self.live_brokers.changed.send_replace(());
         self.health.check_now.notify_one();
     }
 
-    /// Records that a broker served a new connection of the control plane. If the control plane has no credentials of
-    /// its own, the broker would have served any client.
+    /// Records that a broker served a new connection of the control plane. If the control plane has no listener and no
+    /// credentials of its own, the broker would have served any client.
     pub(crate) fn served(&self, address: &HostPort, metadata: &Metadata) {
         self.ranking.confirm(address);
-        if self.shares_certificate && self.sasl.load().is_none() {
+        if self.connects_like_clients && self.sasl.load().is_none() {
             self.anonymous_broker.record(address, metadata);
         }
     }

@@ -45,6 +45,9 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
 
 /// Reads the limit of one broker. The limit becomes unknown if the broker denies the request or does not respond.
 async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
+    if control_plane.status.is_degraded() {
+        return None;
+    }
     let node = control_plane.registry.node(node_id)?;
     let started = Instant::now();
     let deadline = deadline_in(LOOKUP_TIMEOUT);

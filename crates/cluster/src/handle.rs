@@ -5,13 +5,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use sizegate_config::{Config, HostPort};
+use sizegate_config::Config;
 use sizegate_net::Connector;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use crate::atomic_instant::start_clock;
 use crate::control_plane::ControlPlane;
+use crate::degradation::Degradation;
 use crate::lookup_queue::{QUEUE_CAPACITY, Query};
 use crate::node::Node;
 use crate::producer::{Producer, QueuedRecord};
@@ -75,11 +76,27 @@ impl Cluster {
         self.0.control_plane.status.is_reached()
     }
 
+    /// Returns whether the last refresh succeeded.
+    pub fn is_up(&self) -> bool {
+        self.0.control_plane.status.is_up()
+    }
+
+    /// Returns whether the control plane cannot log in, so that lookups fail immediately and only the responses on
+    /// clients' connections describe the cluster. Takes no lock.
+    pub fn is_degraded(&self) -> bool {
+        self.0.control_plane.status.is_degraded()
+    }
+
+    /// Describes the features that are off while [`Cluster::is_degraded`] is true.
+    pub fn degradation(&self) -> Option<Degradation> {
+        self.0.control_plane.status.degradation()
+    }
+
     /// Returns the status of the control plane.
     pub fn status(&self) -> Status {
         let control_plane = &self.0.control_plane;
         control_plane.status.status(
-            control_plane.registry.node_ids().len(),
+            control_plane.live_brokers.ids().len(),
             control_plane.registry.topics_count(),
             control_plane.connector.own().loops(),
         )
@@ -105,23 +122,8 @@ impl Cluster {
         self.0.control_plane.registry.node(node_id)
     }
 
-    /// Returns the address that a cached broker advertises to the proxy.
-    pub fn node_address(&self, node_id: i32) -> Option<HostPort> {
-        let node = self.0.control_plane.registry.node(node_id)?;
-        Some(node.address.clone())
-    }
-
-    /// Records a broker that a response to a client named.
-    pub fn learn_node(&self, node_id: i32, address: HostPort) {
-        let control_plane = &self.0.control_plane;
-        control_plane.health.broker_named_at.set(Instant::now());
-        if control_plane.registry.learn_node(node_id, address) {
-            control_plane.brokers_changed();
-        }
-    }
-
     /// Records a topic that a Metadata response to a client named. Without credentials of its own, the control plane
-    /// has no other way to learn a topic's id.
+    /// has no other way to learn a topic. `id` is nil if the response has no topic ids.
     pub fn learn_topic(&self, name: &str, id: Uuid, is_internal: bool, partitions: i32) {
         let topic = TopicMetadata {
             name,
@@ -129,10 +131,8 @@ impl Cluster {
             is_internal,
             partitions: Some(partitions),
         };
-        self.0
-            .control_plane
-            .registry
-            .record_from_client(&topic, Instant::now());
+        let registry = &self.0.control_plane.registry;
+        registry.record_from_client(&topic, Instant::now(), self.is_degraded());
     }
 
     /// Returns a cached topic.

@@ -3,8 +3,10 @@
 //! A broker is usable if it answers ApiVersions, offers Metadata and, once its id is known, has an address at this
 //! proxy for clients. No login is needed.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::ApiKey;
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
 use tokio::time::{sleep, timeout};
@@ -14,6 +16,7 @@ use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::health_state::HealthError;
 use crate::link::Link;
+use crate::responses::{METADATA_VERSIONS, METADATA_WITH_PERMISSIONS};
 
 /// The interval between checks while a broker is usable.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -59,7 +62,9 @@ impl Cluster {
     /// Returns whether the control plane's last failure dates from an outage that has ended since.
     pub fn is_catching_up(&self) -> bool {
         let control_plane = &self.0.control_plane;
-        !control_plane.status.is_reached()
+        // An outage of the clients' listener says nothing about another listener.
+        control_plane.client_listener.is_none()
+            && !control_plane.status.is_reached()
             && control_plane.health.recovered_at.get() > control_plane.status.failed_at.get()
     }
 
@@ -68,15 +73,20 @@ impl Cluster {
         self.0.control_plane.anonymous_broker.is(address)
     }
 
+    /// Returns whether Metadata can report a client's permissions. This is assumed until a broker has been checked.
+    pub fn reports_permissions(&self) -> bool {
+        !self.0.control_plane.health.hides_permissions.load(Relaxed)
+    }
+
     /// Lists the addresses for a bootstrap connection, best first.
     pub fn bootstrap_candidates(&self) -> Vec<HostPort> {
-        self.0.control_plane.candidates()
+        self.0.control_plane.client_candidates()
     }
 
     /// Records that this address answered a session's ApiVersions, so that the next session tries it first. An early
     /// health check tests whether it also serves Metadata.
     pub fn note_good_address(&self, address: &HostPort) {
-        self.0.control_plane.ranking.prefer(address);
+        self.0.control_plane.client_ranking().prefer(address);
         self.0.control_plane.health.check_now.notify_one();
     }
 
@@ -98,8 +108,9 @@ pub(crate) async fn connect_anonymously(
 impl ControlPlane {
     async fn check_health(&self, connector: &Connector) -> Result<(), HealthError> {
         let text = |errors| CallError::combine(errors).to_string();
-        // If the control plane has credentials, the listener is assumed to require them.
-        let found = if self.sasl.load().is_some() {
+        // If the control plane has credentials or a listener of its own, the clients' listener is assumed to require a
+        // login.
+        let found = if self.sasl.load().is_some() || self.client_listener.is_some() {
             self.find_before_login(connector).await
         } else {
             self.find_anonymously(connector).await
@@ -122,10 +133,17 @@ impl ControlPlane {
     /// Finds a broker that answers ApiVersions. If it is not known to serve Metadata, the control plane logs in to rank
     /// the candidates.
     async fn find_before_login(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
-        let link = race(self.candidates(), |to| connect_anonymously(connector, to)).await?;
+        let link = race(self.client_candidates(), |to| {
+            connect_anonymously(connector, to)
+        })
+        .await?;
         let found = link.peer().clone();
-        self.ranking.prefer(&found);
-        if self.status.is_up() && !self.ranking.is_confirmed(&found) {
+        self.note_versions(&link);
+        self.client_ranking().prefer(&found);
+        if self.client_listener.is_none()
+            && self.status.is_up()
+            && !self.ranking.is_confirmed(&found)
+        {
             // The next refresh reports a failure.
             let _ = self.open_any(deadline_in(CHECK_TIMEOUT)).await;
         }
@@ -138,6 +156,7 @@ impl ControlPlane {
             let deadline = deadline_in(CHECK_TIMEOUT);
             let request = async {
                 let mut link = Link::open(connector, &to, None, deadline).await?;
+                self.note_versions(&link);
                 link.brokers(deadline).await
             };
             let metadata = request.await.inspect_err(|error| {
@@ -166,22 +185,34 @@ impl ControlPlane {
         Ok(found)
     }
 
+    /// Records which requests sizegate may send on clients' connections.
+    fn note_versions(&self, link: &Link) {
+        let (oldest, _) = METADATA_VERSIONS;
+        let offers = |version| link.supports(ApiKey::Metadata, version);
+        let hides_permissions = offers(oldest) && !offers(METADATA_WITH_PERMISSIONS);
+        self.health
+            .hides_permissions
+            .store(hides_permissions, Relaxed);
+    }
+
     /// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list is known.
     fn addressable_brokers(&self) -> Result<Option<Vec<HostPort>>, HealthError> {
         let named_at = self.health.broker_named_at.get();
-        let is_current =
-            self.status.is_up() || named_at.is_some_and(|at| at.elapsed() < BROKER_LIST_TTL);
-        let node_ids = self.registry.node_ids();
-        if !is_current || node_ids.is_empty() {
+        let was_named = named_at.is_some_and(|at| at.elapsed() < BROKER_LIST_TTL);
+        let node_ids = self.live_brokers.ids();
+        if !(was_named || self.status.is_up()) || node_ids.is_empty() {
             return Ok(None);
         }
-        let addressable = node_ids.iter().filter(|id| self.status.has_address(**id));
-        let nodes = addressable.filter_map(|id| self.registry.node(*id));
-        let addresses: Vec<HostPort> = nodes.map(|node| node.address.clone()).collect();
-        if addresses.is_empty() {
+        if !node_ids.iter().any(|id| self.status.has_address(*id)) {
             return Err(HealthError::OutsideNodeIds(node_ids));
         }
-        Ok(Some(addresses))
+        let addressable = node_ids.iter().filter(|id| self.status.has_address(**id));
+        let addresses: Vec<HostPort> = addressable
+            .filter_map(|id| self.client_address(*id))
+            .collect();
+        // A refresh confirms the ids, but not the addresses of another listener.
+        let is_current = was_named || self.client_listener.is_none();
+        Ok((is_current && !addresses.is_empty()).then_some(addresses))
     }
 
     fn record_health(&self, result: Result<(), HealthError>) {

@@ -1,5 +1,6 @@
 //! The result of the broker health checks, and the signal that requests an early check.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
@@ -15,6 +16,8 @@ pub(crate) struct Health {
     pub(crate) broker_named_at: AtomicInstant,
     /// The time at which a check last passed after a failed one.
     pub(crate) recovered_at: AtomicInstant,
+    /// Whether the last broker that was checked is too old to report a client's permissions.
+    pub(crate) hides_permissions: AtomicBool,
     /// Starts the next check early.
     pub(crate) check_now: Notify,
 }

@@ -63,7 +63,8 @@ impl ClusterIdentity {
                 previous_cluster_id = printable(old.as_bytes()),
                 cluster_id = printable(id.as_bytes()),
                 "the cluster id changed: clients now reach a different Kafka cluster. If the cluster was not rebuilt, \
-                 check that all of cluster.bootstrap_servers belong to one cluster (sizegate check --cluster)"
+                 check that all of cluster.bootstrap_servers and cluster.admin.bootstrap_servers belong to one cluster \
+                 (sizegate check --cluster)"
             );
         }
         self.current.store(Some(Arc::new(id.into())));

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::handle::{Cluster, OutdatedTopic};
 use crate::limits::TopicLimit;
 use crate::lookup_queue::{LookupError, Query, Reply};
-use crate::registry::{LookupKey, LookupStatus};
+use crate::registry::{LookupKey, LookupStatus, NEGATIVE_CACHE_TTL};
 use crate::timeouts::LOOKUP_TIMEOUT;
 use crate::topic::Topic;
 
@@ -69,6 +69,21 @@ impl Cluster {
     pub async fn find_node(&self, node_id: i32) -> Option<HostPort> {
         self.find(LookupKey::Node(node_id), None, None).await.ok()?;
         self.node_address(node_id)
+    }
+
+    /// Requests Metadata unless the broker is cached. Returns whether it is now known if the broker exists. Takes at
+    /// most [`LOOKUP_TIMEOUT`].
+    pub async fn look_up_node(&self, node_id: i32) -> bool {
+        let found = self.find(LookupKey::Node(node_id), None, None).await;
+        found.is_ok()
+    }
+
+    /// Reads the broker list, unless it was read within the last second. Returns whether a broker answered. Takes at
+    /// most [`LOOKUP_TIMEOUT`].
+    pub async fn refresh_nodes(&self) -> bool {
+        let since = Some(since(NEGATIVE_CACHE_TTL));
+        let found = self.find(LookupKey::Node(NO_NODE), None, since).await;
+        found.is_ok()
     }
 
     /// Returns a topic, requesting its metadata and limits if it is not cached. Concurrent callers share a request, and
@@ -257,6 +272,10 @@ impl Cluster {
     }
 
     async fn ask<T>(&self, ask: impl FnOnce(Reply<T>) -> Query) -> Result<T, LookupError> {
+        // Every lookup would wait for another failed login. The refresh finds out when logins succeed again.
+        if self.is_degraded() {
+            return Err(LookupError::Unreachable);
+        }
         let (reply, response) = oneshot::channel();
         let exchange = async {
             self.0.queries.send(ask(reply)).await.ok()?;

@@ -1,6 +1,6 @@
 //! Periodically refreshes all topics and their limits.
 //!
-//! Invariant: a failed refresh removes nothing. Cached values stay and grow older.
+//! Invariant: a failed refresh removes nothing that an earlier one has read. Cached values stay and grow older.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,7 +50,11 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
                     .saturating_sub(started.elapsed())
             }
             Err(error) => {
-                control_plane.status.failed(&error);
+                let cause = control_plane.degradation_cause(&error);
+                control_plane.status.failed(&error, cause);
+                if cause.is_some() {
+                    control_plane.registry.remove_expired_client_topics(started);
+                }
                 if let Some(failed) = link.take() {
                     control_plane.ranking.demote(failed.peer());
                 }

@@ -1,8 +1,8 @@
 //! A producer for sizegate's own records. It runs on the control plane's thread and uses its credentials.
 //!
 //! Each record is acknowledged by all in-sync replicas (`acks=all`) and stored once, in the order in which it was
-//! offered to its partition (idempotence, KIP-98). Each topic and each of its partitions has a task, and each task has
-//! at most one request in flight.
+//! offered to its partition (idempotence, KIP-98, where the broker supports it). Each topic and each of its partitions has
+//! a task, and each task has at most one request in flight.
 //!
 //! Invariant: a writer never waits for buffer space. A record that does not fit is refused immediately. Every accepted
 //! record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus one request after it was offered.

@@ -19,7 +19,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, TopicName,
+    ApiKey, BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::batch::StoredBatch;
 pub use self::error::ReadError;
-use self::response::{FETCH_VERSION, FetchedPartition};
+use self::response::{FETCH_VERSIONS, FetchedPartition};
 use crate::call_error::CallError;
 use crate::connection::ResponseSize;
 use crate::control_plane::ControlPlane;
@@ -253,15 +253,13 @@ impl TopicReader {
         };
         self.call_leader(partition, Some(offset), async |link| {
             let deadline = deadline_in(REQUEST_TIMEOUT);
-            let fetched = link
-                .fetch(
-                    &request,
-                    FETCH_VERSION,
-                    size,
-                    FetchedPartition::read,
-                    deadline,
-                )
-                .await?;
+            // Without a common version, the link reports the error.
+            let version = FETCH_VERSIONS
+                .rev()
+                .find(|version| link.supports(ApiKey::Fetch, *version));
+            let version = version.unwrap_or(*FETCH_VERSIONS.end());
+            let parse = |body: &_| FetchedPartition::read(body, version);
+            let fetched = link.fetch(&request, version, size, parse, deadline).await?;
             Ok(match fetched.error_code {
                 0 => Ok(fetched),
                 code => Err(code),

@@ -174,11 +174,18 @@ impl Registry {
     }
 
     /// Records a topic that a response to a client named at `at`. That broker may be behind, so the results of the
-    /// control plane's own requests take precedence.
-    pub(crate) fn record_from_client(&self, metadata: &TopicMetadata<'_>, at: Instant) {
+    /// control plane's own requests take precedence, unless it cannot send any (`is_degraded`).
+    pub(crate) fn record_from_client(
+        &self,
+        metadata: &TopicMetadata<'_>,
+        at: Instant,
+        is_degraded: bool,
+    ) {
         match self.topic(metadata.name) {
-            Some(known) if known.id == metadata.id => known.mark_seen(at, metadata.partitions),
-            Some(known) if !known.is_from_clients() => {}
+            Some(known) if known.id == metadata.id || metadata.id.is_nil() => {
+                known.mark_seen(at, metadata.partitions)
+            }
+            Some(known) if !known.is_from_clients() && !is_degraded => {}
             _ => self.record(metadata, at).set_from_clients(true),
         }
     }
@@ -193,7 +200,7 @@ impl Registry {
                 known.mark_seen(at, metadata.partitions);
                 return known;
             }
-            if known.seen_at().is_some_and(|seen| seen > at) {
+            if !known.id.is_nil() && known.seen_at().is_some_and(|seen| seen > at) {
                 return known;
             }
         }
@@ -251,6 +258,13 @@ impl Registry {
                 self.topics_changed.notify_one();
             }
         }
+    }
+
+    /// Removes the topics that only responses to clients have named, and none of them recently.
+    pub(crate) fn remove_expired_client_topics(&self, now: Instant) {
+        let mut expired = self.unlisted(now);
+        expired.retain(|topic| topic.is_from_clients());
+        self.remove_unlisted(&expired, now);
     }
 
     /// Retires every topic and broker, because they belong to another cluster. Addresses stay until Metadata names

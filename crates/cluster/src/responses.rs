@@ -14,9 +14,15 @@ use uuid::Uuid;
 
 use crate::registry::TopicMetadata;
 
-/// The supported Metadata versions. v10 adds topic ids (Kafka 2.8), v12 adds lookups by id, and v13 is the newest in
-/// Kafka 4.4.
-pub(crate) const METADATA_VERSIONS: (i16, i16) = (10, 13);
+/// The supported Metadata versions. v4 is the oldest that cannot create topics (Kafka 0.11), v10 adds topic ids, v12
+/// adds lookups by id, and v13 is the newest in Kafka 4.4.
+pub(crate) const METADATA_VERSIONS: (i16, i16) = (4, 13);
+
+/// The first flexible version of Metadata.
+const METADATA_FLEXIBLE: i16 = 9;
+
+/// The first version that reports the principal's permissions (KIP-430).
+pub(crate) const METADATA_WITH_PERMISSIONS: i16 = 8;
 
 /// The first version that can request a topic by its id alone.
 pub(crate) const METADATA_BY_ID: i16 = 12;
@@ -71,19 +77,21 @@ pub(crate) struct MetadataTopic<'a> {
     pub(crate) error_code: i16,
     /// The name, or `None` if the topic was requested by id and its name is unknown or hidden.
     pub(crate) name: Option<&'a str>,
+    /// The id, or nil before version 10.
     pub(crate) id: Uuid,
     pub(crate) is_internal: bool,
     pub(crate) partitions: i32,
     /// The bytes from the first partition onward.
     partition_bytes: &'a [u8],
+    version: i16,
 }
 
 impl<'a> MetadataTopic<'a> {
     /// Returns each partition with the id of its leader, which is negative if there is none.
     pub(crate) fn leaders(&self) -> impl Iterator<Item = (i32, i32)> + use<'a> {
-        let mut r = Reader::new(self.partition_bytes);
+        let (mut r, version) = (Reader::new(self.partition_bytes), self.version);
         // The partitions have already been validated.
-        (0..self.partitions).map_while(move |_| read_partition(&mut r).ok())
+        (0..self.partitions).map_while(move |_| read_partition(&mut r, version).ok())
     }
 
     /// Returns the topic if the entry shows that it exists. Errors of its partitions, such as a missing leader, are
@@ -156,7 +164,7 @@ impl Metadata {
     }
 }
 
-/// Parses a Metadata response of versions 10 to 13. Returns its top-level error code (v13), or 0.
+/// Parses a Metadata response of versions 4 to 13. Returns its top-level error code (v13), or 0.
 fn read_metadata(
     body: &[u8],
     version: i16,
@@ -171,13 +179,14 @@ fn read_metadata(
         ));
     }
     let r = &mut Reader::new(body);
+    let flexible = version >= METADATA_FLEXIBLE;
     r.int32("throttle_time_ms")?;
-    for _ in 0..r.count(true, "brokers")?.unwrap_or(0) {
+    for _ in 0..r.count(flexible, "brokers")?.unwrap_or(0) {
         let id = r.int32("node_id")?;
-        let host = text(r, "host")?.unwrap_or_default();
+        let host = text(r, flexible, "host")?.unwrap_or_default();
         let port = r.int32("port")?;
-        r.string(true, "rack")?;
-        r.skip_tags("broker")?;
+        r.string(flexible, "rack")?;
+        skip_tags(r, flexible, "broker")?;
         let port = u16::try_from(port)
             .map_err(|_| Malformed::new("port", MalformedReason::InvalidValue))?;
         node(
@@ -188,12 +197,12 @@ fn read_metadata(
             },
         );
     }
-    cluster_id(text(r, "cluster_id")?);
+    cluster_id(text(r, flexible, "cluster_id")?);
     r.int32("controller_id")?;
-    for _ in 0..r.count(true, "topics")?.unwrap_or(0) {
-        topic(read_topic(r)?);
+    for _ in 0..r.count(flexible, "topics")?.unwrap_or(0) {
+        topic(read_topic(r, version)?);
     }
-    if version == 10 {
+    if (METADATA_WITH_PERMISSIONS..=10).contains(&version) {
         r.int32("cluster_authorized_operations")?;
     }
     let error_code = if version >= 13 {
@@ -201,22 +210,28 @@ fn read_metadata(
     } else {
         0
     };
-    r.skip_tags("metadata")?;
+    skip_tags(r, flexible, "metadata")?;
     Ok(error_code)
 }
 
-fn read_topic<'a>(r: &mut Reader<'a>) -> Result<MetadataTopic<'a>, Malformed> {
+fn read_topic<'a>(r: &mut Reader<'a>, version: i16) -> Result<MetadataTopic<'a>, Malformed> {
+    let flexible = version >= METADATA_FLEXIBLE;
     let error_code = r.int16("error_code")?;
-    let name = text(r, "name")?;
-    let id = Uuid::from_bytes(r.array("topic_id")?);
+    let name = text(r, flexible, "name")?;
+    let id = match version {
+        10.. => Uuid::from_bytes(r.array("topic_id")?),
+        _ => Uuid::nil(),
+    };
     let is_internal = r.int8("is_internal")? != 0;
-    let partitions = r.count(true, "partitions")?.unwrap_or(0);
+    let partitions = r.count(flexible, "partitions")?.unwrap_or(0);
     let partition_bytes = r.rest();
     for _ in 0..partitions {
-        read_partition(r)?;
+        read_partition(r, version)?;
     }
-    r.int32("topic_authorized_operations")?;
-    r.skip_tags("topic")?;
+    if version >= METADATA_WITH_PERMISSIONS {
+        r.int32("topic_authorized_operations")?;
+    }
+    skip_tags(r, flexible, "topic")?;
     Ok(MetadataTopic {
         error_code,
         name,
@@ -225,24 +240,40 @@ fn read_topic<'a>(r: &mut Reader<'a>) -> Result<MetadataTopic<'a>, Malformed> {
         partitions: i32::try_from(partitions)
             .map_err(|_| Malformed::new("partitions", MalformedReason::ImpossibleCount))?,
         partition_bytes,
+        version,
     })
 }
 
 /// Parses a partition and returns its index and the id of its leader.
-fn read_partition(r: &mut Reader<'_>) -> Result<(i32, i32), Malformed> {
+fn read_partition(r: &mut Reader<'_>, version: i16) -> Result<(i32, i32), Malformed> {
+    let flexible = version >= METADATA_FLEXIBLE;
     r.int16("error_code")?;
     let partition = (r.int32("partition_index")?, r.int32("leader_id")?);
-    r.int32("leader_epoch")?;
-    for replicas in ["replica_nodes", "isr_nodes", "offline_replicas"] {
-        let count = r.count(true, replicas)?.unwrap_or(0);
+    if version >= 7 {
+        r.int32("leader_epoch")?;
+    }
+    let offline = (version >= 5).then_some("offline_replicas");
+    for replicas in ["replica_nodes", "isr_nodes"].into_iter().chain(offline) {
+        let count = r.count(flexible, replicas)?.unwrap_or(0);
         r.take(count.saturating_mul(4), replicas)?;
     }
-    r.skip_tags("partition")?;
+    skip_tags(r, flexible, "partition")?;
     Ok(partition)
 }
 
-fn text<'a>(r: &mut Reader<'a>, field: &'static str) -> Result<Option<&'a str>, Malformed> {
-    match r.string(true, field)? {
+fn skip_tags(r: &mut Reader<'_>, flexible: bool, field: &'static str) -> Result<(), Malformed> {
+    if flexible {
+        r.skip_tags(field)?;
+    }
+    Ok(())
+}
+
+fn text<'a>(
+    r: &mut Reader<'a>,
+    flexible: bool,
+    field: &'static str,
+) -> Result<Option<&'a str>, Malformed> {
+    match r.string(flexible, field)? {
         None => Ok(None),
         Some(bytes) => std::str::from_utf8(bytes)
             .map(Some)

@@ -68,7 +68,8 @@ const SHAPES: &[Shape] = &[
     },
     Shape {
         api: ApiKey::DescribeConfigs,
-        versions: (1, 4),
+        // A response of version 0 is upgraded to version 1 before it is validated.
+        versions: (0, 4),
         first_flexible: 4,
         fields: &[
             field("throttle_time_ms", FieldType::Fixed(4)),
@@ -209,10 +210,10 @@ const SHAPES: &[Shape] = &[
     },
     Shape {
         api: ApiKey::ListOffsets,
-        versions: (4, 6),
+        versions: (1, 6),
         first_flexible: 6,
         fields: &[
-            field("throttle_time_ms", FieldType::Fixed(4)),
+            since(2, "throttle_time_ms", FieldType::Fixed(4)),
             field(
                 "topics",
                 FieldType::Array(&[
@@ -224,7 +225,7 @@ const SHAPES: &[Shape] = &[
                             field("error_code", FieldType::Fixed(2)),
                             field("timestamp", FieldType::Fixed(8)),
                             field("offset", FieldType::Fixed(8)),
-                            field("leader_epoch", FieldType::Fixed(4)),
+                            since(4, "leader_epoch", FieldType::Fixed(4)),
                         ]),
                     ),
                 ]),

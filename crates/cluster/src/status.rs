@@ -15,6 +15,7 @@ use sizegate_policy::findings::{AclResource, Commands};
 
 use crate::atomic_instant::AtomicInstant;
 use crate::call_error::CallError;
+use crate::degradation::{Degradation, DegradationCause, DisabledFeature, dependent_features};
 use crate::registry::LookupKey;
 
 /// A snapshot of the control plane's status.
@@ -78,6 +79,9 @@ impl fmt::Display for OwnNode {
 #[derive(Debug)]
 pub(crate) struct StatusTracker {
     is_reached: AtomicBool,
+    is_degraded: AtomicBool,
+    /// The features that are off while the proxy is degraded.
+    dependent_features: Vec<DisabledFeature>,
     refreshed_at: AtomicInstant,
     pub(crate) failed_at: AtomicInstant,
     logged: Mutex<LastLogged>,
@@ -92,6 +96,10 @@ pub(crate) struct StatusTracker {
 struct LastLogged {
     error: Option<(&'static str, String)>,
     was_up: bool,
+    /// The cause of the last failed refresh, if it degrades the proxy.
+    cause: Option<DegradationCause>,
+    /// Whether the features that are off have been logged since the last successful refresh.
+    has_listed_features: bool,
     /// The message about a missing DescribeConfigs permission.
     forbidden: Option<String>,
     /// The last topic that lacked the Describe permission.
@@ -117,10 +125,13 @@ impl StatusTracker {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             is_reached: AtomicBool::new(false),
+            is_degraded: AtomicBool::new(false),
+            dependent_features: dependent_features(config),
             refreshed_at: AtomicInstant::default(),
             failed_at: AtomicInstant::default(),
             logged: Mutex::default(),
             node_ids: match &config.listener.advertise {
+                _ if config.listener.derives_ports => None,
                 Advertise::NodePorts { node_ids, .. } => Some(node_ids.iter().copied().collect()),
                 Advertise::Sni { .. } => None,
             },
@@ -130,6 +141,17 @@ impl StatusTracker {
 
     pub(crate) fn is_reached(&self) -> bool {
         self.is_reached.load(Relaxed)
+    }
+
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.is_degraded.load(Relaxed)
+    }
+
+    pub(crate) fn degradation(&self) -> Option<Degradation> {
+        Some(Degradation::new(
+            self.lock().cause?,
+            &self.dependent_features,
+        ))
     }
 
     /// Returns whether the last refresh succeeded.
@@ -163,10 +185,14 @@ impl StatusTracker {
             tracing::info!(target: "sizegate::cluster::status", "control plane is up: topics and limits are read from Kafka");
         }
         logged.was_up = true;
+        (logged.cause, logged.has_listed_features) = (None, false);
+        self.is_degraded.store(false, Relaxed);
         is_first
     }
 
-    pub(crate) fn failed(&self, error: &CallError) {
+    /// Records a failed refresh. `cause` is set if clients are not affected.
+    pub(crate) fn failed(&self, error: &CallError, cause: Option<DegradationCause>) {
+        self.is_degraded.store(cause.is_some(), Relaxed);
         self.is_reached.store(reached_a_broker(error), Relaxed);
         self.failed_at.set(Instant::now());
         let text = error.to_string();
@@ -187,6 +213,12 @@ impl StatusTracker {
         }
         logged.error = Some((error.label(), text));
         logged.was_up = false;
+        logged.cause = cause;
+        if let Some(cause) = cause.filter(|_| !logged.has_listed_features) {
+            let degradation = Degradation::new(cause, &self.dependent_features);
+            tracing::warn!(target: "sizegate::cluster::status", "{degradation}");
+            logged.has_listed_features = true;
+        }
     }
 
     /// Records after a refresh that the configs of `forbidden` out of `topics` topics may not be read. Also forgets the
@@ -301,7 +333,7 @@ impl StatusTracker {
 
 /// Returns whether the error shows that a broker was reached. ApiVersions is answered before authentication, so any
 /// later failure comes from a broker. A cluster for which sizegate has no credentials therefore counts as reached.
-fn reached_a_broker(error: &CallError) -> bool {
+pub(crate) fn reached_a_broker(error: &CallError) -> bool {
     match error {
         CallError::Connect(_) => false,
         CallError::Io { api, .. }

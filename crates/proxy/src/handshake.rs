@@ -6,3 +6,4 @@ pub(crate) mod api_versions;
 pub(crate) mod login;
 pub(crate) mod metadata;
 pub(crate) mod sasl;
+pub(crate) mod topic_lookup;

@@ -5,11 +5,12 @@
 //! its counters have been evicted.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use sizegate_policy::{ClientRules, LearnedBatchLimit, Policy, TopicPolicy};
 use sizegate_protocol::count::{Count as _, total};
@@ -28,6 +29,9 @@ const MAX_TOPICS: usize = 4096;
 /// The maximum number of names unknown to the control plane that stay cached between requests. Any client can invent
 /// names; one that uses more has them resolved again for each request.
 const MAX_UNKNOWN_TOPICS: usize = 256;
+
+/// The maximum number of unknown topic ids that wait for a lookup on the connection. The rest are noted again later.
+const MAX_UNKNOWN_IDS: usize = 256;
 
 /// The approximate overhead of one map entry, including the key and the allocator's bookkeeping.
 const ENTRY_BYTES: usize = 160;
@@ -250,6 +254,10 @@ pub(crate) struct TopicCache {
     bytes: usize,
     /// The number of entries in `by_name` that the control plane does not know.
     unknown: usize,
+    /// The ids that could not be resolved while the control plane could not look them up.
+    unknown_ids: BTreeSet<Uuid>,
+    /// The time at which `unknown_ids` was last taken.
+    unknown_ids_taken_at: Option<Instant>,
 }
 
 impl TopicCache {
@@ -299,6 +307,16 @@ impl TopicCache {
     /// Returns the approximate memory in use.
     pub(crate) const fn remembered_bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Takes the ids that must be looked up on this connection. Returns none within `interval` of the last ones.
+    pub(crate) fn take_unknown_ids(&mut self, now: Instant, interval: Duration) -> Vec<Uuid> {
+        let is_recent = |at| now.saturating_duration_since(at) < interval;
+        if self.unknown_ids.is_empty() || self.unknown_ids_taken_at.is_some_and(is_recent) {
+            return Vec::new();
+        }
+        self.unknown_ids_taken_at = Some(now);
+        std::mem::take(&mut self.unknown_ids).into_iter().collect()
     }
 
     /// Removes every topic.
@@ -388,6 +406,9 @@ impl TopicCache {
         let uuid = Uuid::from_bytes(id);
         let Some(known) = shared.cluster.topic_by_id(uuid) else {
             self.by_id.remove(&id);
+            if shared.cluster.is_degraded() && self.unknown_ids.len() < MAX_UNKNOWN_IDS {
+                self.unknown_ids.insert(uuid);
+            }
             return Resolved::UnknownId(uuid);
         };
         let handle = self.handle(shared, &Arc::clone(&known.name), Some(known));

@@ -48,6 +48,12 @@ export function attention(state) {
     add("over", el("strong", {}, "The control plane cannot read topics and limits. "),
       plane.error ? prose(`${plane.error}. `) : "", "Rules still apply, and the brokers enforce topic limits.");
   }
+  if (status.degraded) {
+    const { features_off: features, remedy } = status.degraded;
+    add("near", el("strong", {}, "These features are off without a control-plane login. "),
+      prose(`Rules, offloading and redeeming still work. To turn the features on, ${remedy}.`),
+      el("ul", { class: "fixes" }, features.map(({ name, effect }) => el("li", {}, el("code", {}, name), ": ", prose(effect)))));
+  }
   if (reload?.error) {
     add("over", el("strong", {}, "The configuration reload failed"),
       ` at ${clock(reload.at)}. The last valid configuration remains in effect.`, el("pre", {}, prose(reload.error)));

@@ -30,8 +30,11 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         let comparison = Comparison::new(config, &facts)?;
         let mut access = cluster.survey_access().await;
         // Otherwise the survey has already connected as clients do.
-        if config.control_plane_tls.is_some() {
+        if config.control_plane_tls.is_some() || config.control_plane() != config.cluster {
             let connector = Connector::new(&config.cluster).map_err(|error| error.to_string())?;
+            access
+                .cluster_ids
+                .extend(cluster.client_cluster_ids(&connector).await);
             access.client_connection_error = cluster.client_connection_error(connector).await;
         }
         let mut findings = find_with_access(&comparison, &access);

@@ -19,6 +19,13 @@ pub(super) struct ProducerIdentity {
 }
 
 impl ProducerIdentity {
+    /// The identity of a producer that is not idempotent.
+    pub(super) const NONE: Self = Self {
+        producer_id: -1,
+        producer_epoch: -1,
+        sequence: -1,
+    };
+
     /// Advances the sequence by `records`, wrapping to 0 after `i32::MAX` (`DefaultRecordBatch.incrementSequence`).
     pub(super) const fn advance(&mut self, records: i32) {
         self.sequence = self.sequence.wrapping_add(records) & i32::MAX;

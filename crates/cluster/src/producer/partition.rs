@@ -2,7 +2,8 @@
 //! acknowledged or expires.
 //!
 //! Invariant: a retry sends the same records with the same sequence number, so the broker stores them once. After a
-//! batch whose outcome is unknown, its producer id is not used again.
+//! batch whose outcome is unknown, its producer id is not used again. A broker that assigns no producer ids may store a
+//! retried batch twice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    InitProducerIdRequest, ProduceRequest, ProduceResponse, ProducerId, TopicName,
+    ApiKey, InitProducerIdRequest, ProduceRequest, ProduceResponse, ProducerId, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use sizegate_net::deadline_in;
@@ -222,6 +223,9 @@ impl PartitionWriter {
         let Some(link) = &mut self.link else {
             return Err(retriable("no connection", false));
         };
+        if !link.supports(ApiKey::InitProducerId, 0) {
+            return Ok(ProducerIdentity::NONE);
+        }
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX)
@@ -240,6 +244,9 @@ impl PartitionWriter {
                 producer_epoch: response.producer_epoch,
                 sequence: 0,
             })),
+            Some(_) if response.error_code == code::UNSUPPORTED_VERSION => {
+                Ok(ProducerIdentity::NONE)
+            }
             Some(error) if response.error_code == code::CLUSTER_AUTHORIZATION_FAILED => {
                 Err(AttemptError::Permanent(format!(
                     "no producer id: {error}; is Write on {} missing?",

@@ -1,6 +1,7 @@
 //! Extracts the batches from the response to a single-partition Fetch, without copying the records.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, BatchPrefix, prefix};
@@ -9,8 +10,8 @@ use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 
 use super::batch::StoredBatch;
 
-/// The latest version that identifies topics by name rather than by id (Kafka 2.7).
-pub(crate) const FETCH_VERSION: i16 = 12;
+/// The versions that return record batches as they are stored (Kafka 0.11) and identify topics by name.
+pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 
 /// The result of fetching one partition.
 #[derive(Debug)]
@@ -21,9 +22,9 @@ pub(crate) struct FetchedPartition {
 }
 
 impl FetchedPartition {
-    /// Parses the body of a single-partition response in [`FETCH_VERSION`].
-    pub(crate) fn read(body: &Bytes) -> Result<Self, Malformed> {
-        let layout = FetchResponseLayout::read_body(&mut Reader::new(body), FETCH_VERSION)?;
+    /// Parses the body of a single-partition response.
+    pub(crate) fn read(body: &Bytes, version: i16) -> Result<Self, Malformed> {
+        let layout = FetchResponseLayout::read_body(&mut Reader::new(body), version)?;
         let Some(topic) = layout.topics.first() else {
             return Ok(Self {
                 error_code: layout.error_code,
@@ -133,9 +134,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_are_no_surprise(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_are_no_surprise(bytes in prop::collection::vec(any::<u8>(), 0..300), version in FETCH_VERSIONS) {
             let body = Bytes::from(bytes);
-            if let Ok(fetched) = FetchedPartition::read(&body) {
+            if let Ok(fetched) = FetchedPartition::read(&body, version) {
                 let _ = fetched.batches(0);
             }
             let _ = FetchedPartition { error_code: 0, records: body }.batches(0);

@@ -1,5 +1,6 @@
 //! Writes the Metadata requests that sizegate sends on a client's broker connection, and reads their responses. They
-//! show whether the broker has accepted the client's login, and which topics the client may write to.
+//! show whether the broker has accepted the client's login, which topics the client may write to, and the names of
+//! topic ids.
 //!
 //! Source: MetadataRequest.json and MetadataResponse.json of Apache Kafka; KIP-430 for authorized operations.
 
@@ -10,6 +11,8 @@ use crate::error_code::TOPIC_AUTHORIZATION_FAILED;
 const LOGIN_VERSION: i16 = 4;
 /// The oldest version with authorized operations (Kafka 2.3).
 const PERMISSIONS_VERSION: i16 = 8;
+/// The oldest version that looks up topics by id. It is as old as the first Fetch version with ids (Kafka 3.1).
+const BY_ID_VERSION: i16 = 12;
 
 /// Responses are matched by order, so any value will do.
 const CORRELATION_ID: i32 = 0x5347;
@@ -49,11 +52,32 @@ pub fn request(topics: &[&str]) -> (FrameHead, Vec<u8>) {
     } else {
         PERMISSIONS_VERSION
     };
-    let mut w = Writer::frame(64);
-    w.int16(api::METADATA);
-    w.int16(version);
-    w.int32(CORRELATION_ID);
-    w.string(false, Some(CLIENT_ID));
+    request_by_name(topics, version)
+}
+
+/// Builds a probe for a broker that cannot report permissions. It shows only whether the client may describe `topics`.
+pub fn request_without_permissions(topics: &[&str]) -> (FrameHead, Vec<u8>) {
+    request_by_name(topics, LOGIN_VERSION)
+}
+
+/// Builds a probe that asks for the topics with these ids. [`read_result`] does not read its response.
+pub fn request_by_id(ids: impl ExactSizeIterator<Item = [u8; 16]>) -> (FrameHead, Vec<u8>) {
+    let mut w = begin(BY_ID_VERSION);
+    // The header's tagged fields.
+    w.unsigned_varint(0);
+    w.count(true, ids.len());
+    for id in ids {
+        w.raw(&id);
+        w.string(true, None);
+        w.unsigned_varint(0);
+    }
+    // allow_auto_topic_creation, include_topic_authorized_operations, tagged fields
+    w.raw(&[0, 0, 0]);
+    finish(w, BY_ID_VERSION)
+}
+
+fn request_by_name(topics: &[&str], version: i16) -> (FrameHead, Vec<u8>) {
+    let mut w = begin(version);
     w.count(false, topics.len());
     for topic in topics {
         w.string(false, Some(topic.as_bytes()));
@@ -64,6 +88,19 @@ pub fn request(topics: &[&str]) -> (FrameHead, Vec<u8>) {
         // include_cluster_authorized_operations, include_topic_authorized_operations
         w.raw(&[0, 1]);
     }
+    finish(w, version)
+}
+
+fn begin(version: i16) -> Writer {
+    let mut w = Writer::frame(64);
+    w.int16(api::METADATA);
+    w.int16(version);
+    w.int32(CORRELATION_ID);
+    w.string(false, Some(CLIENT_ID));
+    w
+}
+
+fn finish(w: Writer, version: i16) -> (FrameHead, Vec<u8>) {
     let frame = w.into_frame();
     let head = FrameHead {
         request_bytes: u32::try_from(frame.len().saturating_sub(api::PREFIX_BYTES))
@@ -90,10 +127,8 @@ pub fn read_result(frame: &[u8], version: i16) -> Result<ProbeResult<'_>, Malfor
     r.string(false, "cluster_id")?;
     r.int32("controller_id")?;
     let mut topics = Vec::new();
-    if version >= PERMISSIONS_VERSION {
-        for _ in 0..r.count(false, "topics")?.unwrap_or(0) {
-            topics.push(read_topic(r)?);
-        }
+    for _ in 0..r.count(false, "topics")?.unwrap_or(0) {
+        topics.push(read_topic(r, version >= PERMISSIONS_VERSION)?);
     }
     Ok(ProbeResult {
         is_served: brokers > 0,
@@ -101,19 +136,31 @@ pub fn read_result(frame: &[u8], version: i16) -> Result<ProbeResult<'_>, Malfor
     })
 }
 
-fn read_topic<'a>(r: &mut Reader<'a>) -> Result<(&'a [u8], WriteAccess), Malformed> {
+/// Reads a topic in [`PERMISSIONS_VERSION`] if `has_permissions` is true, and otherwise in [`LOGIN_VERSION`].
+fn read_topic<'a>(
+    r: &mut Reader<'a>,
+    has_permissions: bool,
+) -> Result<(&'a [u8], WriteAccess), Malformed> {
     let error_code = r.int16("error_code")?;
     let name = r.string(false, "name")?.unwrap_or_default();
     r.int8("is_internal")?;
     for _ in 0..r.count(false, "partitions")?.unwrap_or(0) {
-        // error_code, partition_index, leader_id, leader_epoch
-        r.take(2 + 4 + 4 + 4, "partition")?;
-        for field in ["replica_nodes", "isr_nodes", "offline_replicas"] {
+        // error_code, partition_index, leader_id
+        r.take(2 + 4 + 4, "partition")?;
+        if has_permissions {
+            r.int32("leader_epoch")?;
+        }
+        let offline = has_permissions.then_some("offline_replicas");
+        for field in ["replica_nodes", "isr_nodes"].into_iter().chain(offline) {
             let nodes = r.count(false, field)?.unwrap_or(0);
             r.take(nodes.saturating_mul(4), field)?;
         }
     }
-    let access = match (error_code, r.int32("topic_authorized_operations")?) {
+    let operations = match has_permissions {
+        true => r.int32("topic_authorized_operations")?,
+        false => NOT_REPORTED,
+    };
+    let access = match (error_code, operations) {
         (TOPIC_AUTHORIZATION_FAILED, _) => WriteAccess::Denied,
         // A topic that is listed has at least Describe, so an empty set was not filled in.
         (_, NOT_REPORTED | 0) => WriteAccess::Unknown,
@@ -157,6 +204,39 @@ mod tests {
             );
             assert_eq!(decoded.topics.unwrap().len(), topics.len());
         }
+    }
+
+    #[test]
+    fn a_probe_by_id_names_only_its_ids_and_creates_no_topic() {
+        let (head, frame) = request_by_id([[1; 16], [2; 16]].into_iter());
+        assert_eq!(FrameHead::read(&frame), Ok(head));
+        let mut body = Bytes::from(frame).split_off(4);
+        RequestHeader::decode(&mut body, 2).unwrap();
+        let decoded = MetadataRequest::decode(&mut body, head.api_version).unwrap();
+        assert!(body.is_empty() && !decoded.allow_auto_topic_creation);
+        let topics = decoded.topics.unwrap().into_iter();
+        let topics: Vec<_> = topics
+            .map(|topic| (topic.topic_id.into_bytes(), topic.name))
+            .collect();
+        assert_eq!(topics, [([1; 16], None), ([2; 16], None)]);
+    }
+
+    #[test]
+    fn a_broker_without_permissions_denies_only_hidden_topics() {
+        let (head, _) = request_without_permissions(&["orders"]);
+        let topic = |error_code| {
+            MetadataResponseTopic::default()
+                .with_name(Some(TopicName(StrBytes::from_static_str("orders"))))
+                .with_error_code(error_code)
+                .with_partitions(vec![
+                    MetadataResponsePartition::default().with_isr_nodes(vec![BrokerId(1)]),
+                ])
+        };
+        let response = MetadataResponse::default().with_topics(vec![topic(0), topic(29)]);
+        let frame = encoded(&response, head.api_version);
+        let answer = read_result(&frame, head.api_version).unwrap();
+        let access: Vec<_> = answer.topics.iter().map(|(_, access)| *access).collect();
+        assert_eq!(access, [WriteAccess::Unknown, WriteAccess::Denied]);
     }
 
     #[test]

@@ -30,6 +30,8 @@ pub(super) struct Connected {
     pub sent_bytes: usize,
     /// The first bytes of the response.
     pub received: Bytes,
+    /// Whether this broker was chosen only because the address of the client's own is unknown.
+    pub is_substitute: bool,
 }
 
 impl Connected {
@@ -40,6 +42,7 @@ impl Connected {
             address,
             sent_bytes: 0,
             received: Bytes::new(),
+            is_substitute: false,
         }
     }
 }
@@ -122,6 +125,7 @@ async fn attempt(
         address: to,
         sent_bytes: frame.len(),
         received: received.freeze(),
+        is_substitute: false,
     };
     if is_answer {
         Ok(connected)

@@ -12,7 +12,7 @@ use super::outbound::Outbound;
 use crate::configs::{self, ConfigsHandler};
 use crate::fetch::{FetchHandler, ResponseStream, Rewrite};
 use crate::handshake::sasl::{self, SaslHandler};
-use crate::handshake::{api_versions, login};
+use crate::handshake::{api_versions, login, metadata};
 use crate::pipeline::{Close, Context, Flow, Probe, Request};
 use crate::produce::ProduceHandler;
 
@@ -276,10 +276,17 @@ impl Handlers {
         purpose: Probe,
         ctx: &mut Context,
     ) -> Result<(), Malformed> {
-        let answer = probe::read_result(frame, version)?;
+        metadata::learn(frame, version, &ctx.shared.cluster)?;
         match purpose {
-            Probe::Login => login::on_probe_response(answer.is_served, ctx),
+            Probe::Login => {
+                login::on_probe_response(probe::read_result(frame, version)?.is_served, ctx)
+            }
+            Probe::Topics(waiter) => {
+                // A consumer does not wait for the answer.
+                let _ = waiter.send(());
+            }
             Probe::WriteAccess(waiter) => {
+                let answer = probe::read_result(frame, version)?;
                 // The request may have timed out.
                 let _ = waiter.send(self.produce.on_write_access(&answer.topics));
             }

@@ -5,6 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::probe;
+use uuid::Uuid;
 
 use super::in_flight::{Awaited, Expected, InFlight};
 use super::write_queue::WriteQueue;
@@ -16,6 +17,8 @@ use crate::pipeline::{Outbox, Probe};
 pub(super) struct Outbound {
     pub to_broker: WriteQueue,
     pub in_flight: InFlight,
+    /// Whether the broker is too old for a probe that asks for permissions.
+    pub hides_permissions: bool,
 }
 
 impl Outbound {
@@ -23,6 +26,11 @@ impl Outbound {
     #[inline]
     pub(super) fn expect(&mut self, head: &FrameHead, since: Instant, awaited: Awaited) {
         self.in_flight.push(Expected::new(head, since, awaited));
+    }
+
+    fn send_probe(&mut self, (head, frame): (FrameHead, Vec<u8>), since: Instant, purpose: Probe) {
+        self.expect(&head, since, Awaited::Probe(Box::new(purpose)));
+        self.to_broker.push(Bytes::from(frame));
     }
 }
 
@@ -47,9 +55,16 @@ impl<S: Into<Awaited>> Outbox<S> for Outbound {
     }
 
     fn probe(&mut self, topics: &[&str], since: Instant, purpose: Probe) {
-        let (head, frame) = probe::request(topics);
-        Self::expect(self, &head, since, Awaited::Probe(Box::new(purpose)));
-        self.to_broker.push(Bytes::from(frame));
+        let request = match self.hides_permissions {
+            true => probe::request_without_permissions(topics),
+            false => probe::request(topics),
+        };
+        self.send_probe(request, since, purpose);
+    }
+
+    fn probe_ids(&mut self, ids: &[Uuid], since: Instant, purpose: Probe) {
+        let ids = ids.iter().map(|id| id.into_bytes());
+        self.send_probe(probe::request_by_id(ids), since, purpose);
     }
 
     #[inline]

@@ -25,8 +25,8 @@ use super::link::Link;
 use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::{HEAD_TIMEOUT, MAX_BUFFERING_TIME, STALL_BYTES, STALL_TIMEOUT};
 use crate::budget::{Account, Lease};
-use crate::handshake::login;
-use crate::pipeline::{Close, Flow, Login, READ_BUFFER_BYTES, Request};
+use crate::handshake::login::{self, Prerequisites};
+use crate::pipeline::{Close, Flow, Login, LoginCheck, READ_BUFFER_BYTES, Request};
 use crate::produce::{HeaderVerdict, OversizedFrame, StreamedProduce};
 
 /// The amount of unsent responses at which the client is no longer read.
@@ -104,10 +104,13 @@ impl Requests {
                 self.start_buffering(frame_bytes, started, early, lease, link);
                 return Ok(true);
             }
-            State::AwaitingLogin => match link.ctx.login {
-                Login::Refused => return Err(Close::Unauthenticated),
-                Login::Accepted | Login::NotRequired => Flow::Continue,
-                Login::Unknown | Login::Probing => return Ok(false),
+            State::AwaitingLogin => match (link.ctx.login_check, link.ctx.login) {
+                (LoginCheck::Probing, _) => return Ok(false),
+                (_, Login::Refused) => return Err(Close::Unauthenticated),
+                _ => link
+                    .upstream
+                    .confirm_broker(&link.ctx.shared)
+                    .map_or_else(Flow::Stop, |()| Flow::Continue),
             },
             State::AwaitingHandler => {
                 let polled = link.handlers.poll_waiting(cx, &mut link.ctx, &mut link.out);
@@ -353,11 +356,8 @@ impl Requests {
 
     /// Returns the state in which a request must wait before it can start, if any.
     fn blocker(&self, handler: Handler, plan: RequestPlan, link: &mut Link) -> Option<State> {
-        if !link.ctx.login.is_settled() && plan != RequestPlan::Stream && handler.needs_login() {
-            let serves_anonymous = link.upstream.serves_anonymous(&link.ctx.shared.cluster);
-            if !login::settle(serves_anonymous, &mut link.ctx, &mut link.out) {
-                return Some(State::AwaitingLogin);
-            }
+        if link.ctx.login_check != LoginCheck::Passed && !admit(handler, plan, link) {
+            return Some(State::AwaitingLogin);
         }
         let produce = &link.handlers.produce;
         // Only Produce requests join the queue. One whose memory is already reserved is always read to its end.
@@ -538,6 +538,26 @@ impl Requests {
         self.input.bytes = BytesMut::new();
         link.out.to_broker.set_more(false);
     }
+}
+
+/// Returns whether a request may start on a connection that is not admitted yet. If not, a probe is in flight.
+#[cold]
+fn admit(handler: Handler, plan: RequestPlan, link: &mut Link) -> bool {
+    if !handler.needs_login() {
+        return true;
+    }
+    let shared = &link.ctx.shared;
+    // The client is about to connect to a broker that the response names.
+    let names_brokers =
+        handler == Handler::Addresses && shared.cluster.learns_addresses_from_clients();
+    let is_inspected = plan != RequestPlan::Stream;
+    let request = Prerequisites {
+        is_inspected,
+        needs_brokers: !link.upstream.commit_to_broker(shared) || names_brokers,
+        serves_anonymous: is_inspected && link.upstream.serves_anonymous(shared),
+    };
+    link.out.hides_permissions = !shared.cluster.reports_permissions();
+    login::admit(request, &mut link.ctx, &mut link.out)
 }
 
 /// Status for the session's timers and accounting.

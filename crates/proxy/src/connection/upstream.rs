@@ -1,6 +1,11 @@
 //! Connects a session to the broker that its client has addressed.
 //!
-//! Invariant: a broker is connected only when there are bytes to send, and this proxy never connects to itself.
+//! If neither the cache nor the control plane has that broker's address, the session connects to a bootstrap broker as a
+//! substitute. The client logs in there, and a probe then fetches the broker list. The session continues if the
+//! substitute is the right broker, and otherwise closes so that the client reconnects. A login is never replayed.
+//!
+//! Invariants: a broker is connected only when there are bytes to send, and this proxy never connects to itself. A
+//! substitute receives only ApiVersions, SASL and the probe.
 
 use std::future::Future;
 use std::io;
@@ -10,7 +15,6 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sizegate_cluster::Cluster;
 use sizegate_config::HostPort;
 use sizegate_net::Stream;
 use sizegate_protocol::wire::api::FrameHead;
@@ -24,11 +28,17 @@ use crate::shared::Shared;
 
 /// The time allowed for connecting, across all addresses that are tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The part of that time for an address that may be obsolete. It leaves time to try a substitute.
+const DOUBTFUL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The age up to which a broker list is not fetched again after a failed connection.
+const FRESH_LIST_AGE: Duration = Duration::from_secs(1);
 
 /// A session's connection to a broker.
 pub(super) struct Upstream {
     route: Route,
     connection: Connection,
+    /// Whether the connection is known to lead to the route's broker, and to no substitute.
+    is_committed: bool,
     /// The broker's address, once the connection is open.
     address: Option<HostPort>,
     /// The response bytes that were read while choosing a broker.
@@ -47,23 +57,46 @@ impl Upstream {
         Self {
             route,
             connection: Connection::NotStarted,
+            is_committed: matches!(route, Route::Bootstrap),
             address: None,
             received: Bytes::new(),
         }
     }
 
     /// Returns whether every broker that this connection may lead to is known to require no login.
-    pub(super) fn serves_anonymous(&self, cluster: &Cluster) -> bool {
+    pub(super) fn serves_anonymous(&self, shared: &Shared) -> bool {
+        let cluster = &shared.cluster;
         let is_open = |address: &HostPort| cluster.serves_anonymous(address);
         match (&self.address, self.route) {
             (Some(address), _) => is_open(address),
-            (None, Route::Node(node_id)) => {
-                cluster.node_address(node_id).as_ref().is_some_and(is_open)
-            }
             (None, Route::Bootstrap) => {
                 matches!(cluster.bootstrap_candidates().as_slice(), [only] if is_open(only))
             }
+            (None, route) => address_of(route, shared).as_ref().is_some_and(is_open),
         }
+    }
+
+    /// Rules out a substitute, because a request for the route's own broker is about to be queued. Returns `false` if
+    /// that takes a probe and [`Upstream::confirm_broker`].
+    pub(super) fn commit_to_broker(&mut self, shared: &Shared) -> bool {
+        if !self.is_committed && matches!(self.connection, Connection::NotStarted) {
+            self.is_committed = address_of(self.route, shared).is_some();
+        }
+        self.is_committed
+    }
+
+    /// Checks, after a probe has fetched the broker list, that a substitute is in fact the route's broker.
+    #[cold]
+    pub(super) fn confirm_broker(&mut self, shared: &Shared) -> Result<(), Close> {
+        if !self.is_committed {
+            let address = address_of(self.route, shared)
+                .ok_or_else(|| Close::Unreachable(no_such_broker(self.route, shared)))?;
+            if self.address != Some(address) {
+                return Err(Close::AddressLearned);
+            }
+            self.is_committed = true;
+        }
+        Ok(())
     }
 
     /// Returns the socket once the connection is open.
@@ -94,12 +127,18 @@ impl Upstream {
         if let Connection::NotStarted = self.connection {
             // This proxy registers its own upstream connections before they send a byte, so a loop is detectable here.
             let own = ctx.shared.connector.own();
-            let local = client.tcp().local_addr();
-            if local.is_ok_and(|local| own.is_upstream(ctx.client.address, local)) {
+            if let (Ok(peer), Ok(local)) = (client.tcp().peer_addr(), client.tcp().local_addr())
+                && own.is_upstream(peer, local)
+            {
                 return Err(Close::Loop);
             }
             let greeting = queue.front().and_then(bootstrap::greeting);
-            let connecting = connect(Arc::clone(&ctx.shared), self.route, greeting);
+            let connecting = connect(
+                Arc::clone(&ctx.shared),
+                self.route,
+                greeting,
+                !self.is_committed,
+            );
             self.connection = Connection::Connecting(Box::pin(connecting));
         }
         if let Connection::Connecting(connecting) = &mut self.connection
@@ -108,6 +147,7 @@ impl Upstream {
             let connected = connected.map_err(Close::Unreachable)?;
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
+            self.is_committed = !connected.is_substitute;
             self.received = connected.received;
             queue.advance(connected.sent_bytes);
         }
@@ -126,30 +166,85 @@ async fn connect(
     shared: Arc<Shared>,
     route: Route,
     greeting: Option<(FrameHead, Bytes)>,
+    may_substitute: bool,
 ) -> io::Result<Connected> {
     let connecting = async {
-        match route {
-            Route::Bootstrap => bootstrap::connect(&shared, greeting).await,
-            Route::Node(node_id) => connect_to_node(&shared, node_id).await,
+        if route == Route::Bootstrap {
+            return bootstrap::connect(&shared, greeting).await;
         }
+        if let Some(connected) = connect_to_node(&shared, route, may_substitute).await? {
+            return Ok(connected);
+        }
+        let connected = bootstrap::connect(&shared, greeting).await?;
+        Ok(Connected {
+            is_substitute: true,
+            ..connected
+        })
     };
-    tokio::time::timeout(CONNECT_TIMEOUT, connecting)
+    within(CONNECT_TIMEOUT, connecting)
         .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .inspect_err(|_| shared.cluster.note_connect_failure())
 }
 
-async fn connect_to_node(shared: &Shared, node_id: i32) -> io::Result<Connected> {
-    let address = match shared.cluster.node_address(node_id) {
-        Some(address) => Some(address),
-        None => shared.cluster.find_node(node_id).await,
+/// Connects to the route's broker. Returns `None` if its address must be learned through a substitute.
+async fn connect_to_node(
+    shared: &Shared,
+    route: Route,
+    may_substitute: bool,
+) -> io::Result<Option<Connected>> {
+    let cluster = &shared.cluster;
+    let asks_control_plane = !cluster.learns_addresses_from_clients();
+    let is_list_current =
+        address_of(route, shared).is_none() && asks_control_plane && look_up(route, shared).await;
+    let address = match address_of(route, shared) {
+        Some(address) => address,
+        None if may_substitute && !is_list_current => return Ok(None),
+        None => return Err(no_such_broker(route, shared)),
     };
-    let address = address.ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::NotFound,
-            format!("the cluster has no broker {node_id}"),
-        )
-    })?;
-    let stream = shared.connector.connect(&address).await?;
-    Ok(Connected::unused(stream, address))
+    // The broker may have moved, or another one may have taken over its port.
+    let may_relearn =
+        may_substitute && !asks_control_plane && !cluster.has_seen_brokers_within(FRESH_LIST_AGE);
+    let timeout = match may_relearn {
+        true => DOUBTFUL_ADDRESS_TIMEOUT,
+        false => CONNECT_TIMEOUT,
+    };
+    match within(timeout, shared.connector.connect(&address)).await {
+        Ok(stream) => Ok(Some(Connected::unused(stream, address))),
+        Err(error) if may_relearn => {
+            tracing::debug!(target: "sizegate::proxy::session::upstream", %error, "cannot connect to a broker; asking another one for its address");
+            Ok(None)
+        }
+        Err(error) => {
+            let cluster = cluster.clone();
+            tokio::spawn(async move { cluster.refresh_nodes().await });
+            Err(error)
+        }
+    }
+}
+
+/// Asks the control plane for the route's broker. Returns whether it has a current broker list.
+async fn look_up(route: Route, shared: &Shared) -> bool {
+    match route.node_id() {
+        Some(node_id) => shared.cluster.look_up_node(node_id).await,
+        None => shared.cluster.refresh_nodes().await,
+    }
+}
+
+/// Returns the cached address of the route's broker.
+fn address_of(route: Route, shared: &Shared) -> Option<HostPort> {
+    let node_id = shared.advertised.resolve(route)?;
+    shared.cluster.node_address(node_id)
+}
+
+fn no_such_broker(route: Route, shared: &Shared) -> io::Error {
+    let text = shared.advertised.resolve(route).map_or_else(
+        || "no broker uses this port".to_owned(),
+        |node_id| format!("the cluster has no broker {node_id}"),
+    );
+    io::Error::new(io::ErrorKind::NotFound, text)
+}
+
+async fn within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let result = tokio::time::timeout(timeout, work).await;
+    result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -19,6 +19,7 @@ pub(crate) struct Context {
     pub now: Instant,
     pub topics: TopicCache,
     pub login: Login,
+    pub login_check: LoginCheck,
     /// Keeps the connection counted under its client software until it is dropped.
     pub software_gauge: Option<ClientConnection>,
 }
@@ -38,6 +39,19 @@ pub(crate) enum Login {
     Refused,
 }
 
+/// The progress of the checks that precede a connection's requests; see [`crate::handshake::login`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoginCheck {
+    /// No request has needed the checks yet.
+    Pending,
+    /// A probe is in flight.
+    Probing,
+    /// The probe has been answered.
+    Probed,
+    /// Requests start without further checks.
+    Passed,
+}
+
 impl Context {
     /// Creates the context for a connection to the broker `node_id`.
     pub(crate) fn new(shared: Arc<Shared>, client: ClientInfo, node_id: Option<i32>) -> Self {
@@ -48,6 +62,7 @@ impl Context {
             now: Instant::now(),
             topics: TopicCache::new(node_id),
             login: Login::Unknown,
+            login_check: LoginCheck::Pending,
             software_gauge: None,
         }
     }

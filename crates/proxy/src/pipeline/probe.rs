@@ -8,8 +8,10 @@ use tokio::sync::oneshot;
 /// The purpose of a probe.
 #[derive(Debug)]
 pub(crate) enum Probe {
-    /// Finds out whether the broker has accepted the client's login.
+    /// Finds out whether the broker has accepted the client's login, and which brokers the cluster has.
     Login,
+    /// Finds out the names, ids and partitions of topics. The sender signals that they are cached.
+    Topics(oneshot::Sender<()>),
     /// Finds out which topics the client may write to.
     WriteAccess(oneshot::Sender<Denials>),
     /// Finds out whether the preceding `acks=0` request, which has tickets for these objects, was stored.

@@ -86,32 +86,32 @@ pub static SHARE_FETCH_RESPONSE: Schema = Schema {
     ],
 };
 
-/// Metadata response, versions 10–13, after the broker list. The tail is everything after the topics.
+/// Metadata response, versions 0–13, after the broker list. The tail is everything after the topics.
 pub static METADATA_TOPICS: Schema = Schema {
     flexible_since: 9,
     fields: &[
-        field("cluster_id", FieldKind::Text),
-        field("controller_id", FieldKind::Fixed(4)),
+        field("cluster_id", FieldKind::Text).since(2),
+        field("controller_id", FieldKind::Fixed(4)).since(1),
         field(
             "topics",
             FieldKind::Array(&[
                 field("topic_error_code", FieldKind::Fixed(2)),
                 field("name", FieldKind::Text),
-                field("topic_id", FieldKind::Fixed(16)),
-                field("is_internal", FieldKind::Fixed(1)),
+                field("topic_id", FieldKind::Fixed(16)).since(10),
+                field("is_internal", FieldKind::Fixed(1)).since(1),
                 field(
                     "partitions",
                     FieldKind::Array(&[
                         field("error_code", FieldKind::Fixed(2)),
                         field("partition_index", FieldKind::Fixed(4)),
                         field("leader_id", FieldKind::Fixed(4)),
-                        field("leader_epoch", FieldKind::Fixed(4)),
+                        field("leader_epoch", FieldKind::Fixed(4)).since(7),
                         field("replica_nodes", FieldKind::Int32s),
                         field("isr_nodes", FieldKind::Int32s),
-                        field("offline_replicas", FieldKind::Int32s),
+                        field("offline_replicas", FieldKind::Int32s).since(5),
                     ]),
                 ),
-                field("topic_authorized_operations", FieldKind::Fixed(4)),
+                field("topic_authorized_operations", FieldKind::Fixed(4)).since(8),
             ]),
         ),
         field("metadata_tail", FieldKind::Tail),

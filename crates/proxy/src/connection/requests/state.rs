@@ -38,7 +38,7 @@ pub(super) enum State {
         /// The time at which an incomplete head was first seen.
         since: Option<Instant>,
     },
-    /// A probe will show whether the broker has accepted the client's login.
+    /// A probe will show whether the broker has accepted the client's login, and whether it is the right broker.
     AwaitingLogin,
     /// The frame may not start until queued Produce requests have left.
     AwaitingQueue,

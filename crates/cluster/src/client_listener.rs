@@ -1,0 +1,58 @@
+//! Holds the addresses of the broker listener that clients use, if the control plane uses another one
+//! (`cluster.admin.bootstrap_servers`).
+//!
+//! Invariant: these addresses come only from the configuration and from responses on clients' connections, and the
+//! control plane never logs in at them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use sizegate_config::HostPort;
+
+use crate::ranking::Ranking;
+
+/// The brokers' listener for clients.
+#[derive(Debug)]
+pub(crate) struct ClientListener {
+    pub(crate) bootstrap_servers: Vec<HostPort>,
+    pub(crate) ranking: Ranking,
+    addresses: Mutex<BTreeMap<i32, HostPort>>,
+}
+
+impl ClientListener {
+    pub(crate) fn new(bootstrap_servers: Vec<HostPort>) -> Self {
+        Self {
+            bootstrap_servers,
+            ranking: Ranking::default(),
+            addresses: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn address(&self, node_id: i32) -> Option<HostPort> {
+        self.lock().get(&node_id).cloned()
+    }
+
+    /// Lists where a broker may be found, best first.
+    pub(crate) fn candidates(&self) -> Vec<HostPort> {
+        let known: Vec<HostPort> = self.lock().values().cloned().collect();
+        self.ranking.order(&self.bootstrap_servers, &known)
+    }
+
+    /// Records a broker's address. Returns whether it is new or changed.
+    pub(crate) fn learn_node(&self, node_id: i32, address: &HostPort) -> bool {
+        self.lock().insert(node_id, address.clone()).as_ref() != Some(address)
+    }
+
+    /// Replaces all addresses. Returns whether anything changed.
+    pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) -> bool {
+        let mut addresses = self.lock();
+        let before = std::mem::replace(&mut *addresses, all.into_iter().collect());
+        before != *addresses
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, HostPort>> {
+        self.addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
