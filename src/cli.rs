@@ -22,6 +22,7 @@ pub mod align;
 mod allocator;
 pub mod check;
 pub mod claim;
+mod client_listener;
 pub mod completions;
 pub mod explain;
 mod man_pages;
@@ -195,8 +196,8 @@ fn with_cluster<T>(
         if let Ok(response) = tokio::time::timeout(WAITING_NOTICE_DELAY, &mut response).await {
             return response;
         }
-        let servers = config.cluster.bootstrap_servers.iter();
-        let servers: Vec<String> = servers.map(ToString::to_string).collect();
+        let servers = config.control_plane().bootstrap_servers;
+        let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
         eprintln!("sizegate: waiting for {}", servers.join(","));
         response.await
     })

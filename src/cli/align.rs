@@ -340,7 +340,7 @@ impl Applied {
         }
         if !plan.changes.is_empty() && self.in_force.is_none() {
             let servers: Vec<String> = config
-                .cluster
+                .control_plane()
                 .bootstrap_servers
                 .iter()
                 .map(ToString::to_string)

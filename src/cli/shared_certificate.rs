@@ -1,19 +1,16 @@
 //! Warns when clients that have not authenticated reach the brokers with sizegate's client certificate.
 
-use std::time::Duration;
-
-use sizegate_cluster::Link;
-use sizegate_config::{Config, HostPort};
-use sizegate_net::{Connector, deadline_in, race};
+use sizegate_config::Config;
 use sizegate_protocol::vocabulary::FindingRule;
 
-/// The maximum time by which querying the brokers may delay startup.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+use super::client_listener;
 
 /// Returns the warning based on the configuration alone, where `cluster.admin.sasl` implies a listener that requires
-/// SASL.
+/// SASL, unless the control plane has a listener of its own.
 pub(super) fn advice(config: &Config) -> Option<String> {
-    (may_apply(config) && config.cluster.admin_sasl.is_none()).then(|| text(config))
+    let requires_sasl =
+        config.cluster.admin_sasl.is_some() && config.control_plane_servers.is_empty();
+    (may_apply(config) && !requires_sasl).then(|| text(config))
 }
 
 /// Returns the warning after asking the brokers whether they require SASL, or [`advice`] if none answers.
@@ -21,7 +18,7 @@ pub(super) fn warning(config: &Config) -> Option<String> {
     if !may_apply(config) {
         return None;
     }
-    match brokers_require_sasl(config) {
+    match client_listener::requires_sasl(&config.cluster) {
         Some(true) => None,
         Some(false) => Some(text(config)),
         None => advice(config),
@@ -34,25 +31,6 @@ fn may_apply(config: &Config) -> bool {
         entry.finding == FindingRule::ClientCertificateShared && entry.topic.is_none()
     });
     config.shares_client_certificate() && !is_acknowledged
-}
-
-fn brokers_require_sasl(config: &Config) -> Option<bool> {
-    let connector = Connector::for_control_plane(config).ok()?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .ok()?;
-    let answer = runtime.block_on(async {
-        let deadline = deadline_in(QUERY_TIMEOUT);
-        let query = async |to: HostPort| {
-            let link = Link::open(&connector, &to, None, deadline).await?;
-            link.requires_sasl(deadline).await
-        };
-        race(config.cluster.bootstrap_servers.clone(), query).await
-    });
-    // Dropping the runtime would wait for a name lookup that hangs.
-    runtime.shutdown_background();
-    answer.ok()
 }
 
 fn text(config: &Config) -> String {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use sizegate_config::{ClientTls, Config, ServerTls};
+use sizegate_config::{ClientTls, Config, ServerTls, TlsOverrides};
 use sizegate_proxy::Shared;
 
 /// A digest of the files' content, so that no private key is kept here.
@@ -108,6 +108,9 @@ fn files(config: &Config) -> Vec<&Path> {
                 .iter()
                 .flat_map(|own| [own.cert_file.as_path(), own.key_file.as_path()]),
         );
+    }
+    if let TlsOverrides::Enabled(tls) = &config.control_plane_tls_overrides {
+        files.extend(tls.ca_file.as_deref());
     }
     if let Some(tls) = &config.control_plane_tls {
         files.extend([

@@ -1,5 +1,6 @@
 //! The errors of requests to a broker. Their messages point to the likely cause.
 
+use std::collections::HashSet;
 use std::io;
 use std::time::Duration;
 
@@ -65,12 +66,12 @@ pub enum CallError {
         /// The API.
         api: ApiKey,
     },
-    /// Authentication failed.
+    /// Authentication failed, or no token could be obtained for it.
     #[error("{peer}: authentication failed: {reason}")]
     Authentication {
         /// The broker.
         peer: HostPort,
-        /// The user, the mechanism and the broker's message.
+        /// The user or the source of the token, the mechanism and the cause.
         reason: String,
     },
     /// The broker refused the whole request.
@@ -104,8 +105,13 @@ fn join_errors(errors: &[CallError]) -> String {
 }
 
 impl CallError {
-    /// Combines the errors of all brokers that were tried.
+    /// Combines the errors of all brokers that were tried. A login that failed for the same reason is listed once.
     pub(crate) fn combine(mut errors: Vec<Self>) -> Self {
+        let mut reasons = HashSet::new();
+        errors.retain(|error| match error {
+            Self::Authentication { reason, .. } => reasons.insert(reason.clone()),
+            _ => true,
+        });
         match errors.len() {
             0 => Self::Connect(io::Error::other("cluster.bootstrap_servers is empty")),
             1 => errors.remove(0),

@@ -1,4 +1,4 @@
-//! Replaces the control plane's password and certificates while it runs.
+//! Replaces the control plane's password, client secret and certificates while it runs.
 
 use std::sync::Arc;
 
@@ -6,12 +6,16 @@ use sizegate_config::Config;
 use sizegate_net::TlsConfigError;
 
 use crate::handle::Cluster;
+use crate::sasl;
 
 impl Cluster {
     /// Uses the SASL credentials of `config` for every login from now on. Open connections stay logged in.
     pub fn reload_sasl(&self, config: &Config) {
-        let sasl = config.cluster.admin_sasl.clone();
-        self.0.control_plane.sasl.store(sasl.map(Arc::new));
+        let login = config.cluster.admin_sasl.clone();
+        if let Some(login) = &login {
+            sasl::reload(login);
+        }
+        self.0.control_plane.sasl.store(login.map(Arc::new));
     }
 
     /// Reloads the control plane's PEM files. On an error, the previous files stay in effect.

@@ -23,6 +23,10 @@ const MAX_METADATA_BYTES: u32 = 256 << 20;
 /// The fraction of a SASL session's lifetime after which the link re-authenticates. Java clients use 85 to 95 %.
 const REAUTHENTICATE_AFTER: f64 = 0.85;
 
+/// The minimum interval between logins with a token. Sessions shrink as a token that cannot be renewed nears its expiry,
+/// and Kafka refuses more than one re-authentication per second.
+const MIN_TOKEN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+
 /// An authenticated connection to one broker, with one request in flight at a time.
 #[derive(Debug)]
 pub struct Link {
@@ -180,9 +184,15 @@ impl Link {
             credentials.password = trim_secret(&credentials.password).to_owned();
         }
         let lifetime_ms = sasl::authenticate(&mut self.connection, &credentials, deadline).await?;
+        let min_interval = match credentials.bearer {
+            Some(_) => MIN_TOKEN_LOGIN_INTERVAL,
+            None => Duration::ZERO,
+        };
         self.reauthenticate_at = match u64::try_from(lifetime_ms) {
-            Ok(lifetime_ms) if lifetime_ms > 0 => Instant::now()
-                .checked_add(Duration::from_millis(lifetime_ms).mul_f64(REAUTHENTICATE_AFTER)),
+            Ok(lifetime_ms) if lifetime_ms > 0 => {
+                let interval = Duration::from_millis(lifetime_ms).mul_f64(REAUTHENTICATE_AFTER);
+                Instant::now().checked_add(interval.max(min_interval))
+            }
             _ => None,
         };
         Ok(())

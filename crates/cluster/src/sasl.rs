@@ -1,12 +1,27 @@
 //! Authenticates to a broker: SaslHandshake, then the mechanism's own messages in SaslAuthenticate (KIP-152).
 
+mod aws_credentials;
+mod client_credentials;
+mod files;
+mod msk_iam;
+mod oauthbearer;
+mod percent;
+mod redact;
+#[cfg(test)]
+mod tests;
+mod token;
+mod token_cache;
+
 use bytes::Bytes;
-use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
 use kafka_protocol::protocol::StrBytes;
-use sizegate_config::{Sasl, SaslMechanism};
+use sizegate_config::{Bearer, Sasl, SaslMechanism};
 use sizegate_protocol::error_code::ILLEGAL_SASL_STATE;
 use tokio::time::Instant;
 
+use self::token_cache::TokenCache;
 use crate::call_error::CallError;
 use crate::connection::Connection;
 use crate::responses::failure_name;
@@ -30,20 +45,25 @@ pub(crate) async fn authenticate(
     sasl: &Sasl,
     deadline: Instant,
 ) -> Result<i64, CallError> {
-    handshake(connection, sasl, deadline).await?;
-    match sasl.mechanism {
-        SaslMechanism::Plain => {
-            // RFC 4616: no authorization identity, then user and password.
-            let token = format!("\0{}\0{}", sasl.username, sasl.password);
-            let (_, lifetime_ms) = send(connection, sasl, token, deadline).await?;
-            Ok(lifetime_ms)
+    match (sasl.mechanism, &sasl.bearer) {
+        (SaslMechanism::Plain, _) => plain(connection, sasl, deadline).await,
+        (SaslMechanism::ScramSha256, _) => scram(connection, sasl, Hash::Sha256, deadline).await,
+        (SaslMechanism::ScramSha512, _) => scram(connection, sasl, Hash::Sha512, deadline).await,
+        (SaslMechanism::OAuthBearer, Some(bearer)) => {
+            oauthbearer(connection, sasl, bearer, deadline).await
         }
-        SaslMechanism::ScramSha256 => scram(connection, sasl, Hash::Sha256, deadline).await,
-        SaslMechanism::ScramSha512 => scram(connection, sasl, Hash::Sha512, deadline).await,
-        SaslMechanism::OAuthBearer => Err(CallError::Unsupported {
-            peer: connection.peer.clone(),
-            api: kafka_protocol::messages::ApiKey::SaslAuthenticate,
-        }),
+        (SaslMechanism::OAuthBearer, None) => Err(failed(
+            connection,
+            sasl,
+            "cluster.admin.sasl has no source of tokens",
+        )),
+    }
+}
+
+/// Makes future tokens use the reloaded credentials.
+pub(crate) fn reload(sasl: &Sasl) {
+    if let Some(bearer) = &sasl.bearer {
+        TokenCache::reload(&bearer.source);
     }
 }
 
@@ -72,6 +92,46 @@ async fn handshake(
     }
 }
 
+async fn plain(
+    connection: &mut Connection,
+    sasl: &Sasl,
+    deadline: Instant,
+) -> Result<i64, CallError> {
+    handshake(connection, sasl, deadline).await?;
+    // RFC 4616: no authorization identity, then user and password.
+    let message = format!("\0{}\0{}", sasl.username, sasl.password);
+    let (_, lifetime_ms) = send(connection, sasl, message, deadline).await?;
+    Ok(lifetime_ms)
+}
+
+async fn oauthbearer(
+    connection: &mut Connection,
+    sasl: &Sasl,
+    bearer: &Bearer,
+    deadline: Instant,
+) -> Result<i64, CallError> {
+    // The token comes first, so that a failure to get one leaves a session that is logged in usable.
+    let cache = TokenCache::of(&bearer.source);
+    let token = cache.token(deadline).await;
+    let token = token.map_err(|error| failed(connection, sasl, &error.to_string()))?;
+    handshake(connection, sasl, deadline).await?;
+    let message = oauthbearer::initial_message(bearer, &token);
+    let response = exchange(connection, message, deadline).await?;
+    let refusal = match error_text(&response) {
+        Some(text) => text,
+        None if response.auth_bytes.is_empty() => return Ok(response.session_lifetime_ms),
+        None => {
+            // The answer only repeats the error.
+            let acknowledgement = oauthbearer::ERROR_ACKNOWLEDGEMENT.to_owned();
+            let _ = exchange(connection, acknowledgement, deadline).await;
+            String::from_utf8_lossy(&response.auth_bytes).into_owned()
+        }
+    };
+    cache.note_refusal();
+    let reason = oauthbearer::explain_refusal(bearer, &token, &refusal);
+    Err(failed(connection, sasl, &reason))
+}
+
 async fn scram(
     connection: &mut Connection,
     sasl: &Sasl,
@@ -81,6 +141,7 @@ async fn scram(
     let failed = |connection: &Connection, error: &dyn std::fmt::Display| {
         failed(connection, sasl, &error.to_string())
     };
+    handshake(connection, sasl, deadline).await?;
     let client = ClientFirst::new(hash, &sasl.username, &sasl.password);
     let (server_first, _) = send(connection, sasl, client.message(), deadline).await?;
     let (client, message) = client
@@ -100,12 +161,8 @@ async fn send(
     token: String,
     deadline: Instant,
 ) -> Result<(String, i64), CallError> {
-    let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(token));
-    let response = connection.call_decoded(&request, deadline).await?;
-    if let Some(error) = failure_name(response.error_code) {
-        let message = response
-            .error_message
-            .map_or(error, |text| text.to_string());
+    let response = exchange(connection, token, deadline).await?;
+    if let Some(message) = error_text(&response) {
         return Err(failed(connection, sasl, &message));
     }
     match String::from_utf8(response.auth_bytes.to_vec()) {
@@ -118,10 +175,26 @@ async fn send(
     }
 }
 
+async fn exchange(
+    connection: &mut Connection,
+    message: String,
+    deadline: Instant,
+) -> Result<SaslAuthenticateResponse, CallError> {
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message));
+    connection.call_decoded(&request, deadline).await
+}
+
+/// Returns the broker's message if the response has an error, or else the error's name.
+fn error_text(response: &SaslAuthenticateResponse) -> Option<String> {
+    let name = failure_name(response.error_code)?;
+    let message = response.error_message.as_ref();
+    Some(message.map_or(name, ToString::to_string))
+}
+
 fn failed(connection: &Connection, sasl: &Sasl, message: &str) -> CallError {
     let mechanism = sasl.mechanism.label();
-    connection.authentication_failed(format!(
-        "user {:?} with {mechanism}: {message}",
-        sasl.username
-    ))
+    connection.authentication_failed(match sasl.mechanism {
+        SaslMechanism::OAuthBearer => format!("{mechanism}: {message}"),
+        _ => format!("user {:?} with {mechanism}: {message}", sasl.username),
+    })
 }

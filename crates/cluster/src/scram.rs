@@ -150,7 +150,8 @@ fn keys<D: Digest + BlockSizeUser>(salted: &[u8], signed: &[u8]) -> (Vec<u8>, Ve
     (proof, mac::<D>(&server_key, signed))
 }
 
-fn mac<D: Digest + BlockSizeUser>(key: &[u8], data: &[u8]) -> Vec<u8> {
+/// Computes an HMAC.
+pub(crate) fn mac<D: Digest + BlockSizeUser>(key: &[u8], data: &[u8]) -> Vec<u8> {
     // HMAC accepts keys of any length, so this cannot fail. An empty signature would match nothing.
     let Ok(mac) = <SimpleHmac<D> as KeyInit>::new_from_slice(key) else {
         return Vec::new();

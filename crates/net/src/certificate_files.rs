@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use sizegate_config::{Config, quoted_path};
+use sizegate_config::{Config, TlsOverrides, quoted_path};
 
 use crate::expiry::expires_at;
 
@@ -34,6 +34,10 @@ fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
         files.extend(
             identity.map(|identity| ("cluster.tls.cert_file", identity.cert_file.as_path())),
         );
+    }
+    if let TlsOverrides::Enabled(tls) = &config.control_plane_tls_overrides {
+        let ca_file = tls.ca_file.as_deref();
+        files.extend(ca_file.map(|file| ("cluster.admin.tls.ca_file", file)));
     }
     if let Some(tls) = &config.control_plane_tls {
         files.push((

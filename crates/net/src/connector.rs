@@ -6,17 +6,15 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
-use rustls::pki_types::ServerName;
-use sizegate_config::{ClientTls, Cluster, Config, HostPort};
+use sizegate_config::{Cluster, Config, HostPort, TlsOverrides};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_rustls::TlsConnector;
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
 use crate::loop_detection::SelfConnectionGuard;
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
-use crate::tls::TlsConfigError;
+use crate::tls::{BrokerTls, TlsConfigError};
 use crate::tls_errors::{TlsPeer, explain_tls_error_with_key};
 use crate::{keepalive, tls};
 
@@ -27,17 +25,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// A factory for connections to brokers. Clones are cheap, and [`Connector::reload`] applies to all of them.
 #[derive(Clone)]
 pub struct Connector {
-    tls: Option<Arc<ArcSwap<TlsClient>>>,
+    tls: Option<Arc<ArcSwap<BrokerTls>>>,
     own: Arc<SelfConnectionGuard>,
     /// The configuration key of the presented certificate, for error messages.
     certificate_key: &'static str,
-}
-
-#[derive(Clone)]
-struct TlsClient {
-    connector: TlsConnector,
-    /// The name to verify instead of the broker's host name.
-    server_name: Option<ServerName<'static>>,
+    /// Whether `cluster.admin.tls` overrides more than the certificate, for error messages.
+    has_overrides: bool,
 }
 
 impl Connector {
@@ -45,43 +38,38 @@ impl Connector {
     pub fn new(cluster: &Cluster) -> Result<Self, TlsConfigError> {
         let tls = match &cluster.tls {
             None => None,
-            Some(tls) => Some(Arc::new(ArcSwap::from_pointee(TlsClient::new(tls)?))),
+            Some(tls) => Some(Arc::new(ArcSwap::from_pointee(tls::client(tls)?))),
         };
         Ok(Self {
             tls,
             own: SelfConnectionGuard::new(None),
             certificate_key: TlsPeer::Broker.certificate_key(),
+            has_overrides: false,
         })
     }
 
     /// Creates the connector for sizegate's own connections: those of the control plane and of commands. It presents
     /// the certificate of `cluster.admin.tls` if there is one, so it must never carry a client's traffic.
     pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
-        tls::check_control_plane_identity(config)?;
-        let connector = Self::new(&config.control_plane())?;
-        Ok(match config.control_plane_tls {
-            Some(_) => connector.with_certificate_key("cluster.admin.tls.cert_file"),
-            None => connector,
-        })
+        tls::check_control_plane(config)?;
+        let mut connector = Self::new(&config.control_plane())?;
+        connector.has_overrides =
+            matches!(config.control_plane_tls_overrides, TlsOverrides::Enabled(_));
+        if config.control_plane_tls.is_some() || config.cluster.tls.is_none() {
+            connector.certificate_key = "cluster.admin.tls.cert_file";
+        }
+        Ok(connector)
     }
 
     /// Reads the files of a connector made by [`Connector::for_control_plane`] again.
     pub fn reload_control_plane(&self, config: &Config) -> Result<(), TlsConfigError> {
-        tls::check_control_plane_identity(config)?;
+        tls::check_control_plane(config)?;
         self.reload(&config.control_plane())
     }
 
     /// Makes the connector refuse the addresses that lead back to this proxy.
     pub fn with_own(self, own: Arc<SelfConnectionGuard>) -> Self {
         Self { own, ..self }
-    }
-
-    /// Makes errors name this configuration key for the certificate.
-    fn with_certificate_key(self, certificate_key: &'static str) -> Self {
-        Self {
-            certificate_key,
-            ..self
-        }
     }
 
     /// Returns the configuration key of the certificate that this connector presents.
@@ -97,7 +85,7 @@ impl Connector {
     /// Reloads the PEM files for future connections. On an error, the previous files stay in effect.
     pub fn reload(&self, cluster: &Cluster) -> Result<(), TlsConfigError> {
         if let (Some(client), Some(tls)) = (&self.tls, &cluster.tls) {
-            client.store(Arc::new(TlsClient::new(tls)?));
+            client.store(Arc::new(tls::client(tls)?));
         }
         Ok(())
     }
@@ -122,31 +110,22 @@ impl Connector {
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(tcp, Some(registration)));
         };
-        let tls = tls.load_full();
-        let name = match &tls.server_name {
-            Some(name) => name.clone(),
-            None => ServerName::try_from(to.host.clone())
-                .map_err(|error| with_context(to, "TLS", io::Error::other(error)))?,
-        };
-        match timeout_at(deadline, tls.connector.connect(name, ReadAhead::new(tcp))).await {
+        let (connector, name) = tls
+            .load()
+            .for_host(&to.host)
+            .map_err(|error| with_context(to, "TLS", io::Error::other(error)))?;
+        match timeout_at(deadline, connector.connect(name, ReadAhead::new(tcp))).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream), registration)),
-            Ok(Err(error)) => Err(with_context(
-                to,
-                "TLS",
-                explain_handshake_error(error, self.certificate_key),
-            )),
+            Ok(Err(error)) => {
+                let mut error = explain_handshake_error(error, self.certificate_key);
+                if self.has_overrides {
+                    let hint = "cluster.admin.tls overrides cluster.tls for this connection";
+                    error = io::Error::new(error.kind(), format!("{error}; {hint}"));
+                }
+                Err(with_context(to, "TLS", error))
+            }
             Err(_) => Err(with_context(to, "TLS", timed_out())),
         }
-    }
-}
-
-impl TlsClient {
-    fn new(tls: &ClientTls) -> Result<Self, TlsConfigError> {
-        let (config, server_name) = tls::client(tls)?;
-        Ok(Self {
-            connector: TlsConnector::from(config),
-            server_name,
-        })
     }
 }
 

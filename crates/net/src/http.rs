@@ -1,19 +1,21 @@
-//! A bounded HTTP GET, for `check --ready`, `suggest` and the admin server's requests to other replicas.
+//! Bounded HTTP requests: a GET for `check --ready`, `suggest` and the admin server's requests to other replicas, and a
+//! request for the control plane's credentials.
 //!
 //! Invariants:
-//! * Whatever the server does, a request ends within [`Get::total_timeout`] and keeps at most [`Get::max_body_bytes`] of
-//!   the body. hyper bounds the size of the response head.
-//! * The token goes only to the named server: redirects are not followed, and proxy variables are ignored.
+//! * Whatever the server does, a request ends within its timeout and keeps a bounded part of the body. hyper bounds the
+//!   size of the response head.
+//! * A token or secret goes only to the named server: redirects are not followed, and proxy variables are ignored.
 
 use std::borrow::Cow;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use hyper::ext::ReasonPhrase;
-use reqwest::header::{CONNECTION, HOST, HeaderMap};
-use reqwest::{Client, ClientBuilder, Response, Url, redirect, retry};
+use reqwest::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap};
+use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect, retry};
 use rustls::{ClientConfig, RootCertStore};
 use sizegate_config::Secret;
 
@@ -23,6 +25,11 @@ use crate::tls::{self, TlsConfigError};
 /// The host name in the URL of a [`Server::Address`], because a URL cannot hold the scope id of an IPv6 address. The
 /// name is neither looked up nor sent.
 const PLACEHOLDER_HOST: &str = "address.invalid";
+
+/// The timeout of a [`CredentialRequest`].
+const CREDENTIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum size of the response to a [`CredentialRequest`]. Tokens take a few KiB.
+const MAX_CREDENTIAL_BYTES: usize = 1 << 20;
 
 /// The scheme of a URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +63,20 @@ pub struct Get<'a> {
     pub total_timeout: Duration,
     /// The maximum size of the response body.
     pub max_body_bytes: usize,
+}
+
+/// A request to a service that issues tokens or credentials. It has no `Debug`, because any part may hold a secret.
+pub struct CredentialRequest<'a> {
+    /// The method, such as `POST`.
+    pub method: &'a str,
+    /// An `http` or `https` URL.
+    pub url: &'a str,
+    /// The names and values of the headers.
+    pub headers: &'a [(&'a str, &'a str)],
+    /// The body; may be empty.
+    pub body: Vec<u8>,
+    /// The CAs that verify the server. The default is `SSL_CERT_FILE`, or else the system's CAs.
+    pub ca_file: Option<&'a Path>,
 }
 
 /// A complete response.
@@ -97,7 +118,7 @@ impl Get<'_> {
     }
 
     async fn send_trusting(&self, roots: RootCertStore) -> io::Result<HttpResponse> {
-        let client = self.client(roots)?;
+        let client = client(roots, self.idle_timeout, self.total_timeout)?;
         let (client, url, host) = match self.server {
             Server::Address(address) => {
                 let authority = format!("{PLACEHOLDER_HOST}:{}", address.port());
@@ -121,23 +142,59 @@ impl Get<'_> {
         let response = request.send().await.map_err(to_io_error)?;
         HttpResponse::read(response, self.max_body_bytes).await
     }
+}
 
-    fn client(&self, roots: RootCertStore) -> io::Result<ClientBuilder> {
-        let tls = ClientConfig::builder_with_provider(tls::provider())
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Ok(Client::builder()
-            .tls_backend_preconfigured(tls)
-            .http1_only()
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .retry(retry::never())
-            .connect_timeout(self.idle_timeout)
-            .read_timeout(self.idle_timeout)
-            .timeout(self.total_timeout))
+impl CredentialRequest<'_> {
+    /// Sends the request on a new connection and reads the response, within 10 s. Errors do not contain the URL.
+    pub async fn send(self) -> io::Result<HttpResponse> {
+        let url = Url::parse(self.url).map_err(io::Error::other)?;
+        let method = Method::from_bytes(self.method.as_bytes()).map_err(io::Error::other)?;
+        let roots = match (url.scheme(), self.ca_file) {
+            ("https", Some(file)) => tls::roots("ca_file", file).map_err(io::Error::other)?,
+            ("https", None) => system_roots()?,
+            _ => RootCertStore::empty(),
+        };
+        let client = client(roots, CREDENTIAL_TIMEOUT, CREDENTIAL_TIMEOUT)?.build();
+        let has_body = method != Method::GET;
+        let mut request = client.map_err(to_io_error)?.request(method, url);
+        for (name, value) in self.headers {
+            request = request.header(*name, *value);
+        }
+        if has_body {
+            // hyper omits the length of an empty body, which some servers refuse.
+            request = request.header(CONTENT_LENGTH, self.body.len());
+        }
+        let response = request.body(self.body).send().await;
+        let response = response.map_err(|error| to_io_error(error.without_url()))?;
+        let read = HttpResponse::read(response, MAX_CREDENTIAL_BYTES).await;
+        read.map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => io::Error::other(format!(
+                "the response is longer than {MAX_CREDENTIAL_BYTES} bytes"
+            )),
+            _ => error,
+        })
     }
+}
+
+fn client(
+    roots: RootCertStore,
+    idle_timeout: Duration,
+    total_timeout: Duration,
+) -> io::Result<ClientBuilder> {
+    let tls = ClientConfig::builder_with_provider(tls::provider())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(Client::builder()
+        .tls_backend_preconfigured(tls)
+        .http1_only()
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .retry(retry::never())
+        .connect_timeout(idle_timeout)
+        .read_timeout(idle_timeout)
+        .timeout(total_timeout))
 }
 
 impl HttpResponse {
@@ -418,5 +475,21 @@ mod tests {
         let error = response.unwrap_err().to_string();
         assert!(error.contains("UnknownIssuer"), "{error}");
         assert_eq!(request, None);
+
+        let other = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
+        let ca_file = tempfile::NamedTempFile::new().unwrap();
+        for (ca, is_trusted) in [(&identity, true), (&other, false)] {
+            std::fs::write(&ca_file, ca.cert.pem()).unwrap();
+            let post = CredentialRequest {
+                method: "POST",
+                url: &format!("https://{host}/token"),
+                headers: &[],
+                body: Vec::new(),
+                ca_file: Some(ca_file.path()),
+            };
+            let (response, request) = tokio::join!(post.send(), serve());
+            assert_eq!(response.is_ok(), is_trusted, "{response:?}");
+            assert_eq!(request.is_some(), is_trusted);
+        }
     }
 }

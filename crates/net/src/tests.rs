@@ -232,3 +232,52 @@ fn mistakes_in_pem_files_name_the_key_and_the_file() {
     let error = Connector::new(&cluster(Some(named))).unwrap_err();
     assert!(matches!(error, TlsConfigError::ServerName { .. }));
 }
+
+#[tokio::test]
+async fn the_name_that_is_sent_and_the_name_that_is_verified_are_independent() {
+    const VALID: &str = "b1.kafka.test";
+    const OTHER: &str = "other.test";
+    let certs = Certs::make();
+    let acceptor = certs.acceptor(false);
+    // `server_name`, `sni_name` and `verify_name`, then the name that the server sees if the handshake succeeds.
+    for (names, expected) in [
+        ([None, Some(OTHER), None], Some(OTHER)),
+        ([None, None, Some(VALID)], Some("localhost")),
+        ([Some(OTHER), None, Some(VALID)], Some(OTHER)),
+        ([Some(VALID), Some(OTHER), None], Some(OTHER)),
+        ([None, Some(VALID), Some(OTHER)], None),
+        ([None, None, Some(OTHER)], None),
+        ([Some(OTHER), Some(VALID), None], None),
+    ] {
+        let [server_name, sni_name, verify_name] = names.map(|name| name.map(str::to_owned));
+        let tls = ClientTls {
+            ca_file: Some(certs.path("ca.pem")),
+            identity: None,
+            server_name,
+            sni_name,
+            verify_name,
+        };
+        let connector = Connector::new(&cluster(Some(tls))).unwrap();
+        let (client, server) = pair(&acceptor, &connector).await;
+        if expected.is_some() {
+            assert!(client.is_ok(), "{names:?}");
+            assert_eq!(server.unwrap().server_name(), expected, "{names:?}");
+        } else {
+            let error = client.unwrap_err().to_string();
+            assert!(error.contains("cluster.tls.verify_name"), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_separate_name_to_verify_still_requires_a_trusted_ca() {
+    let tls = Certs::make();
+    let connector = Connector::new(&cluster(Some(ClientTls {
+        ca_file: Some(tls.path("ca.pem")),
+        verify_name: Some("b1.kafka.test".to_owned()),
+        ..ClientTls::default()
+    })));
+    let (client, _) = pair(&Certs::make().acceptor(false), &connector.unwrap()).await;
+    let error = client.unwrap_err().to_string();
+    assert!(error.contains("is not signed by a CA"), "{error}");
+}

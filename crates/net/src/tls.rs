@@ -2,18 +2,22 @@
 //!
 //! Invariant: every error names the configuration key and the file.
 
+mod broker;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
 use sizegate_config::{
-    ClientTls, Config, Identity, ServerTls, follows_byte_order_mark, quoted_path,
+    ClientTls, Config, Identity, ServerTls, TlsOverrides, follows_byte_order_mark, quoted_path,
     read_certificates, read_private_key, starts_with_byte_order_mark,
 };
 
+pub(crate) use self::broker::BrokerTls;
 use crate::tls_errors::unusable_certificate;
 
 /// The locations of the system's CA bundle on Debian and Alpine, Fedora and RHEL, SUSE, and macOS and the BSDs.
@@ -100,7 +104,12 @@ impl TlsConfigError {
 }
 
 /// Checks the files of `cluster.admin.tls` and reports errors under its keys; [`client`] would blame `cluster.tls`.
-pub(crate) fn check_control_plane_identity(config: &Config) -> Result<(), TlsConfigError> {
+pub(crate) fn check_control_plane(config: &Config) -> Result<(), TlsConfigError> {
+    if let TlsOverrides::Enabled(tls) = &config.control_plane_tls_overrides
+        && let Some(path) = &tls.ca_file
+    {
+        roots("cluster.admin.tls.ca_file", path)?;
+    }
     if let Some(tls) = &config.control_plane_tls {
         load(
             &tls.identity,
@@ -111,19 +120,20 @@ pub(crate) fn check_control_plane_identity(config: &Config) -> Result<(), TlsCon
     Ok(())
 }
 
-/// Builds the configuration for connections to brokers. Also returns the name to verify instead of the broker's host
-/// name, if one is set.
-pub(crate) fn client(
-    tls: &ClientTls,
-) -> Result<(Arc<ClientConfig>, Option<ServerName<'static>>), TlsConfigError> {
+/// Builds the configuration for connections to brokers.
+pub(crate) fn client(tls: &ClientTls) -> Result<BrokerTls, TlsConfigError> {
     let roots = match &tls.ca_file {
         Some(path) => roots("cluster.tls.ca_file", path)?,
         None => platform_roots()?,
     };
+    // This fails only if there is no CA.
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
+        .build()
+        .map_err(|_| TlsConfigError::NoPlatformCas)?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(rustls_error("cluster.tls"))?
-        .with_root_certificates(roots);
+        .with_webpki_verifier(Arc::clone(&verifier));
     let config = match &tls.identity {
         None => builder.with_no_client_auth(),
         Some(identity) => {
@@ -133,14 +143,22 @@ pub(crate) fn client(
                 .map_err(rustls_error("cluster.tls"))?
         }
     };
-    let name = match &tls.server_name {
-        None => None,
-        Some(name) => Some(
-            ServerName::try_from(name.clone())
-                .map_err(|_| TlsConfigError::ServerName { name: name.clone() })?,
-        ),
+    let name = |own: &Option<String>| {
+        let name = own.as_ref().or(tls.server_name.as_ref());
+        name.map(|name| server_name(name)).transpose()
     };
-    Ok((Arc::new(config), name))
+    Ok(BrokerTls {
+        config: Arc::new(config),
+        verifier,
+        sni_name: name(&tls.sni_name)?,
+        verify_name: name(&tls.verify_name)?,
+    })
+}
+
+fn server_name(name: &str) -> Result<ServerName<'static>, TlsConfigError> {
+    ServerName::try_from(name.to_owned()).map_err(|_| TlsConfigError::ServerName {
+        name: name.to_owned(),
+    })
 }
 
 /// Builds the configuration for connections from clients.
@@ -196,7 +214,8 @@ pub(crate) fn platform_roots() -> Result<RootCertStore, TlsConfigError> {
     Ok(store)
 }
 
-fn roots(key: &'static str, path: &Path) -> Result<RootCertStore, TlsConfigError> {
+/// Loads the CAs of the file that the configuration key `key` names.
+pub(crate) fn roots(key: &'static str, path: &Path) -> Result<RootCertStore, TlsConfigError> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(key, path)? {
         match store.add(certificate.clone()) {

@@ -172,7 +172,9 @@ fn describe_certificate_error(error: &CertificateError, peer: TlsPeer) -> String
             )
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            format!("{subject} is for another name: see cluster.tls.server_name")
+            format!(
+                "{subject} is for another name: see cluster.tls.server_name and cluster.tls.verify_name"
+            )
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             format!("{subject} is for another purpose (its extended key usage)")

@@ -1,6 +1,6 @@
 //! Builds ready-to-paste shell commands that fix findings, mostly with Kafka's own tools.
 
-use sizegate_config::Config;
+use sizegate_config::{Config, HostPort};
 
 /// A builder of commands for one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,12 +25,7 @@ pub enum AclResource<'a> {
 impl Commands {
     /// Creates a builder for the configured cluster.
     pub fn new(config: &Config) -> Self {
-        let cluster = &config.cluster;
-        let servers: Vec<String> = cluster
-            .bootstrap_servers
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let cluster = config.control_plane();
         let credentials = if cluster.admin_sasl.is_some() || cluster.tls.is_some() {
             " --command-config admin.properties"
         } else {
@@ -39,14 +34,15 @@ impl Commands {
         Self {
             kafka_args: format!(
                 "--bootstrap-server {}{credentials}",
-                quoted(&servers.join(","))
+                server_list(&cluster.bootstrap_servers)
             ),
             principal: match &cluster.admin_sasl {
-                Some(sasl) => format!("User:{}", sasl.username),
-                None if cluster.tls.is_some() => "<the proxy's principal>".to_owned(),
-                None => "User:ANONYMOUS".to_owned(),
+                Some(sasl) if sasl.bearer.is_none() => format!("User:{}", sasl.username),
+                None if cluster.tls.is_none() => "User:ANONYMOUS".to_owned(),
+                // The broker derives the principal from the token or the certificate, by rules of its own.
+                _ => "<the proxy's principal>".to_owned(),
             },
-            sizegate_args: sizegate_args(config, &servers),
+            sizegate_args: sizegate_args(config),
         }
     }
 
@@ -130,7 +126,7 @@ impl Commands {
 }
 
 /// Builds sizegate's own arguments. Bootstrap servers that came from the command line or the environment are repeated.
-fn sizegate_args(config: &Config, servers: &[String]) -> String {
+fn sizegate_args(config: &Config) -> String {
     let mut arguments = String::new();
     if let Some(file) = &config.origin.file {
         arguments.push_str(" --config ");
@@ -138,9 +134,14 @@ fn sizegate_args(config: &Config, servers: &[String]) -> String {
     }
     if config.origin.has_servers || config.origin.file.is_none() {
         arguments.push_str(" --bootstrap-servers ");
-        arguments.push_str(&quoted(&servers.join(",")));
+        arguments.push_str(&server_list(&config.cluster.bootstrap_servers));
     }
     arguments
+}
+
+fn server_list(servers: &[HostPort]) -> String {
+    let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
+    quoted(&servers.join(","))
 }
 
 /// Quotes a word for a shell, if necessary.
@@ -160,7 +161,35 @@ fn single_quoted(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::quoted;
+    use sizegate_config::{Bearer, Sasl, SaslMechanism, TokenSource};
+
+    use super::{AclResource, Commands, quoted};
+
+    #[test]
+    fn kafka_tools_use_the_listener_of_the_control_plane_and_a_token_has_no_user_name() {
+        let mut config = crate::testing::config("");
+        config.origin.file = None;
+        config.control_plane_servers = vec!["b:9098".parse().unwrap()];
+        config.cluster.admin_sasl = Some(Sasl {
+            mechanism: SaslMechanism::OAuthBearer,
+            username: String::new(),
+            password: String::new(),
+            bearer: Some(Bearer {
+                source: TokenSource::File("/run/token".into()),
+                extensions: Vec::new(),
+            }),
+        });
+        let commands = Commands::new(&config);
+        assert_eq!(
+            commands.allow(&["Describe"], AclResource::Cluster),
+            "kafka-acls.sh --bootstrap-server b:9098 --command-config admin.properties --add --allow-principal \
+             '<the proxy'\\''s principal>' --operation Describe --cluster"
+        );
+        assert_eq!(
+            commands.align(false),
+            "sizegate align --bootstrap-servers b:9092 --apply"
+        );
+    }
 
     #[test]
     fn words_are_quoted_where_a_shell_would_read_more_than_the_word() {

@@ -23,10 +23,13 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     unmatched_patterns(comparison, found);
 }
 
-/// Finds a client certificate that clients use without authenticating. The cluster was read through the listener that
-/// clients use, so that listener requires SASL if, and only if, `cluster.admin.sasl` is set.
+/// Finds a client certificate that clients use without authenticating. If the cluster was read through the listener that
+/// clients use, that listener requires SASL if, and only if, `cluster.admin.sasl` is set. A login on another listener
+/// proves nothing about it.
 fn shared_certificate(config: &Config, found: &mut Vec<Finding>) {
-    if !config.shares_client_certificate() || config.cluster.admin_sasl.is_some() {
+    let requires_sasl =
+        config.cluster.admin_sasl.is_some() && config.control_plane_servers.is_empty();
+    if !config.shares_client_certificate() || requires_sasl {
         return;
     }
     found.push(Finding {
