@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use sizegate_config::{Config, Overrides};
+use sizegate_config::{Advertise, Config, Listener, Overrides, format_ranges};
 use sizegate_proxy::{Server, StartOptions};
 pub use sizegate_proxy::{StartError, build};
 use sizegate_telemetry::log::LevelHandle;
@@ -151,10 +151,36 @@ fn log_startup(config: &Config, admin: SocketAddr) {
         brokers = %brokers.join(","),
         rules = config.rules.len(),
         bind = %config.listener.bind,
+        broker_ports = describe_broker_ports(&config.listener),
         %admin,
         page = %format_args!("http://{admin}/"),
         "sizegate is listening"
     );
+}
+
+/// Describes the advertised broker ports and the brokers that they lead to. Returns `None` for `listener.sni`.
+pub(crate) fn describe_broker_ports(listener: &Listener) -> Option<String> {
+    let Advertise::NodePorts {
+        first, node_ids, ..
+    } = &listener.advertise
+    else {
+        return None;
+    };
+    let count = node_ids.len();
+    let range = |first: u16| {
+        let last = usize::from(first).saturating_add(count.saturating_sub(1));
+        format!("{first}-{last}")
+    };
+    let advertised = listener.advertised_first_port.unwrap_or(*first);
+    let mut ports = range(advertised);
+    if advertised != *first {
+        ports = format!("{ports} (bound to {})", range(*first));
+    }
+    Some(if listener.derives_ports {
+        format!("{ports}, for any broker ({advertised} + id mod {count})")
+    } else {
+        format!("{ports}, for brokers {}", format_ranges(node_ids))
+    })
 }
 
 /// The signals that the process handles.

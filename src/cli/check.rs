@@ -17,6 +17,7 @@ use sizegate_protocol::text::{row, table};
 #[doc(hidden)]
 pub use self::Format as Output;
 use super::{ConfigArgs, FINE, USAGE, preflight, print, print_config_errors, shared_certificate};
+use crate::run::describe_broker_ports;
 
 /// The index of the clients column in [`rule_row`].
 const CLIENTS_COLUMN: usize = 2;
@@ -213,16 +214,9 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
         .map(ToString::to_string)
         .collect();
     let advertised = match &config.listener.advertise {
-        Advertise::NodePorts {
-            host,
-            first,
-            node_ids,
-        } => {
-            let last = usize::from(*first).saturating_add(node_ids.len().saturating_sub(1));
-            format!(
-                "{host}, ports {first}-{last}, for brokers {}",
-                sizegate_config::format_ranges(node_ids)
-            )
+        Advertise::NodePorts { host, .. } => {
+            let ports = describe_broker_ports(&config.listener).unwrap_or_default();
+            format!("{host}, ports {ports}")
         }
         Advertise::Sni {
             bootstrap,
@@ -232,6 +226,8 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             format!("{bootstrap}:{advertised_port}, brokers {node}:{advertised_port}")
         }
     };
+    let proxy_protocol = (config.listener.proxy_protocol.as_ref())
+        .map_or("", |_| ", PROXY protocol from trusted networks");
     let tls = |present: bool| if present { " (TLS)" } else { "" };
     vec![
         row([
@@ -241,7 +237,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
         row([
             "clients",
             &format!(
-                "{}{}",
+                "{}{}{proxy_protocol}",
                 config.listener.bind,
                 tls(config.listener.tls.is_some())
             ),

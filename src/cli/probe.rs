@@ -132,6 +132,12 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
     });
     config.control_plane_tls = None;
     config.control_plane_tls_overrides = sizegate_config::TlsOverrides::None;
+    // A login for the control plane's own listener would fail on a listener without SASL.
+    if !config.control_plane_servers.is_empty()
+        && super::client_listener::requires_sasl(&config.cluster) == Some(false)
+    {
+        config.cluster.admin_sasl = None;
+    }
     config.control_plane_servers.clear();
     let unbound = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     (config.listener.bind, config.admin_bind) = (unbound, unbound);
@@ -140,6 +146,8 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
         first: 0,
         node_ids: Vec::new(),
     };
+    config.listener.derives_ports = false;
+    config.listener.advertised_first_port = None;
     // The probe must not write to the refusal topic itself.
     config.refusals.topic = None;
     Ok(config)

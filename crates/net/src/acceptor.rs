@@ -1,31 +1,34 @@
 //! Sets up plain or TLS streams on the connections that clients open.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use sizegate_config::ServerTls;
+use sizegate_config::{ProxyProtocol, ServerTls};
 use sizegate_protocol::wire::api;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use crate::deadline::timed_out;
+use crate::proxy_protocol::{self, ProxyHeaderError};
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
 use crate::tls::TlsConfigError;
 use crate::tls_errors::{TlsPeer, tls_reason};
 use crate::{keepalive, tls};
 
-/// The timeout for a client's TLS handshake, which bounds how long a silent peer can hold a connection slot.
+/// The timeout for a PROXY protocol header or a TLS handshake, which bounds how long a silent peer can hold a connection slot.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The TLS settings for connections from clients. Clones are cheap, and [`Acceptor::reload`] applies to all of them.
+/// The settings for connections from clients. Clones are cheap, and [`Acceptor::reload`] applies to all of them.
 #[derive(Clone)]
 pub struct Acceptor {
     tls: Option<Arc<ArcSwap<ServerConfig>>>,
+    proxy_protocol: Option<Arc<ProxyProtocol>>,
 }
 
 /// The reason why an accepted connection could not be set up.
@@ -46,7 +49,17 @@ impl Acceptor {
             None => None,
             Some(tls) => Some(Arc::new(ArcSwap::from(tls::server(tls)?))),
         };
-        Ok(Self { tls })
+        Ok(Self {
+            tls,
+            proxy_protocol: None,
+        })
+    }
+
+    /// Sets the networks from which a PROXY protocol header is accepted.
+    #[must_use]
+    pub fn with_proxy_protocol(mut self, settings: Option<ProxyProtocol>) -> Self {
+        self.proxy_protocol = settings.map(Arc::new);
+        self
     }
 
     /// Reloads the PEM files for future connections. On an error, the previous files stay in effect.
@@ -55,6 +68,26 @@ impl Acceptor {
             config.store(tls::server(tls)?);
         }
         Ok(())
+    }
+
+    /// Consumes the PROXY protocol header of a trusted peer, if it sends one, and returns the client's address, if the
+    /// header has one. Call this before [`Acceptor::accept`]. The header of any other peer stays unread, and is
+    /// then refused as a foreign protocol.
+    ///
+    /// A peer may stay silent for as long as it could without this step: `idle_timeout`, or 10 s with TLS.
+    pub async fn read_proxy_header(
+        &self,
+        tcp: &mut TcpStream,
+        peer: SocketAddr,
+        idle_timeout: Duration,
+    ) -> Result<Option<SocketAddr>, ProxyHeaderError> {
+        let settings = self.proxy_protocol.as_ref();
+        if !settings.is_some_and(|settings| settings.trusts(peer.ip())) {
+            return Ok(None);
+        }
+        keepalive::enable(tcp);
+        let idle_timeout = self.tls.as_ref().map_or(idle_timeout, |_| ACCEPT_TIMEOUT);
+        proxy_protocol::read_source(tcp, idle_timeout, ACCEPT_TIMEOUT).await
     }
 
     /// Sets up an accepted connection and completes its TLS handshake, within 10 s.
@@ -108,6 +141,7 @@ impl fmt::Debug for Acceptor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Acceptor")
             .field("tls", &self.tls.is_some())
+            .field("proxy_protocol", &self.proxy_protocol)
             .finish()
     }
 }

@@ -12,6 +12,7 @@ use crate::loop_detection::OwnConnection;
 #[cfg(target_os = "linux")]
 use crate::pipe;
 use crate::read_ahead::ReadAhead;
+use crate::subject::subject;
 
 /// A connection over plain TCP or TLS.
 ///
@@ -73,6 +74,15 @@ impl Stream {
     pub fn server_name(&self) -> Option<&str> {
         match self {
             Self::TlsServer(tls) => tls.get_ref().1.server_name(),
+            Self::Plain(..) | Self::Tls(..) => None,
+        }
+    }
+
+    /// Returns the subject of a client's certificate in the form that Kafka uses for principals. A client can present a
+    /// certificate only if `listener.tls.client_ca_file` is set, and the handshake has then verified it.
+    pub fn client_subject(&self) -> Option<String> {
+        match self {
+            Self::TlsServer(tls) => subject(tls.get_ref().1.peer_certificates()?.first()?),
             Self::Plain(..) | Self::Tls(..) => None,
         }
     }

@@ -32,6 +32,7 @@
     )
 )]
 
+mod broker_ports;
 mod clients;
 mod codecs;
 mod compat;
@@ -53,6 +54,7 @@ mod testing;
 pub mod topic_config;
 mod violation;
 
+pub use broker_ports::{BrokerPorts, PortConflict};
 pub use clients::{Client, ClientRules};
 pub use codecs::{CodecRule, RefusedCodec, producer_codec_setting};
 pub use error_code::error_code;

@@ -20,6 +20,7 @@ pub mod fetch_response;
 pub mod probe;
 pub mod produce;
 pub mod produce_response;
+pub mod proxy_header;
 mod reader;
 pub mod record_batch;
 pub mod sasl;

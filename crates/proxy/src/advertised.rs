@@ -1,8 +1,15 @@
 //! Maps each broker to the port or host name on this proxy that is advertised to clients.
 
+mod derived;
+
+use std::sync::Arc;
+
 use sizegate_cluster::Cluster;
-use sizegate_config::{Advertise, HostPort};
+use sizegate_config::{Advertise, HostPort, Listener};
+use sizegate_policy::BrokerPorts;
 use sizegate_protocol::wire::AddressMap;
+
+use self::derived::DerivedPorts;
 
 /// The broker that a client has addressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,31 +18,62 @@ pub enum Route {
     Bootstrap,
     /// The address of the broker with this id.
     Node(i32),
+    /// The port at this offset in `listener.node_ports.count`, which leads to whichever live broker maps to it.
+    Port(u16),
 }
 
 impl Route {
-    /// Returns the broker's id, unless this is the bootstrap route.
+    /// Returns the broker's id, if the route names one.
     pub const fn node_id(self) -> Option<i32> {
         match self {
             Self::Node(node_id) => Some(node_id),
-            Self::Bootstrap => None,
+            Self::Bootstrap | Self::Port(_) => None,
         }
     }
 }
 
-/// Maps node ids to this proxy's addresses. The same configuration gives the same addresses, so replicas agree.
+/// Maps node ids to this proxy's addresses. The same configuration and brokers give the same addresses, so replicas
+/// agree.
 pub struct Advertised {
     advertise: Advertise,
+    /// `listener.node_ports.advertised_first`
+    advertised_first: Option<u16>,
+    /// The live brokers' ports, if `listener.node_ports.count` is set.
+    derived: Option<DerivedPorts>,
     cluster: Cluster,
 }
 
 impl Advertised {
     /// Creates the map. The brokers' real addresses are reported to `cluster` as responses are rewritten.
     pub fn new(advertise: Advertise, cluster: Cluster) -> Self {
-        Self { advertise, cluster }
+        Self {
+            advertise,
+            advertised_first: None,
+            derived: None,
+            cluster,
+        }
     }
 
-    /// Lists the port and node id of every broker listener.
+    /// Creates the map for all of a listener's settings, including derived and translated ports.
+    pub fn for_listener(listener: &Listener, cluster: Cluster) -> Self {
+        Self {
+            advertised_first: listener.advertised_first_port,
+            derived: BrokerPorts::count_of(listener).map(DerivedPorts::new),
+            ..Self::new(listener.advertise.clone(), cluster)
+        }
+    }
+
+    /// Lists the bound port and the route of every broker listener.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = (u16, Route)> {
+        let ports = self.node_ports().into_iter().zip(0..=u16::MAX);
+        ports.map(|((port, node_id), offset)| match self.derived {
+            Some(_) => (port, Route::Port(offset)),
+            None => (port, Route::Node(node_id)),
+        })
+    }
+
+    /// Lists the bound port and the node id of every broker listener. For derived ports, the id is the lowest that maps
+    /// to the port.
     pub fn node_ports(&self) -> Vec<(u16, i32)> {
         match &self.advertise {
             Advertise::NodePorts {
@@ -69,7 +107,30 @@ impl Advertised {
 
     /// Returns the broker that a route leads to, or `None` for the bootstrap route and for a port without a known broker.
     pub fn resolve(&self, route: Route) -> Option<i32> {
-        route.node_id()
+        match route {
+            Route::Port(offset) => self.derived_ports()?.broker_at(offset),
+            Route::Bootstrap | Route::Node(_) => route.node_id(),
+        }
+    }
+
+    /// Returns the number of live brokers whose port is used by another broker, or `None` if ports are not derived.
+    pub fn port_conflicts(&self) -> Option<usize> {
+        Some(self.derived_ports()?.conflicts().len())
+    }
+
+    /// Describes the port conflicts and their remedy, if there are any.
+    pub fn describe_port_conflicts(&self) -> Option<String> {
+        derived::describe_conflicts(&*self.derived_ports()?)
+    }
+
+    /// Reassigns derived ports whenever the brokers change, so that a conflict is logged even without traffic.
+    pub(crate) async fn follow_brokers(&self) {
+        let mut brokers = self.cluster.watch_nodes();
+        while self.derived_ports().is_some() && brokers.changed().await.is_ok() {}
+    }
+
+    fn derived_ports(&self) -> Option<Arc<BrokerPorts>> {
+        Some(self.derived.as_ref()?.current(&self.cluster))
     }
 
     /// Returns a node's advertised address, or `None` if the configuration has none for it.
@@ -80,8 +141,14 @@ impl Advertised {
                 first,
                 node_ids,
             } => {
-                let n = node_ids.iter().position(|id| *id == node_id)?;
-                let port = first.checked_add(u16::try_from(n).ok()?)?;
+                let offset = match self.derived_ports() {
+                    Some(ports) => ports.offset_of(node_id)?,
+                    None => u16::try_from(node_ids.iter().position(|id| *id == node_id)?).ok()?,
+                };
+                let port = self
+                    .advertised_first
+                    .unwrap_or(*first)
+                    .checked_add(offset)?;
                 Some(HostPort {
                     host: host.clone(),
                     port,

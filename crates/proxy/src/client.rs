@@ -19,7 +19,8 @@ pub struct ClientInfo {
     pub client_id: Option<String>,
     /// The software that the client named in ApiVersions.
     pub software: Option<ClientSoftware>,
-    /// The authenticated user name. It is `None` without SASL, and if the mechanism does not show the name.
+    /// The name in the SASL login that the broker accepted, or else the subject of the verified client certificate. A
+    /// certificate is verified by sizegate alone, so a principal does not show that the broker has accepted the client.
     pub principal: Option<Arc<str>>,
     /// A counter that increases whenever one of the other fields changes.
     pub revision: u64,

@@ -56,6 +56,7 @@ pub struct Builder {
     bootstrap: String,
     listener: String,
     advertise: Option<String>,
+    node_ports: String,
     cluster: String,
     yaml: String,
     env: Vec<(String, String)>,
@@ -75,6 +76,7 @@ impl Sizegate {
             bootstrap: bootstrap.to_string(),
             listener: String::new(),
             advertise: None,
+            node_ports: format!("node_ids: 1-{NODE_PORTS}"),
             cluster: String::new(),
             yaml: String::new(),
             env: Vec::new(),
@@ -192,6 +194,12 @@ impl Builder {
         self
     }
 
+    /// Sets the keys of `listener.node_ports` other than `first`, such as `count: 4`. At most six ports are reserved.
+    pub fn node_ports(mut self, keys: &str) -> Self {
+        keys.clone_into(&mut self.node_ports);
+        self
+    }
+
     /// Further lines of the `cluster` section.
     pub fn cluster(mut self, line: &str) -> Self {
         let _ = writeln!(self.cluster, "  {line}");
@@ -235,8 +243,9 @@ impl Builder {
             servers.join(", "),
             self.cluster,
             self.advertise.unwrap_or_else(|| format!(
-                "advertised_host: 127.0.0.1\n  node_ports: {{first: {}, node_ids: 1-{NODE_PORTS}}}",
-                first_port + 1
+                "advertised_host: 127.0.0.1\n  node_ports: {{first: {}, {}}}",
+                first_port + 1,
+                self.node_ports
             )),
             self.listener,
             self.yaml,

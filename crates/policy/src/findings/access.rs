@@ -1,11 +1,13 @@
 //! Finds problems that keep clients from reaching the right brokers with the right permissions.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU16;
 
 use sizegate_config::{Advertise, HostPort};
 use sizegate_protocol::text::{counted, printable};
 
 use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
+use crate::BrokerPorts;
 
 /// The maximum number of ACLs that a finding lists. The rest are only counted.
 const MAX_LISTED_ACLS: usize = 10;
@@ -35,14 +37,33 @@ pub struct HostAcl {
 }
 
 pub(super) fn find(comparison: &Comparison<'_>, facts: &AccessFacts, found: &mut Vec<Finding>) {
-    found.extend(clusters_differ(facts));
-    found.extend(outside_node_ids(comparison));
+    let has_admin_listener = !comparison.config.control_plane_servers.is_empty();
+    found.extend(clusters_differ(facts, has_admin_listener));
+    found.extend(match BrokerPorts::count_of(&comparison.config.listener) {
+        Some(count) => port_conflict(comparison, count),
+        None => outside_node_ids(comparison),
+    });
     found.extend(host_acls(facts));
-    found.extend(clients_cannot_connect(facts));
+    found.extend(clients_cannot_connect(facts, has_admin_listener));
 }
 
-fn clients_cannot_connect(facts: &AccessFacts) -> Option<Finding> {
+fn clients_cannot_connect(facts: &AccessFacts, has_admin_listener: bool) -> Option<Finding> {
     let error = facts.client_connection_error.as_ref()?;
+    if has_admin_listener {
+        return Some(Finding {
+            severity: Severity::Error,
+            rule: FindingRule::ClientsCannotConnect,
+            topics: Vec::new(),
+            values: Vec::new(),
+            why: format!(
+                "The control plane reaches the brokers at cluster.admin.bootstrap_servers, but no broker answers at \
+                 cluster.bootstrap_servers with the settings in cluster.tls, which are used for client connections. No \
+                 client can be served: {error}"
+            ),
+            fix: "Check cluster.bootstrap_servers and cluster.tls against the broker listener that clients use.".to_owned(),
+            also: None,
+        });
+    }
     Some(Finding {
         severity: Severity::Error,
         rule: FindingRule::ClientsCannotConnect,
@@ -63,23 +84,69 @@ fn clients_cannot_connect(facts: &AccessFacts) -> Option<Finding> {
     })
 }
 
-fn clusters_differ(facts: &AccessFacts) -> Option<Finding> {
+fn clusters_differ(facts: &AccessFacts, has_admin_listener: bool) -> Option<Finding> {
     let distinct: BTreeSet<&String> = facts.cluster_ids.iter().map(|(_, id)| id).collect();
     let values = facts.cluster_ids.iter().map(|(server, id)| {
         let id = printable(id.as_bytes());
         ComparedValue::new(server.to_string(), "cluster.id", id, "Metadata")
     });
-    (distinct.len() > 1).then(|| Finding {
+    let clusters = distinct.len();
+    let (why, fix) = if has_admin_listener {
+        (
+            format!(
+                "cluster.bootstrap_servers and cluster.admin.bootstrap_servers list brokers of {clusters} different \
+                 clusters. Clients may reach a cluster other than the one whose limits and id sizegate reads."
+            ),
+            "List brokers of only one cluster in both settings, and restart sizegate.",
+        )
+    } else {
+        (
+            format!(
+                "cluster.bootstrap_servers lists brokers of {clusters} different clusters. When one of them does not \
+                 answer, clients are sent to another cluster and write their records there."
+            ),
+            "List brokers of only one cluster in cluster.bootstrap_servers, and restart sizegate.",
+        )
+    };
+    (clusters > 1).then(|| Finding {
         severity: Severity::Error,
         rule: FindingRule::BootstrapClustersDiffer,
         topics: Vec::new(),
         values: values.collect(),
+        why,
+        fix: fix.to_owned(),
+        also: None,
+    })
+}
+
+fn node_id_value(id: i32) -> ComparedValue {
+    ComparedValue::new(
+        format!("broker {id}"),
+        "node.id",
+        id.to_string(),
+        "Metadata",
+    )
+}
+
+fn port_conflict(comparison: &Comparison<'_>, count: NonZeroU16) -> Option<Finding> {
+    let brokers = comparison.facts.brokers.iter().map(|broker| broker.node_id);
+    let ports = BrokerPorts::new(count, &brokers.collect::<Vec<_>>());
+    let conflicts = ports.conflicts().iter();
+    let involved: BTreeSet<i32> = (conflicts.clone())
+        .flat_map(|conflict| [conflict.holder, conflict.node_id])
+        .collect();
+    let described: Vec<String> = conflicts.map(ToString::to_string).collect();
+    (!involved.is_empty()).then(|| Finding {
+        severity: Severity::Error,
+        rule: FindingRule::BrokerPortConflict,
+        topics: Vec::new(),
+        values: involved.into_iter().map(node_id_value).collect(),
         why: format!(
-            "cluster.bootstrap_servers lists brokers of {} different clusters. When one of them does not answer, \
-             clients are sent to another cluster and write their records there.",
-            distinct.len()
+            "With listener.node_ports.count: {count}, {}. While ids conflict, ports change as brokers stop and start, so \
+             a client with outdated metadata can reach the wrong broker.",
+            described.join("; ")
         ),
-        fix: "List brokers of only one cluster in cluster.bootstrap_servers, and restart sizegate.".to_owned(),
+        fix: ports.remedy(),
         also: None,
     })
 }
@@ -103,19 +170,11 @@ fn outside_node_ids(comparison: &Comparison<'_>) -> Option<Finding> {
         ("Partitions and groups on them are unreachable", node_ids)
     };
     let needed: Vec<String> = kept.iter().chain(&outside).map(i32::to_string).collect();
-    let value = |id: &i32| {
-        ComparedValue::new(
-            format!("broker {id}"),
-            "node.id",
-            id.to_string(),
-            "Metadata",
-        )
-    };
     Some(Finding {
         severity: Severity::Error,
         rule: FindingRule::BrokerOutsideNodeIds,
         topics: Vec::new(),
-        values: outside.iter().map(value).collect(),
+        values: outside.into_iter().map(node_id_value).collect(),
         why: format!(
             "These brokers are not in listener.node_ports.node_ids, so sizegate has no port for them. {effect}."
         ),
@@ -123,7 +182,10 @@ fn outside_node_ids(comparison: &Comparison<'_>) -> Option<Finding> {
             "Set listener.node_ports.node_ids: [{}] in the configuration, and restart sizegate",
             needed.join(", ")
         ),
-        also: None,
+        also: Some(
+            "If broker ids keep growing, replace node_ids with listener.node_ports.count, which gives a port to any id."
+                .to_owned(),
+        ),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Extracts the user name from a SASL exchange that passes through the proxy. The secret is never extracted.
+//! Reads the messages of a SASL exchange that passes through the proxy, and the user name of a password login.
 //!
 //! Sources: KIP-43 and KIP-152 (SaslHandshake, SaslAuthenticate), RFC 4616 (PLAIN), RFC 5802 (SCRAM).
 //!
@@ -13,7 +13,7 @@ pub enum Mechanism {
     Plain,
     /// SCRAM-SHA-256 or SCRAM-SHA-512
     Scram,
-    /// A mechanism without a readable user name, such as OAUTHBEARER or GSSAPI.
+    /// A mechanism that sends no user name, such as OAUTHBEARER or GSSAPI.
     Other,
 }
 
@@ -23,16 +23,49 @@ pub const MAX_AUTHENTICATE_VERSION: i16 = 2;
 /// The maximum length of a name. Longer names are ignored, because names are logged and matched against rules.
 const MAX_NAME_BYTES: usize = 256;
 
-/// Returns the mechanism that a whole SaslHandshake frame requests. Versions 0 and 1 have the same format.
-pub fn mechanism(frame: &[u8]) -> Result<Mechanism, Malformed> {
+/// The fields of a SaslAuthenticate response that decide a login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AuthenticateResponse<'a> {
+    /// The Kafka error code.
+    pub error_code: i16,
+    /// The server's SASL message.
+    pub message: &'a [u8],
+}
+
+/// Returns the name of the mechanism that a whole SaslHandshake frame requests. Versions 0 and 1 have the same format.
+pub fn mechanism_name(frame: &[u8]) -> Result<&[u8], Malformed> {
     let r = &mut Reader::new(frame);
     r.take(api::HEAD_BYTES, "request_header")?;
     api::client_id(r)?;
-    Ok(match r.string(false, "mechanism")? {
-        Some(b"PLAIN") => Mechanism::Plain,
-        Some(b"SCRAM-SHA-256" | b"SCRAM-SHA-512") => Mechanism::Scram,
+    Ok(r.string(false, "mechanism")?.unwrap_or_default())
+}
+
+/// Classifies the mechanism that a whole SaslHandshake frame requests.
+pub fn mechanism(frame: &[u8]) -> Result<Mechanism, Malformed> {
+    Ok(match mechanism_name(frame)? {
+        b"PLAIN" => Mechanism::Plain,
+        b"SCRAM-SHA-256" | b"SCRAM-SHA-512" => Mechanism::Scram,
         _ => Mechanism::Other,
     })
+}
+
+/// Returns the error code of a whole SaslHandshake response.
+pub fn handshake_error_code(frame: &[u8]) -> Result<i16, Malformed> {
+    let r = &mut Reader::new(frame);
+    r.take(8, "response_header")?;
+    r.int16("error_code")
+}
+
+/// Returns the client's SASL message in a whole SaslAuthenticate frame. It may contain a secret.
+pub fn client_message(frame: &[u8], version: i16) -> Result<&[u8], Malformed> {
+    let flexible = version >= 2;
+    let r = &mut Reader::new(frame);
+    r.take(api::HEAD_BYTES, "request_header")?;
+    api::client_id(r)?;
+    if flexible {
+        r.skip_tags("request_header_tags")?;
+    }
+    Ok(r.bytes(flexible, "auth_bytes")?.unwrap_or_default())
 }
 
 /// Returns the user name in the first SaslAuthenticate frame of an exchange. Returns `None` if there is no name, or if
@@ -42,32 +75,25 @@ pub fn claimed_name(
     version: i16,
     mechanism: Mechanism,
 ) -> Result<Option<String>, Malformed> {
-    let flexible = version >= 2;
-    let r = &mut Reader::new(frame);
-    r.take(api::HEAD_BYTES, "request_header")?;
-    api::client_id(r)?;
-    if flexible {
-        r.skip_tags("request_header_tags")?;
-    }
-    let message = r.bytes(flexible, "auth_bytes")?.unwrap_or_default();
+    let message = client_message(frame, version)?;
     let name = match mechanism {
         Mechanism::Plain => plain_name(message),
         Mechanism::Scram => scram_name(message),
         Mechanism::Other => None,
     };
-    let is_printable = |name: &String| {
-        !name.is_empty() && name.len() <= MAX_NAME_BYTES && !name.chars().any(char::is_control)
-    };
-    Ok(name.filter(is_printable))
+    Ok(name.filter(|name| is_usable_name(name)))
 }
 
-/// Returns whether a whole SaslAuthenticate response confirms the client's identity. SCRAM takes two rounds, and only
-/// the last, which has the server's signature, is a confirmation.
-pub fn is_authenticated(
+/// Returns whether a name may be logged and matched against rules.
+pub fn is_usable_name(name: &str) -> bool {
+    !name.is_empty() && name.len() <= MAX_NAME_BYTES && !name.chars().any(char::is_control)
+}
+
+/// Reads a whole SaslAuthenticate response.
+pub fn authenticate_response(
     frame: &[u8],
     version: i16,
-    mechanism: Mechanism,
-) -> Result<bool, Malformed> {
+) -> Result<AuthenticateResponse<'_>, Malformed> {
     let flexible = version >= 2;
     let r = &mut Reader::new(frame);
     r.take(8, "response_header")?;
@@ -77,11 +103,25 @@ pub fn is_authenticated(
     let error_code = r.int16("error_code")?;
     r.string(flexible, "error_message")?;
     let message = r.bytes(flexible, "auth_bytes")?.unwrap_or_default();
+    Ok(AuthenticateResponse {
+        error_code,
+        message,
+    })
+}
+
+/// Returns whether a whole SaslAuthenticate response confirms a PLAIN or SCRAM login. SCRAM takes two rounds, and only
+/// the last, which has the server's signature, is a confirmation.
+pub fn is_authenticated(
+    frame: &[u8],
+    version: i16,
+    mechanism: Mechanism,
+) -> Result<bool, Malformed> {
+    let response = authenticate_response(frame, version)?;
     let is_last = match mechanism {
-        Mechanism::Scram => message.starts_with(b"v="),
+        Mechanism::Scram => response.message.starts_with(b"v="),
         Mechanism::Plain | Mechanism::Other => true,
     };
-    Ok(error_code == 0 && is_last)
+    Ok(response.error_code == 0 && is_last)
 }
 
 /// Parses `authzid NUL authcid NUL password`. Kafka uses `authcid` as the name. `authzid` must be empty or equal to it.
@@ -96,7 +136,11 @@ fn plain_name(message: &[u8]) -> Option<String> {
 fn scram_name(message: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(message).ok()?;
     let mut parts = text.split(',');
-    let (_binding, _authzid) = (parts.next()?, parts.next()?);
+    let (binding, _authzid) = (parts.next()?, parts.next()?);
+    // The extensions of a final message could otherwise pass for a name.
+    if !matches!(binding, "n" | "y") && !binding.starts_with("p=") {
+        return None;
+    }
     let name = parts.next()?.strip_prefix("n=")?;
     parts.next()?.strip_prefix("r=")?;
     if parts.any(|extension| extension == "tokenauth=true") {

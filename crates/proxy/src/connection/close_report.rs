@@ -31,6 +31,11 @@ impl OpenConnection {
         }
     }
 
+    /// Replaces a load balancer's address with that of its client.
+    pub(crate) const fn set_address(&mut self, address: SocketAddr) {
+        self.address = address;
+    }
+
     /// Reports why the connection ended.
     pub(crate) fn close(mut self, info: &ClientInfo, close: &Close) {
         self.is_reported = true;
@@ -106,7 +111,7 @@ fn detail(close: &Close) -> Option<String> {
             Some(format!("{}: {}", malformed.field, malformed.reason.label()))
         }
         Close::Foreign(protocol) | Close::Plaintext(protocol) => Some((*protocol).to_owned()),
-        Close::NoTls(why) => Some(why.clone()),
+        Close::NoTls(why) | Close::ProxyHeader(why) => Some(why.clone()),
         Close::FrameTooLarge { api_key, .. } => Some(format!("api_key {api_key}")),
         Close::Unreachable(error) => Some(error.to_string()),
         Close::ByBrokerOnLarge { .. } => Some("large Produce".to_owned()),
@@ -136,7 +141,10 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
             tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response does not match the request");
         }
         Close::Foreign(PROXY_PROTOCOL) | Close::Plaintext(PROXY_PROTOCOL) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, which sizegate does not accept; turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, but this peer is not in listener.proxy_protocol.trusted_networks; add the load balancer's network there, or turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
+        }
+        Close::ProxyHeader(why) => {
+            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, "connection closed: cannot read the PROXY protocol header: {why}");
         }
         Close::Unauthenticated => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the broker did not accept it before its first request; if the broker requires SASL, the client has not logged in (security.protocol, sasl.mechanism)");

@@ -25,6 +25,8 @@ pub(crate) enum Close {
     Plaintext(&'static str),
     /// The TLS handshake failed for this reason.
     NoTls(String),
+    /// The PROXY protocol header of a trusted peer is unusable for this reason.
+    ProxyHeader(String),
     /// A request above `frame_bytes` cannot be answered with an error per partition.
     FrameTooLarge { api_key: i16, request_bytes: u32 },
     /// A Produce request with `acks=0` was refused, and closing is the only way to tell the client.
@@ -70,6 +72,7 @@ impl Close {
             Self::Foreign(_) => "foreign_protocol",
             Self::Plaintext(_) => "plaintext",
             Self::NoTls(_) => "tls",
+            Self::ProxyHeader(_) => "proxy_header",
             Self::FrameTooLarge { .. } => "frame_too_large",
             Self::RefusedWithoutResponse => "refused_without_response",
             Self::RetryOverdue => "retry_overdue",

@@ -45,7 +45,9 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let connector = Connector::new(&config.cluster)
         .map_err(|e| config_error(&e))?
         .with_own(own);
-    let acceptor = Acceptor::new(config.listener.tls.as_ref()).map_err(|e| config_error(&e))?;
+    let acceptor = Acceptor::new(config.listener.tls.as_ref())
+        .map_err(|e| config_error(&e))?
+        .with_proxy_protocol(config.listener.proxy_protocol.clone());
     let policy = Policy::compile(config).map_err(|e| config_error(&e))?;
     let metrics = Metrics::new(config.telemetry.topics);
     let control_plane = Connector::for_control_plane(config)
@@ -75,7 +77,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         .map(|topic| RefusalTopic::new(topic, instance_name(config), &cluster, &metrics));
     let shared = Arc::new(Shared {
         policy: ArcSwap::from_pointee(policy),
-        advertised: Advertised::new(config.listener.advertise.clone(), cluster.clone()),
+        advertised: Advertised::for_listener(&config.listener, cluster.clone()),
         cluster,
         bootstrap_servers: config.cluster.bootstrap_servers.clone(),
         connector,

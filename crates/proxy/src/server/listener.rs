@@ -1,14 +1,14 @@
 //! Accepts clients on the listening sockets and starts a session for each.
 //!
 //! The bootstrap address and every broker port are bound once, at startup, so a broker that joins later uses the port
-//! reserved for its id. Sessions are assigned to workers round-robin.
+//! reserved for its id or derived from it. Sessions are assigned to workers round-robin.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sizegate_net::AcceptError;
+use sizegate_net::{AcceptError, ProxyHeaderError};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -44,10 +44,13 @@ impl Listeners {
     /// Returns an error that names the first address that cannot be bound.
     pub async fn bind(bind: SocketAddr, shared: &Shared) -> io::Result<Self> {
         let mut sockets = vec![(listen(bind, "listener.bind").await?, Route::Bootstrap)];
-        for (port, node_id) in shared.advertised.node_ports() {
+        for (port, route) in shared.advertised.routes() {
             let address = SocketAddr::new(bind.ip(), port);
-            let key = format!("listener.node_ports, broker {node_id}");
-            sockets.push((listen(address, &key).await?, Route::Node(node_id)));
+            let key = match route.node_id() {
+                Some(node_id) => format!("listener.node_ports, broker {node_id}"),
+                None => "listener.node_ports".to_owned(),
+            };
+            sockets.push((listen(address, &key).await?, route));
         }
         Ok(Self { sockets })
     }
@@ -60,10 +63,13 @@ impl Listeners {
             .collect()
     }
 
-    /// Accepts connections until shutdown, with one task per socket on the current runtime. Also starts the claim
-    /// check's background tasks.
+    /// Accepts connections until shutdown, with one task per socket on the current runtime. Also starts the
+    /// background tasks of the claim check and of the broker ports.
     pub fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
         super::claim_upkeep::start(shared);
+        let (state, shutdown) = (Arc::clone(shared), bound.shutdown.clone());
+        let follow = async move { state.advertised.follow_brokers().await };
+        tokio::spawn(shutdown.run_until_cancelled_owned(follow));
         let bound = Arc::new(bound);
         let next = Arc::new(AtomicUsize::new(0));
         for (socket, route) in self.sockets {
@@ -141,40 +147,69 @@ async fn run(
     shutdown: CancellationToken,
 ) {
     // The socket belongs to the runtime that accepted it; move it to the one that serves it.
-    let stream = match stream.into_std().and_then(TcpStream::from_std) {
+    let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => {
             tracing::warn!(target: "sizegate::proxy::listener", client = %address, %error, "a connection could not be moved to its worker");
             return;
         }
     };
-    let open = close_report::OpenConnection::new(&shared, address);
-    let (client_info, close) = serve(stream, address, route, &shared, shutdown).await;
-    open.close(&client_info, &close);
-}
-
-async fn serve(
-    stream: TcpStream,
-    address: SocketAddr,
-    route: Route,
-    shared: &Arc<Shared>,
-    shutdown: CancellationToken,
-) -> (ClientInfo, Close) {
-    let client_info = ClientInfo {
+    let mut open = close_report::OpenConnection::new(&shared, address);
+    let mut client_info = ClientInfo {
         address,
         client_id: None,
         software: None,
         principal: None,
         revision: 0,
     };
+    match client_address(&mut stream, address, &shared, &shutdown).await {
+        Ok(address) => client_info.address = address,
+        Err(close) => return open.close(&client_info, &close),
+    }
+    open.set_address(client_info.address);
+    let (client_info, close) = serve(stream, client_info, route, &shared, shutdown).await;
+    open.close(&client_info, &close);
+}
+
+/// Returns the address in the PROXY protocol header of a trusted peer, or else the peer's own.
+async fn client_address(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+    shared: &Shared,
+    shutdown: &CancellationToken,
+) -> Result<SocketAddr, Close> {
+    let header = (shared.acceptor).read_proxy_header(stream, peer, shared.idle_timeout);
+    let source = tokio::select! {
+        biased;
+        source = header => source,
+        () = shutdown.cancelled() => return Err(Close::Shutdown),
+    };
+    match source {
+        Ok(source) => Ok(source.unwrap_or(peer)),
+        Err(ProxyHeaderError::Silent) => Err(Close::Idle),
+        Err(ProxyHeaderError::Io(error)) => Err(Close::Downstream(error)),
+        Err(error) => Err(Close::ProxyHeader(error.to_string())),
+    }
+}
+
+async fn serve(
+    stream: TcpStream,
+    mut client_info: ClientInfo,
+    route: Route,
+    shared: &Arc<Shared>,
+    shutdown: CancellationToken,
+) -> (ClientInfo, Close) {
     let client = match shared.acceptor.accept(stream).await {
         Ok(client) => client,
         Err(AcceptError::Plaintext(protocol)) => return (client_info, Close::Plaintext(protocol)),
         Err(AcceptError::Tls(reason)) => return (client_info, Close::NoTls(reason)),
         Err(AcceptError::Io(error)) => return (client_info, Close::Downstream(error)),
     };
+    client_info.principal = client.client_subject().map(Arc::from);
     let route = match route {
         Route::Node(_) => Some(route),
+        // A port without a known broker is resolved again when the session connects.
+        Route::Port(_) => Some(shared.advertised.resolve(route).map_or(route, Route::Node)),
         Route::Bootstrap => shared.advertised.route_by_name(client.server_name()),
     };
     let Some(route) = route else {

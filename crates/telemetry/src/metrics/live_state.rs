@@ -38,6 +38,11 @@ pub trait LiveState: Send + Sync {
     fn unusable_brokers(&self) -> Vec<(i32, &'static str)> {
         Vec::new()
     }
+
+    /// Returns the number of brokers whose port is used by another broker, or `None` if ports are not derived from ids.
+    fn broker_port_conflicts(&self) -> Option<usize> {
+        None
+    }
 }
 
 /// The alignment of one family member with its main topic.

@@ -234,6 +234,10 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
     for (node_id, reason) in live_state.unusable_brokers() {
         unusable.gauge(&[&node_id.to_string(), reason], 1.0);
     }
+    let mut conflicts = MetricFamily::gauges(specs::BROKER_PORT_CONFLICTS);
+    if let Some(brokers) = live_state.broker_port_conflicts() {
+        conflicts.gauge(&[], brokers as f64);
+    }
     let mut limits = MetricFamily::gauges(specs::LIMIT_BYTES);
     // Many topics share `_other`, so no single limit applies to it.
     for topic in topics.iter().filter(|topic| topic.label() != OTHER) {
@@ -259,7 +263,7 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
     for (key, seconds) in live_state.certificates() {
         certificates.gauge(&[key], seconds as f64);
     }
-    [limits, up, ready, age, unusable, certificates].into()
+    [limits, up, ready, age, unusable, conflicts, certificates].into()
 }
 
 /// Collects the alignment of at most `max_members` members. The bound is needed because anyone who may create topics

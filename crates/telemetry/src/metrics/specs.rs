@@ -172,6 +172,13 @@ pub(super) const FAMILY_GAP_BYTES: MetricSpec = (
     &["main", "member"],
 );
 
+pub(super) const BROKER_PORT_CONFLICTS: MetricSpec = (
+    "broker_port_conflicts",
+    "Live brokers whose port (the id modulo listener.node_ports.count) is used by another broker. Absent unless count \
+     is set.",
+    &[],
+);
+
 pub(super) const BROKER_UNUSABLE: MetricSpec = (
     "broker_unusable",
     "1 for each broker that clients cannot be routed to, by reason: outside_node_ids (listener.node_ports.node_ids), \

@@ -125,9 +125,8 @@ fn a_refusal_names_the_user_that_the_broker_accepted() {
     }
 }
 
-/// A token says who its bearer is to those who can verify it; sizegate cannot.
 #[test]
-fn librdkafka_is_served_with_a_password_by_name_and_with_a_token_without() {
+fn librdkafka_is_named_by_its_password_login_and_by_its_token() {
     let send = |more: &[(&str, &str)]| {
         let topic = guarded().topic("librdkafka", 1, &[("max.message.bytes", "5000")]);
         let program = Program::python("produce.py")
@@ -154,11 +153,11 @@ fn librdkafka_is_served_with_a_password_by_name_and_with_a_token_without() {
         ("c.enable.sasl.oauthbearer.unsecure.jwt", "true"),
         ("c.sasl.oauthbearer.config", "principal=dora"),
     ]);
-    assert_eq!(by_token, Value::Null);
+    assert_eq!(by_token, DORA.0);
 }
 
 #[test]
-fn java_is_served_with_a_token_and_no_name_is_believed_of_it() {
+fn java_is_named_by_the_subject_of_its_token() {
     let topic = guarded().topic("token", 1, &[("max.message.bytes", "5000")]);
     let output = java("SendSizes", sizegate(), &topic, "OAUTHBEARER", DORA)
         .arg("values", "100,6000,100")
@@ -166,7 +165,7 @@ fn java_is_served_with_a_token_and_no_name_is_believed_of_it() {
     let fates: Vec<_> = output.lines[..3].iter().map(|line| &line["ok"]).collect();
     assert_eq!(fates, [true, false, true], "{output:?}");
     let found = refusals(sizegate(), &topic);
-    assert_eq!(found[0]["principal"], Value::Null, "{found:?}");
+    assert_eq!(found[0]["principal"], DORA.0, "{found:?}");
 }
 
 #[test]

@@ -87,6 +87,7 @@ fn names_are_read_whole_or_not_at_all() {
         (Scram, "n,,n=b=41b,r=x", None),
         (Scram, "n,,n=token-id,r=x,tokenauth=true", None),
         (Scram, "c=biws,r=nonce,p=proof", None),
+        (Scram, "c=biws,r=nonce,n=bob,r=x,p=proof", None),
         (Scram, "", None),
         (
             Other,

@@ -1,0 +1,46 @@
+//! A real HAProxy in TCP mode.
+
+use std::fmt::Write as _;
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use sizegate_test_support::process::{Supervised, new_dir};
+use sizegate_test_support::{eventually, toolchain};
+
+/// A running HAProxy, which ends when it is dropped.
+pub struct Haproxy {
+    _process: Supervised,
+}
+
+impl Haproxy {
+    /// Forwards each loopback port to a server, given as an address followed by options of HAProxy's `server` keyword.
+    pub fn start(routes: &[(u16, String)]) -> Self {
+        toolchain::require("HAProxy");
+        let mut config =
+            "global\n  nbthread 1\n  maxconn 100\ndefaults\n  mode tcp\n  timeout connect 60s\n  \
+                          timeout client 300s\n  timeout server 300s\n"
+                .to_owned();
+        for (port, server) in routes {
+            writeln!(
+                config,
+                "listen port{port}\n  bind 127.0.0.1:{port}\n  server target {server}"
+            )
+            .unwrap();
+        }
+        let dir = new_dir("haproxy");
+        let file = dir.join("haproxy.cfg");
+        std::fs::write(&file, config).unwrap();
+        let mut command = Command::new("haproxy");
+        let path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap());
+        command.env("PATH", path).arg("-db").arg("-f").arg(file);
+        let process = Supervised::spawn(&command, &dir);
+        for (port, _) in routes {
+            eventually(Duration::from_secs(60), "HAProxy listens", || {
+                assert!(process.is_running(), "{}", process.last_words());
+                TcpStream::connect(("127.0.0.1", *port)).ok()
+            });
+        }
+        Self { _process: process }
+    }
+}

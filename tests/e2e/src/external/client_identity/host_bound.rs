@@ -1,0 +1,119 @@
+//! The explanation of failed logins with mechanisms that are bound to the host name.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use sizegate_protocol::wire::api::{SASL_AUTHENTICATE, SASL_HANDSHAKE};
+use sizegate_test_support::client::text;
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::scripted::{Broker, Step};
+use sizegate_test_support::{
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, oauth,
+};
+
+/// Connects with this client id, and returns the error code of the handshake.
+fn handshake(sizegate: &Sizegate, client_id: &str, mechanism: &str) -> (Connection, i16) {
+    let mut connection = Connection::open(sizegate.bootstrap());
+    connection.client_id = Some(client_id.to_owned());
+    connection.api_versions("raw", "1");
+    let request = SaslHandshakeRequest::default().with_mechanism(text(mechanism));
+    let error_code = connection.ask(&request, 1).error_code;
+    (connection, error_code)
+}
+
+fn authenticate(connection: &mut Connection, message: &'static str) -> i16 {
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message));
+    connection.ask(&request, 2).error_code
+}
+
+fn wait_for_closes(sizegate: &Sizegate, count: f64) {
+    eventually(
+        Duration::from_secs(60),
+        "the connections are closed",
+        || (sizegate.metrics().sum("connections_closed_total", &[]) >= count).then_some(()),
+    );
+}
+
+#[test]
+fn a_failed_kerberos_login_is_explained_once_for_each_client() {
+    // The broker only accepts logins, so it starts without a KDC. Its keytab has no keys.
+    let keytab = new_dir("kerberos").join("broker.keytab");
+    std::fs::write(&keytab, [5, 2]).unwrap();
+    let jaas = format!(
+        "com.sun.security.auth.module.Krb5LoginModule required isInitiator=false useKeyTab=true storeKey=true \
+         doNotPrompt=true keyTab=\"{}\" principal=\"kafka/broker.test@EXAMPLE.TEST\";",
+        keytab.display()
+    );
+    let options = KafkaOptions {
+        sasl: true,
+        ..KafkaOptions::default()
+    }
+    .property("sasl.enabled.mechanisms", "GSSAPI")
+    .property("sasl.kerberos.service.name", "kafka")
+    .property("listener.name.sasl.gssapi.sasl.jaas.config", &jaas);
+    let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
+    let sizegate = Sizegate::before(&kafka.sasl_bootstrap()).start();
+
+    for _ in 0..3 {
+        assert_eq!(handshake(&sizegate, "no-ticket", "GSSAPI").1, 0);
+    }
+    let advice = "service principal of sizegate's advertised host name";
+    sizegate.log_line(&[
+        "no-ticket",
+        "GSSAPI failed",
+        "ended after the handshake",
+        advice,
+    ]);
+
+    let (mut connection, _) = handshake(&sizegate, "bad-ticket", "GSSAPI");
+    assert_eq!(authenticate(&mut connection, "not a ticket"), 58);
+    drop(connection);
+    sizegate.log_line(&["bad-ticket", "SASL_AUTHENTICATION_FAILED (58)", advice]);
+    wait_for_closes(&sizegate, 4.0);
+    assert_eq!(sizegate.log().matches(advice).count(), 2);
+}
+
+#[test]
+fn a_refused_iam_handshake_suggests_oauthbearer() {
+    let sizegate = Sizegate::before(&oauth::kafka().sasl_bootstrap()).start();
+    assert_eq!(handshake(&sizegate, "iam", "AWS_MSK_IAM").1, 33);
+    sizegate.log_line(&[
+        "AWS_MSK_IAM failed",
+        "UNSUPPORTED_SASL_MECHANISM (33)",
+        "sasl.mechanism=OAUTHBEARER",
+    ]);
+}
+
+/// Apache Kafka has no `AWS_MSK_IAM`, and needs a KDC to complete GSSAPI. This broker echoes each message instead.
+#[test]
+fn only_an_exchange_that_does_not_complete_is_logged() {
+    let broker = Broker::start(&[], |request, _| {
+        let response = match request.api_key {
+            SASL_HANDSHAKE => request.response(&SaslHandshakeResponse::default()),
+            SASL_AUTHENTICATE => {
+                let message = request.decode::<SaslAuthenticateRequest>().auth_bytes;
+                request.response(&SaslAuthenticateResponse::default().with_auth_bytes(message))
+            }
+            _ => return None,
+        };
+        Some(vec![Step::Send(response)])
+    });
+    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    for (client_id, mechanism, messages) in [
+        ("complete", "GSSAPI", &["ticket", "layer", ""][..]),
+        ("complete", "AWS_MSK_IAM", &["{}"]),
+        ("unrelated", "PLAIN", &[]),
+        ("halfway", "GSSAPI", &["ticket"]),
+    ] {
+        let (mut connection, _) = handshake(&sizegate, client_id, mechanism);
+        for message in messages {
+            assert_eq!(authenticate(&mut connection, message), 0);
+        }
+    }
+    wait_for_closes(&sizegate, 4.0);
+    sizegate.log_line(&["halfway", "GSSAPI failed"]);
+    assert_eq!(sizegate.log().matches("a login with").count(), 1);
+}
