@@ -21,6 +21,7 @@ use super::redeem::{self, Job, RedeemState, TrackedFetch};
 use super::response::{self, ResponseStream};
 use super::session::FetchSession;
 use super::share::{ShareSession, TrackedShareFetch};
+use crate::handshake::topic_lookup;
 use crate::pipeline::{Close, Context, Flow, Outbox, Request};
 
 /// Handles one connection's Fetch and ShareFetch requests, and observes the requests that position a consumer.
@@ -80,7 +81,10 @@ impl FetchHandler {
             }
             Ok(layout) if has_claim_check && layout.replica_id < 0 && !is_own() => {
                 match self.track(&layout, &mut frame, version, ctx) {
-                    Ok(Some(tracked)) => state = Some(ForwardedFetch::Fetch(tracked)),
+                    Ok(Some(tracked)) => {
+                        topic_lookup::before_fetch(ctx, out);
+                        state = Some(ForwardedFetch::Fetch(tracked));
+                    }
                     Ok(None) => {
                         // The consumer reacts by opening a new session with a full request.
                         let (id, error_code) = (head.correlation_id, FETCH_SESSION_ID_NOT_FOUND);
@@ -155,6 +159,7 @@ impl FetchHandler {
             let tracked = session.track(&request, &ctx.shared, &mut ctx.topics)?;
             Ok(tracked.map(|tracked| (request, tracked)))
         });
+        topic_lookup::before_fetch(ctx, out);
         match tracked {
             Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
             Ok(None) => {
