@@ -26,34 +26,34 @@ use sizegate_ticket::OpenBatch;
 use crate::external::claim_consume::{Ask, sha256};
 
 /// A guard against hanging.
-const PATIENCE: Duration = Duration::from_secs(180);
-const SECRET: &str = "a secret of thirty-two bytes, yes";
+pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+pub(super) const SECRET: &str = "a secret of thirty-two bytes, yes";
 
 /// Returns a `claim_check` section for a store's lines, with the key `k1`.
-fn claim_check(store: &str) -> String {
+pub(super) fn claim_check(store: &str) -> String {
     format!("claim_check:\n{store}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 1s\n")
 }
 
 /// Returns `rules` with one rule for a topic pattern.
-fn rule(topics: &str, action: &str) -> String {
+pub(super) fn rule(topics: &str, action: &str) -> String {
     format!(
         "rules:\n- name: large\n  topics: ['{topics}']\n  limits: {{record_bytes: 64KiB}}\n  action: {action}\n"
     )
 }
 
 /// Returns a configuration that offloads the topics whose names start with `claims`.
-fn offloading(store: &str) -> String {
+pub(super) fn offloading(store: &str) -> String {
     claim_check(store) + &rule("claims*", "offload")
 }
 
 /// A proxy whose configuration can be replaced.
-struct Replica {
+pub(super) struct Replica {
     sizegate: Sizegate,
     dir: PathBuf,
 }
 
 impl Replica {
-    fn start(kafka: &Kafka, yaml: &str) -> Self {
+    pub(super) fn start(kafka: &Kafka, yaml: &str) -> Self {
         let dir = new_dir("replica");
         let file = dir.join("sizegate.yaml");
         fs::write(&file, yaml).unwrap();
@@ -64,14 +64,14 @@ impl Replica {
         }
     }
 
-    fn write(&self, yaml: &str) {
+    pub(super) fn write(&self, yaml: &str) {
         let next = self.dir.join("next.yaml");
         fs::write(&next, yaml).unwrap();
         fs::rename(next, self.dir.join("sizegate.yaml")).unwrap();
     }
 
     /// Waits until a new configuration is in force. Of two reloads, at most the first can have read the old file.
-    fn reload(&mut self, yaml: &str) {
+    pub(super) fn reload(&mut self, yaml: &str) {
         self.write(yaml);
         for _ in 0..2 {
             let reloads = |proxy: &Sizegate| proxy.log().matches("configuration reloaded").count();
@@ -84,13 +84,13 @@ impl Replica {
     }
 
     /// Kills the process and starts a new one at the same addresses. It shares no state with the old one.
-    fn replace(&mut self, yaml: &str) {
+    pub(super) fn replace(&mut self, yaml: &str) {
         self.end("KILL");
         self.write(yaml);
         self.start_again();
     }
 
-    fn count(&self, metric: &str, topic: &Topic) -> f64 {
+    pub(super) fn count(&self, metric: &str, topic: &Topic) -> f64 {
         self.metrics().sum(metric, &[("topic", &topic.name)])
     }
 }
@@ -116,7 +116,12 @@ impl Drop for Replica {
 }
 
 /// Produces each value in a batch of its own, retrying as a client does, and returns the digests by offset.
-fn produce(proxy: &Sizegate, topic: &Topic, partition: i32, values: &[Vec<u8>]) -> Digests {
+pub(super) fn produce(
+    proxy: &Sizegate,
+    topic: &Topic,
+    partition: i32,
+    values: &[Vec<u8>],
+) -> Digests {
     let mut connection = Connection::open(proxy.bootstrap());
     let stored = values.iter().map(|value| {
         let sent = batch([Record::value(value.clone()).key("k")]).build();
@@ -131,19 +136,19 @@ fn produce(proxy: &Sizegate, topic: &Topic, partition: i32, values: &[Vec<u8>]) 
 }
 
 /// The SHA-256 of each value, by offset.
-type Digests = BTreeMap<i64, String>;
+pub(super) type Digests = BTreeMap<i64, String>;
 
 /// A record as a consumer receives it.
 #[derive(Debug)]
-struct Received {
-    offset: i64,
-    key: String,
-    sha256: String,
-    headers: BTreeMap<String, String>,
+pub(super) struct Received {
+    pub(super) offset: i64,
+    pub(super) key: String,
+    pub(super) sha256: String,
+    pub(super) headers: BTreeMap<String, String>,
 }
 
 /// Decodes the whole batches of a partition's records, and returns those from `from` on with the next offset.
-fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
+pub(super) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
     let (mut received, mut next) = (Vec::new(), from);
     while let Ok(header) = BatchHeader::read(&records)
         && header.wire_bytes() <= records.len() as u64
@@ -180,12 +185,12 @@ fn records_of(response: &FetchResponse) -> Vec<Bytes> {
 }
 
 /// Sends one Fetch for partition 0.
-fn fetch(connection: &mut Connection, topic: &Topic, from: i64) -> (Vec<Received>, i64) {
+pub(super) fn fetch(connection: &mut Connection, topic: &Topic, from: i64) -> (Vec<Received>, i64) {
     decode(Ask::at(12, from).send(connection, topic), from)
 }
 
 /// Reads partition 0 from its start up to `end`.
-fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
+pub(super) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
     let mut connection = Connection::open(proxy.bootstrap());
     let (mut digests, mut next) = (Digests::new(), 0);
     eventually(PATIENCE, "the end of the partition", || {
@@ -199,7 +204,7 @@ fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
 
 /// Asserts that partition 0 delivers nothing and skips nothing, until the log explains why with these words and for two
 /// more requests.
-fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
+pub(super) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
     let mut connection = Connection::open(proxy.bootstrap());
     let mut fetch_nothing = || {
         let (received, next) = fetch(&mut connection, topic, 0);
@@ -220,7 +225,7 @@ fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
 }
 
 /// Returns values of one size that differ from each other.
-fn values(count: u64, bytes: usize) -> Vec<Vec<u8>> {
+pub(super) fn values(count: u64, bytes: usize) -> Vec<Vec<u8>> {
     let value = |seed| sizegate_test_support::batch::random(bytes, seed + 1);
     (0..count).map(value).collect()
 }
