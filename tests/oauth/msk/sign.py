@@ -8,7 +8,7 @@ AWS_SESSION_TOKEN.
 
 import os
 import sys
-from datetime import datetime, timezone
+from datetime import datetime
 from unittest import mock
 
 from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
@@ -16,7 +16,7 @@ from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
 
 def main(region: str, time: str) -> None:
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    now = datetime.strptime(time, "%Y%m%dT%H%M%SZ").replace(tzinfo=timezone.utc)
+    now = datetime.strptime(time, "%Y%m%dT%H%M%S%z")
     with mock.patch("botocore.auth.get_current_datetime", return_value=now):
         token, _ = MSKAuthTokenProvider.generate_auth_token(region)
     print(token)
