@@ -103,6 +103,7 @@ fn notes(shared: &Shared) -> Vec<String> {
     let outside: Vec<String> = status.nodes_outside.iter().map(outside_text).collect();
     outside
         .into_iter()
+        .chain(shared.advertised.describe_port_conflicts())
         .chain(status.missing_rights)
         .chain(unlearned)
         .chain(shared.cluster.degradation().map(|off| off.to_string()))

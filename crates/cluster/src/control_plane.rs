@@ -187,6 +187,18 @@ impl ControlPlane {
         Ok(link)
     }
 
+    /// Like [`ControlPlane::open_any`], but fails immediately while logins are known to fail. Only the refresh keeps
+    /// trying, so that neither clients nor brokers pay for further attempts.
+    pub(crate) async fn open_unless_degraded(
+        &self,
+        deadline: tokio::time::Instant,
+    ) -> Result<Link, CallError> {
+        match self.status.degrading_error() {
+            Some(error) => Err(CallError::Connect(std::io::Error::other(error))),
+            None => self.open_any(deadline).await,
+        }
+    }
+
     /// Records the id in a Metadata response, and empties the cache if the id has changed. Call it before recording the
     /// response's topics.
     pub(crate) fn learn_cluster_id(&self, id: Option<&str>) {

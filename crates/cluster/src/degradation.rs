@@ -47,7 +47,7 @@ const FAMILIES: DisabledFeature = DisabledFeature {
 };
 const CONFIG_LOOKUPS: DisabledFeature = DisabledFeature {
     name: "config_lookups",
-    effect: "the config gate cannot read current or default values, so it checks only the values in a request",
+    effect: "the config gate cannot read defaults, so it refuses requests that leave a restricted config unset",
 };
 const FALLBACK_TOPICS: DisabledFeature = DisabledFeature {
     name: "fallback_topics",

@@ -147,6 +147,13 @@ impl StatusTracker {
         self.is_degraded.load(Relaxed)
     }
 
+    /// Returns the error of the last refresh if it degraded the proxy.
+    pub(crate) fn degrading_error(&self) -> Option<String> {
+        let logged = self.lock();
+        let error = logged.cause.and(logged.error.as_ref());
+        error.map(|(_, text)| text.clone())
+    }
+
     pub(crate) fn degradation(&self) -> Option<Degradation> {
         Some(Degradation::new(
             self.lock().cause?,

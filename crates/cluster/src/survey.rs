@@ -64,7 +64,9 @@ impl Cluster {
         commands: &Commands,
     ) -> Result<ClusterFacts, CallError> {
         let control_plane = &self.0.control_plane;
-        let mut link = control_plane.open_any(deadline_in(OPEN_TIMEOUT)).await?;
+        let mut link = control_plane
+            .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
+            .await?;
         let mut facts = ClusterFacts::default();
         let mut nodes = match wanted {
             TopicSelection::Named(names) => {
@@ -108,7 +110,7 @@ impl Cluster {
         let mut link = self
             .0
             .control_plane
-            .open_any(deadline_in(OPEN_TIMEOUT))
+            .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         let mut facts = ClusterFacts::default();
         let commands = Commands::default();
@@ -127,7 +129,7 @@ impl Cluster {
         let mut link = self
             .0
             .control_plane
-            .open_any(deadline_in(OPEN_TIMEOUT))
+            .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         // An empty topic list returns only the brokers and the cluster id.
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
@@ -144,7 +146,7 @@ impl Cluster {
         let mut link = self
             .0
             .control_plane
-            .open_any(deadline_in(OPEN_TIMEOUT))
+            .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         let mut facts = ClusterFacts::default();
         all(&mut link, &mut facts).await?;

@@ -39,6 +39,10 @@ impl LiveState for Shared {
         self.cluster.status().refresh_age
     }
 
+    fn broker_port_conflicts(&self) -> Option<usize> {
+        self.advertised.port_conflicts()
+    }
+
     fn unusable_brokers(&self) -> Vec<(i32, &'static str)> {
         let status = self.cluster.status();
         let outside = status.nodes_outside.iter();
