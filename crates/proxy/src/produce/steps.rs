@@ -17,8 +17,9 @@ use super::inspect::{DeferredDecode, Inspected, inspect_deferred};
 use super::lookups::ask;
 use super::offload::{Permissions, plan, upload, verify};
 use super::response::ForwardedProduce;
-use super::state::{OffloadState, PendingProduce, Step, ToOffload, Work};
+use super::state::{ClusterQuery, OffloadState, PendingProduce, Step, ToOffload, Work};
 use crate::budget::Lease;
+use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Denials, Outbox};
 use crate::shared::Shared;
 
@@ -40,7 +41,12 @@ pub(crate) fn start_step(
         permissions.withhold_denied(entries, &mut pending);
     }
     let Step::Run(Work::Plan(wanted)) = step else {
-        return run_step(&ctx.shared, ctx.node_id, step, pending);
+        let lookup = match &step {
+            Step::Query(ClusterQuery::Ids(ids)) => topic_lookup::by_id(ids, ctx, out),
+            Step::Query(ClusterQuery::Names(names)) => topic_lookup::by_name(names, ctx, out),
+            _ => None,
+        };
+        return topic_lookup::after(lookup, run_step(&ctx.shared, ctx.node_id, step, pending));
     };
     match permissions.check_write_access(&wanted, ctx, out) {
         None => run_step(
