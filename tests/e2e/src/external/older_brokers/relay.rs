@@ -1,0 +1,152 @@
+//! A relay that makes real brokers look like a service with older protocol versions and a request size limit.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, MetadataResponse};
+use kafka_protocol::protocol::{Decodable, Encodable};
+
+/// The size above which Azure Event Hubs closes the connection.
+pub const MAX_REQUEST_BYTES: usize = 1_046_528;
+
+/// The APIs that a relay offers, each with its newest version.
+pub type Versions = &'static [(ApiKey, i16)];
+
+/// A relay with one port for each broker. It closes a connection on a request that it does not offer.
+pub struct OldBrokers {
+    versions: Versions,
+    /// The relay's ports, in the order of the broker ids from 1.
+    ports: Mutex<Vec<u16>>,
+    rejected: Mutex<Vec<String>>,
+}
+
+impl OldBrokers {
+    /// Starts relaying to `brokers`, whose ids count from 1.
+    pub fn start(brokers: &[String], versions: Versions) -> Arc<Self> {
+        let listeners: Vec<_> = brokers
+            .iter()
+            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
+            .collect();
+        let ports = listeners
+            .iter()
+            .map(|listener| listener.local_addr().unwrap().port());
+        let relay = Arc::new(Self {
+            versions,
+            ports: Mutex::new(ports.collect()),
+            rejected: Mutex::default(),
+        });
+        for (listener, broker) in listeners.into_iter().zip(brokers.to_vec()) {
+            let relay = Arc::clone(&relay);
+            thread::spawn(move || {
+                for client in listener.incoming() {
+                    Arc::clone(&relay).serve(client.unwrap(), TcpStream::connect(&broker).unwrap());
+                }
+            });
+        }
+        relay
+    }
+
+    pub fn address(&self, node_id: i32) -> String {
+        format!("127.0.0.1:{}", self.port(node_id))
+    }
+
+    fn port(&self, node_id: i32) -> u16 {
+        self.ports.lock().unwrap()[node_id as usize - 1]
+    }
+
+    /// Names this port for a broker in later Metadata responses, and returns the previous one.
+    pub fn advertise(&self, node_id: i32, port: u16) -> u16 {
+        std::mem::replace(&mut self.ports.lock().unwrap()[node_id as usize - 1], port)
+    }
+
+    /// Describes the requests on which the relay closed a connection.
+    pub fn rejected(&self) -> Vec<String> {
+        self.rejected.lock().unwrap().clone()
+    }
+
+    fn serve(self: Arc<Self>, client: TcpStream, broker: TcpStream) {
+        let sockets = Arc::new([client, broker]);
+        let (sender, requests) = mpsc::channel();
+        let (relay, shared) = (Arc::clone(&self), Arc::clone(&sockets));
+        thread::spawn(move || {
+            let _ = relay.forward_requests(&shared[0], &shared[1], &sender);
+            let _ = shared[1].shutdown(Shutdown::Both);
+        });
+        thread::spawn(move || {
+            let _ = self.forward_responses(&sockets[1], &sockets[0], &requests);
+            let _ = sockets[0].shutdown(Shutdown::Both);
+        });
+    }
+
+    fn newest(&self, api_key: i16) -> Option<i16> {
+        let offered = self.versions.iter().find(|(api, _)| *api as i16 == api_key);
+        offered.map(|(_, version)| *version)
+    }
+
+    fn forward_requests(
+        &self,
+        client: &TcpStream,
+        broker: &TcpStream,
+        requests: &mpsc::Sender<(i16, i16)>,
+    ) -> io::Result<()> {
+        loop {
+            let frame = read_frame(client)?;
+            let [api_key, version] =
+                [0, 2].map(|at| i16::from_be_bytes([frame[at], frame[at + 1]]));
+            let is_offered =
+                api_key == ApiKey::ApiVersions as i16 || self.newest(api_key) >= Some(version);
+            if !is_offered || frame.len() > MAX_REQUEST_BYTES {
+                let request = format!("API {api_key} v{version}, {} bytes", frame.len());
+                self.rejected.lock().unwrap().push(request);
+                return Ok(());
+            }
+            let _ = requests.send((api_key, version));
+            write_frame(broker, &frame)?;
+        }
+    }
+
+    fn forward_responses(
+        &self,
+        broker: &TcpStream,
+        client: &TcpStream,
+        requests: &mpsc::Receiver<(i16, i16)>,
+    ) -> io::Result<()> {
+        loop {
+            let mut body = read_frame(broker)?;
+            let mut frame = BytesMut::from(body.split_to(4));
+            let (api_key, version) = requests.recv().unwrap();
+            if api_key == ApiKey::ApiVersions as i16 {
+                let mut response = ApiVersionsResponse::decode(&mut body, version).unwrap();
+                response.api_keys.retain_mut(|api| {
+                    self.newest(api.api_key)
+                        .map(|newest| api.max_version = newest)
+                        .is_some()
+                });
+                response.encode(&mut frame, version).unwrap();
+            } else if api_key == ApiKey::Metadata as i16 {
+                let mut response = MetadataResponse::decode(&mut body, version).unwrap();
+                for broker in &mut response.brokers {
+                    broker.port = self.port(broker.node_id.0).into();
+                }
+                response.encode(&mut frame, version).unwrap();
+            }
+            frame.extend_from_slice(&body);
+            write_frame(client, &frame)?;
+        }
+    }
+}
+
+fn read_frame(mut stream: &TcpStream) -> io::Result<Bytes> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut frame)?;
+    Ok(frame.into())
+}
+
+fn write_frame(mut stream: &TcpStream, frame: &[u8]) -> io::Result<()> {
+    stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
+}
