@@ -199,7 +199,7 @@ fn replicas_resolve_a_conflict_alike_and_report_it_while_it_lasts() {
     fleet.add(1);
     let late = fleet.replica();
     let message = "broker 5 maps to the port of broker 1 and borrows an unused one";
-    late.log_line(&["ERROR", message, "count: 5"]);
+    late.log_line(&["level=error", message, "count: 5"]);
     for replica in [&early, &late] {
         assert_eq!(advertised(replica), [(1, Some(1)), (5, Some(3))]);
         wait_until_port_leads_to(replica, 1, 1);
