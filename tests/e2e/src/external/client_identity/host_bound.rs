@@ -39,7 +39,7 @@ fn wait_for_closes(sizegate: &Sizegate, count: f64) {
 
 #[test]
 fn a_failed_kerberos_login_is_explained_once_for_each_client() {
-    // The broker only accepts logins, so it starts without a KDC. Its keytab has no keys.
+    // Without a KDC and keys, the broker offers GSSAPI but no login gets past the handshake.
     let keytab = new_dir("kerberos").join("broker.keytab");
     std::fs::write(&keytab, [5, 2]).unwrap();
     let jaas = format!(
@@ -68,10 +68,8 @@ fn a_failed_kerberos_login_is_explained_once_for_each_client() {
         advice,
     ]);
 
-    let (mut connection, _) = handshake(&sizegate, "bad-ticket", "GSSAPI");
-    assert_eq!(authenticate(&mut connection, "not a ticket"), 58);
-    drop(connection);
-    sizegate.log_line(&["bad-ticket", "SASL_AUTHENTICATION_FAILED (58)", advice]);
+    assert_eq!(handshake(&sizegate, "another", "GSSAPI").1, 0);
+    sizegate.log_line(&["another", advice]);
     wait_for_closes(&sizegate, 4.0);
     assert_eq!(sizegate.log().matches(advice).count(), 2);
 }
@@ -87,7 +85,8 @@ fn a_refused_iam_handshake_suggests_oauthbearer() {
     ]);
 }
 
-/// Apache Kafka has no `AWS_MSK_IAM`, and needs a KDC to complete GSSAPI. This broker echoes each message instead.
+/// Apache Kafka has no `AWS_MSK_IAM`, and needs a KDC to complete GSSAPI. This broker echoes each message instead, and
+/// refuses the message `bad`.
 #[test]
 fn only_an_exchange_that_does_not_complete_is_logged() {
     let broker = Broker::start(&[], |request, _| {
@@ -95,7 +94,9 @@ fn only_an_exchange_that_does_not_complete_is_logged() {
             SASL_HANDSHAKE => request.response(&SaslHandshakeResponse::default()),
             SASL_AUTHENTICATE => {
                 let message = request.decode::<SaslAuthenticateRequest>().auth_bytes;
-                request.response(&SaslAuthenticateResponse::default().with_auth_bytes(message))
+                let error_code = if message == "bad" { 58 } else { 0 };
+                let response = SaslAuthenticateResponse::default().with_error_code(error_code);
+                request.response(&response.with_auth_bytes(message))
             }
             _ => return None,
         };
@@ -113,7 +114,13 @@ fn only_an_exchange_that_does_not_complete_is_logged() {
             assert_eq!(authenticate(&mut connection, message), 0);
         }
     }
-    wait_for_closes(&sizegate, 4.0);
+    for mechanism in ["GSSAPI", "AWS_MSK_IAM"] {
+        let (mut connection, _) = handshake(&sizegate, "refused", mechanism);
+        assert_eq!(authenticate(&mut connection, "bad"), 58);
+        drop(connection);
+        sizegate.log_line(&[mechanism, "SASL_AUTHENTICATION_FAILED (58)"]);
+    }
+    wait_for_closes(&sizegate, 6.0);
     sizegate.log_line(&["halfway", "GSSAPI failed"]);
-    assert_eq!(sizegate.log().matches("a login with").count(), 1);
+    assert_eq!(sizegate.log().matches("a login with").count(), 3);
 }
