@@ -36,11 +36,13 @@ for set_name in kafka4 streams spring debezium connect host reference; do step .
 step ./python-env.sh
 step ./node-env.sh
 step ./go-clients.sh
+step ./go-clients.sh tests/brokers/go
+for tool in server msk-signer; do step ./oauth-tools.sh "$tool"; done
 step ./kcat.sh
 step ./rsyslog.sh
 # Tests run the openssl commands that error messages advise.
 # shellcheck source=scripts/lib.sh
-(. ./lib.sh && need openssl openssl)
+(. ./lib.sh && need openssl openssl && PATH=$PATH:/usr/sbin need haproxy haproxy)
 step ./browser-env.sh
 step ./prometheus.sh
 for store in "${stores[@]}"; do wait "$store"; done
