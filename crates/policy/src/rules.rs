@@ -57,11 +57,7 @@ impl Policy {
             near_limit: config.near_limit,
             family_config: config.families.clone(),
             families: Families::default(),
-            claims: config
-                .claim_check
-                .as_ref()
-                .map(|claim| ClaimRules::compile(claim).map(Arc::new))
-                .transpose()?,
+            claims: ClaimRules::compile(config)?.map(Arc::new),
         })
     }
 

@@ -6,6 +6,7 @@
 //! the two cannot deadlock.
 
 mod fallback;
+mod status;
 mod ticket_free;
 mod topic;
 mod verify;
@@ -15,13 +16,14 @@ use std::time::Instant;
 
 use sizegate_cluster::Cluster;
 use sizegate_config::ClaimCheck;
-use sizegate_store::{StoreHandle, StoreService};
+use sizegate_store::{Store, StoreHandle, StoreService, Stores, TicketTopics};
 use sizegate_telemetry::Metrics;
 use sizegate_telemetry::log::RedeemLog;
-use sizegate_ticket::Namespace;
+use sizegate_ticket::{Namespace, StoreKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
+pub(crate) use self::status::TicketStatus;
 pub(crate) use self::ticket_free::{BatchId, TicketFreeBatches};
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
@@ -38,7 +40,8 @@ pub struct Claims {
     handle: StoreHandle,
     /// The store's background thread; taken at shutdown.
     service: Mutex<Option<StoreService>>,
-    store: String,
+    /// The address of each store.
+    addresses: Stores<String>,
     namespace: Mutex<Option<Arc<Namespace>>>,
     offload_pool: Arc<Semaphore>,
     offload_units: u32,
@@ -50,11 +53,23 @@ pub struct Claims {
 
 /// The reason why the object store cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("claim_check.store: {0}")]
-pub struct StoreOpenError(String);
+#[error("{}: {}", .0.config_key(), .1)]
+pub struct StoreOpenError(StoreKind, String);
+
+/// Opens a store without sending a request. Returns `None` if it is not configured.
+fn open_store(config: &ClaimCheck, kind: StoreKind) -> Option<Result<Store, StoreOpenError>> {
+    let opened = match kind {
+        StoreKind::Age => Store::open(&config.store, &config.store_option_pairs()),
+        StoreKind::Reference => {
+            let reference = config.reference_store.as_ref()?;
+            Store::open(&reference.uri, &reference.option_pairs())
+        }
+    };
+    Some(opened.map_err(|error| StoreOpenError(kind, error.0)))
+}
 
 impl Claims {
-    /// Opens the store without sending a request.
+    /// Opens the stores without sending a request.
     ///
     /// # Errors
     /// Fails if the store's configuration is invalid or its thread cannot be started.
@@ -65,11 +80,16 @@ impl Claims {
         cluster: &Cluster,
         log: &Arc<RedeemLog>,
     ) -> Result<Self, StoreOpenError> {
-        let store = sizegate_store::Store::open(&config.store, &config.store_option_pairs())
-            .map_err(|error| StoreOpenError(error.0))?;
+        let store = Store::open(&config.store, &config.store_option_pairs())
+            .map_err(|error| StoreOpenError(StoreKind::Age, error.0))?;
+        let stores = Stores::new(store, open_store(config, StoreKind::Reference).transpose()?);
+        let reference_address = config
+            .reference_store
+            .as_ref()
+            .map(|store| store.uri.to_string());
         let values_bytes = budget_bytes / VALUES_BUDGET_DIVISOR;
-        let service = StoreService::start(store, Arc::clone(metrics.claims()), values_bytes)
-            .map_err(|error| StoreOpenError(error.to_string()))?;
+        let service = StoreService::start_with(&stores, Arc::clone(metrics.claims()), values_bytes)
+            .map_err(|error| StoreOpenError(StoreKind::Age, error.to_string()))?;
         let offload_units = u32::try_from(budget_bytes / OFFLOAD_BUDGET_DIVISOR / UNIT_BYTES)
             .unwrap_or(u32::MAX / 8);
         let offload_units = offload_units.clamp(1, u32::MAX / 8);
@@ -79,7 +99,7 @@ impl Claims {
         Ok(Self {
             handle: service.handle(),
             service: Mutex::new(Some(service)),
-            store: config.store.to_string(),
+            addresses: Stores::new(config.store.to_string(), reference_address),
             namespace: Mutex::default(),
             offload_pool: Arc::new(Semaphore::new(offload_units as usize)),
             offload_units,
@@ -99,7 +119,8 @@ impl Claims {
         &self.handle
     }
 
-    /// Returns where the current cluster's objects are stored, or `None` until a broker has reported the cluster id.
+    /// Returns where the current cluster's objects are in `claim_check.store`, or `None` until a broker has reported the
+    /// cluster id.
     pub fn namespace(&self, cluster: &Cluster) -> Option<Arc<Namespace>> {
         let mut cached = self
             .namespace
@@ -110,23 +131,41 @@ impl Claims {
             .as_ref()
             .is_none_or(|cached| cached.cluster() != &*id)
         {
-            let namespace = Namespace::new(&self.store, &id);
-            self.handle.ticket_topics().follow(&namespace);
-            *cached = Some(Arc::new(namespace));
+            for (store, topics) in self.handle.topics_by_store().iter() {
+                topics.follow(&self.namespace_in(store, &id)?);
+            }
+            *cached = self.namespace_in(StoreKind::Age, &id).map(Arc::new);
         }
         cached.clone()
     }
 
-    /// Sends new requests with the reloaded `store_options`. Running transfers continue with the previous ones.
+    /// Returns where a cluster's objects are in one store, if that store is configured.
+    pub(crate) fn namespace_in(&self, store: StoreKind, cluster_id: &str) -> Option<Namespace> {
+        Some(Namespace::new(self.addresses.get(store).ok()?, cluster_id))
+    }
+
+    /// Returns each store's view of the topics that hold tickets.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &TicketTopics> {
+        let stores = self.handle.topics_by_store().iter();
+        stores.map(|(_, topics)| &**topics)
+    }
+
+    /// Sends new requests with the reloaded options of each store. Running transfers continue with the previous ones.
     ///
     /// # Errors
     /// Fails if the store cannot be opened with these options.
     pub fn reconnect(&self, config: &ClaimCheck) -> Result<(), StoreOpenError> {
-        // A directory has no options, and opening it would create it again if its volume is missing.
-        if !self.handle.store().is_local() {
-            let store = sizegate_store::Store::open(&config.store, &config.store_option_pairs())
-                .map_err(|error| StoreOpenError(error.0))?;
-            self.handle.store().reconnect_as(&store);
+        let mut reopened = Vec::new();
+        for (kind, topics) in self.handle.topics_by_store().iter() {
+            // A directory has no options, and opening it would create it again if its volume is missing.
+            if !topics.store().is_local()
+                && let Some(store) = open_store(config, kind).transpose()?
+            {
+                reopened.push((topics.store(), store));
+            }
+        }
+        for (store, reopened) in reopened {
+            store.reconnect_as(&reopened);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::fmt;
 
 use object_store::Error;
 use object_store::client::{HttpError, HttpErrorKind};
-use sizegate_ticket::FailureClass;
+use sizegate_ticket::{FailureClass, fallback_record};
 
 use crate::code::StoreCode;
 use crate::transport::{Attempt, ErrorResponse};
@@ -36,10 +36,35 @@ impl std::error::Error for Failure {}
 /// The maximum length of [`Failure::text`]. A response body may be a whole HTML page.
 const MAX_TEXT_CHARS: usize = 400;
 
+/// The code of [`Failure::erased`]. A store cannot produce it, because only `StoreCode::ObjectNotFound` has that class.
+const ERASED_CODE: &str = "Erased";
+
 impl Failure {
+    /// Returns the failure for a value that `claim erase` has removed.
+    pub fn erased() -> Self {
+        Self::new(
+            FailureClass::Missing,
+            ERASED_CODE,
+            "the value was erased with `sizegate claim erase`",
+        )
+    }
+
+    /// Returns whether the value is missing because it was erased.
+    pub fn is_erased(&self) -> bool {
+        self.class == FailureClass::Missing && self.code == ERASED_CODE
+    }
+
+    /// Returns the name used in metric labels, log fields and `x-claim-error`: `erased`, or that of the class.
+    pub fn label(&self) -> &'static str {
+        match self.is_erased() {
+            true => fallback_record::ERASED,
+            false => self.class.label(),
+        }
+    }
+
     /// Returns the class, code and text, for the log.
     pub fn log_fields(&self) -> (&str, &str, &str) {
-        (self.class.label(), &self.code, &self.text)
+        (self.label(), &self.code, &self.text)
     }
 
     /// Creates a failure that sizegate detected itself.

@@ -3,7 +3,7 @@
 //!
 //! The crate has two layers:
 //!
-//! * [`Store`] performs single operations: put, get, list, delete, and moves to and from the trash. It retries
+//! * [`Store`] performs single operations: put, get, list, delete, erase, and moves to and from the trash. It retries
 //!   transient errors as [`RetryPolicy`] allows and classifies all errors as a [`Failure`]. The `sizegate claim` commands
 //!   use it directly.
 //! * [`StoreService`] runs the proxy's store traffic on a thread of its own. Through its [`StoreHandle`], connections upload
@@ -31,12 +31,14 @@ mod code;
 mod compat;
 mod connect;
 mod digests;
+mod erasure;
 mod failure;
 mod markers;
 mod original;
 mod retry;
 mod service;
 mod store;
+mod stores;
 mod ticket_topics;
 mod transport;
 mod trash;
@@ -45,10 +47,12 @@ mod versions;
 
 pub use code::StoreCode;
 pub use connect::has_option;
+pub use erasure::ErasureOutcome;
 pub use failure::Failure;
 pub use retry::RetryPolicy;
 pub use service::{NewObject, Offloaded, StoreHandle, StoreService, Upload, Uploaded};
 pub use store::{ObjectInfo, PutOutcome, Store};
-pub use ticket_topics::TopicListing;
+pub use stores::Stores;
+pub use ticket_topics::{TicketTopics, TopicListing};
 pub use trash::MoveOutcome;
-pub use values::{PendingValue, ReadProgress, ValuePin, ValueReader, WantedValue};
+pub use values::{MAX_CACHE_AGE, PendingValue, ReadProgress, ValuePin, ValueReader, WantedValue};

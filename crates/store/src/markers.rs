@@ -5,10 +5,12 @@
 //!   An empty marker means that this time is unknown.
 //! * `CLUSTER/=keys/ID.FINGERPRINT` is empty. Its modification time is when that key last signed a ticket.
 //!
+//! The reference store has markers of its own, which never expire.
+//!
 //! Earlier releases wrote no markers, so any object below a topic's prefix also shows that the topic holds tickets.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,7 +24,13 @@ pub(crate) const TOPIC_RENEWAL: Duration = Duration::from_secs(6 * 3_600);
 /// The marker of a key that is still signing is written again at this age.
 pub(crate) const KEY_RENEWAL: Duration = Duration::from_secs(3_600);
 /// A larger object is not a marker.
-const MAX_MARKER_BYTES: u64 = 1024;
+pub(crate) const MAX_MARKER_BYTES: u64 = 1024;
+
+/// Converts a time to the unit that markers and tickets use.
+pub(crate) fn unix_millis(at: SystemTime) -> u64 {
+    let since_1970 = at.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+}
 
 /// The content of a topic's marker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

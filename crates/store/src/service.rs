@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use futures_util::future::OptionFuture;
 use sizegate_telemetry::ClaimMetrics;
+use sizegate_ticket::StoreKind;
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +23,7 @@ use self::uploader::Uploader;
 pub use self::uploader::{NewObject, Offloaded, Upload, Uploaded};
 use crate::failure::Failure;
 use crate::store::Store;
+use crate::stores::Stores;
 use crate::ticket_topics::TicketTopics;
 use crate::values::ValueReader;
 
@@ -31,14 +34,15 @@ type Response<T> = oneshot::Receiver<Result<T, Failure>>;
 pub struct StoreHandle {
     runtime: runtime::Handle,
     tasks: TaskTracker,
-    uploader: Arc<Uploader>,
+    uploaders: Stores<Arc<Uploader>>,
+    topics: Stores<Arc<TicketTopics>>,
     values: Arc<ValueReader>,
 }
 
 impl StoreHandle {
     /// Starts an upload, which continues even if the receiver is dropped. Fails after [`StoreService::finish`].
     pub fn upload(&self, upload: Upload) -> Response<Uploaded> {
-        let uploader = Arc::clone(&self.uploader);
+        let uploader = Arc::clone(self.uploaders.age());
         self.start(async move {
             let Offloaded {
                 uploaded,
@@ -53,22 +57,40 @@ impl StoreHandle {
     ///
     /// `record` identifies the record across retries of its batch, so that each retry names the same object.
     pub fn offload(&self, upload: Upload, record: Vec<u8>) -> Response<Offloaded> {
-        let uploader = Arc::clone(&self.uploader);
+        self.offload_to(StoreKind::Age, upload, record)
+    }
+
+    /// Like [`StoreHandle::offload`], to either store.
+    ///
+    /// A topic of the reference store is marked in both. Its marker there never expires, and the other one makes a
+    /// replica without `claim_check.reference_store` withhold the tickets.
+    pub fn offload_to(
+        &self,
+        store: StoreKind,
+        upload: Upload,
+        record: Vec<u8>,
+    ) -> Response<Offloaded> {
+        let uploaders = self.uploaders.clone();
         self.start(async move {
+            let uploader = uploaders.get(store)?;
+            let also_marked = (store != StoreKind::Age).then(|| &uploaders.age().topics);
             let issuer = Arc::clone(&upload.issuer);
             let (topics, namespace) = (&uploader.topics, &issuer.namespace);
             let prefix = namespace.prefix(&issuer.topic);
             let started = Instant::now();
-            if let Err(failure) = topics.mark_for_upload(&prefix).await {
-                let outcome = failure.class.label();
-                uploader
-                    .metrics
-                    .store_request("put", outcome, started.elapsed());
-                return Err(failure);
+            for marked in also_marked.into_iter().chain([topics]) {
+                if let Err(failure) = marked.mark_for_upload(&prefix).await {
+                    let outcome = failure.class.label();
+                    uploader
+                        .metrics
+                        .store_request("put", outcome, started.elapsed());
+                    return Err(failure);
+                }
             }
             let offloaded = uploader.upload(upload, &record).await?;
             tokio::join!(
                 topics.wait_until_known(&prefix),
+                OptionFuture::from(also_marked.map(|topics| topics.wait_until_known(&prefix))),
                 topics.mark_key(namespace, issuer.keys.signer())
             );
             Ok(offloaded)
@@ -92,9 +114,14 @@ impl StoreHandle {
         receiver
     }
 
-    /// Returns the topics that hold tickets.
+    /// Returns the topics that hold tickets of `claim_check.store`.
     pub fn ticket_topics(&self) -> &TicketTopics {
-        &self.uploader.topics
+        self.topics.age()
+    }
+
+    /// Returns the topics that hold tickets of each store.
+    pub const fn topics_by_store(&self) -> &Stores<Arc<TicketTopics>> {
+        &self.topics
     }
 
     /// Returns the reader for the original values of tickets.
@@ -107,9 +134,9 @@ impl StoreHandle {
         self.runtime.spawn(work);
     }
 
-    /// Returns the store, for direct requests.
+    /// Returns `claim_check.store`, for direct requests.
     pub fn store(&self) -> &Store {
-        &self.uploader.store
+        self.topics.age().store()
     }
 }
 
@@ -130,16 +157,27 @@ impl StoreService {
         metrics: Arc<ClaimMetrics>,
         values_bytes: usize,
     ) -> io::Result<Self> {
+        Self::start_with(&Stores::new(store, None), metrics, values_bytes)
+    }
+
+    /// Like [`StoreService::start`], for all stores. They share the thread and the memory for values.
+    ///
+    /// # Errors
+    /// The thread or its runtime could not be created.
+    pub fn start_with(
+        stores: &Stores,
+        metrics: Arc<ClaimMetrics>,
+        values_bytes: usize,
+    ) -> io::Result<Self> {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .thread_name("claim-work")
             .build()?;
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
-        let topics = Arc::new(TicketTopics::new(store.clone()));
+        let topics = stores.map(|kind, store| Arc::new(TicketTopics::new(kind, store.clone())));
         let values = ValueReader::new(
-            store.clone(),
-            Arc::clone(&topics),
+            &topics,
             Arc::clone(&metrics),
             runtime.handle().clone(),
             values_bytes,
@@ -148,7 +186,9 @@ impl StoreService {
             values: Arc::new(values),
             runtime: runtime.handle().clone(),
             tasks: tasks.clone(),
-            uploader: Arc::new(Uploader::new(store, topics, metrics)),
+            uploaders: topics
+                .map(|_, topics| Arc::new(Uploader::new(Arc::clone(topics), Arc::clone(&metrics)))),
+            topics,
         };
         let stopped = stop.clone();
         let thread = std::thread::Builder::new()

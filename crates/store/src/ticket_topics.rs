@@ -13,12 +13,13 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
-use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, prefix_of};
+use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, StoreKind, prefix_of};
 
+use crate::code::StoreCode;
 use crate::failure::Failure;
-use crate::markers::{KEY_RENEWAL, TOPIC_RENEWAL, TopicMarker};
+use crate::markers::{KEY_RENEWAL, TOPIC_RENEWAL, TopicMarker, unix_millis};
 use crate::store::{PutOutcome, Store};
 
 /// How often replicas list the store, and how long they trust the result. All replicas must use the same values, so
@@ -57,15 +58,17 @@ pub enum TopicListing {
     Suspect,
 }
 
-/// The topics that hold tickets, as far as this process knows.
+/// The topics that hold tickets of one store, as far as this process knows.
 #[derive(Debug)]
 pub struct TicketTopics {
+    kind: StoreKind,
     store: Store,
     timing: Timing,
     started: Instant,
     /// The end of the latest listing's lease, in milliseconds after `started`.
     current_until_ms: AtomicU64,
     generation: AtomicU64,
+    is_reachable: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -93,15 +96,22 @@ struct Topic {
 }
 
 impl TicketTopics {
-    pub(crate) fn new(store: Store) -> Self {
+    pub(crate) fn new(kind: StoreKind, store: Store) -> Self {
         Self {
+            kind,
             timing: if store.is_local() { LOCAL } else { REMOTE },
             store,
             started: Instant::now(),
             current_until_ms: AtomicU64::new(0),
             generation: AtomicU64::new(0),
+            is_reachable: AtomicBool::new(false),
             state: Mutex::default(),
         }
+    }
+
+    /// Returns the store whose topics these are.
+    pub const fn store(&self) -> &Store {
+        &self.store
     }
 
     /// Returns the time between two calls of [`TicketTopics::refresh`].
@@ -112,6 +122,11 @@ impl TicketTopics {
     /// Returns whether every topic that held a ticket at `now` is known. Call it before reading the topics.
     pub fn is_complete(&self, now: Instant) -> bool {
         self.millis(now) < self.current_until_ms.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the store responded to the latest listing. A denied listing counts, because reads may be allowed.
+    pub fn is_store_reachable(&self) -> bool {
+        self.is_reachable.load(Ordering::Relaxed)
     }
 
     /// Returns a number that changes whenever [`TicketTopics::contains`] may give another answer.
@@ -146,7 +161,15 @@ impl TicketTopics {
         may_be_empty: bool,
     ) -> Result<TopicListing, Failure> {
         let (root, requested) = (namespace.root(), Instant::now());
-        let folders = self.store.folders(&root).await?;
+        let folders = self.store.folders(&root).await;
+        let is_reachable = folders.as_ref().err().is_none_or(|failure| {
+            matches!(
+                StoreCode::parse(&failure.code),
+                Some(StoreCode::AccessDenied | StoreCode::PermissionDenied)
+            )
+        });
+        self.is_reachable.store(is_reachable, Ordering::Relaxed);
+        let folders = folders?;
         let mut state = locked(&self.state);
         for (prefix, topic) in &state.topics {
             let folder = prefix.strip_prefix(&root).and_then(|f| f.strip_suffix('/'));
@@ -333,17 +356,13 @@ impl TicketTopics {
             FailureClass::Config,
             "NoTraceInStore",
             format_args!(
-                "the store has no trace of this topic from when the ticket was written. Check claim_check.store and its \
+                "the store has no trace of this topic from when the ticket was written. Check {} and its \
                  volume. If the objects are really gone, write an empty object to {}",
+                self.kind.config_key(),
                 uri.as_deref().unwrap_or(marker.key())
             ),
         ))
     }
-}
-
-fn unix_millis(at: SystemTime) -> u64 {
-    let since_1970 = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -356,7 +375,10 @@ mod tests {
 
     fn replica(folder: &std::path::Path) -> (TicketTopics, Namespace) {
         let uri = format!("file://{}", folder.display());
-        let topics = TicketTopics::new(Store::open(&uri.parse().unwrap(), &[]).unwrap());
+        let topics = TicketTopics::new(
+            StoreKind::Age,
+            Store::open(&uri.parse().unwrap(), &[]).unwrap(),
+        );
         let namespace = Namespace::new(&uri, "cluster");
         topics.follow(&namespace);
         (topics, namespace)

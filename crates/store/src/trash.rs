@@ -18,6 +18,7 @@ use object_store::ObjectStoreExt as _;
 use sizegate_ticket::{FailureClass, ObjectKey};
 
 use crate::failure::Failure;
+use crate::markers::unix_millis;
 use crate::store::{ObjectInfo, Store};
 
 /// The outcome of moving an object.
@@ -102,14 +103,26 @@ impl Store {
             Some(_) => {}
         }
         if !self.copy(key, &key.in_trash()).await? {
-            return Ok(MoveOutcome::Gone);
+            return self.discard_copy_if_erased(key, listed).await;
         }
         // Copying takes time, and an object that was written meanwhile has a new ticket.
         match self.head(key).await? {
-            None => Ok(MoveOutcome::Gone),
+            None => self.discard_copy_if_erased(key, listed).await,
             Some(current) if !is_same(&current) => Ok(MoveOutcome::Written),
             Some(_) => self.delete(key).await.map(|()| MoveOutcome::Moved),
         }
+    }
+
+    /// Handles an object that disappeared while it was copied to the trash. The copy must not survive an erasure.
+    async fn discard_copy_if_erased(
+        &self,
+        key: &ObjectKey,
+        listed: &ObjectInfo,
+    ) -> Result<MoveOutcome, Failure> {
+        if self.erased_through(key).await? >= Some(unix_millis(listed.written)) {
+            self.delete(&key.in_trash()).await?;
+        }
+        Ok(MoveOutcome::Gone)
     }
 
     /// Moves an object from the trash back to its key.
@@ -168,14 +181,7 @@ impl Store {
             return Ok(true);
         }
         let object = self.get(from, original.bytes).await?;
-        self.retry_policy
-            .run(object.len(), || async {
-                let written = self
-                    .write(&target, &object, object_store::PutMode::Overwrite)
-                    .await;
-                written.map_err(|error| Failure::of(&error))
-            })
-            .await?;
+        self.replace(to, &object).await?;
         Ok(true)
     }
 }

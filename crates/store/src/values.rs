@@ -10,6 +10,7 @@
 //! * A corrupt value is read only once. A missing value counts as lost only after its grace period and at least two
 //!   attempts.
 //! * A value counts as lost only if the store shows that it held the topic's objects when the ticket was written.
+//! * An erased value has no grace period, and no value is served from the cache after [`MAX_CACHE_AGE`].
 //! * While the store as a whole is misconfigured, one read at a time probes it (`circuit_breaker`).
 
 mod cache;
@@ -21,17 +22,19 @@ mod tests;
 mod wanted;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use sizegate_telemetry::ClaimMetrics;
 use tokio::runtime;
 use tokio::sync::OwnedSemaphorePermit;
 
 use self::cache::Cache;
+pub use self::cache::MAX_CACHE_AGE;
 use self::progress::ReadState;
 pub use self::progress::{PendingValue, ReadProgress, ValuePin};
 use self::reader::Reader;
 pub use self::wanted::WantedValue;
-use crate::store::Store;
+use crate::stores::Stores;
 use crate::ticket_topics::TicketTopics;
 
 /// The shared reader and cache of values.
@@ -43,14 +46,13 @@ pub struct ValueReader {
 impl ValueReader {
     /// Creates a reader whose values use at most `bytes` in total. A single larger value may exceed that.
     pub(crate) fn new(
-        store: Store,
-        topics: Arc<TicketTopics>,
+        topics: &Stores<Arc<TicketTopics>>,
         metrics: Arc<ClaimMetrics>,
         runtime: runtime::Handle,
         bytes: usize,
     ) -> Self {
         Self {
-            reader: Arc::new(Reader::new(store, topics, metrics, bytes)),
+            reader: Arc::new(Reader::new(topics, metrics, bytes)),
             runtime,
         }
     }
@@ -75,6 +77,12 @@ impl ValueReader {
         self.reader.update_cache(Cache::trim);
     }
 
+    /// Drops the values that have reached [`MAX_CACHE_AGE`], so that an erased value does not stay in memory.
+    pub fn evict_expired(&self) {
+        self.reader
+            .update_cache(|cache| cache.evict_expired(Instant::now()));
+    }
+
     /// Forgets that a value is lost, once the loss has been handled. The next request reads the object again, because
     /// it may have been restored.
     pub fn forget_lost(&self, wanted: &WantedValue) {
@@ -86,12 +94,12 @@ impl ValueReader {
     pub fn begin(&self, wanted: &WantedValue, wait_for_memory: bool) -> Option<PendingValue> {
         let key = wanted.key();
         let mut cache = self.reader.lock();
-        match cache.find(&key) {
+        match cache.find(&key, Instant::now()) {
             Some(read) if read.admits(&wanted.ticket) => {
                 if matches!(&*read.progress.borrow(), ReadProgress::Here(_)) {
                     self.reader.metrics.cache_hits.inc();
                 }
-                return Some(read.subscribe());
+                return Some(read.subscribe(&wanted.ticket));
             }
             Some(_) => cache.forget_lost(&key),
             None => {}
@@ -103,13 +111,16 @@ impl ValueReader {
         }
         let mut cache = self.reader.lock();
         // Check again: another thread may have started this read.
-        if let Some(read) = cache.find(&key).filter(|read| read.admits(&wanted.ticket)) {
-            return Some(read.subscribe());
+        if let Some(read) = cache
+            .find(&key, Instant::now())
+            .filter(|read| read.admits(&wanted.ticket))
+        {
+            return Some(read.subscribe(&wanted.ticket));
         }
         let read = Arc::new(ReadState::new(&wanted.ticket));
         cache.insert_pending(key.clone(), Arc::clone(&read));
         drop(cache);
-        let subscription = read.subscribe();
+        let subscription = read.subscribe(&wanted.ticket);
         let reader = Arc::clone(&self.reader);
         let wanted = wanted.clone();
         self.runtime.spawn(async move {

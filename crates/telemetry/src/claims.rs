@@ -62,7 +62,7 @@ const FALLBACK_RECORDS: MetricSpec = (
 );
 const REDEEM_FAILURES: MetricSpec = (
     "claim_redeem_failures_total",
-    "Failed attempts to redeem a ticket, by failure class: transient, missing, corrupt, config.",
+    "Failed attempts to redeem a ticket, by failure class: transient, missing, corrupt, config, erased.",
     &["topic", "class"],
 );
 const HELD_PARTITIONS: MetricSpec = (
@@ -98,7 +98,7 @@ const STORE_SECONDS: MetricSpec = (
 );
 
 /// The failure classes, as label values.
-const CLASSES: [&str; 4] = ["transient", "missing", "corrupt", "config"];
+const CLASSES: [&str; 5] = ["transient", "missing", "corrupt", "config", "erased"];
 const OPERATIONS: [&str; 5] = ["put", "get", "head", "list", "delete"];
 const OUTCOMES: [&str; 8] = [
     "created",

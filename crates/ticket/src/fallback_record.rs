@@ -21,6 +21,9 @@ pub const ORIGINAL_PARTITION: &str = "x-original-partition";
 /// The header with the original offset.
 pub const ORIGINAL_OFFSET: &str = "x-original-offset";
 
+/// The value of [`ERROR`] for a record whose value was erased.
+pub const ERASED: &str = "erased";
+
 /// All fallback headers.
 pub const FALLBACK_HEADERS: [&str; 6] = [
     ERROR,

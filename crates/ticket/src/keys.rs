@@ -14,6 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
+use crate::location::Origin;
 use crate::ticket::Ticket;
 
 /// The name of the ticket header.
@@ -139,6 +140,15 @@ impl SigningKey {
     /// Returns the key's id.
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// Returns whether any spelling of the secret produces `mac`. Each comparison takes constant time.
+    fn has_signed(&self, cluster: &str, topic: &str, ticket: &Ticket, mac: &[u8]) -> bool {
+        let mut spellings = std::iter::once(&self.mac).chain(&self.variants);
+        spellings.any(|spelling| {
+            let expected = Self::ticket_mac(spelling, cluster, topic, ticket);
+            expected.verify_truncated_left(mac).is_ok()
+        })
     }
 
     /// Computes the MAC of a ticket's URI, digest and size, bound to its cluster and topic. Each field is
@@ -273,27 +283,43 @@ impl Keys {
         ticket: &Ticket,
         signature: &[u8],
     ) -> Result<(), TicketVerifyError> {
-        let signature = std::str::from_utf8(signature).map_err(|_| TicketVerifyError::Malformed)?;
-        let mut parts = signature.split(';');
-        let (Some(VERSION), Some(id), Some(mac), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
-            return Err(TicketVerifyError::Malformed);
-        };
-        let mac = URL_SAFE_NO_PAD
-            .decode(mac)
-            .ok()
-            .filter(|mac| mac.len() == MAC_BYTES)
-            .ok_or(TicketVerifyError::Malformed)?;
+        let (id, mac) = parse_signature(signature)?;
         let key = self.by_id(id).ok_or(TicketVerifyError::UnknownKey)?;
-        // Each comparison takes constant time.
-        let mut spellings = std::iter::once(&key.mac).chain(&key.variants);
-        let is_valid = spellings.any(|spelling| {
-            let expected = SigningKey::ticket_mac(spelling, cluster, topic, ticket);
-            expected.verify_truncated_left(&mac).is_ok()
-        });
+        let is_valid = key.has_signed(cluster, topic, ticket, &mac);
         is_valid.then_some(()).ok_or(TicketVerifyError::WrongMac)
     }
+
+    /// Like [`Keys::verify`], but tries every key. Clusters choose their key ids independently, so another cluster's
+    /// secret may have to be configured under a different id.
+    pub(crate) fn verify_under_any_id(
+        &self,
+        origin: &Origin,
+        ticket: &Ticket,
+        signature: &[u8],
+    ) -> Result<(), TicketVerifyError> {
+        let (_, mac) = parse_signature(signature)?;
+        let has_signed =
+            |key: &SigningKey| key.has_signed(&origin.cluster, &origin.topic, ticket, &mac);
+        let is_valid = self.iter().any(has_signed);
+        is_valid.then_some(()).ok_or(TicketVerifyError::UnknownKey)
+    }
+}
+
+/// Splits the value of a ticket header into the key id and the MAC.
+fn parse_signature(signature: &[u8]) -> Result<(&str, Vec<u8>), TicketVerifyError> {
+    let signature = std::str::from_utf8(signature).map_err(|_| TicketVerifyError::Malformed)?;
+    let mut parts = signature.split(';');
+    let (Some(VERSION), Some(id), Some(mac), None) =
+        (parts.next(), parts.next(), parts.next(), parts.next())
+    else {
+        return Err(TicketVerifyError::Malformed);
+    };
+    let mac = URL_SAFE_NO_PAD
+        .decode(mac)
+        .ok()
+        .filter(|mac| mac.len() == MAC_BYTES)
+        .ok_or(TicketVerifyError::Malformed)?;
+    Ok((id, mac))
 }
 
 /// A key that has signed tickets.

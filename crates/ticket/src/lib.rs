@@ -6,6 +6,7 @@
 //! | Task | Start at |
 //! |---|---|
 //! | Ticket format and signatures | [`Ticket`], [`Keys`], [`Issuer`] |
+//! | Verifying a ticket and locating its object | [`Verifier`] |
 //! | Object names and store addresses | [`Namespace`], [`StoreUri`] |
 //! | Validating and decompressing a batch | [`OpenBatch`] |
 //! | Offloading | [`plan_offload`], then [`offload`] |
@@ -17,7 +18,8 @@
 //!
 //! * A batch is spliced, never rebuilt from its records.
 //! * A batch with a wrong checksum is never modified.
-//! * A ticket is valid only if its signature is correct and its object is under its own topic's prefix.
+//! * A ticket is valid only if its signature is correct and its object is under the prefix of its own topic or of an
+//!   origin that is trusted there.
 //! * A null value is never offloaded, and a value is never replaced with a null or empty one.
 
 #![cfg_attr(
@@ -43,6 +45,7 @@ mod failure_class;
 pub mod fallback_record;
 mod issue;
 mod keys;
+mod location;
 mod object_key;
 mod open;
 mod plan;
@@ -51,6 +54,7 @@ mod rewrite;
 mod search;
 mod store_uri;
 mod ticket;
+mod verifier;
 mod verify;
 
 pub use capacity::{Capacity, Costs, Prices, Workload};
@@ -58,12 +62,17 @@ pub use deliver::{Delivery, deliver, encoded_header};
 pub use failure_class::FailureClass;
 pub use issue::{Issuer, SignedTicket, ticket_bytes};
 pub use keys::{KeyError, Keys, SigningKey, TICKET_HEADER, TicketVerifyError, UsedKey};
+pub use location::{Location, Origin, StoreKind};
 pub use object_key::{ForeignUri, KeyLayout, Namespace, ObjectKey, ParsedKey, prefix_of};
 pub use open::{OpenBatch, OpenBatchError, attach_permit, offset_delta};
-pub use plan::{Claim, OffloadLimits, Plan, PlanOutcome, compression_margin_bytes, plan_offload};
+pub use plan::{
+    Claim, OffloadLimits, Plan, PlanOutcome, compression_margin_bytes, plan_offload,
+    plan_offload_with,
+};
 pub use retention::{RetentionCoverage, RetentionRequirement};
 pub use rewrite::{RewriteError, offload, redeem};
-pub use search::{MAX_SEARCHED_BYTES, SearchResult, search};
+pub use search::{MAX_SEARCHED_BYTES, SearchResult, Searcher, search};
 pub use store_uri::{Scheme, StoreError, StoreUri};
 pub use ticket::{ContentType, Digest, ObjectForm, Ticket, TicketError};
+pub use verifier::{OriginTrust, Rejection, RejectionCause, VerifiedTicket, Verifier};
 pub use verify::{InvalidTicket, TicketRecord, checked_tickets, tickets, tickets_from};

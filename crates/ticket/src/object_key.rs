@@ -11,7 +11,8 @@ use sizegate_protocol::text::{first_chars, rfc3339};
 use sizegate_protocol::vocabulary::labelled;
 use uuid::Uuid;
 
-use crate::ticket::{Digest, ObjectForm};
+use crate::location::Origin;
+use crate::ticket::{Digest, ObjectForm, Ticket};
 
 /// The maximum length of a name that is not hashed. This is Kafka's limit for topic names, and file systems accept it.
 const MAX_NAME_BYTES: usize = 249;
@@ -21,6 +22,9 @@ const TEST_FOLDER: &str = "=trial";
 
 /// The folder of key markers; no encoded topic name is this.
 const KEY_MARKERS: &str = "=keys";
+/// The folder of erasure markers. It is below [`KEY_MARKERS`], where every release takes an object for a marker, and
+/// where none takes a name without a dot for a key.
+const ERASURE_MARKERS: &str = "erased";
 /// The marker below a topic's prefix; no layout produces this name.
 const TOPIC_MARKER: &str = "=topic";
 /// The folder for unreferenced objects below a topic's prefix; no layout produces this name.
@@ -55,6 +59,15 @@ impl ObjectKey {
         let prefix = prefix_of(&self.0);
         let name = self.0.strip_prefix(prefix).unwrap_or_default();
         Self(format!("{prefix}{TRASH}/{name}"))
+    }
+
+    /// Returns the key of the marker which records that this object was erased. Its name is a digest of the object's
+    /// key, so it does not contain the value's digest.
+    #[must_use]
+    pub fn erasure_marker(&self) -> Self {
+        let cluster = self.0.split('/').next().unwrap_or_default();
+        let name = Digest::of(self.0.as_bytes());
+        Self(format!("{cluster}/{KEY_MARKERS}/{ERASURE_MARKERS}/{name}"))
     }
 
     /// Returns the key of the marker below a topic's [prefix](Namespace::prefix).
@@ -108,6 +121,11 @@ impl Namespace {
         }
     }
 
+    /// Returns the store's address, without a trailing slash.
+    pub fn address(&self) -> &str {
+        &self.base
+    }
+
     /// Returns the cluster id.
     pub fn cluster(&self) -> &str {
         &self.cluster
@@ -150,7 +168,7 @@ impl Namespace {
         key.split('/').nth(1) == Some(TEST_FOLDER)
     }
 
-    /// Returns whether a key is that of a topic marker or a key marker.
+    /// Returns whether a key is that of a topic, key or erasure marker.
     pub fn is_marker(key: &str) -> bool {
         key.split('/').nth(1) == Some(KEY_MARKERS)
             || key.strip_prefix(prefix_of(key)) == Some(TOPIC_MARKER)
@@ -252,6 +270,48 @@ impl Namespace {
             Err(ForeignUri)
         }
     }
+}
+
+/// Splits a ticket's URI into the store's address, the origin and the key. Returns `None` if no layout produces the URI
+/// for the ticket's value.
+///
+/// A hashed name cannot be decoded, so it is recognised only as that of `cluster` or `topic`.
+pub(crate) fn split_uri<'a>(
+    ticket: &'a Ticket,
+    cluster: &str,
+    topic: &str,
+) -> Option<(&'a str, Origin, ObjectKey)> {
+    let (folder, _) = ticket.uri.rsplit_once('/')?;
+    let prefix = match folder.rsplit_once('/')? {
+        (prefix, day) if is_day(day) => prefix,
+        _ => folder,
+    };
+    let (root, topic_segment) = prefix.rsplit_once('/')?;
+    let (address, cluster_segment) = root.rsplit_once('/')?;
+    let name = |segment: &str, local: &str| match encoded(local) == segment {
+        true => Some(local.to_owned()),
+        false => decoded(segment),
+    };
+    let origin = Origin {
+        cluster: name(cluster_segment, cluster)?,
+        topic: name(topic_segment, topic)?,
+    };
+    let namespace = Namespace::new(address, &origin.cluster);
+    let key = namespace.find(&origin.topic, &ticket.uri, ticket.form, &ticket.sha256);
+    Some((address, origin, key.ok()?))
+}
+
+/// Reverses [`encoded`] for a name that consists of visible ASCII characters, and can therefore be shown in messages.
+fn decoded(segment: &str) -> Option<String> {
+    let mut parts = segment.split('=');
+    let mut name = parts.next()?.to_owned();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        name.push(char::from(u8::from_str_radix(digits, 16).ok()?));
+        name.push_str(rest);
+    }
+    let is_visible = name.bytes().all(|byte| byte.is_ascii_graphic());
+    (is_visible && encoded(&name) == segment).then_some(name)
 }
 
 fn is_uuid(name: &str) -> bool {

@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::ops::Range;
+use std::sync::Arc;
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, Headers, RecordParts, varint_bytes};
 use sizegate_protocol::codec::Encoding;
@@ -13,10 +14,11 @@ use sizegate_protocol::wire::splice::chain_bytes;
 
 use crate::issue::{Issuer, SignedTicket, TicketSizer};
 use crate::keys::TicketVerifyError;
+use crate::location::StoreKind;
 use crate::open::OpenBatch;
 use crate::rewrite::offload;
 use crate::ticket::{ContentType, ObjectForm};
-use crate::verify::verify_record;
+use crate::verifier::Verifier;
 
 /// The header with a value's media type, as used by CloudEvents and most other conventions.
 const CONTENT_TYPE_HEADER: &[u8] = b"content-type";
@@ -108,12 +110,26 @@ pub enum PlanOutcome {
     },
 }
 
-/// Plans to offload the values above `above_bytes`, and as many more as the batch needs to meet `limits`.
+/// Plans to offload the values above `above_bytes`, and as many more as the batch needs to meet `limits`. The batch
+/// may already contain tickets only of the issuer's own store and topic.
 pub fn plan_offload(
     batch: &OpenBatch,
     above_bytes: u64,
     limits: &OffloadLimits,
     issuer: &Issuer,
+) -> PlanOutcome {
+    let address = (StoreKind::Age, issuer.namespace.address().to_owned());
+    let verifier = Verifier::new(Arc::clone(&issuer.keys), [address]);
+    plan_offload_with(batch, above_bytes, limits, issuer, &verifier)
+}
+
+/// Like [`plan_offload`], and keeps every ticket that `verifier` accepts in the issuer's topic.
+pub fn plan_offload_with(
+    batch: &OpenBatch,
+    above_bytes: u64,
+    limits: &OffloadLimits,
+    issuer: &Issuer,
+    verifier: &Verifier,
 ) -> PlanOutcome {
     let form = match batch.encoding() {
         Encoding::None => ObjectForm::Plain,
@@ -124,6 +140,7 @@ pub fn plan_offload(
         above_bytes,
         limits,
         issuer,
+        verifier,
         form,
         length: TicketSizer::of(issuer, form),
     };
@@ -142,6 +159,7 @@ struct Planner<'a> {
     above_bytes: u64,
     limits: &'a OffloadLimits,
     issuer: &'a Issuer,
+    verifier: &'a Verifier,
     form: ObjectForm,
     length: TicketSizer,
 }
@@ -189,13 +207,9 @@ impl Planner<'_> {
         if parts.headers_count == 0 {
             return Ok(false);
         }
-        let Issuer {
-            topic,
-            namespace,
-            keys,
-            ..
-        } = self.issuer;
-        let ticket = verify_record(self.batch.records(), parts, topic, namespace, keys)?;
+        let (cluster, topic) = (self.issuer.namespace.cluster(), &self.issuer.topic);
+        let verified = self.verifier.verify(cluster, topic, self.batch, parts);
+        let ticket = verified.transpose().map_err(|rejection| rejection.why)?;
         Ok(ticket.is_some())
     }
 

@@ -61,12 +61,20 @@ fn has_name(bytes: &[u8]) -> bool {
     memmem::find(bytes, TICKET_HEADER.as_bytes()).is_some()
 }
 
-#[derive(Default)]
-struct Searcher {
+/// A decoder sink that looks for the name of the ticket header.
+#[derive(Debug, Default)]
+pub struct Searcher {
     /// The end of the previous pieces, for a name that spans two of them.
     overlap: Vec<u8>,
     bytes: u64,
     is_found: bool,
+}
+
+impl Searcher {
+    /// Returns whether the name has occurred so far.
+    pub const fn is_found(&self) -> bool {
+        self.is_found
+    }
 }
 
 impl DecodeSink for Searcher {

@@ -1,6 +1,7 @@
 //! Finds the records of a batch that have a ticket header, and verifies their tickets.
 //!
-//! A ticket is valid if it parses, its signature matches this cluster and topic, and its URI is under the topic's prefix.
+//! These functions know one store and accept a ticket only in its own cluster and topic. [`Verifier`](crate::Verifier)
+//! applies a whole configuration.
 
 use std::ops::Range;
 
@@ -76,13 +77,29 @@ pub fn checked_tickets<'a>(
 }
 
 /// Verifies one record's ticket. Returns `None` if the record has no ticket header.
-pub(crate) fn verify_record(
+fn verify_record(
     records: &[u8],
     parts: &RecordParts,
     topic: &str,
     namespace: &Namespace,
     keys: &Keys,
 ) -> Result<Option<(Ticket, ObjectKey)>, TicketVerifyError> {
+    let Some((ticket, signature)) = signed_ticket(records, parts)? else {
+        return Ok(None);
+    };
+    keys.verify(namespace.cluster(), topic, &ticket, signature)?;
+    let key = namespace
+        .find(topic, &ticket.uri, ticket.form, &ticket.sha256)
+        .map_err(|_| TicketVerifyError::ForeignUri)?;
+    Ok(Some((ticket, key)))
+}
+
+/// Parses a record's ticket and returns it with its unverified signature. Returns `None` if the record has no ticket
+/// header.
+pub(crate) fn signed_ticket<'a>(
+    records: &'a [u8],
+    parts: &RecordParts,
+) -> Result<Option<(Ticket, &'a [u8])>, TicketVerifyError> {
     let Some(ticket_header) = TicketHeader::find(records, parts)? else {
         return Ok(None);
     };
@@ -97,11 +114,7 @@ pub(crate) fn verify_record(
         .signature
         .and_then(bytes)
         .ok_or(TicketVerifyError::Malformed)?;
-    keys.verify(namespace.cluster(), topic, &ticket, signature)?;
-    let key = namespace
-        .find(topic, &ticket.uri, ticket.form, &ticket.sha256)
-        .map_err(|_| TicketVerifyError::ForeignUri)?;
-    Ok(Some((ticket, key)))
+    Ok(Some((ticket, signature)))
 }
 
 /// The byte ranges of a record's ticket header and of its value.

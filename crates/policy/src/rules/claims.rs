@@ -1,12 +1,20 @@
 //! Resolves the claim check's settings for a topic: whether its values are offloaded, and for which clients its tickets
 //! are redeemed.
 
+mod fallback_name;
+mod trust;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_config::{ClaimCheck, Redeem, Rule, StoreFailureAction, UnredeemedAction};
-use sizegate_ticket::{FailureClass, KeyLayout, Keys};
+use sizegate_config::{
+    ClaimCheck, Config, Lifetime, Offload, Redeem, Rule, StoreFailureAction, TrustedOrigin,
+    UnredeemedAction,
+};
+use sizegate_ticket::{FailureClass, KeyLayout, Keys, StoreKind, Verifier};
 
+use self::fallback_name::FallbackName;
+use self::trust::Trust;
 use super::Policy;
 use crate::clients::ClientRules;
 
@@ -27,23 +35,63 @@ pub struct ClaimRules {
     pub on_missing: UnredeemedAction,
     /// The handling of a ticket whose object does not match it.
     pub on_corrupt: UnredeemedAction,
-    /// The configured name template of the fallback topic.
-    fallback_topic: String,
+    /// The verifier of tickets in any topic.
+    pub verifier: Arc<Verifier>,
+    trust: Arc<Trust>,
+    fallback_name: FallbackName,
 }
 
 impl ClaimRules {
-    pub(super) fn compile(claim: &ClaimCheck) -> Result<Self, String> {
-        let keys = claim.signing_keys().map_err(|error| error.to_string())?;
-        Ok(Self {
-            keys: Arc::new(keys),
+    /// Compiles the claim check's settings. Returns `None` if the configuration has none.
+    ///
+    /// # Errors
+    /// A key or pattern is unusable, or a reload has added a rule whose store needs a restart.
+    pub fn compile(config: &Config) -> Result<Option<Self>, String> {
+        let Some(claim) = &config.claim_check else {
+            return Ok(None);
+        };
+        let needs_reference_store =
+            |rule: &Rule| rule.offloading().map(store_of) == Some(StoreKind::Reference);
+        if claim.reference_store.is_none()
+            && let Some(rule) = config.rules.iter().position(needs_reference_store)
+        {
+            return Err(format!(
+                "rules[{rule}].offload.lifetime: `reference` needs `claim_check.reference_store`, which was not \
+                 configured at startup; restart sizegate"
+            ));
+        }
+        let keys = Arc::new(claim.signing_keys().map_err(|error| error.to_string())?);
+        let fallback_name = FallbackName::new(&claim.fallback.topic);
+        let families = &config.families.members;
+        let trust = Arc::new(Trust::compile(
+            &claim.trusted_origins,
+            families,
+            fallback_name.clone(),
+        )?);
+        let verifier = Verifier::new(Arc::clone(&keys), addresses(claim));
+        Ok(Some(Self {
+            keys,
             layout: claim.layout,
             renew_after: claim.renew_after(),
             retention: claim.retention,
             grace: claim.grace,
             on_missing: claim.fallback.on_missing,
             on_corrupt: claim.fallback.on_corrupt,
-            fallback_topic: claim.fallback.topic.clone(),
-        })
+            verifier: Arc::new(verifier.with_trust(Arc::<Trust>::clone(&trust))),
+            trust,
+            fallback_name,
+        }))
+    }
+
+    /// Returns the entries of `claim_check.trusted_origins`.
+    pub fn trusted_origins(&self) -> &[TrustedOrigin] {
+        &self.trust.origins
+    }
+
+    /// Returns whether `trusted_origins` or a family with `trust_tickets` lets a topic hold the tickets of another
+    /// cluster or topic.
+    pub fn accepts_copies(&self, topic: &str) -> bool {
+        self.trust.accepts_copies(topic)
     }
 
     /// Returns the handling of a ticket whose value could not be read.
@@ -62,20 +110,37 @@ impl ClaimRules {
 
     /// Returns the name of the topic that receives a topic's unredeemable records.
     pub fn fallback_topic(&self, topic: &str) -> String {
-        self.fallback_topic.replace("{topic}", topic)
+        self.fallback_name.of(topic)
     }
 
-    /// Returns whether a topic is exempt from offloading. The readers of Kafka's internal topics cannot handle tickets,
-    /// and fallback topics already hold tickets.
-    fn is_exempt(&self, topic: &str) -> bool {
-        topic.starts_with("__") || self.is_fallback(topic)
+    /// Returns whether a topic is exempt from offloading: it is internal or a fallback topic.
+    pub(crate) fn is_exempt(&self, topic: &str) -> bool {
+        self.fallback_name.is_exempt(topic)
     }
 
-    fn is_fallback(&self, topic: &str) -> bool {
-        match self.fallback_topic.split_once("{topic}") {
-            Some((before, after)) => topic.starts_with(before) && topic.ends_with(after),
-            None => topic == self.fallback_topic,
-        }
+    pub(crate) fn is_fallback(&self, topic: &str) -> bool {
+        self.fallback_name.matches(topic)
+    }
+}
+
+/// Returns the current address of each store, followed by the earlier ones.
+fn addresses(claim: &ClaimCheck) -> impl Iterator<Item = (StoreKind, String)> {
+    let reference = claim.reference_store.iter();
+    let current = reference
+        .clone()
+        .map(|store| (StoreKind::Reference, &store.uri));
+    let earlier = reference.flat_map(|store| &store.earlier);
+    std::iter::once((StoreKind::Age, &claim.store))
+        .chain(current)
+        .chain(claim.earlier_stores.iter().map(|uri| (StoreKind::Age, uri)))
+        .chain(earlier.map(|uri| (StoreKind::Reference, uri)))
+        .map(|(store, uri)| (store, uri.to_string()))
+}
+
+const fn store_of(offload: &Offload) -> StoreKind {
+    match offload.lifetime {
+        Lifetime::Age => StoreKind::Age,
+        Lifetime::Reference => StoreKind::Reference,
     }
 }
 
@@ -88,6 +153,8 @@ pub struct TicketPolicy {
     pub rule: TicketRule,
     /// Whether the configuration has `mode: observe`.
     pub is_observe_mode: bool,
+    /// Whether the topic may hold tickets of a trusted origin, which leave no marker for it in the store.
+    pub accepts_copies: bool,
 }
 
 /// The effect of the rules on redeeming a topic's tickets.
@@ -106,6 +173,8 @@ pub enum TicketRule {
 pub struct OffloadPolicy {
     /// The size above which values go to the store.
     pub above_bytes: u64,
+    /// The store that receives the values.
+    pub store: StoreKind,
     /// The behaviour when the store is unavailable.
     pub on_store_failure: StoreFailureAction,
     /// The name of the offloading rule.
@@ -117,7 +186,7 @@ pub struct OffloadPolicy {
 impl Policy {
     /// Returns the offload settings of the first rule that offloads a topic, for any client and in any mode. Returns
     /// `None` if there is no such rule or the topic is exempt.
-    pub fn may_offload(&self, topic: &str) -> Option<&sizegate_config::Offload> {
+    pub fn may_offload(&self, topic: &str) -> Option<&Offload> {
         self.offloading_rule(topic)?.offload.as_ref()
     }
 
@@ -134,7 +203,8 @@ impl Policy {
     }
 
     /// Returns the rule whose tickets a topic may hold, and the retention of their objects. A topic may hold tickets if
-    /// it is offloaded, is a fallback topic, or is a retry or dead-letter topic whose producer may receive tickets.
+    /// it is offloaded, is a fallback topic, or is a retry or dead-letter topic that trusts tickets or whose
+    /// producer may receive them.
     pub fn holds_tickets(&self, topic: &str) -> Option<(&Rule, Duration)> {
         let claims = self.claims.as_ref()?;
         let own = self.offloading_rule(topic);
@@ -148,7 +218,7 @@ impl Policy {
             mains.find_map(|family| {
                 let rule = self.offloading_rule(&family.main)?;
                 let redeems_for_all = rule.offload.as_ref()?.redeem == Redeem::All;
-                (!redeems_for_all).then_some(rule)
+                (!redeems_for_all || claims.accepts_copies(topic)).then_some(rule)
             })
         };
         let rule = own.or_else(fallback_rule).or_else(family_rule)?;
@@ -162,6 +232,7 @@ impl Policy {
         let claims = self.claims.as_ref()?;
         (!claims.is_exempt(topic)).then(|| OffloadPolicy {
             above_bytes: offload.above_bytes,
+            store: store_of(offload),
             on_store_failure: offload.on_store_failure,
             rule: rule.name.as_str().into(),
             claims: Arc::clone(claims),
@@ -201,6 +272,7 @@ impl Policy {
             claims: Arc::clone(claims),
             rule,
             is_observe_mode: self.observes(),
+            accepts_copies: claims.accepts_copies(topic),
         })
     }
 

@@ -6,7 +6,9 @@
 //!   topic. Consumers advance past it only then, so a crash can cause a duplicate but never a gap.
 //! * This process writes a record once, however many consumers reach it, for as long as it remembers the record. A
 //!   record that the previous process wrote recently is not written again (`written`).
-//! * Records of a compacted topic are never written (`compacted`).
+//! * Records of a compacted topic are never written (`compacted`), unless their value was erased.
+//! * An erased record never blocks its partition. Its marker in the store is durable, so consumers advance after
+//!   [`ERASED_WAIT`] even if the write has not been acknowledged.
 //! * A write continues after the response that started it has been sent.
 
 mod compacted;
@@ -40,6 +42,9 @@ const LOSS_TTL: Duration = Duration::from_secs(600);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// A pending write is abandoned once no consumer has waited for it for this long.
 const ABANDON_AFTER: Duration = Duration::from_secs(60);
+
+/// The maximum time for which consumers wait for the write of an erased record.
+const ERASED_WAIT: Duration = Duration::from_secs(3);
 
 /// The identity of a record. A Fetch names no consumer group, so the identity is the same for all consumers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -82,6 +87,8 @@ struct WriteTask {
     last_awaited: Mutex<Instant>,
     /// The time of the acknowledgement.
     written_at: OnceLock<Instant>,
+    /// The time until which consumers wait; set only if the value was erased.
+    awaited_until: OnceLock<Instant>,
 }
 
 impl WriteTask {
@@ -137,16 +144,37 @@ impl FallbackWriter {
         }
     }
 
-    /// Writes a record and waits for its acknowledgement, without a timeout.
+    /// Writes a record and waits for its acknowledgement. Only the wait for an erased record has a timeout.
     ///
     /// # Errors
     /// Returns the reason why the record must not be skipped, regardless of the rule.
     pub async fn write(self: &Arc<Self>, write: FallbackWrite) -> Result<(), Failure> {
-        completion(self.begin(write)).await
+        let (id, is_erased) = (write.id.clone(), write.failure.is_erased());
+        let fallback_topic = Arc::clone(&write.record.topic);
+        let task = self.begin(write);
+        let (progress, now) = (task.progress.subscribe(), Instant::now());
+        let until = is_erased.then(|| {
+            *task
+                .awaited_until
+                .get_or_init(|| match self.cluster.topic(&fallback_topic) {
+                    Some(_) => now.checked_add(ERASED_WAIT).unwrap_or(now),
+                    None => now,
+                })
+        });
+        drop(task);
+        let Some(until) = until else {
+            return completion(progress).await;
+        };
+        let written = tokio::time::timeout_at(until.into(), completion(progress)).await;
+        written.unwrap_or_else(|_| {
+            self.log
+                .log_erased_unrecorded((&id.topic, id.partition, id.offset), &fallback_topic);
+            Ok(())
+        })
     }
 
-    /// Returns a future for a record's pending write, unless an attempt has already failed. Its value was found to be
-    /// lost a moment ago and need not be looked up again meanwhile.
+    /// Returns a future for a record's pending write, unless an attempt has already failed or the value was erased.
+    /// Its value was found to be lost a moment ago and need not be looked up again meanwhile.
     pub fn pending_write(
         &self,
         id: &RecordId,
@@ -154,7 +182,7 @@ impl FallbackWriter {
         let state = lock(&self.state);
         let task = state.records.get(id)?;
         let is_started = matches!(*task.progress.borrow(), WriteState::Started);
-        is_started.then(|| {
+        (is_started && task.awaited_until.get().is_none()).then(|| {
             task.touch();
             completion(task.progress.subscribe())
         })
@@ -183,39 +211,41 @@ impl FallbackWriter {
         written_at.is_some_and(|at| at.elapsed() < LOSS_TTL)
     }
 
-    fn begin(self: &Arc<Self>, write: FallbackWrite) -> watch::Receiver<WriteState> {
+    fn begin(self: &Arc<Self>, write: FallbackWrite) -> Arc<WriteTask> {
         let mut state = lock(&self.state);
         if let Some(task) = state.records.get(&write.id).cloned() {
             drop(state);
             self.forget_lost(&write);
             task.touch();
-            return task.progress.subscribe();
+            return task;
         }
         let task = Arc::new(WriteTask {
             progress: watch::Sender::new(WriteState::Started),
             last_awaited: Mutex::new(Instant::now()),
             written_at: OnceLock::new(),
+            awaited_until: OnceLock::new(),
         });
         state.records.insert(write.id.clone(), Arc::clone(&task));
         drop(state);
-        let receiver = task.progress.subscribe();
-        let writer = Arc::clone(self);
+        let (writer, running) = (Arc::clone(self), Arc::clone(&task));
         self.background
-            .spawn(async move { writer.run_write(write, &task).await });
-        receiver
+            .spawn(async move { writer.run_write(write, &running).await });
+        task
     }
 
     /// Clears the cached loss of a value: another record may have the same ticket, and the object may be restored by
-    /// then.
+    /// then. An erased object is not restored.
     fn forget_lost(&self, write: &FallbackWrite) {
-        self.background.values().forget_lost(&write.wanted);
+        if !write.failure.is_erased() {
+            self.background.values().forget_lost(&write.wanted);
+        }
     }
 
     async fn run_write(&self, write: FallbackWrite, task: &WriteTask) {
         let FallbackWrite { id, failure, .. } = &write;
         if let Some(held) = self
             .compacted
-            .hold_reason(&self.cluster, &id.topic, failure)
+            .hold_reason(&self.cluster, &id.topic, write.wanted.store, failure)
             .await
         {
             lock(&self.state).records.remove(id);
@@ -227,8 +257,11 @@ impl FallbackWriter {
             lock(&self.state).records.remove(id);
             return;
         }
-        self.log
-            .log_fallback((&id.topic, id.partition, id.offset), failure.log_fields());
+        let position = (&*id.topic, id.partition, id.offset);
+        match failure.is_erased() {
+            true => self.log.log_erased(position),
+            false => self.log.log_fallback(position, failure.log_fields()),
+        }
         let _ = task.written_at.set(Instant::now());
         lock(&self.state).remember(write.id);
         task.progress.send_replace(WriteState::Acknowledged);
@@ -240,7 +273,7 @@ impl FallbackWriter {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let Err(error) = self.producer.write(write.record.clone()).await else {
-                counts.count_fallback(write.failure.class.label());
+                counts.count_fallback(write.failure.label());
                 return true;
             };
             counts.fallback_failures.inc();

@@ -14,13 +14,14 @@ pub(crate) enum Redemption {
     Never,
     /// The topic is not known to hold tickets, so it is inspected only while that knowledge is out of date.
     WhenInDoubt,
-    /// A rule redeems the topic, or the store shows that it holds tickets.
+    /// A rule redeems the topic, a store shows that it holds tickets, or it may hold those of a trusted origin.
     Always,
 }
 
 impl Redemption {
     /// Classifies a topic by its policy and by whether the store shows that it holds tickets.
     pub(crate) fn of(policy: &TopicPolicy, holds_tickets: bool) -> Self {
+        let holds_tickets = holds_tickets || accepts_copies(policy);
         match policy.tickets.as_ref().map(|tickets| tickets.rule) {
             _ if policy.redeem.is_some() => Self::Always,
             Some(TicketRule::Absent) if holds_tickets => Self::Always,
@@ -30,9 +31,15 @@ impl Redemption {
     }
 }
 
+fn accepts_copies(policy: &TopicPolicy) -> bool {
+    let tickets = policy.tickets.as_ref();
+    tickets.is_some_and(|tickets| tickets.accepts_copies)
+}
+
 /// Returns whether produced records with the ticket header are verified. An invalid ticket can block consumers only in
 /// a topic that holds tickets, so `mode: observe` refuses nothing elsewhere.
 pub(crate) fn verifies_produced(policy: &TopicPolicy, holds_tickets: bool) -> bool {
+    let holds_tickets = holds_tickets || accepts_copies(policy);
     policy
         .tickets
         .as_ref()

@@ -267,9 +267,9 @@ async fn may_hold_tickets(
     let deadline = now.checked_add(VERIFY_TIMEOUT).unwrap_or(now);
     let mut budget_bytes = MAX_SEARCHED_BYTES;
     for records in partitions {
-        let signer = (&topic.name, &topic.rules.keys);
+        let verifier = (&topic.name, &topic.rules.verifier);
         match shared
-            .verify_tickets(records, signer, &mut budget_bytes, deadline)
+            .verify_tickets(records, verifier, &mut budget_bytes, deadline)
             .await
         {
             Ok(verified) if verified.has_valid => {

@@ -1,16 +1,16 @@
-//! Runs the claim check's background tasks: listing the topics that hold tickets, renewing their markers, and warning
-//! about missing keys and fallback topics.
+//! Runs the claim check's background tasks: listing the topics that hold tickets, renewing their markers, evicting
+//! expired values, and warning about missing keys and fallback topics.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use sizegate_config::UnredeemedAction;
-use sizegate_policy::{ClaimRules, TicketRule};
+use sizegate_policy::{ClaimRules, Policy, TicketRule};
 use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::text::rfc3339;
-use sizegate_store::{StoreHandle, TopicListing};
-use sizegate_ticket::{Namespace, UsedKey};
+use sizegate_store::{TicketTopics, TopicListing};
+use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
 use crate::shared::Shared;
 
@@ -28,31 +28,47 @@ pub(super) fn start(shared: &Arc<Shared>) {
     let Some(claims) = &shared.claims else {
         return;
     };
-    let upkeep = Upkeep {
-        shared: Arc::downgrade(shared),
-        handle: claims.handle().clone(),
-    };
+    for (store, topics) in claims.handle().topics_by_store().iter() {
+        let upkeep = Upkeep {
+            shared: Arc::downgrade(shared),
+            store,
+            topics: Arc::clone(topics),
+        };
+        claims.handle().spawn(async move {
+            tokio::join!(
+                upkeep.list_topics(),
+                upkeep.renew_markers(),
+                upkeep.check_keys()
+            );
+        });
+    }
+    claims
+        .handle()
+        .spawn(check_fallback_topics(Arc::downgrade(shared)));
+    let values = Arc::clone(claims.handle().values());
     claims.handle().spawn(async move {
-        tokio::join!(
-            upkeep.list_topics(),
-            upkeep.renew_markers(),
-            upkeep.check_keys(),
-            upkeep.check_fallback_topics()
-        );
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            values.evict_expired();
+        }
     });
 }
 
+/// The tasks of one store.
 struct Upkeep {
     shared: Weak<Shared>,
-    handle: StoreHandle,
+    store: StoreKind,
+    topics: Arc<TicketTopics>,
 }
 
 impl Upkeep {
     /// Waits until the cluster id is known. Returns `None` once the proxy is gone.
-    async fn context(&self) -> Option<(Arc<Shared>, Arc<Namespace>)> {
+    async fn context(&self) -> Option<(Arc<Shared>, Namespace)> {
         loop {
             let shared = self.shared.upgrade()?;
-            if let Some(namespace) = shared.claims.as_ref()?.namespace(&shared.cluster) {
+            let claims = shared.claims.as_ref()?;
+            if let Some(namespace) = claims.namespace(&shared.cluster) {
+                let namespace = claims.namespace_in(self.store, namespace.cluster())?;
                 return Some((shared, namespace));
             }
             drop(shared);
@@ -61,7 +77,8 @@ impl Upkeep {
     }
 
     async fn list_topics(&self) {
-        let topics = self.handle.ticket_topics();
+        let topics = &self.topics;
+        let store = self.store.config_key();
         let mut is_failing = false;
         let mut backoff = Backoff::new(topics.interval(), MAX_BACKOFF);
         // The first delay is the regular interval, so the first failure already doubles it.
@@ -69,14 +86,14 @@ impl Upkeep {
         let mut previous = TopicListing::Trusted;
         while let Some((shared, namespace)) = self.context().await {
             let metrics = Arc::clone(shared.metrics.claims());
-            let has_rule = shared.policy.load().has_ticket_rule();
+            let may_be_empty = may_be_empty(&shared.policy.load());
             drop(shared);
             let started = Instant::now();
-            let listed = topics.refresh(&namespace, has_rule).await;
+            let listed = topics.refresh(&namespace, may_be_empty).await;
             if let Ok(listing) = listed
                 && std::mem::replace(&mut previous, listing) != listing
             {
-                log_listing(listing);
+                log_listing(listing, store);
             }
             let failure = listed.err();
             let outcome = failure
@@ -86,10 +103,10 @@ impl Upkeep {
             match (&failure, is_failing) {
                 (Some(failure), false) => {
                     let (class, code, text) = failure.log_fields();
-                    tracing::warn!(target: "sizegate::redeem", class, code, "cannot list the object store, so all topics are inspected for tickets, which costs CPU: {text}");
+                    tracing::warn!(target: "sizegate::redeem", store, class, code, "cannot list the object store, so all topics are inspected for tickets, which costs CPU: {text}");
                 }
                 (None, true) => {
-                    tracing::info!(target: "sizegate::redeem", "the object store can be listed again");
+                    tracing::info!(target: "sizegate::redeem", store, "the object store can be listed again");
                 }
                 (Some(_), true) | (None, false) => {}
             }
@@ -103,7 +120,7 @@ impl Upkeep {
 
     /// Renews the markers of topics that still exist; those of deleted topics may expire.
     async fn renew_markers(&self) {
-        let topics = self.handle.ticket_topics();
+        let topics = &self.topics;
         while let Some((shared, namespace)) = self.context().await {
             let mut marked = shared.cluster.topics();
             drop(shared);
@@ -126,57 +143,70 @@ impl Upkeep {
             let is_checked =
                 |rules: &Arc<_>| checked.as_ref().is_some_and(|c| Arc::ptr_eq(c, rules));
             if let Some(rules) = rules.filter(|rules| !is_checked(rules))
-                && let Ok(used) = self.handle.store().used_keys(&namespace).await
+                && let Ok(used) = self.topics.store().used_keys(&namespace).await
             {
-                used.iter().for_each(|key| warn_if_missing(key, &rules));
+                for key in &used {
+                    warn_if_missing(key, &rules, (self.store, &namespace));
+                }
                 checked = Some(rules);
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
+}
 
-    async fn check_fallback_topics(&self) {
-        let mut known = BTreeMap::new();
-        while let Some((shared, _)) = self.context().await {
-            let missing = missing_fallback_topics(&shared);
-            let new = missing
-                .iter()
-                .filter(|(topic, _)| !known.contains_key(*topic));
-            let new: Vec<&str> = new.map(|(_, fallback)| fallback.as_str()).collect();
-            if !new.is_empty() {
-                let named = new.get(..MAX_NAMED_TOPICS).unwrap_or(&new);
-                tracing::warn!(target: "sizegate::redeem", count = new.len(), topics = named.join(","), "fallback topics are missing, so a lost object would block its partition: create them, and allow cluster.admin to describe, read and write them");
-            }
-            shared
-                .metrics
-                .claims()
-                .set_missing_fallback_topics(&missing);
-            known = missing;
-            drop(shared);
-            tokio::time::sleep(INTERVAL).await;
+async fn check_fallback_topics(shared: Weak<Shared>) {
+    let mut known = BTreeMap::new();
+    while let Some(shared) = shared.upgrade() {
+        let missing = missing_fallback_topics(&shared);
+        let new = missing
+            .iter()
+            .filter(|(topic, _)| !known.contains_key(*topic));
+        let new: Vec<&str> = new.map(|(_, fallback)| fallback.as_str()).collect();
+        if !new.is_empty() {
+            let named = new.get(..MAX_NAMED_TOPICS).unwrap_or(&new);
+            tracing::warn!(target: "sizegate::redeem", count = new.len(), topics = named.join(","), "fallback topics are missing, so a lost object would block its partition: create them, and allow cluster.admin to describe, read and write them");
         }
+        shared
+            .metrics
+            .claims()
+            .set_missing_fallback_topics(&missing);
+        known = missing;
+        drop(shared);
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
-fn log_listing(listing: TopicListing) {
+/// Returns whether the configuration explains why there is a store, so that an empty one may simply be new.
+fn may_be_empty(policy: &Policy) -> bool {
+    let rules = policy.claim_rules();
+    policy.has_ticket_rule() || rules.is_some_and(|rules| !rules.trusted_origins().is_empty())
+}
+
+fn log_listing(listing: TopicListing, store: &str) {
     match listing {
         TopicListing::Trusted => {
-            tracing::info!(target: "sizegate::redeem", "inspection is again limited to topics that contain tickets");
+            tracing::info!(target: "sizegate::redeem", store, "inspection is again limited to topics that contain tickets");
         }
         TopicListing::Empty => {
-            tracing::warn!(target: "sizegate::redeem", "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs CPU; if values were offloaded before, check claim_check.store and its volume");
+            tracing::warn!(target: "sizegate::redeem", store, "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs CPU; if values were offloaded before, check {store} and its volume");
         }
         TopicListing::Suspect => {
-            tracing::warn!(target: "sizegate::redeem", "the object store has no trace of a ticket and may be the wrong one, so all topics are inspected for tickets, which costs CPU");
+            tracing::warn!(target: "sizegate::redeem", store, "the object store has no trace of a ticket and may be the wrong one, so all topics are inspected for tickets, which costs CPU");
         }
     }
 }
 
-fn warn_if_missing(used: &UsedKey, rules: &ClaimRules) {
-    let has_expired = used
-        .signed_at
-        .elapsed()
-        .is_ok_and(|age| age > rules.retention());
+fn warn_if_missing(
+    used: &UsedKey,
+    rules: &ClaimRules,
+    (store, namespace): (StoreKind, &Namespace),
+) {
+    let has_expired = store == StoreKind::Age
+        && used
+            .signed_at
+            .elapsed()
+            .is_ok_and(|age| age > rules.retention());
     let configured = rules.keys.iter().find(|key| key.id() == used.id);
     let problem = match configured {
         _ if has_expired => return,
@@ -184,17 +214,30 @@ fn warn_if_missing(used: &UsedKey, rules: &ClaimRules) {
         Some(_) => "now has another secret",
         None => "is no longer in claim_check.keys",
     };
+    let message = match store {
+        StoreKind::Age => format!(
+            "a key that signed tickets within claim_check.retention {problem}: partitions will stop at these tickets until the key is restored"
+        ),
+        StoreKind::Reference => format!(
+            "a key that signed tickets of claim_check.reference_store {problem}: partitions will stop at these tickets until the key is restored. If `sizegate claim verify` shows that no ticket needs it, delete {}",
+            namespace.uri(&namespace.key_marker(&used.id, &used.fingerprint))
+        ),
+    };
     tracing::error!(
         target: "sizegate::redeem",
         key = used.id,
         fingerprint = used.fingerprint,
         signed_at = rfc3339(used.signed_at),
-        "a key that signed tickets within claim_check.retention {problem}: partitions will stop at these tickets until the key is restored"
+        "{message}"
     );
 }
 
 /// Returns each redeemed topic whose fallback topic is needed and not in the cluster, with the name of the latter.
 fn missing_fallback_topics(shared: &Shared) -> BTreeMap<String, String> {
+    // Without a login only the topics that clients use are known, and the status already reports fallback topics as off.
+    if shared.cluster.is_degraded() {
+        return BTreeMap::new();
+    }
     let policy = shared.policy.load();
     let uses_fallback = |rules: &&Arc<ClaimRules>| {
         [rules.on_missing, rules.on_corrupt].contains(&UnredeemedAction::Fallback)
@@ -209,7 +252,9 @@ fn missing_fallback_topics(shared: &Shared) -> BTreeMap<String, String> {
             .map(|tickets| tickets.rule)
         {
             Some(TicketRule::Redeems) => true,
-            Some(TicketRule::Absent) => shared.holds_tickets(&topic.name),
+            Some(TicketRule::Absent) => {
+                shared.holds_tickets(&topic.name) || rules.accepts_copies(&topic.name)
+            }
             Some(TicketRule::RedeemsForNobody) | None => false,
         }
     });

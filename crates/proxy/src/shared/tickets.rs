@@ -5,18 +5,21 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use sizegate_protocol::codec::Decoders;
-use sizegate_ticket::{Keys, OpenBatch, tickets};
+use sizegate_store::TicketTopics;
+use sizegate_ticket::{OpenBatch, Verifier};
 
 use super::Shared;
 use crate::claims::{Verified, VerifyError, marked_batches};
 
 impl Shared {
-    /// Returns whether the store shows, or has shown, that a topic holds tickets.
+    /// Returns whether a store shows, or has shown, that a topic holds tickets.
     pub fn holds_tickets(&self, topic: &str) -> bool {
         self.claims.as_ref().is_some_and(|claims| {
             let namespace = claims.namespace(&self.cluster);
             namespace.is_some_and(|namespace| {
-                claims.handle().ticket_topics().contains(&namespace, topic)
+                claims
+                    .topics()
+                    .any(|topics| topics.contains(&namespace, topic))
             })
         })
     }
@@ -33,14 +36,19 @@ impl Shared {
     /// Returns a number that changes whenever [`Shared::holds_tickets`] may give another answer.
     pub(crate) fn ticket_generation(&self) -> u64 {
         let claims = self.claims.as_ref();
-        claims.map_or(0, |claims| claims.handle().ticket_topics().generation())
+        claims.map_or(0, |claims| {
+            claims
+                .topics()
+                .map(TicketTopics::generation)
+                .fold(0, u64::wrapping_add)
+        })
     }
 
     /// Returns whether a topic could hold tickets at `now` without this process knowing. Call it before
     /// [`Shared::holds_tickets`].
     pub(crate) fn are_ticket_topics_in_doubt(&self, now: Instant) -> bool {
         let claims = self.claims.as_ref();
-        claims.is_some_and(|claims| !claims.handle().ticket_topics().is_complete(now))
+        claims.is_some_and(|claims| claims.topics().any(|topics| !topics.is_complete(now)))
     }
 
     /// Verifies the records with the ticket header in one partition's batches, on a blocking thread. Subtracts the bytes
@@ -48,7 +56,7 @@ impl Shared {
     pub(crate) async fn verify_tickets(
         &self,
         records: Bytes,
-        (topic, keys): (&Arc<str>, &Arc<Keys>),
+        (topic, verifier): (&Arc<str>, &Arc<Verifier>),
         budget_bytes: &mut u64,
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {
@@ -66,13 +74,14 @@ impl Shared {
             let namespace = namespace.ok_or(VerifyError::Unavailable)?;
             let room = claims.reserve_offload_memory(decoded_bytes, deadline).await;
             let room = room.ok_or(VerifyError::Unavailable)?;
-            let (topic, keys) = (Arc::clone(topic), Arc::clone(keys));
+            let (topic, verifier) = (Arc::clone(topic), Arc::clone(verifier));
             let checking = self.run_blocking(move || {
                 // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
                 if let Ok(batch) = OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()) {
-                    for marked in tickets(&batch, &topic, &namespace, &keys) {
-                        verified.has_valid |= marked.ticket.is_ok();
-                        let invalid = marked.ticket.err().map(|why| (marked.record, why));
+                    for (record, ticket) in verifier.tickets(namespace.cluster(), &topic, &batch, 0)
+                    {
+                        verified.has_valid |= ticket.is_ok();
+                        let invalid = ticket.err().map(|rejection| (record, rejection.why));
                         verified.first_invalid = verified.first_invalid.or(invalid);
                     }
                 }

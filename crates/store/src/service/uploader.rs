@@ -12,13 +12,16 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use sizegate_protocol::codec::{Encoder, Encoding};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
-use sizegate_ticket::{ContentType, Digest, Issuer, ObjectForm, ObjectKey, SignedTicket};
+use sizegate_ticket::{
+    ContentType, Digest, FailureClass, Issuer, ObjectForm, ObjectKey, SignedTicket,
+};
 use tokio::sync::{Semaphore, oneshot};
 use uuid::Uuid;
 
 use crate::digests::KnownDigest;
+use crate::erasure::SETTLING_TIME;
 use crate::failure::Failure;
-use crate::store::{PutOutcome, Store};
+use crate::store::PutOutcome;
 use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent uploads. More would only queue at the store.
@@ -95,22 +98,20 @@ type WriteResult = Result<(PutOutcome, Option<Arc<NewObject>>), Failure>;
 /// The uploads that have joined another upload of the same object.
 type Waiters = Vec<oneshot::Sender<WriteResult>>;
 
-/// The state that all uploads share.
+/// The state that all uploads to one store share.
 pub(super) struct Uploader {
-    pub(super) store: Store,
     pub(super) topics: Arc<TicketTopics>,
     pub(super) metrics: Arc<ClaimMetrics>,
     requests: Semaphore,
     uploading_bytes: Semaphore,
     preparing: Arc<Semaphore>,
-    /// The objects being written, each with the uploads that wait for it.
-    writing: Mutex<HashMap<ObjectKey, Waiters>>,
+    /// The objects being written, each with the time at which that began and the uploads that wait for it.
+    writing: Mutex<HashMap<ObjectKey, (Instant, Waiters)>>,
 }
 
 impl Uploader {
-    pub(super) fn new(store: Store, topics: Arc<TicketTopics>, metrics: Arc<ClaimMetrics>) -> Self {
+    pub(super) fn new(topics: Arc<TicketTopics>, metrics: Arc<ClaimMetrics>) -> Self {
         Self {
-            store,
             topics,
             metrics,
             requests: Semaphore::new(MAX_REQUESTS),
@@ -153,11 +154,16 @@ impl Uploader {
             .namespace
             .key_for_event(&issuer.topic, issuer.layout, form, name, now);
         let object_bytes = object.len() as u64;
-        let (put, new_object) = if let Some(writer) = self.join(&place) {
+        let (put, new_object) = if let Some((running_for, writer)) = self.join(&place) {
             // Retries of a slow upload must not add up in memory.
             drop((object, lease));
             let written = writer.await;
-            written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?
+            let written =
+                written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?;
+            if running_for >= SETTLING_TIME {
+                self.confirm_exists(&place).await?;
+            }
+            written
         } else {
             let putting = self.put(&place, &object, renew_after, &issuer.topic);
             let written = match form {
@@ -211,7 +217,7 @@ impl Uploader {
             self.requests.acquire().await,
         );
         let started = Instant::now();
-        let put = self.store.put(place, object, renew_after).await;
+        let put = self.topics.store().put(place, object, renew_after).await;
         drop(permits);
         let outcome = match &put {
             Ok(put) => put.label(),
@@ -232,16 +238,31 @@ impl Uploader {
         written
     }
 
-    /// Joins a running upload of the object. Returns `None` if there is none, which makes the caller the writer.
-    fn join(&self, place: &ObjectKey) -> Option<oneshot::Receiver<WriteResult>> {
+    /// Joins a running upload of the object, and returns for how long it has been running. Returns `None` if there is
+    /// none, which makes the caller the writer.
+    fn join(&self, place: &ObjectKey) -> Option<(Duration, oneshot::Receiver<WriteResult>)> {
         let mut writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(waiting) = writing.get_mut(place) else {
-            writing.insert(place.clone(), Vec::new());
+        let Some((started, waiting)) = writing.get_mut(place) else {
+            writing.insert(place.clone(), (Instant::now(), Vec::new()));
             return None;
         };
         let (sender, receiver) = oneshot::channel();
         waiting.push(sender);
-        Some(receiver)
+        Some((started.elapsed(), receiver))
+    }
+
+    /// Checks that an object was not erased while the response to its upload was delayed. Credentials that may only
+    /// write cannot tell.
+    async fn confirm_exists(&self, place: &ObjectKey) -> Result<(), Failure> {
+        match self.topics.store().head(place).await {
+            Ok(None) => Err(Failure::new(
+                FailureClass::Transient,
+                "DeletedDuringUpload",
+                "the object was deleted during its upload; a retry writes it again",
+            )),
+            Err(failure) if failure.class == FailureClass::Transient => Err(failure),
+            Ok(Some(_)) | Err(_) => Ok(()),
+        }
     }
 }
 
@@ -264,7 +285,8 @@ impl WriterGuard<'_> {
             .writing
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        writing.remove(self.place).unwrap_or_default()
+        let removed = writing.remove(self.place);
+        removed.map(|(_, waiters)| waiters).unwrap_or_default()
     }
 }
 

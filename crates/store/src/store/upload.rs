@@ -62,6 +62,16 @@ impl Store {
             .await
     }
 
+    /// Writes an object, whether or not it exists.
+    pub(crate) async fn replace(&self, key: &ObjectKey, object: &Bytes) -> Result<(), Failure> {
+        let path = self.path(key.key());
+        let write = || async {
+            let written = self.write(&path, object, PutMode::Overwrite).await;
+            written.map_err(|error| Failure::of(&error))
+        };
+        self.retry_policy.run(object.len(), write).await
+    }
+
     async fn put_once(&self, put: &PendingPut<'_>) -> Result<PutOutcome, Failure> {
         let backend = self.backend.load_full();
         let is_conditional = !backend.lacks_conditional_put.load(Relaxed);
@@ -124,7 +134,7 @@ impl Store {
         written.map_err(|error| Failure::of(&error))
     }
 
-    pub(crate) async fn write(
+    async fn write(
         &self,
         path: &Path,
         object: &Bytes,

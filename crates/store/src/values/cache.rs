@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 use super::progress::ReadState;
 use super::wanted::ValueKey;
 
+/// The time after which a cached value is read again. It limits how long a replica serves an erased value.
+pub const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
+
 /// The maximum number of lost values that are remembered.
 const MAX_LOST: usize = 10_000;
 
@@ -42,6 +45,10 @@ struct Entry {
 }
 
 impl Entry {
+    fn is_expired(&self, now: Instant) -> bool {
+        matches!(self.state, State::Cached { arrived, .. } if now.saturating_duration_since(arrived) >= MAX_CACHE_AGE)
+    }
+
     fn awaits_collection(&self) -> bool {
         matches!(self.state, State::Cached { arrived, .. } if arrived.elapsed() < COLLECTION_TIME)
             && !self.read.is_collected.load(Ordering::Relaxed)
@@ -83,17 +90,22 @@ impl Cache {
         self.use_count
     }
 
-    /// Looks up a value and marks it as used. An expired record of a loss is removed.
-    pub(super) fn find(&mut self, key: &ValueKey) -> Option<Arc<ReadState>> {
+    /// Looks up a value and marks it as used. An expired value or record of a loss is removed.
+    pub(super) fn find(&mut self, key: &ValueKey, now: Instant) -> Option<Arc<ReadState>> {
         let last_use = self.next_use();
         let entry = self.entries.get_mut(key)?;
+        if entry.is_expired(now) {
+            let last_use = entry.last_use;
+            self.evict(last_use);
+            return None;
+        }
         match entry.state {
             State::Pending => {}
             State::Cached { .. } => {
                 self.cached.remove(&entry.last_use);
                 self.cached.insert(last_use, key.clone());
             }
-            State::Lost { until } if until <= Instant::now() => {
+            State::Lost { until } if until <= now => {
                 self.lost.remove(&entry.last_use);
                 self.entries.remove(key);
                 return None;
@@ -198,6 +210,21 @@ impl Cache {
                 !is_pinned && !entry.awaits_collection()
             })
         })?;
+        self.evict(last_use)
+    }
+
+    /// Evicts the values that have reached [`MAX_CACHE_AGE`]. The caller drops the result outside the lock.
+    #[must_use]
+    pub(super) fn evict_expired(&mut self, now: Instant) -> Vec<Arc<ReadState>> {
+        let expired = self.entries.values().filter(|entry| entry.is_expired(now));
+        let expired: Vec<u64> = expired.map(|entry| entry.last_use).collect();
+        expired
+            .into_iter()
+            .filter_map(|last_use| self.evict(last_use))
+            .collect()
+    }
+
+    fn evict(&mut self, last_use: u64) -> Option<Arc<ReadState>> {
         let key = self.cached.remove(&last_use)?;
         let entry = self.entries.remove(&key)?;
         if let State::Cached { bytes, .. } = entry.state {

@@ -23,7 +23,7 @@ pub enum ReadProgress {
     Again(Failure),
     /// The value has been read.
     Here(Bytes),
-    /// The value is permanently missing or corrupt.
+    /// The value is permanently missing or corrupt, or was erased.
     Lost(Failure),
 }
 
@@ -33,6 +33,22 @@ pub struct PendingValue {
     pub(super) progress: watch::Receiver<ReadProgress>,
     is_collected: Arc<AtomicBool>,
     pins: Weak<()>,
+    /// The timestamp of the subscriber's ticket.
+    ticket_ms: u64,
+    erasure: Arc<KnownErasure>,
+}
+
+/// The erasure of a read's object. Tickets from before and after an erasure share the read, but not its outcome.
+#[derive(Debug, Default)]
+struct KnownErasure {
+    /// The first ticket timestamp that is not covered; 0 if no erasure is known.
+    end_ms: AtomicU64,
+}
+
+impl KnownErasure {
+    fn covers(&self, ticket_ms: u64) -> bool {
+        ticket_ms < self.end_ms.load(Ordering::Relaxed)
+    }
 }
 
 /// Keeps a value cached for a consumer's next request, unless other reads cannot proceed without its memory.
@@ -49,13 +65,20 @@ impl PendingValue {
 
     /// Returns the current state of the read.
     pub fn progress(&self) -> ReadProgress {
-        self.progress.borrow().clone()
+        match &*self.progress.borrow() {
+            ReadProgress::Again(_) | ReadProgress::Lost(_)
+                if self.erasure.covers(self.ticket_ms) =>
+            {
+                ReadProgress::Lost(Failure::erased())
+            }
+            progress => progress.clone(),
+        }
     }
 
     /// Returns the last failure if the read is being retried.
     pub fn last_failure(&self) -> Option<Failure> {
-        match &*self.progress.borrow() {
-            ReadProgress::Again(failure) => Some(failure.clone()),
+        match self.progress() {
+            ReadProgress::Again(failure) => Some(failure),
             _ => None,
         }
     }
@@ -63,18 +86,19 @@ impl PendingValue {
     /// Waits for the value, without a timeout.
     ///
     /// # Errors
-    /// The value is lost, or the read was abandoned.
+    /// The value is lost or erased, or the read was abandoned.
     pub async fn outcome(&mut self) -> Result<Bytes, Failure> {
-        let is_over = |progress: &ReadProgress| {
-            matches!(progress, ReadProgress::Here(_) | ReadProgress::Lost(_))
-        };
-        match self.progress.wait_for(is_over).await.as_deref() {
-            Ok(ReadProgress::Here(value)) => {
-                self.is_collected.store(true, Ordering::Relaxed);
-                Ok(value.clone())
+        loop {
+            match self.progress() {
+                ReadProgress::Here(value) => {
+                    self.is_collected.store(true, Ordering::Relaxed);
+                    return Ok(value);
+                }
+                ReadProgress::Lost(failure) => return Err(failure),
+                ReadProgress::Begun | ReadProgress::Again(_) => {}
             }
-            Ok(ReadProgress::Lost(failure)) => Err(failure.clone()),
-            _ => Err(Failure::stopped("the read was cancelled")),
+            let changed = self.progress.changed().await;
+            changed.map_err(|_| Failure::stopped("the read was cancelled"))?;
         }
     }
 }
@@ -91,6 +115,7 @@ pub(super) struct ReadState {
     newest_ticket_ms: AtomicU64,
     /// The strong count is one more than the number of pins.
     pub(super) pins: Arc<()>,
+    erasure: Arc<KnownErasure>,
 }
 
 impl ReadState {
@@ -100,6 +125,7 @@ impl ReadState {
             requested_at: Mutex::new(Instant::now()),
             is_collected: Arc::default(),
             pins: Arc::default(),
+            erasure: Arc::default(),
             newest_ticket_ms: AtomicU64::new(ticket.at_ms.unwrap_or(0)),
         }
     }
@@ -109,6 +135,18 @@ impl ReadState {
         let at_ms = ticket.at_ms.unwrap_or(0);
         let is_newer = at_ms > self.newest_ticket_ms.fetch_max(at_ms, Ordering::Relaxed);
         !(is_newer && matches!(&*self.progress.borrow(), ReadProgress::Lost(_)))
+    }
+
+    /// Records that the tickets up to this Unix time in milliseconds are erased.
+    pub(super) fn record_erasure(&self, through_ms: u64) {
+        let end_ms = through_ms.saturating_add(1);
+        self.erasure.end_ms.fetch_max(end_ms, Ordering::Relaxed);
+    }
+
+    /// Returns whether every ticket that waits is erased.
+    pub(super) fn is_erased(&self) -> bool {
+        self.erasure
+            .covers(self.newest_ticket_ms.load(Ordering::Relaxed))
     }
 
     /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if that is absent or in
@@ -135,12 +173,14 @@ impl ReadState {
         requested_at.elapsed() >= ABANDON_AFTER
     }
 
-    pub(super) fn subscribe(&self) -> PendingValue {
+    pub(super) fn subscribe(&self, ticket: &Ticket) -> PendingValue {
         self.touch();
         PendingValue {
             progress: self.progress.subscribe(),
             is_collected: Arc::clone(&self.is_collected),
             pins: Arc::downgrade(&self.pins),
+            ticket_ms: ticket.at_ms.unwrap_or(0),
+            erasure: Arc::clone(&self.erasure),
         }
     }
 }

@@ -15,6 +15,7 @@ use super::progress::{ReadProgress, ReadState};
 use super::wanted::{ValueKey, WantedValue};
 use crate::failure::Failure;
 use crate::store::Store;
+use crate::stores::Stores;
 use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent reads. More would only queue at the store.
@@ -29,22 +30,25 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a read waits for memory before it evicts pinned values.
 const WAIT_FOR_PINS: Duration = Duration::from_secs(2);
 
+/// The state that the reads of one store share. A failing store does not hold up the reads of the other.
+struct Source {
+    topics: Arc<TicketTopics>,
+    requests: Semaphore,
+    circuit_breaker: CircuitBreaker,
+}
+
 /// The state that all reads share.
 pub(super) struct Reader {
-    store: Store,
-    topics: Arc<TicketTopics>,
+    sources: Stores<Source>,
     pub(super) metrics: Arc<ClaimMetrics>,
-    requests: Semaphore,
     memory: Arc<Semaphore>,
     capacity_units: u32,
     cache: Mutex<Cache>,
-    circuit_breaker: CircuitBreaker,
 }
 
 impl Reader {
     pub(super) fn new(
-        store: Store,
-        topics: Arc<TicketTopics>,
+        topics: &Stores<Arc<TicketTopics>>,
         metrics: Arc<ClaimMetrics>,
         bytes: usize,
     ) -> Self {
@@ -52,14 +56,15 @@ impl Reader {
         let capacity_units = u32::try_from(units).unwrap_or(u32::MAX).clamp(1, 1 << 28);
         let max_cached_bytes = bytes.checked_div(CACHE_DIVISOR).unwrap_or(0) as u64;
         Self {
-            store,
-            topics,
+            sources: topics.map(|_, topics| Source {
+                topics: Arc::clone(topics),
+                requests: Semaphore::new(MAX_REQUESTS),
+                circuit_breaker: CircuitBreaker::default(),
+            }),
             metrics,
-            requests: Semaphore::new(MAX_REQUESTS),
             memory: Arc::new(Semaphore::new(capacity_units as usize)),
             capacity_units,
             cache: Mutex::new(Cache::new(max_cached_bytes)),
-            circuit_breaker: CircuitBreaker::default(),
         }
     }
 
@@ -126,14 +131,18 @@ impl Reader {
         read: &Arc<ReadState>,
         mut memory: Option<OwnedSemaphorePermit>,
     ) {
+        let source = match self.sources.get(wanted.store) {
+            Ok(source) => source,
+            Err(failure) => return self.give_up(wanted, &key, read, failure),
+        };
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut missed = None;
         loop {
-            while let Some(failure) = self.circuit_breaker.check(&wanted.place, Instant::now()) {
+            while let Some(failure) = source.circuit_breaker.check(&wanted.place, Instant::now()) {
                 // Release the memory for other reads while this one waits.
                 memory = None;
                 read.progress.send_replace(ReadProgress::Again(failure));
-                self.circuit_breaker.changed(&wanted.place).await;
+                source.circuit_breaker.changed(&wanted.place).await;
                 if read.is_abandoned() {
                     self.lock().remove_pending(&key, read);
                     return;
@@ -146,8 +155,9 @@ impl Reader {
             let Some(reservation) = reservation else {
                 return;
             };
-            let fetched = self.fetch(wanted).await;
-            self.circuit_breaker
+            let fetched = self.fetch(source, wanted, read).await;
+            source
+                .circuit_breaker
                 .record(&wanted.place, fetched.as_ref().err(), Instant::now());
             let failure = match fetched {
                 Ok(value) => {
@@ -157,7 +167,19 @@ impl Reader {
                 Err(failure) => failure,
             };
             drop(reservation);
-            wanted.counts.redeem_failed(failure.class.label());
+            wanted.counts.redeem_failed(failure.label());
+            if self.end_if_erased(wanted, &key, read) {
+                return;
+            }
+            // A ticket from after the erasure has joined the read.
+            let failure = match failure.is_erased() {
+                true => Failure::new(
+                    FailureClass::Missing,
+                    "NotFound",
+                    "the object does not exist",
+                ),
+                false => failure,
+            };
             let is_lost = match failure.class {
                 FailureClass::Corrupt => true,
                 FailureClass::Missing if wanted.unverified.is_some() => true,
@@ -169,9 +191,7 @@ impl Reader {
                 FailureClass::Transient | FailureClass::Config => false,
             };
             if is_lost {
-                self.lock().mark_lost(&key, read, wanted.lost_for);
-                read.progress.send_replace(ReadProgress::Lost(failure));
-                return;
+                return self.give_up(wanted, &key, read, failure);
             }
             let jitter = match failure.class {
                 // Half jitter makes each delay longer than the previous one.
@@ -187,23 +207,46 @@ impl Reader {
         }
     }
 
-    async fn fetch(&self, wanted: &WantedValue) -> Result<Bytes, Failure> {
-        let _permit = self.requests.acquire().await;
+    fn give_up(
+        &self,
+        wanted: &WantedValue,
+        key: &ValueKey,
+        read: &Arc<ReadState>,
+        failure: Failure,
+    ) {
+        self.lock().mark_lost(key, read, wanted.lost_for);
+        read.progress.send_replace(ReadProgress::Lost(failure));
+    }
+
+    /// Ends a read if all of its tickets are erased. Tickets join a read under the cache's lock, so a later one cannot
+    /// receive this outcome.
+    fn end_if_erased(&self, wanted: &WantedValue, key: &ValueKey, read: &Arc<ReadState>) -> bool {
+        let mut cache = self.lock();
+        let is_erased = read.is_erased();
+        if is_erased {
+            cache.mark_lost(key, read, wanted.lost_for);
+            read.progress
+                .send_replace(ReadProgress::Lost(Failure::erased()));
+        }
+        is_erased
+    }
+
+    async fn fetch(
+        &self,
+        source: &Source,
+        wanted: &WantedValue,
+        read: &ReadState,
+    ) -> Result<Bytes, Failure> {
+        let _permit = source.requests.acquire().await;
         let started = Instant::now();
+        let store = source.topics.store();
         if let Some(reason) = wanted.unverified {
-            return Err(self.check_unverified(&wanted.place, reason).await);
+            return Err(Self::check_unverified(store, &wanted.place, reason).await);
         }
-        let mut value = self.store.value(&wanted.ticket, &wanted.place).await;
-        if let Err(Failure {
-            class: FailureClass::Missing | FailureClass::Corrupt,
-            ..
-        }) = value
-        {
-            let confirmed = self
-                .topics
-                .confirm_store(&wanted.place, wanted.ticket.at_ms);
-            value = confirmed.await.and(value);
-        }
+        let value = match store.value(&wanted.ticket, &wanted.place).await {
+            Err(failure) => Err(source.explain(failure, wanted, read).await),
+            value => value,
+        };
         let outcome = match &value {
             Ok(_) => "ok",
             Err(failure) => failure.class.label(),
@@ -213,8 +256,12 @@ impl Reader {
         value
     }
 
-    async fn check_unverified(&self, place: &ObjectKey, reason: TicketVerifyError) -> Failure {
-        let (class, text) = match (self.store.locate(place).await, reason) {
+    async fn check_unverified(
+        store: &Store,
+        place: &ObjectKey,
+        reason: TicketVerifyError,
+    ) -> Failure {
+        let (class, text) = match (store.locate(place).await, reason) {
             (Err(failure), _) => return failure,
             (Ok(None), _) => (
                 FailureClass::Missing,
@@ -251,6 +298,31 @@ impl Reader {
         let bytes = value.len() as u64;
         read.progress.send_replace(ReadProgress::Here(value));
         self.update_cache(|cache| cache.insert_value(key, read, bytes));
+    }
+}
+
+impl Source {
+    /// Checks whether an object that appears to be lost was erased, or is being looked for in the wrong store.
+    async fn explain(&self, failure: Failure, wanted: &WantedValue, read: &ReadState) -> Failure {
+        match failure.class {
+            FailureClass::Transient | FailureClass::Config => return failure,
+            FailureClass::Corrupt => {}
+            FailureClass::Missing => {
+                match self.topics.store().erased_through(&wanted.place).await {
+                    Ok(Some(through_ms)) => read.record_erasure(through_ms),
+                    Err(unread) if unread.class == FailureClass::Transient => return unread,
+                    // Credentials that are limited to the topics' prefixes cannot read the marker.
+                    Ok(None) | Err(_) => {}
+                }
+            }
+        }
+        if read.is_erased() {
+            return Failure::erased();
+        }
+        let confirmed = self
+            .topics
+            .confirm_store(&wanted.place, wanted.ticket.at_ms);
+        confirmed.await.err().unwrap_or(failure)
     }
 }
 

@@ -3,9 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sizegate_ticket::{Digest, FailureClass, KeyLayout, Namespace, ObjectForm, Ticket};
+use sizegate_ticket::{Digest, FailureClass, KeyLayout, Namespace, ObjectForm, StoreKind, Ticket};
 
 use super::*;
+use crate::markers::unix_millis;
+use crate::store::Store;
 
 const MIB: usize = 1024 * 1024;
 const LIMIT: Duration = Duration::from_secs(60);
@@ -21,11 +23,14 @@ impl Fixture {
         let folder = tempfile::tempdir().unwrap();
         let uri = format!("file://{}", folder.path().display());
         let store = Store::open(&uri.parse().unwrap(), &[]).unwrap();
-        let topics = Arc::new(TicketTopics::new(store.clone()));
+        let topics = Stores::new(
+            Arc::new(TicketTopics::new(StoreKind::Age, store.clone())),
+            None,
+        );
         let metrics = Arc::new(ClaimMetrics::new(1));
         let runtime = runtime::Handle::current();
         Self {
-            values: ValueReader::new(store.clone(), topics, metrics, runtime, bytes),
+            values: ValueReader::new(&topics, metrics, runtime, bytes),
             store,
             folder,
         }
@@ -49,6 +54,7 @@ impl Fixture {
         };
         WantedValue {
             ticket: Arc::new(ticket),
+            store: StoreKind::Age,
             place,
             grace: LIMIT,
             lost_for: LIMIT,
@@ -56,6 +62,87 @@ impl Fixture {
             unverified: None,
         }
     }
+}
+
+fn written_at(wanted: WantedValue, at_ms: u64) -> WantedValue {
+    WantedValue {
+        ticket: Arc::new(Ticket {
+            at_ms: Some(at_ms),
+            ..Ticket::clone(&wanted.ticket)
+        }),
+        ..wanted
+    }
+}
+
+#[tokio::test]
+async fn a_cached_value_expires_even_if_it_is_pinned_and_in_use() {
+    let fixture = Fixture::with_memory(4 * MIB);
+    let (used, idle) = (fixture.stored(1024).await, fixture.stored(2048).await);
+    let before = Instant::now();
+    let mut pins = Vec::new();
+    for wanted in [&used, &idle] {
+        let mut pending = fixture.values.begin(wanted, true).unwrap();
+        pending.outcome().await.unwrap();
+        pins.push(pending.pin().unwrap());
+    }
+    let (mut cache, expiry) = (fixture.values.reader.lock(), Instant::now() + MAX_CACHE_AGE);
+    assert!(cache.evict_expired(before + MAX_CACHE_AGE).is_empty());
+    assert!(cache.find(&used.key(), before + MAX_CACHE_AGE).is_some());
+    assert!(cache.find(&used.key(), expiry).is_none());
+    assert_eq!(cache.bytes(), 2048);
+    assert_eq!((cache.evict_expired(expiry).len(), cache.bytes()), (1, 0));
+}
+
+#[tokio::test]
+async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
+    let fixture = Fixture::with_memory(4 * MIB);
+    let old = written_at(fixture.stored(1024).await, unix_millis(SystemTime::now()));
+    let (store, key) = (&fixture.store, &old.place);
+    assert!(store.copy(key, &key.in_trash()).await.unwrap());
+    // A ticket's time is not signed, so it must not extend the erasure indefinitely.
+    let outcome = store.erase(key, Some(u64::MAX)).await.unwrap();
+    assert!(outcome.had_object && outcome.had_trash_copy && !outcome.is_written_again);
+    assert_eq!(store.locate(key).await.unwrap(), None);
+    let through_ms = store.erased_through(key).await.unwrap().unwrap();
+    assert!(through_ms < unix_millis(SystemTime::now() + Duration::from_secs(3_600)));
+
+    // The three tickets share one read.
+    let wanted = [through_ms + 1, through_ms, through_ms - 1].map(|at_ms| WantedValue {
+        grace: Duration::ZERO,
+        ..written_at(old.clone(), at_ms)
+    });
+    let pending = wanted
+        .each_ref()
+        .map(|wanted| fixture.values.begin(wanted, true).unwrap());
+    for ((wanted, mut pending), is_erased) in wanted.iter().zip(pending).zip([false, true, true]) {
+        assert_eq!(pending.outcome().await.unwrap_err().is_erased(), is_erased);
+        assert_eq!(store.is_erased(&wanted.ticket, key).await, Ok(is_erased));
+    }
+}
+
+#[tokio::test]
+async fn an_erased_value_needs_no_grace_period_and_can_be_stored_again() {
+    let fixture = Fixture::with_memory(4 * MIB);
+    let old = WantedValue {
+        grace: Duration::MAX,
+        ..written_at(fixture.stored(1024).await, unix_millis(SystemTime::now()))
+    };
+    fixture.store.erase(&old.place, None).await.unwrap();
+    let erased = fixture.values.begin(&old, true).unwrap().outcome().await;
+    assert_eq!(erased.unwrap_err().label(), "erased");
+
+    let new = written_at(
+        fixture.stored(1024).await,
+        unix_millis(SystemTime::now()) + 1,
+    );
+    let value = fixture.values.begin(&new, true).unwrap().outcome().await;
+    assert_eq!(value.unwrap().len(), 1024);
+
+    let namespace = Namespace::new("file:///claims", "c");
+    assert!(Namespace::is_marker(old.place.erasure_marker().key()));
+    assert_eq!(fixture.store.used_keys(&namespace).await.unwrap(), []);
+    let topics = fixture.store.ticket_topics(&namespace).await.unwrap();
+    assert_eq!(Vec::from_iter(topics), ["t"]);
 }
 
 #[tokio::test]
@@ -73,13 +160,6 @@ async fn a_large_value_does_not_wait_behind_values_that_were_cached_after_it() {
 #[tokio::test]
 async fn a_value_that_is_uploaded_again_is_not_lost_for_its_new_ticket() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let written_at = |wanted: WantedValue, at_ms| WantedValue {
-        ticket: Arc::new(Ticket {
-            at_ms: Some(at_ms),
-            ..Ticket::clone(&wanted.ticket)
-        }),
-        ..wanted
-    };
     let old = written_at(fixture.stored(1024).await, 1);
     let object = fixture.folder.path().join(old.place.key());
     std::fs::write(&object, "damaged").unwrap();

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_telemetry::ClaimCounts;
-use sizegate_ticket::{Digest, ObjectKey, Ticket, TicketVerifyError};
+use sizegate_ticket::{Digest, ObjectKey, StoreKind, Ticket, TicketVerifyError};
 
 /// A value that a consumer waits for.
 #[derive(Debug, Clone)]
 pub struct WantedValue {
     /// The value's ticket.
     pub ticket: Arc<Ticket>,
+    /// The store that holds the value's object.
+    pub store: StoreKind,
     /// The key of the value's object.
     pub place: ObjectKey,
     /// How long a missing object may still appear, counted from when it was written or first found missing.
@@ -27,6 +29,7 @@ pub struct WantedValue {
 /// Two tickets with the same key have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct ValueKey {
+    store: StoreKind,
     place: ObjectKey,
     sha256: Digest,
     size: u64,
@@ -37,6 +40,7 @@ pub(super) struct ValueKey {
 impl WantedValue {
     pub(super) fn key(&self) -> ValueKey {
         ValueKey {
+            store: self.store,
             place: self.place.clone(),
             sha256: self.ticket.sha256,
             size: self.ticket.size,

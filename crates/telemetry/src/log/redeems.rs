@@ -12,6 +12,7 @@ use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 #[derive(Debug, Default)]
 pub struct RedeemLog {
     lost: RepeatCounter<Key, ()>,
+    erased: RepeatCounter<Key, ()>,
     held: RepeatCounter<Key, ()>,
     passed: RepeatCounter<Key, ()>,
 }
@@ -42,6 +43,27 @@ impl RedeemLog {
         if self.lost.is_first(key(topic, code), |()| ()) {
             error!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value is lost: its ticket was written to the fallback topic, and consumers skip the record: \
              {text}");
+        }
+    }
+
+    /// Logs a record whose value was erased, once it is in the fallback topic.
+    pub fn log_erased(&self, (topic, partition, offset): Position<'_>) {
+        let (class, code) = ("erased", "Erased");
+        if self.erased.is_first(key(topic, code), |()| ()) {
+            info!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value was erased: its ticket was written to the fallback topic, and consumers skip the record");
+        }
+    }
+
+    /// Logs a record whose value was erased, and that consumers skip although it is not in the fallback topic.
+    pub fn log_erased_unrecorded(
+        &self,
+        (topic, partition, offset): Position<'_>,
+        fallback_topic: &str,
+    ) {
+        let (class, code) = ("erased", "FallbackNotWritten");
+        if self.erased.is_first(key(topic, code), |()| ()) {
+            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value was erased, and consumers skip the record although it is not in the fallback topic yet: \
+             check that {fallback_topic} exists and that cluster.admin may write to it");
         }
     }
 
@@ -78,6 +100,10 @@ impl RedeemLog {
         for (key, count, ()) in lost.repeats {
             error!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more tickets were written to the fallback topic");
         }
+        let erased = self.erased.summary();
+        for (key, count, ()) in erased.repeats {
+            info!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records with erased values were skipped");
+        }
         let Summary { repeats, more } = self.held.summary();
         for (key, count, ()) in repeats {
             warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records that consumers are waiting for");
@@ -86,7 +112,10 @@ impl RedeemLog {
         for (key, count, ()) in passed.repeats {
             warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more tickets were passed with the header x-claim-error");
         }
-        let more = more.saturating_add(lost.more).saturating_add(passed.more);
+        let more = more
+            .saturating_add(lost.more)
+            .saturating_add(passed.more)
+            .saturating_add(erased.more);
         if more > 0 {
             warn!(target: "sizegate::redeem", count = more, "more tickets cannot be redeemed (too many topics to list separately)");
         }

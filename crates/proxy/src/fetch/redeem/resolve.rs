@@ -200,6 +200,7 @@ impl PendingTicket {
             return Resolution::Unverified(failure);
         }
         match self.topic.rules.on_loss(failure.class) {
+            _ if failure.is_erased() => self.fall_back(failure).await,
             UnredeemedAction::Hold => Resolution::Held(failure),
             UnredeemedAction::Pass => Resolution::Explained(failure),
             UnredeemedAction::Fallback => self.fall_back(failure).await,
@@ -237,10 +238,7 @@ impl PendingTicket {
         };
         let id = Some(self.id.topic_id).filter(|id| !id.is_nil());
         let added = [
-            (
-                fallback_record::ERROR,
-                Some(failure.class.label().to_owned()),
-            ),
+            (fallback_record::ERROR, Some(failure.label().to_owned())),
             (fallback_record::ERROR_MESSAGE, Some(failure.to_string())),
             (
                 fallback_record::ORIGINAL_TOPIC,

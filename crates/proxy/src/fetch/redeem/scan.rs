@@ -4,23 +4,19 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use memchr::memmem;
-use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
-use sizegate_store::{Failure, WantedValue};
-use sizegate_ticket::{
-    FailureClass, InvalidTicket, Namespace, ObjectKey, OpenBatch, TICKET_HEADER, Ticket,
-    TicketVerifyError, checked_tickets, offset_delta,
-};
+use sizegate_store::Failure;
+use sizegate_ticket::{FailureClass, Namespace, OpenBatch, TICKET_HEADER, offset_delta};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::job::{CandidateBatch, CandidatePartition, Job, MAX_RESPONSE_BYTES, TicketSign};
+pub(super) use crate::claims::TicketStatus;
 use crate::claims::{ClaimTopic, Claims};
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
@@ -34,13 +30,6 @@ const MAX_UNRESERVED_BYTES: u64 = 1024 * 1024;
 /// The maximum number of tickets that are verified in one batch, and after which a partition's further batches are left
 /// for the next request.
 const MAX_TICKETS: usize = 2_048;
-
-/// The time for which a loss is cached if the record goes to the fallback topic. It covers the next response, because
-/// the one that started the read may just have been sent. After that, or once the fallback write starts, the value is
-/// looked up again: another record may have the same ticket, and the object may be restored.
-const FALLBACK_LOSS_TTL: Duration = Duration::from_secs(2);
-/// The time for which a loss is cached if consumers wait for the value or receive its ticket.
-const LOSS_TTL: Duration = Duration::from_secs(60);
 
 /// A partition whose tickets have been verified.
 pub(super) struct OpenedPartition {
@@ -90,18 +79,6 @@ pub(super) struct TicketBatch {
     pub records: u32,
     /// The tickets from the first requested record on, by ascending record index.
     pub tickets: Vec<(u32, TicketStatus)>,
-}
-
-/// The treatment of a record that has the ticket header.
-pub(super) enum TicketStatus {
-    /// The value is requested from the store.
-    Redeemable(WantedValue),
-    /// The record is not a ticket and is delivered unchanged.
-    NotATicket,
-    /// The record has the form of a ticket but can never be redeemed here, and is delivered with `x-claim-error`.
-    Invalid(Failure),
-    /// The ticket cannot be verified or located with the current configuration, so the partition waits.
-    Unverifiable(Failure),
 }
 
 /// Opens the batches that may contain tickets. A partition ends before a batch for which there is no memory or time.
@@ -287,82 +264,16 @@ impl Opener<'_> {
         topic: &ClaimTopic,
         namespace: &Namespace,
     ) -> Vec<(u32, TicketStatus)> {
-        let checked = checked_tickets(first, batch, &topic.name, namespace, &topic.rules.keys);
-        let status = checked.map(|(record, checked)| match checked {
-            Ok((ticket, place)) => {
-                if !topic.expects_tickets {
-                    self.shared.learn_ticket_topic(&topic.name);
-                }
-                (
-                    record,
-                    TicketStatus::Redeemable(wanted(topic, ticket, place, None)),
-                )
+        let verifier = &topic.rules.verifier;
+        let checked = verifier.tickets(namespace.cluster(), &topic.name, batch, first);
+        let status = checked.map(|(record, checked)| {
+            if checked.is_ok() && !topic.expects_tickets {
+                self.shared.learn_ticket_topic(&topic.name);
             }
-            Err(invalid) => (record, classify_invalid(invalid, topic, namespace)),
+            (record, TicketStatus::of(checked, topic))
         });
         let tickets = status.filter(|(_, status)| !matches!(status, TicketStatus::NotATicket));
         tickets.take(MAX_TICKETS + 1).collect()
-    }
-}
-
-fn wanted(
-    topic: &ClaimTopic,
-    ticket: Ticket,
-    place: ObjectKey,
-    unverified: Option<TicketVerifyError>,
-) -> WantedValue {
-    let rules = &topic.rules;
-    let uses_fallback = [rules.on_missing, rules.on_corrupt] == [UnredeemedAction::Fallback; 2];
-    WantedValue {
-        ticket: Arc::new(ticket),
-        place,
-        grace: rules.grace,
-        lost_for: if uses_fallback {
-            FALLBACK_LOSS_TTL
-        } else {
-            LOSS_TTL
-        },
-        counts: Arc::clone(topic.counts()),
-        unverified,
-    }
-}
-
-/// Classifies a record that fails verification. The record can block its partition only if sizegate may really have
-/// written it: it is correctly signed, or it names an existing object of this topic.
-fn classify_invalid(
-    invalid: InvalidTicket,
-    topic: &ClaimTopic,
-    namespace: &Namespace,
-) -> TicketStatus {
-    let InvalidTicket { why, ticket } = invalid;
-    let place = ticket.as_ref().and_then(|ticket| {
-        let place = namespace.find(&topic.name, &ticket.uri, ticket.form, &ticket.sha256);
-        place.ok()
-    });
-    match (why, ticket, place) {
-        (TicketVerifyError::ForeignUri, ..) => TicketStatus::Unverifiable(Failure::new(
-            FailureClass::Config,
-            why.label(),
-            "the ticket refers to a store other than claim_check.store",
-        )),
-        (
-            TicketVerifyError::UnknownKey | TicketVerifyError::WrongMac,
-            Some(ticket),
-            Some(place),
-        ) if topic.expects_tickets => {
-            TicketStatus::Redeemable(wanted(topic, *ticket, place, Some(why)))
-        }
-        // Such a record is also delivered unchanged when the topic is not inspected.
-        (_, _, None) if !topic.expects_tickets => TicketStatus::NotATicket,
-        (_, Some(_), _) => TicketStatus::Invalid(Failure::new(
-            FailureClass::Config,
-            why.label(),
-            "the ticket was not signed for this cluster and topic with a configured key",
-        )),
-        (_, None, _) => {
-            topic.counts().forged.inc();
-            TicketStatus::NotATicket
-        }
     }
 }
 

@@ -13,7 +13,7 @@ use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, insp
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
-use sizegate_ticket::{FailureClass, TICKET_HEADER};
+use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
 use crate::client::ClientInfo;
 use crate::produce::evaluator::Evaluator;
@@ -119,8 +119,21 @@ impl Evaluator {
                 );
                 let failure = Failure::new(FailureClass::Config, reason.label(), &problem);
                 log.log_failure(&topic.name, "refused", failure.log_fields());
-                let text =
-                    format!("sizegate: {problem} ({reason}): remove the header (source=claim)");
+                let alternative = match reason {
+                    TicketVerifyError::WrongMac => {
+                        ", or have the ticket's origin trusted with claim_check.trusted_origins or a family's trust_tickets"
+                    }
+                    TicketVerifyError::UnknownKey => {
+                        ", or have the ticket's key added to claim_check.keys"
+                    }
+                    TicketVerifyError::ForeignUri => {
+                        ", or have the ticket's store added to claim_check.earlier_stores or earlier_reference_stores"
+                    }
+                    TicketVerifyError::Malformed | TicketVerifyError::NotATicket => "",
+                };
+                let text = format!(
+                    "sizegate: {problem} ({reason}): remove the header{alternative} (source=claim)"
+                );
                 let at = (partition, record);
                 self.shared
                     .report_invalid_ticket(topic, at, batch, &text, client);
@@ -261,8 +274,17 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
     // Allow a little more than the wire size, so that a barely compressed batch is measured to its end.
     let wire_bytes = measured.facts.wire_bytes;
     let enough = wire_bytes.saturating_add(wire_bytes / 4);
-    let effort = InspectOptions::MEASURES
-        .decode_at_most(enough.clamp(MAX_SAMPLE_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES));
+    let max_bytes = enough.clamp(MAX_SAMPLE_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES);
+    // The inspection that found the violation has usually read at least as far.
+    let is_measured = match measured.facts.uncompressed {
+        Some(Size::Exact(_)) => measured.facts.largest.is_some(),
+        Some(Size::AtLeast(bytes)) => bytes > max_bytes && measured.facts.seen.is_some(),
+        None => false,
+    };
+    if is_measured {
+        return;
+    }
+    let effort = InspectOptions::MEASURES.decode_at_most(max_bytes);
     let Inspection {
         uncompressed,
         largest,

@@ -13,7 +13,7 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_store::Failure;
 use sizegate_ticket::{
-    FailureClass, Issuer, Namespace, OpenBatch, PlanOutcome, offload, plan_offload,
+    FailureClass, Issuer, Namespace, OpenBatch, PlanOutcome, offload, plan_offload_with,
 };
 
 use super::deadline::deadline;
@@ -204,13 +204,17 @@ pub(crate) fn plan_batch(
     let Ok(batch) = OpenBatch::open(&frame.slice_ref(batch), max_bytes, decoders) else {
         return OffloadState::Unchanged;
     };
+    let verifier = &offloading.claims.verifier;
+    let Some(address) = verifier.address(offloading.store) else {
+        return OffloadState::Unchanged;
+    };
     let issuer = Arc::new(Issuer {
         topic: Arc::clone(&topic.name),
-        namespace: Arc::clone(namespace),
+        namespace: Arc::new(Namespace::new(address, namespace.cluster())),
         keys: Arc::clone(&offloading.claims.keys),
         layout: offloading.claims.layout,
     });
-    let plan = match plan_offload(&batch, offloading.above_bytes, &fit, &issuer) {
+    let plan = match plan_offload_with(&batch, offloading.above_bytes, &fit, &issuer, verifier) {
         PlanOutcome::Nothing => return OffloadState::Unchanged,
         PlanOutcome::Forged {
             record,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use sizegate_config::StoreFailureAction;
 use sizegate_store::{Failure, NewObject, Offloaded, Upload};
-use sizegate_ticket::{FailureClass, SignedTicket, offload};
+use sizegate_ticket::{FailureClass, SignedTicket, StoreKind, offload};
 
 use super::rewrite::{adopt_frame, replace_records};
 use crate::claims::Claims;
@@ -91,12 +91,10 @@ fn upload_batch(
     planned: Box<PlannedBatch>,
     original: &Original,
 ) -> impl Future<Output = (usize, Box<PlannedBatch>, Tickets)> + use<> {
-    let renew_after = planned
-        .topic
-        .policy
-        .offload
-        .as_ref()
-        .map_or(Duration::ZERO, |offload| offload.claims.renew_after);
+    let offloading = planned.topic.policy.offload.as_ref();
+    let (store, renew_after) = offloading.map_or((StoreKind::Age, Duration::ZERO), |offload| {
+        (offload.store, offload.claims.renew_after)
+    });
     let header = planned.batch.header().write();
     let started: Vec<_> = planned
         .plan
@@ -113,7 +111,7 @@ fn upload_batch(
                 renew_after,
                 lease: Box::new(Arc::clone(&original.memory)),
             };
-            claims.handle().offload(upload, record)
+            claims.handle().offload_to(store, upload, record)
         })
         .collect();
     let deadline = original.deadline;

@@ -16,8 +16,8 @@ pub(crate) async fn verify(shared: &Shared, pending: &mut PendingProduce, batche
             continue;
         };
         let records = pending.frame.slice(batch.records);
-        let topic_and_keys = (&batch.topic.name, &tickets.claims.keys);
-        let verifying = shared.verify_tickets(records, topic_and_keys, &mut budget_bytes, deadline);
+        let verifier = (&batch.topic.name, &tickets.claims.verifier);
+        let verifying = shared.verify_tickets(records, verifier, &mut budget_bytes, deadline);
         verifications.insert(batch.partition_entry, verifying.await);
     }
     pending.inputs.verified = Some(Box::new(verifications));

@@ -1,0 +1,69 @@
+//! Describes where a ticket's object is: in which store, under which key, and for which cluster and topic.
+
+use std::fmt;
+
+use crate::object_key::ObjectKey;
+
+/// One of the claim check's two stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum StoreKind {
+    /// `claim_check.store`, whose objects may expire by age.
+    Age,
+    /// `claim_check.reference_store`, whose objects are kept for as long as a ticket references them.
+    Reference,
+}
+
+impl StoreKind {
+    /// All variants.
+    pub const ALL: [Self; 2] = [Self::Age, Self::Reference];
+
+    /// Returns the value of `offload.lifetime` that selects the store.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Age => "age",
+            Self::Reference => "reference",
+        }
+    }
+
+    /// Returns the configuration key of the store's address.
+    pub const fn config_key(self) -> &'static str {
+        match self {
+            Self::Age => "claim_check.store",
+            Self::Reference => "claim_check.reference_store",
+        }
+    }
+
+    /// Returns the configuration key of the store's earlier addresses.
+    pub const fn earlier_config_key(self) -> &'static str {
+        match self {
+            Self::Age => "claim_check.earlier_stores",
+            Self::Reference => "claim_check.earlier_reference_stores",
+        }
+    }
+}
+
+/// The cluster and topic for which a ticket was issued.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Origin {
+    /// The cluster id.
+    pub cluster: String,
+    /// The topic's name.
+    pub topic: String,
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "topic {} of cluster {}", self.topic, self.cluster)
+    }
+}
+
+/// The location of a ticket's object under the current configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Location {
+    /// The store that holds the object, even if the ticket names one of its earlier addresses.
+    pub store: StoreKind,
+    /// The object's key, which is under the origin's prefix.
+    pub key: ObjectKey,
+    /// The cluster and topic for which the ticket was issued.
+    pub origin: Origin,
+}
