@@ -365,7 +365,8 @@ mod tests {
         let for_local_topic = keys.sign("west", "copy", &ticket);
         for signature in [signature, for_local_topic] {
             let rejection = verify(keys.clone(), "copy", (ticket.clone(), signature));
-            assert_eq!(rejection.unwrap_err().why, TicketVerifyError::WrongMac);
+            let cause = rejection.unwrap_err().cause;
+            assert!(matches!(cause, RejectionCause::Signature(_)), "{cause:?}");
         }
     }
 
