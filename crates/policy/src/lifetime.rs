@@ -1,18 +1,21 @@
 //! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain tickets longer than
-//! their objects.
+//! their objects, or that would compact a fallback topic. Objects with `lifetime: reference` allow any retention.
 //!
 //! Invariant: the check uses the shortest retention that is certain, so an unknown inherited value counts as zero. A
 //! change that keeps or shortens the retention is never refused.
 
+mod tickets;
+
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::{LimitSource, labelled};
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 use crate::refusal::{MAX_NAME_BYTES, field_value};
 use crate::topic_config::{TailFields, finish_refusal, message_prefix};
-use crate::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, Enforcement, Refusal};
+use crate::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, Enforcement, Policy, Refusal};
 
 labelled! {
     /// A config that determines how long a topic retains records.
@@ -75,6 +78,10 @@ impl RetentionSettings {
         deletes.then(String::new)
     }
 
+    fn compacts(&self) -> bool {
+        self.cleanup.is_some_and(|(_, compacts)| compacts)
+    }
+
     /// Returns a lower bound on how long records can remain; `None` means forever.
     fn min_age(&self) -> Option<Duration> {
         let is_unbounded = self
@@ -118,6 +125,59 @@ impl RetentionSettings {
     }
 }
 
+/// A request entry that changes a topic's retention settings.
+#[derive(Debug, Clone, Copy)]
+pub struct RetentionChange<'a> {
+    /// The entry.
+    pub change: &'a ConfigChange,
+    /// The entry's operations on the retention settings.
+    pub ops: &'a [(RetentionKey, ConfigOp)],
+    /// The settings in force; `None` if the entry creates the topic.
+    pub before: Option<RetentionSettings>,
+    /// The settings that the entry would put in force.
+    pub after: RetentionSettings,
+}
+
+impl RetentionChange<'_> {
+    /// Returns the refusal for this change, or `None` if it is allowed. `id` is called only for a refusal.
+    pub fn review(
+        &self,
+        policy: &Policy,
+        enforcement: Enforcement,
+        id: impl FnOnce() -> String,
+    ) -> Option<Refusal> {
+        let Self { change, ops, .. } = *self;
+        let expiring = policy.expiring_tickets(&change.name);
+        let starts_compacting =
+            self.after.compacts() && !self.before.is_some_and(|before| before.compacts());
+        if let Some(rule) = fallback_rule(policy, &change.name).filter(|_| starts_compacting) {
+            let text = message_prefix(enforcement, change)
+                + "it is a fallback topic of the claim check, and compaction would keep only one lost record for each \
+                   key. Use cleanup.policy=delete.";
+            let (rule, fields) = expiring.map_or((rule, String::new()), |(rule, kept)| {
+                (rule, format!("needed=forever kept={} ", days(kept)))
+            });
+            return finish(id(), change, ops, text, &fields, &rule.name);
+        }
+        let (rule, kept) = expiring?;
+        let need = retention_shortfall(self.before.as_ref(), &self.after, kept)?;
+        refusal(id(), enforcement, change, ops, &need, &rule.name)
+    }
+}
+
+/// Returns whether the gate checks changes to a topic's retention settings.
+pub fn is_governed(policy: &Policy, topic: &str) -> bool {
+    policy.expiring_tickets(topic).is_some() || fallback_rule(policy, topic).is_some()
+}
+
+/// Returns an offloading rule if `topic` is a fallback topic.
+fn fallback_rule<'a>(policy: &'a Policy, topic: &str) -> Option<&'a Rule> {
+    policy
+        .claim_rules()
+        .filter(|claims| claims.is_fallback(topic))?;
+    policy.holds_tickets(topic).map(|(rule, _)| rule)
+}
+
 /// Returns the object retention that tickets would need, if it exceeds both `kept` and what they needed before.
 pub fn retention_shortfall(
     before: Option<&RetentionSettings>,
@@ -146,13 +206,7 @@ pub fn refusal(
     need: &RetentionRequirement,
     rule: &str,
 ) -> Option<Refusal> {
-    let (key, op) = ops.last()?;
-    let value = match op {
-        ConfigOp::Set(text) => ConfigValue::Word(text.clone()),
-        ConfigOp::Delete => ConfigValue::Word("inherited".to_owned()),
-    };
     let mut text = message_prefix(enforcement, change);
-    let days = |time: Duration| format!("{}d", time.as_secs().div_ceil(86_400));
     let kept = days(need.kept);
     let needed = match need.needed {
         Some(needed) => {
@@ -162,7 +216,8 @@ pub fn refusal(
                 "the topic holds tickets of rule \"{rule}\". Their objects would be needed for {needed} (retention.ms \
                  plus segment.ms plus one day), but are kept for only {kept} (claim_check.retention). First raise \
                  claim_check.retention and the store's lifecycle expiry to {needed}, then repeat this change; or keep \
-                 retention.ms plus segment.ms at least one day below {kept}."
+                 retention.ms plus segment.ms at least one day below {kept}; or set offload: \
+                 {{lifetime: reference}} in the rule."
             );
             needed
         }
@@ -170,21 +225,44 @@ pub fn refusal(
             let _ = write!(
                 text,
                 "the topic holds tickets of rule \"{rule}\" and would keep them indefinitely, but their objects are \
-                 kept for only {kept} (claim_check.retention). Set a finite retention.ms and cleanup.policy=delete, \
-                 or use action: redeem to stop offloading the topic."
+                 kept for only {kept} (claim_check.retention). Set offload: {{lifetime: reference}} in the rule, which \
+                 keeps each object as long as its ticket; or set a finite retention.ms and cleanup.policy=delete; or \
+                 use action: redeem to stop offloading the topic."
             );
             "forever".to_owned()
         }
+    };
+    if change.manner != ConfigRequestKind::Create {
+        text.push_str(" A new lifetime applies only to new tickets.");
+    }
+    let fields = format!("needed={needed} kept={kept} ");
+    finish(id, change, ops, text, &fields, rule)
+}
+
+fn days(time: Duration) -> String {
+    format!("{}d", time.as_secs().div_ceil(86_400))
+}
+
+/// Adds the tail, which names the last operation and has `fields` before the rule's name.
+fn finish(
+    id: String,
+    change: &ConfigChange,
+    ops: &[(RetentionKey, ConfigOp)],
+    text: String,
+    fields: &str,
+    rule: &str,
+) -> Option<Refusal> {
+    let (key, op) = ops.last()?;
+    let value = match op {
+        ConfigOp::Set(text) => ConfigValue::Word(text.clone()),
+        ConfigOp::Delete => ConfigValue::Word("inherited".to_owned()),
     };
     let fields = TailFields {
         key: key.label(),
         value: Some(&value),
         limit_bytes: None,
         source: LimitSource::Rule,
-        extra: format!(
-            "needed={needed} kept={kept} rule={}",
-            field_value(rule, MAX_NAME_BYTES)
-        ),
+        extra: format!("{fields}rule={}", field_value(rule, MAX_NAME_BYTES)),
     };
     Some(finish_refusal(id, change, text, &fields, rule.into()))
 }

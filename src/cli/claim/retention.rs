@@ -7,11 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 use sizegate_cluster::TopicSelection;
-use sizegate_config::{duration_text, parse_duration};
-use sizegate_policy::findings::claims::{TicketHolder, format_days, holders};
+use sizegate_config::{Lifetime, duration_text, parse_duration};
+use sizegate_policy::findings::claims::{HolderRole, TicketHolder, format_days, holders};
 use sizegate_policy::findings::{ClusterFacts, Comparison};
 use sizegate_protocol::text::{row, table};
-use sizegate_ticket::RetentionCoverage;
 
 use super::{CommandOutput, Common, with_context};
 use crate::cli::{FAILED, FINDINGS, FINE};
@@ -25,7 +24,8 @@ Examples:
 
 Objects must be retained for retention.ms + segment.ms + the maximum consumer lag + one day. The command compares \
 this sum with claim_check.retention. It cannot read the store's lifecycle rules, so make sure that they retain \
-objects for at least that long.
+objects for at least that long. A topic with lifetime: reference may have any retention, and its verdict is \
+\"reference\".
 
 Exit codes:
   0   The retention is sufficient for all topics
@@ -66,6 +66,7 @@ fn outcome(
             None => "unknown".to_owned(),
         };
         let needed = match holder.need {
+            _ if holder.is_kept_by_reference() => "-".to_owned(),
             None => "unknown".to_owned(),
             Some(need) => need
                 .needed
@@ -91,16 +92,13 @@ fn outcome(
         "VERDICT",
     ])];
     table_rows.extend(rows);
-    let unread = holders.iter().any(|holder| holder.need.is_none());
+    let unread = holders
+        .iter()
+        .any(|holder| holder.need.is_none() && !holder.is_kept_by_reference());
     let unseen = facts.unseen.iter().map(|unseen| &unseen.what);
     let exit = if unread {
         FAILED
-    } else if holders.iter().any(|holder| {
-        holder.is_compacted()
-            || holder
-                .need
-                .is_none_or(|need| need.cover() != RetentionCoverage::Enough)
-    }) {
+    } else if !holders.iter().all(TicketHolder::is_covered) {
         FINDINGS
     } else {
         FINE
@@ -112,6 +110,12 @@ fn outcome(
     );
     if holders.is_empty() {
         text.push_str("\nNo topic in the cluster matches an offload rule.\n");
+    }
+    if holders.iter().any(needs_reference) {
+        text.push_str(
+            "\nA topic that is compacted or keeps records forever needs `offload: {lifetime: reference}` in its \
+             rule.\n",
+        );
     }
     for unseen in unseen.clone().filter(|_| unread) {
         text.push_str(&format!("\nincomplete: {unseen}\n"));
@@ -127,8 +131,17 @@ fn outcome(
     }
 }
 
+/// Returns whether no `claim_check.retention` is long enough for a topic's tickets.
+fn needs_reference(holder: &TicketHolder<'_>) -> bool {
+    let is_unlimited = holder.need.is_some_and(|need| need.needed.is_none());
+    holder.lifetime == Lifetime::Age
+        && holder.role != HolderRole::Fallback
+        && (holder.is_compacted() || is_unlimited)
+}
+
 fn verdict(holder: &TicketHolder<'_>) -> &'static str {
     match holder.need {
+        _ if holder.is_kept_by_reference() => Lifetime::Reference.label(),
         _ if holder.is_compacted() => "compacted",
         Some(need) => need.cover().label(),
         None => "unknown",
@@ -139,14 +152,16 @@ fn as_json(holder: &TicketHolder<'_>) -> Value {
     let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| {
         setting.as_ref().map(|setting| setting.value())
     };
+    let need = holder.need.filter(|_| holder.lifetime == Lifetime::Age);
     json!({
         "topic": &*holder.holder,
         "tickets_of": holder.topic,
         "role": holder.role.label(),
+        "lifetime": holder.lifetime.label(),
         "retention_ms": ms(&holder.kept.retention_ms),
         "segment_ms": ms(&holder.kept.segment_ms),
-        "needed_seconds": holder.need.and_then(|need| need.needed).map(|needed| needed.as_secs()),
-        "margin_seconds": holder.need.and_then(|need| need.margin_seconds()),
+        "needed_seconds": need.and_then(|need| need.needed).map(|needed| needed.as_secs()),
+        "margin_seconds": need.and_then(|need| need.margin_seconds()),
         "verdict": verdict(holder),
     })
 }

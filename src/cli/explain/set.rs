@@ -7,7 +7,9 @@ use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
 use sizegate_policy::findings::{ClusterFacts, Setting};
-use sizegate_policy::lifetime::{RetentionKey, RetentionOverrides, RetentionSettings};
+use sizegate_policy::lifetime::{
+    RetentionChange, RetentionKey, RetentionOverrides, RetentionSettings,
+};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
     ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings, lifetime,
@@ -97,12 +99,12 @@ pub(super) fn run(
         }
     };
     let outcome = judge(&policy, facts, &change, &retention_ops);
-    let holds_tickets = policy.holds_tickets(topic).is_some();
+    let governs_retention = lifetime::is_governed(&policy, topic);
     let ungoverned: Vec<&str> = ops
         .iter()
         .map(|(key, _)| key.as_str())
         .filter(|key| GovernedKey::from_label(key).is_none())
-        .filter(|key| !holds_tickets || RetentionKey::from_label(key).is_none())
+        .filter(|key| !governs_retention || RetentionKey::from_label(key).is_none())
         .collect();
     match output {
         Format::Json => print(&format!(
@@ -170,7 +172,6 @@ fn judge_retention(
     change: &ConfigChange,
     ops: &[(RetentionKey, ConfigOp)],
 ) -> Option<ConfigVerdict> {
-    let (rule, kept) = policy.holds_tickets(&change.name)?;
     let before = facts.topic(&change.name).map(|topic| RetentionSettings {
         retention_ms: topic.kept.retention_ms.as_ref().map(Setting::value),
         segment_ms: topic.kept.segment_ms.as_ref().map(Setting::value),
@@ -184,13 +185,18 @@ fn judge_retention(
     let after = before
         .unwrap_or_default()
         .after(change.manner, RetentionOverrides::default(), ops);
-    let need = lifetime::retention_shortfall(before.as_ref(), &after, kept)?;
+    let retention = RetentionChange {
+        change,
+        ops,
+        before,
+        after,
+    };
     let enforcement = if policy.observes() {
         Enforcement::Observed
     } else {
         Enforcement::Refused
     };
-    let refusal = lifetime::refusal(String::new(), enforcement, change, ops, &need, &rule.name)?;
+    let refusal = retention.review(policy, enforcement, String::new)?;
     Some(outcome(policy.observes(), &refusal))
 }
 

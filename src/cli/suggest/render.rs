@@ -125,7 +125,8 @@ fn cluster_section(brokers: Option<&[HostPort]>) -> String {
 fn would_gain(gain: &Gain) -> String {
     format!(
         "the claim check would offload {} of {} and at least {:.0}% of the topic's uncompressed bytes: action: \
-         offload, above: {} (docs/claim-check.md)",
+         offload, above: {}, and lifetime: reference if the topic is compacted or has unlimited retention \
+         (docs/claim-check.md)",
         gain.records,
         counted(gain.measured, "record"),
         (100.0 * gain.share).floor(),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use sizegate_protocol::vocabulary::{Action, Gate};
-use sizegate_ticket::{Issuer, Namespace, ObjectForm, TICKET_HEADER, ticket_bytes};
+use sizegate_ticket::{Issuer, Namespace, ObjectForm, StoreKind, TICKET_HEADER, ticket_bytes};
 
 use super::limits::GateLimit;
 use super::{EstimatedRecord, ExplainInputs, Question};
@@ -84,7 +84,11 @@ fn question_with_tickets(
     if value_bytes <= offload.above_bytes && !limits.iter().any(is_over) {
         return None;
     }
-    let store = facts.config.claim_check.as_ref()?.store.to_string();
+    let claim = facts.config.claim_check.as_ref()?;
+    let store = match offload.store {
+        StoreKind::Age => claim.store.to_string(),
+        StoreKind::Reference => claim.reference_store.as_ref()?.uri.to_string(),
+    };
     let issuer = Issuer {
         topic: question.topic.as_str().into(),
         namespace: Arc::new(Namespace::new(&store, PLACEHOLDER_CLUSTER_ID)),

@@ -1,155 +1,33 @@
-//! Checks the topics that hold tickets: offloading topics, their fallback topics and their family members. The checks
-//! cover how long each topic retains a ticket and which settings conflict with the claim check.
+//! Checks how long the topics that hold tickets retain them, and which of their settings conflict with the claim check.
+//!
+//! `holding` lists those topics, and `fallback` checks that each has a fallback topic. [`keys`] and [`expiring`] check
+//! tickets that were read from the cluster.
 
+pub mod expiring;
+mod fallback;
+mod holding;
 pub mod keys;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_config::families::MemberKind;
-use sizegate_config::{ClaimCheck, Offload, Redeem, UnredeemedAction};
+use sizegate_config::{ClaimCheck, Lifetime};
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
+pub use self::fallback::{DEFAULT_FALLBACK_SUFFIX, fallback_names};
+use self::fallback::{fallback_settings, missing_fallbacks};
+pub use self::holding::{HolderRole, TicketHolder, holders, redeem_settings, required_retention};
 use super::{
-    CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, RETENTION_MS,
-    Severity, TopicRetention,
+    CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, RETENTION_MS, Severity,
 };
 
-/// The relation of a topic that holds tickets to the topic whose values were offloaded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HolderRole {
-    /// The offloading topic itself.
-    Own,
-    /// The offloading topic's fallback topic.
-    Fallback,
-    /// A retry or dead-letter topic whose producer receives tickets.
-    Member(MemberKind),
-}
-
-impl HolderRole {
-    /// Returns the label used in tables and JSON.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Own => "own",
-            Self::Fallback => "fallback",
-            Self::Member(kind) => kind.label(),
-        }
-    }
-}
-
-/// A topic that holds tickets.
-#[derive(Debug, Clone)]
-pub struct TicketHolder<'a> {
-    /// The topic whose values the tickets refer to.
-    pub topic: &'a str,
-    /// The topic that stores the tickets.
-    pub holder: Arc<str>,
-    /// The relation of `holder` to `topic`.
-    pub role: HolderRole,
-    /// The retention settings of `holder`.
-    pub kept: &'a TopicRetention,
-    /// The object retention that those settings require; `None` if they could not be read.
-    pub need: Option<RetentionRequirement>,
-}
-
-impl TicketHolder<'_> {
-    /// Returns whether the topic is compacted, in which case a ticket may remain in it forever.
-    pub fn is_compacted(&self) -> bool {
-        let cleanup = self.kept.cleanup.as_ref();
-        cleanup.is_some_and(|cleanup| cleanup.value().compacts)
-    }
-}
-
-/// The default of `claim_check.fallback.topic`, without the topic's name.
-pub const DEFAULT_FALLBACK_SUFFIX: &str = ".claim.missing";
-
-/// Returns the configured name and the default name of a topic's fallback topic.
-pub fn fallback_names(claim: &ClaimCheck, topic: &str) -> BTreeSet<String> {
-    [
-        claim.fallback_of(topic),
-        format!("{topic}{DEFAULT_FALLBACK_SUFFIX}"),
-    ]
-    .into()
-}
-
-/// Returns the settings of the rule that offloads a topic or, with `action: redeem`, only redeems it.
-pub fn redeem_settings<'a>(comparison: &'a Comparison<'_>, topic: &str) -> Option<&'a Offload> {
-    let policy = &comparison.policy;
-    policy.may_offload(topic).or_else(|| {
-        let fallback = &comparison.config.claim_check.as_ref()?.fallback.topic;
-        let is_fallback = match fallback.split_once("{topic}") {
-            Some((before, after)) => topic.starts_with(before) && topic.ends_with(after),
-            None => topic == fallback,
-        };
-        if is_fallback || topic.starts_with("__") {
-            return None;
-        }
-        let mut rules = policy
-            .rules_for_some_clients(topic)
-            .chain(policy.rule_for(topic));
-        rules.find_map(|rule| rule.offload.as_ref())
-    })
-}
-
-/// Advises how to stop offloading a topic without stranding the tickets in it.
-fn stop_offloading(topic: &str) -> String {
+/// Advises how to stop issuing tickets that expire, without stranding the existing ones.
+fn stop_expiring(topic: &str) -> String {
     format!(
-        "stop offloading {topic}: give it a rule with `action: redeem`, and produce its large values again before \
-         claim_check.retention ends if they are needed for longer"
+        "set `offload: {{lifetime: reference}}` in the rule that offloads {topic}, or stop offloading {topic} with \
+         `action: redeem`. With either, produce its existing large values again before claim_check.retention ends if \
+         they are needed for longer"
     )
-}
-
-/// Returns every topic that may hold tickets. `lag` is the maximum consumer lag to allow for.
-pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketHolder<'a>> {
-    let Some(claim) = &comparison.config.claim_check else {
-        return Vec::new();
-    };
-    let mut holders = Vec::new();
-    for facts in &comparison.facts.topics {
-        let Some(offload) = redeem_settings(comparison, &facts.name) else {
-            continue;
-        };
-        let mut push = |name: &str, role: HolderRole| {
-            if let Some(holder) = comparison.topic(name) {
-                holders.push(TicketHolder {
-                    topic: &facts.name,
-                    holder: Arc::clone(&holder.name),
-                    role,
-                    kept: &holder.kept,
-                    need: required_retention(&holder.kept, lag, claim.retention),
-                });
-            }
-        };
-        push(&facts.name, HolderRole::Own);
-        push(&claim.fallback_of(&facts.name), HolderRole::Fallback);
-        let family = comparison.policy.families().of_main(&facts.name);
-        if let Some(family) = family.filter(|_| gets_tickets(offload)) {
-            for member in &family.members {
-                push(&member.topic, HolderRole::Member(member.kind));
-            }
-        }
-    }
-    holders
-}
-
-/// Compares a topic's retention with `objects`, the retention of its tickets' objects. Returns `None` if the topic's
-/// settings could not be read.
-pub fn required_retention(
-    kept: &TopicRetention,
-    lag: Duration,
-    objects: Duration,
-) -> Option<RetentionRequirement> {
-    let max_age = match kept.longest()? {
-        MaxRecordAge::AtMost(time) => Some(time),
-        MaxRecordAge::ForEver => None,
-    };
-    Some(RetentionRequirement::new(max_age, lag, objects))
-}
-
-/// Returns whether some consumers receive tickets. They may include the ones that write retries and dead letters.
-fn gets_tickets(offload: &Offload) -> bool {
-    offload.redeem != Redeem::All
 }
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -157,39 +35,57 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         return;
     };
     let held = holders(comparison, Duration::ZERO);
+    // Many topics may share a fallback topic.
+    let mut reported = BTreeSet::new();
     for holder in &held {
-        // No retention covers a topic that keeps records indefinitely. The fix for that is to stop offloading it.
-        let is_offloaded = comparison.policy.may_offload(holder.topic).is_some();
-        if holder.is_compacted() {
-            if is_offloaded || holder.role == HolderRole::Fallback {
-                found.push(compacted(comparison, holder));
-                found.extend(compacted_fallback(claim, holder));
-            }
-        } else if let Some(need) = holder.need
-            && need.cover() == RetentionCoverage::Short
-            && (is_offloaded || need.needed.is_some())
+        let findings = retention_findings(comparison, claim, holder);
+        if !findings.is_empty()
+            && (holder.role != HolderRole::Fallback || reported.insert(&holder.holder))
         {
-            found.push(short_retention(claim, holder, &need));
+            found.extend(findings);
         }
     }
     found.extend(missing_fallbacks(comparison, claim, &held));
     inline_members(comparison, found);
 }
 
-/// Returns the `claim_check.fallback` settings that decide what happens to a record whose object is lost.
-fn loss_settings(claim: &ClaimCheck) -> [(&'static str, UnredeemedAction); 2] {
-    let fallback = &claim.fallback;
-    [
-        ("on_missing", fallback.on_missing),
-        ("on_corrupt", fallback.on_corrupt),
-    ]
-}
-
-/// Returns the `claim_check.fallback` settings that send records to the fallback topic.
-fn fallback_settings(claim: &ClaimCheck) -> Vec<&'static str> {
-    let all = loss_settings(claim).into_iter();
-    let to_fallback = all.filter(|(_, action)| *action == UnredeemedAction::Fallback);
-    to_fallback.map(|(key, _)| key).collect()
+/// Compares the retention settings of a topic with the lifetime of its tickets' objects.
+fn retention_findings(
+    comparison: &Comparison<'_>,
+    claim: &ClaimCheck,
+    holder: &TicketHolder<'_>,
+) -> Vec<Finding> {
+    // No retention covers a topic that keeps records indefinitely. Such a topic is accepted once it receives no
+    // further tickets that expire.
+    let is_offloaded_by_age = comparison.policy.offloading_by_age(holder.topic).is_some();
+    if holder.is_compacted() {
+        if !is_offloaded_by_age && holder.role != HolderRole::Fallback {
+            return Vec::new();
+        }
+        let findings = [
+            Some(compacted(comparison, holder)),
+            compacted_fallback(claim, holder),
+        ];
+        return findings.into_iter().flatten().collect();
+    }
+    let short = holder.need.filter(|need| {
+        holder.lifetime == Lifetime::Age
+            && need.cover() == RetentionCoverage::Short
+            && (is_offloaded_by_age || need.needed.is_some())
+    });
+    let finding = |need| {
+        Finding {
+        also: (!is_offloaded_by_age).then(|| {
+            format!(
+                "If these tickets were issued with `lifetime: reference`, declare that in a rule for {} with `action: \
+                 redeem` and `offload: {{lifetime: reference}}`",
+                holder.topic
+            )
+        }).filter(|_| claim.reference_store.is_some()),
+        ..short_retention(claim, holder, &need)
+    }
+    };
+    short.map(finding).into_iter().collect()
 }
 
 /// Finds a compacted topic whose lost records would be skipped, which silently changes the latest value of their keys.
@@ -218,50 +114,10 @@ fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<F
                 .map(|key| format!("{key}: hold"))
                 .collect::<Vec<_>>()
                 .join(", "),
-            stop_offloading(holder.topic)
+            stop_expiring(holder.topic)
         ),
         also: None,
     })
-}
-
-/// Finds redeemed topics whose fallback topic does not exist. A lost record would block their consumers.
-fn missing_fallbacks(
-    comparison: &Comparison<'_>,
-    claim: &ClaimCheck,
-    held: &[TicketHolder<'_>],
-) -> Vec<Finding> {
-    let settings = fallback_settings(claim);
-    let own = held.iter().filter(|holder| holder.role == HolderRole::Own);
-    own.filter_map(|holder| {
-        let topic = holder.topic;
-        let offload = redeem_settings(comparison, topic)?;
-        let fallback = claim.fallback_of(topic);
-        let is_needed = offload.redeem != Redeem::Nobody && !settings.is_empty();
-        if !is_needed || comparison.topic(&fallback).is_some() {
-            return None;
-        }
-        Some(Finding {
-            severity: Severity::Error,
-            rule: FindingRule::ClaimFallbackMissing,
-            topics: vec![topic.to_owned()],
-            values: vec![ComparedValue::new(
-                "claim_check.fallback",
-                "topic",
-                claim.fallback.topic.as_str(),
-                "config",
-            )],
-            why: format!(
-                "{topic}: its fallback topic {fallback} does not exist or is not visible to cluster.admin. A record \
-                 whose object is lost blocks its consumers."
-            ),
-            fix: comparison.commands().create_topic(
-                &fallback,
-                &[(CLEANUP_POLICY, "delete"), (RETENTION_MS, "2592000000")],
-            ),
-            also: None,
-        })
-    })
-    .collect()
 }
 
 fn compacted(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> Finding {
@@ -292,11 +148,12 @@ fn compacted(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> Finding 
             HolderRole::Own => format!(
                 "Remove `compact` from the cleanup.policy of {}, or {}",
                 holder.topic,
-                stop_offloading(holder.topic)
+                stop_expiring(holder.topic)
             ),
             _ => comparison.commands().set_cleanup(&holder.holder, "delete"),
         },
-        also: None,
+        also: matches!(holder.role, HolderRole::Member(_) | HolderRole::Copy)
+            .then(|| format!("Alternatively, {}", stop_expiring(holder.topic))),
     }
 }
 
@@ -331,7 +188,9 @@ fn short_retention(
                     format_days(claim.retention)
                 ),
                 format!(
-                    "Set claim_check: {{retention: {needed}}}, and make the store's lifecycle expiry at least as long"
+                    "Set claim_check: {{retention: {needed}}}, and make the store's lifecycle expiry at least as long; \
+                     or offload {} with `lifetime: reference`",
+                    holder.topic
                 ),
             )
         }
@@ -343,7 +202,7 @@ fn short_retention(
             format!(
                 "Set a finite retention.ms on {}, or {}",
                 holder.holder,
-                stop_offloading(holder.topic)
+                stop_expiring(holder.topic)
             ),
         ),
     };

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sizegate_config::{Config, Rule};
+use sizegate_config::{Config, Lifetime, Rule};
 use sizegate_protocol::vocabulary::{Action, Gate, LIMITS};
+use sizegate_ticket::StoreKind;
 
 use super::{
     ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, TopicFacts,
@@ -12,6 +13,10 @@ use crate::{Framework, Limit, Policy, TopicPolicy};
 
 /// A topic, and the limits in force that are below what its broker accepts.
 type LimitedTopic<'a> = (&'a TopicFacts, Vec<Limit>);
+
+/// The alternative to exempting the topics of Kafka Streams.
+const OFFLOAD_STREAMS: &str = "To keep large values out of Kafka instead, give these topics a rule with `action: offload` and \
+     `offload: {lifetime: reference}`";
 
 /// Finds internal topics for which a limit in force, from any source, is below what the broker accepts.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -66,19 +71,39 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             .iter()
             .map(|(topic, _)| topic.name.to_string())
             .collect();
+        // An exemption would also stop the offloading that these topics depend on.
+        let offloading_rule = comparison.config.rules.iter().find(|rule| {
+            origin.strip_prefix("rule ") == Some(&rule.name) && offloads_by_reference(rule)
+        });
+        let offloading_rule = offloading_rule.filter(|_| owner != InternalTopicOwner::Kafka);
+        let fix = match offloading_rule {
+            Some(rule) => format!(
+                "Set {} in the limits of rule {}",
+                lifted(&gates).join(", "),
+                rule.name
+            ),
+            None => exemption_rule(comparison.config, &topics, &gates),
+        };
+        let suggests_offloading = owner == InternalTopicOwner::Streams && offloading_rule.is_none();
         found.push(Finding {
             severity: Severity::Warning,
             rule: FindingRule::InternalTopic,
             values,
             why: owner.why().to_owned(),
-            fix: exemption_rule(comparison.config, &topics, &gates),
+            fix,
             topics,
-            also: None,
+            also: suggests_offloading.then(|| OFFLOAD_STREAMS.to_owned()),
         });
     }
 }
 
+fn offloads_by_reference(rule: &Rule) -> bool {
+    rule.offloading()
+        .is_some_and(|offload| offload.lifetime == Lifetime::Reference)
+}
+
 /// Returns the limits in force that are below what the broker accepts. An unknown broker limit is assumed to be larger.
+/// A limit does not count if larger values are offloaded with a lifetime that suits internal topics.
 fn limits_below_broker(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
     if policy.action == Action::Observe {
         return Vec::new();
@@ -89,7 +114,10 @@ fn limits_below_broker(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
             || broker_limit.is_none_or(|broker_limit| limit.value < broker_limit)
     };
     let configured = policy.batch.iter().chain(policy.inside_limits());
-    configured.filter(is_below).cloned().collect()
+    let offload = policy.offload.as_ref();
+    let offloads = offload.is_some_and(|offload| offload.store == StoreKind::Reference);
+    let refusing = configured.filter(|limit| !(offloads && limit.gate.is_reduced_by_offloading()));
+    refusing.filter(is_below).cloned().collect()
 }
 
 /// Like [`limits_below_broker`], for rules that apply only to some clients. The topic's owner may be one of those
@@ -120,13 +148,21 @@ fn client_limits_below_broker<'a>(
     single_rule.filter(|(_, over)| !over.is_empty()).collect()
 }
 
+/// Returns the settings that remove the limits of these gates, except for the batch gate.
+fn lifted(gates: &BTreeSet<Gate>) -> Vec<String> {
+    let inside = gates.iter().filter(|gate| **gate != Gate::Batch);
+    inside
+        .map(|gate| format!("{}: none", gate.limit_key()))
+        .collect()
+}
+
 /// Proposes a first rule that exempts these topics. Its `none` values also override the defaults in `limits`.
 fn exemption_rule(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) -> String {
     let by_default = config.limits.inside().map(|(gate, _)| gate);
     let gates: BTreeSet<Gate> = by_default.chain(gates.iter().copied()).collect();
-    let inside = gates.iter().filter(|gate| **gate != Gate::Batch);
-    let none: String = inside
-        .map(|gate| format!(", {}: none", gate.limit_key()))
+    let none: String = lifted(&gates)
+        .iter()
+        .map(|none| format!(", {none}"))
         .collect();
     let is_taken = |name: &String| config.rules.iter().any(|rule| rule.name == *name);
     let mut names =

@@ -11,7 +11,7 @@ use std::time::Duration;
 use sizegate_config::{Rule, TopicConfig};
 use sizegate_policy::families::opening;
 use sizegate_policy::findings::{ClusterFacts, Setting, TopicFacts};
-use sizegate_policy::lifetime::{RetentionOverrides, RetentionSettings};
+use sizegate_policy::lifetime::{RetentionChange, RetentionOverrides, RetentionSettings};
 use sizegate_policy::topic_config::{Breach, KnownConfigs};
 use sizegate_policy::{
     ClientRules, ConfigChange, ConfigRequestKind, Enforcement, Policy, Refusal, findings, lifetime,
@@ -105,7 +105,7 @@ impl<'a> Review<'a> {
         };
         let needed = self.request.entries().any(|(index, change)| {
             self.request.layers(index, change).any(needs_lookup)
-                || self.tickets_of(index, change).is_some()
+                || self.governs_retention(index, change)
         });
         needed.then(|| self.new_lookup(0))
     }
@@ -243,14 +243,18 @@ impl<'a> Review<'a> {
         true
     }
 
-    /// Returns the rule and object retention of a topic that may hold tickets, if the entry sets the topic's retention.
-    fn tickets_of(&self, index: usize, change: &ConfigChange) -> Option<(&Rule, Duration)> {
+    /// Returns the policy with the families that the lookup found, once there is a lookup.
+    fn current_policy(&self) -> &'a Policy {
+        self.facts.map_or(self.policy, |facts| &facts.policy)
+    }
+
+    /// Returns whether the entry sets the retention of a topic whose tickets restrict it.
+    fn governs_retention(&self, index: usize, change: &ConfigChange) -> bool {
         let sets_retention = !self.request.retention_ops(index).is_empty()
-            || (change.manner == ConfigRequestKind::Replace && !change.is_broker);
-        let policy = self.facts.map_or(self.policy, |facts| &facts.policy);
-        policy
-            .holds_tickets(&change.name)
-            .filter(|_| sets_retention && !change.is_broker)
+            || change.manner == ConfigRequestKind::Replace;
+        sets_retention
+            && !change.is_broker
+            && lifetime::is_governed(self.current_policy(), &change.name)
     }
 
     /// Adds objections to changes that would keep tickets longer than their objects. Returns whether any entry sets the
@@ -258,9 +262,9 @@ impl<'a> Review<'a> {
     fn check_retention(&self, objections: &mut Objections) -> bool {
         let mut is_affected = false;
         for (index, change) in self.request.entries() {
-            let Some((rule, kept)) = self.tickets_of(index, change) else {
+            if !self.governs_retention(index, change) {
                 continue;
-            };
+            }
             is_affected = true;
             let topic = self.topic(&change.name);
             // Skip a change to an unknown topic and the creation of an existing one.
@@ -271,15 +275,15 @@ impl<'a> Review<'a> {
             }
             let (before, overrides) = topic.map_or_else(Default::default, retention_of);
             let ops = self.request.retention_ops(index);
-            let after = before.after(change.manner, overrides, ops);
-            let Some(need) = lifetime::retention_shortfall(topic.map(|_| &before), &after, kept)
-            else {
-                continue;
+            let retention = RetentionChange {
+                change,
+                ops,
+                before: topic.map(|_| before),
+                after: before.after(change.manner, overrides, ops),
             };
             let action = self.action(Action::Reject);
-            let id = self.shared.next_refusal_id();
-            let refusal =
-                lifetime::refusal(id, enforcement(action), change, ops, &need, &rule.name);
+            let id = || self.shared.next_refusal_id();
+            let refusal = retention.review(self.current_policy(), enforcement(action), id);
             if let Some(refusal) = refusal {
                 add_objection(
                     objections,

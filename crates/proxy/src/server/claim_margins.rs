@@ -1,7 +1,7 @@
 //! Periodically compares the retention of stored objects with the time that their tickets can remain on the broker, and
 //! exports the margin as a metric.
 //!
-//! Invariant: an unknown margin is not exported.
+//! Invariant: an unknown margin is not exported. A topic whose objects all have `lifetime: reference` has no margin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of topics to check. It equals the default number of topics that get their own metrics.
 const MAX_TOPICS: usize = 1_000;
 
-/// Updates the margins of topics that may hold tickets until shutdown.
+/// Updates the margins of topics that may hold expiring tickets until shutdown.
 pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     if shared.claims.is_none() {
         return;
@@ -45,7 +45,7 @@ async fn update(shared: &Shared) -> Option<()> {
     topics.first()?;
     let holders = topics
         .iter()
-        .filter(|topic| policy.holds_tickets(&topic.name).is_some());
+        .filter(|topic| policy.expiring_tickets(&topic.name).is_some());
     let names: Vec<String> = holders
         .take(MAX_TOPICS)
         .map(|topic| topic.name.to_string())
@@ -60,7 +60,7 @@ async fn update(shared: &Shared) -> Option<()> {
         .survey(TopicSelection::Named(&names), &commands);
     let facts = read.await.ok()?;
     let margins = facts.topics.iter().filter_map(|topic| {
-        let (_, objects) = policy.holds_tickets(&topic.name)?;
+        let (_, objects) = policy.expiring_tickets(&topic.name)?;
         let need = required_retention(&topic.kept, Duration::ZERO, objects)?;
         // Without a margin in seconds, a ticket can remain indefinitely.
         let seconds = need

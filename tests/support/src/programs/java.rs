@@ -37,6 +37,12 @@ impl Program {
         Self::jvm(main, version, "connect")
     }
 
+    /// MirrorMaker 2 in its dedicated mode. Its only argument is the path of `mm2.properties`.
+    pub fn mirror_maker(version: &str) -> Self {
+        let main = "org.apache.kafka.connect.mirror.MirrorMaker";
+        Self::jvm(main, version, "mirror")
+    }
+
     fn jvm(class: &str, version: &str, set: &str) -> Self {
         let mut program = Self::new(&format!("{class} {version}"), "java");
         // Native libraries are unpacked there.
@@ -72,7 +78,7 @@ fn arguments(version: &str, set: &str) -> Vec<String> {
     let (classes, jars) = match set {
         "client" => (None, "client"),
         "kafka4" | "soak" => (Some(set), "client"),
-        "broker" | "tools" => (None, set),
+        "broker" | "tools" | "mirror" => (None, set),
         "reference" => (Some(set), "broker"),
         _ => (Some(set), set),
     };

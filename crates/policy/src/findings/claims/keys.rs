@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
+use sizegate_config::Lifetime;
 use sizegate_protocol::text::rfc3339;
 use sizegate_ticket::{Keys, TicketVerifyError, UsedKey};
 
 use super::{TicketHolder, holders};
-use crate::findings::{ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, Severity};
+use crate::findings::{
+    ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, Severity, TopicRetention,
+};
 
 /// The maximum time for which a key may have kept signing after the time in its marker.
 const MARKER_LAG: Duration = Duration::from_secs(2 * 3_600);
@@ -102,14 +105,53 @@ pub fn find_in_markers(
     (used, marked): (&[UsedKey], &BTreeSet<String>),
     now: SystemTime,
 ) -> Vec<Finding> {
-    let Some(lifetime) = ticket_lifetime(comparison, marked) else {
+    let Some(claim) = &comparison.config.claim_check else {
         return Vec::new();
     };
+    let held = holders(comparison, Duration::ZERO);
+    let held = held
+        .iter()
+        .filter(|holder| holder.lifetime == Lifetime::Age);
+    let ages = ticket_ages(comparison, marked, held).map(|age| match age {
+        Some(MaxRecordAge::AtMost(time)) => time,
+        // After this time the object may have been deleted anyway.
+        Some(MaxRecordAge::ForEver) | None => claim.retention,
+    });
+    let longest = ages.max().map(MaxRecordAge::AtMost);
+    longest.map_or_else(Vec::new, |longest| retired_keys(keys, used, longest, now))
+}
+
+/// Like [`find_in_markers`], for the markers of the reference store. Its objects live as long as their tickets.
+pub fn find_in_reference_markers(
+    comparison: &Comparison<'_>,
+    keys: &Keys,
+    (used, marked): (&[UsedKey], &BTreeSet<String>),
+    now: SystemTime,
+) -> Vec<Finding> {
+    let held = holders(comparison, Duration::ZERO);
+    let held = held
+        .iter()
+        .filter(|holder| holder.lifetime == Lifetime::Reference);
+    let ages = ticket_ages(comparison, marked, held);
+    let longest = ages.map(|age| age.unwrap_or(MaxRecordAge::ForEver)).max();
+    longest.map_or_else(Vec::new, |longest| retired_keys(keys, used, longest, now))
+}
+
+/// Reports the used keys that are missing or changed, if tickets that stay for `longest` may still need them.
+fn retired_keys(
+    keys: &Keys,
+    used: &[UsedKey],
+    longest: MaxRecordAge,
+    now: SystemTime,
+) -> Vec<Finding> {
     let findings = used.iter().filter_map(|used| {
-        let until = used.signed_at.checked_add(lifetime.saturating_add(MARKER_LAG))?;
+        let until = match longest {
+            MaxRecordAge::AtMost(time) => Some(used.signed_at.checked_add(time.saturating_add(MARKER_LAG))?),
+            MaxRecordAge::ForEver => None,
+        };
         let id = &used.id;
         let (rule, state) = match keys.iter().find(|key| key.id() == id) {
-            _ if until < now => return None,
+            _ if until.is_some_and(|until| until < now) => return None,
             Some(key) if key.fingerprint() == used.fingerprint => return None,
             Some(key) => (
                 FindingRule::ClaimKeyChanged,
@@ -123,33 +165,35 @@ pub fn find_in_markers(
             topics: Vec::new(),
             values: vec![ComparedValue::new(format!("key {id}"), "fingerprint", used.fingerprint.as_str(), "store")],
             why: format!(
-                "Key `{id}` was still signing tickets at {}, but it {state}. Its tickets may exist until {} and cannot \
+                "Key `{id}` was still signing tickets at {}, but it {state}. Its tickets may exist {} and cannot \
                  be redeemed.",
                 rfc3339(used.signed_at),
-                rfc3339(until)
+                until.map_or_else(|| "indefinitely".to_owned(), |until| format!("until {}", rfc3339(until)))
             ),
             fix: fix(rule, id),
-            also: None,
+            also: until.is_none().then(|| {
+                format!("If `sizegate claim verify` finds no ticket that needs the key, acknowledge {rule} with `ignore`")
+            }),
         })
     });
     findings.collect()
 }
 
-/// Returns how long a ticket can stay redeemable in any topic; `None` if no topic that could hold one exists.
-fn ticket_lifetime(comparison: &Comparison<'_>, marked: &BTreeSet<String>) -> Option<Duration> {
-    let claim = comparison.config.claim_check.as_ref()?;
-    let names = marked
+/// Returns how long a ticket can stay in each of `held`, of the marked topics and of their fallback topics. The time is
+/// `None` if it is unknown.
+fn ticket_ages<'a>(
+    comparison: &'a Comparison<'a>,
+    marked: &'a BTreeSet<String>,
+    held: impl Iterator<Item = &'a TicketHolder<'a>>,
+) -> impl Iterator<Item = Option<MaxRecordAge>> {
+    let claim = comparison.config.claim_check.as_ref();
+    let fallbacks = marked
         .iter()
-        .flat_map(|topic| [topic.clone(), claim.fallback_of(topic)]);
+        .filter_map(move |topic| Some(claim?.fallback_of(topic)));
+    let names = marked.iter().cloned().chain(fallbacks);
     let of_marked = names.filter_map(|name| Some(&comparison.topic(&name)?.kept));
-    let of_rules = holders(comparison, Duration::ZERO);
-    let kept = of_marked.chain(of_rules.iter().map(|TicketHolder { kept, .. }| *kept));
-    let stays = kept.map(|kept| match kept.longest() {
-        Some(MaxRecordAge::AtMost(time)) => time,
-        // After this time the object may have been deleted anyway.
-        Some(MaxRecordAge::ForEver) | None => claim.retention,
-    });
-    stays.max()
+    let kept = of_marked.chain(held.map(|holder| holder.kept));
+    kept.map(TopicRetention::longest)
 }
 
 fn fix(rule: FindingRule, id: &str) -> String {
