@@ -1,15 +1,19 @@
 //! `sizegate claim …`: inspects and maintains the claim check's store and tickets, and estimates its cost. Each
 //! subcommand has its own module.
 //!
-//! Invariant: only `redrive --apply` and `gc --apply` change topics or stored values. `doctor` writes trial objects and
-//! deletes them again.
+//! Invariant: only `redrive`, `gc` and `erase` change topics or stored values, and only with `--apply`. `doctor` writes
+//! trial objects and deletes them again.
 
 mod audit;
 mod capacity;
 mod doctor;
 mod doubt;
+mod erase;
 mod fallback;
 mod gc;
+mod holders;
+mod mirrors;
+mod objects;
 mod orphans;
 mod progress;
 mod redrive;
@@ -18,8 +22,10 @@ mod retention;
 mod samples;
 mod sources;
 mod tickets;
+mod topic_scan;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 pub(super) use audit::audit;
@@ -27,10 +33,14 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 use sizegate_cluster::{Cluster, ReadError, TopicReader};
 use sizegate_config::{ClaimCheck, Config};
-use sizegate_policy::findings::Commands;
-use sizegate_store::Store;
-use sizegate_ticket::{Keys, Namespace};
+use sizegate_policy::ClaimRules;
+use sizegate_policy::findings::{Commands, Comparison};
+use sizegate_protocol::batch::RecordParts;
+use sizegate_store::{Failure, Store, Stores};
+use sizegate_ticket::fallback_record::FallbackOrigin;
+use sizegate_ticket::{Keys, Namespace, OpenBatch, Rejection, StoreKind, VerifiedTicket};
 
+use self::holders::ClusterView;
 use super::check::Format;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, open_store, print};
 
@@ -71,6 +81,8 @@ pub enum ClaimCommand {
     Orphans(orphans::OrphansArgs),
     /// Move unreferenced objects to the trash, and delete expired trash
     Gc(gc::GcArgs),
+    /// Permanently delete a record's offloaded value
+    Erase(erase::EraseArgs),
     /// List the records in fallback topics and why they are there
     Fallback(fallback::FallbackArgs),
     /// Republish records from a fallback topic after their objects are restored
@@ -101,6 +113,7 @@ pub fn run(args: ClaimArgs) -> ExitCode {
         ClaimCommand::Verify(args) => verify::run(&args),
         ClaimCommand::Orphans(args) => orphans::run(&args),
         ClaimCommand::Gc(args) => gc::run(&args),
+        ClaimCommand::Erase(args) => erase::run(&args),
         ClaimCommand::Fallback(args) => fallback::run(&args),
         ClaimCommand::Redrive(args) => redrive::run(&args),
         ClaimCommand::RetentionCheck(args) => retention::run(&args),
@@ -115,34 +128,105 @@ struct CommandOutput {
     exit: u8,
 }
 
-/// The configured claim check, with its store opened and its keys loaded.
+/// The configured claim check, with its stores opened and its keys loaded.
 struct ClaimContext<'a> {
     config: &'a Config,
     claim: &'a ClaimCheck,
-    store: Store,
+    stores: Stores,
     keys: Keys,
+    rules: ClaimRules,
 }
 
 impl ClaimContext<'_> {
-    /// Returns the store namespace of the cluster that `reader` is connected to.
-    fn namespace(&self, reader: &TopicReader) -> Result<Namespace, String> {
-        let cluster = reader.cluster_id();
-        let cluster = cluster
-            .ok_or("the cluster does not report its id, which is needed to build object keys")?;
-        Ok(Namespace::new(&self.claim.store.to_string(), cluster))
+    /// Returns the current address of a configured store.
+    fn address(&self, store: StoreKind) -> &str {
+        self.rules.verifier.address(store).unwrap_or_default()
     }
+
+    /// Verifies a record's ticket as the proxy does. A record in a fallback topic counts as one of the topic that it
+    /// came from. Returns `None` if the record has no ticket header.
+    fn verify(
+        &self,
+        cluster_id: &str,
+        topic: &str,
+        batch: &OpenBatch,
+        parts: &RecordParts,
+    ) -> Option<Result<VerifiedTicket, Box<Rejection>>> {
+        let verify = |topic| self.rules.verifier.verify(cluster_id, topic, batch, parts);
+        let verdict = verify(topic)?;
+        if verdict.is_ok() {
+            return Some(verdict);
+        }
+        match FallbackOrigin::read(batch, parts) {
+            Some(origin) if self.claim.fallback_of(&origin.topic) == topic => {
+                let verifier = &self.rules.verifier;
+                verifier.verify(cluster_id, &origin.topic, batch, parts)
+            }
+            _ => Some(verdict),
+        }
+    }
+
+    /// Lists the topics that have a marker or objects in any store.
+    async fn stored_topics(&self, namespace: &Namespace) -> Result<BTreeSet<String>, String> {
+        let mut topics = BTreeSet::new();
+        for (kind, store) in self.stores.iter() {
+            let stored = store.ticket_topics(namespace).await;
+            topics.extend(stored.map_err(store_error(kind))?);
+        }
+        Ok(topics)
+    }
+
+    /// Combines this configuration with the cluster that it belongs to.
+    fn view<'a>(
+        &'a self,
+        id: &'a str,
+        cluster: &'a Cluster,
+        comparison: &'a Comparison<'a>,
+    ) -> ClusterView<'a> {
+        ClusterView {
+            id,
+            cluster,
+            comparison,
+            claim: self.claim,
+            rules: &self.rules,
+        }
+    }
+}
+
+const NO_CLUSTER_ID: &str =
+    "the cluster does not report its id, which is needed to build object keys";
+
+/// Returns the id of the cluster that `reader` is connected to.
+fn cluster_id(reader: &TopicReader) -> Result<String, String> {
+    Ok(reader.cluster_id().ok_or(NO_CLUSTER_ID)?.to_owned())
+}
+
+/// Returns a function that describes a failure of this store.
+fn store_error(store: StoreKind) -> impl Fn(Failure) -> String {
+    move |failure| match store {
+        StoreKind::Age => format!("object store error: {failure}"),
+        StoreKind::Reference => format!("object store error ({}): {failure}", store.config_key()),
+    }
+}
+
+/// Opens the configured stores. An error names the store's key.
+fn open_stores(claim: &ClaimCheck) -> Result<Stores, String> {
+    let age = open_store(claim).map_err(|error| format!("claim_check.store: {error}"))?;
+    let reference = claim.reference_store.as_ref().map(|reference| {
+        Store::open(&reference.uri, &reference.option_pairs())
+            .map_err(|error| format!("claim_check.reference_store: {error}"))
+    });
+    Ok(Stores::new(age, reference.transpose()?))
 }
 
 /// Asks the cluster for its id and returns its namespace in a store.
 async fn cluster_namespace(store: &str, cluster: &Cluster) -> Result<Namespace, String> {
     let id = cluster.read_cluster_id().await;
     let id = id.map_err(|error| format!("the cluster could not be read: {error}"))?;
-    let id =
-        id.ok_or("the cluster does not report its id, which is needed to build object keys")?;
-    Ok(Namespace::new(store, &id))
+    Ok(Namespace::new(store, &id.ok_or(NO_CLUSTER_ID)?))
 }
 
-/// Loads the configuration, opens the store, runs `query` and prints its output.
+/// Loads the configuration, opens the stores, runs `query` and prints its output.
 fn with_context(
     common: &Common,
     query: impl AsyncFnOnce(&ClaimContext<'_>, &Cluster, &Commands) -> Result<CommandOutput, String>,
@@ -152,7 +236,11 @@ fn with_context(
         Ok(config) => config,
         Err(errors) => return super::fail_on_config_errors(is_json, &errors),
     };
-    let Some(claim) = &config.claim_check else {
+    let rules = match ClaimRules::compile(&config) {
+        Ok(rules) => rules,
+        Err(error) => return super::fail(is_json, USAGE, &error),
+    };
+    let (Some(claim), Some(rules)) = (&config.claim_check, rules) else {
         let error = "the configuration has no claim_check section; add one with the object store and the signing keys";
         return super::fail(is_json, USAGE, error);
     };
@@ -160,15 +248,16 @@ fn with_context(
         Ok(keys) => keys,
         Err(error) => return super::fail(is_json, USAGE, &format!("claim_check.keys: {error}")),
     };
-    let store = match open_store(claim) {
-        Ok(store) => store,
-        Err(error) => return super::fail(is_json, FAILED, &format!("claim_check.store: {error}")),
+    let stores = match open_stores(claim) {
+        Ok(stores) => stores,
+        Err(error) => return super::fail(is_json, FAILED, &error),
     };
     let context = ClaimContext {
         config: &config,
         claim,
-        store,
+        stores,
         keys,
+        rules,
     };
     let found = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
         query(&context, cluster, commands).await

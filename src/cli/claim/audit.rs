@@ -7,17 +7,16 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use sizegate_cluster::Cluster;
-use sizegate_config::ClaimCheck;
 use sizegate_policy::explain::LIBRDKAFKA_RECEIVE_BYTES;
-use sizegate_policy::findings::claims::{DEFAULT_FALLBACK_SUFFIX, keys, redeem_settings};
+use sizegate_policy::findings::claims::{DEFAULT_FALLBACK_SUFFIX, expiring, keys, redeem_settings};
 use sizegate_policy::findings::{Comparison, Finding};
 use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::Action;
-use sizegate_ticket::{Namespace, UsedKey};
+use sizegate_store::{Store, Stores};
+use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
-use super::cluster_namespace;
 use super::samples::{Sample, sample};
-use crate::cli::open_store;
+use super::{cluster_namespace, open_stores};
 
 /// The timeout for listing the store's markers.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,43 +55,65 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
             return audit;
         }
     };
-    let (used, marked) = match claim {
-        Some(claim) => markers(claim, &namespace).await.unwrap_or_else(|why| {
-            audit.notes.push(format!(
-                "claim_check: the store could not be listed, so a removed key may go unnoticed: {why}"
-            ));
-            Markers::default()
-        }),
-        None => Markers::default(),
-    };
+    let mut markers = Vec::new();
+    match claim.map(open_stores).transpose() {
+        Ok(stores) => {
+            for (kind, store) in stores.iter().flat_map(Stores::iter) {
+                match read_markers(store, &namespace).await {
+                    Ok(found) => markers.push((kind, found)),
+                    Err(why) => audit.notes.push(unlisted(&why)),
+                }
+            }
+        }
+        Err(why) => audit.notes.push(unlisted(&why)),
+    }
+    let marked = markers.iter().flat_map(|(_, (_, topics))| topics);
+    let marked: BTreeSet<String> = marked.cloned().collect();
     let keys = claim.and_then(|claim| claim.signing_keys().ok());
+    let rules = comparison.policy.claim_rules();
+    let verifier = rules.map(|rules| &*rules.verifier);
     let (topics, likely) = suspects(comparison, &marked);
-    let mut samples = sample(cluster, &topics, &namespace, keys.as_ref()).await;
+    let mut samples = sample(cluster, &topics, &namespace, keys.as_ref().zip(verifier)).await;
     // A topic that is unrelated to this store and these rules belongs to another deployment on the same cluster.
-    samples.found.retain(|Sample { seen, ticket }| {
-        claim.is_none()
-            || namespace.key_of(&ticket.uri).is_some()
-            || marked.contains(&seen.topic)
-            || redeem_settings(comparison, &seen.topic).is_some()
-    });
+    samples.found.retain(
+        |Sample {
+             seen,
+             ticket,
+             verdict,
+         }| {
+            claim.is_none()
+                || namespace.key_of(&ticket.uri).is_some()
+                || verdict.as_ref().is_some_and(Result::is_ok)
+                || accepts_copies(comparison, &seen.topic)
+                || marked.contains(&seen.topic)
+                || redeem_settings(comparison, &seen.topic).is_some()
+        },
+    );
     audit.findings = keys::find_in_tickets(samples.found.iter().map(|sample| &sample.seen));
+    let tickets = samples
+        .found
+        .iter()
+        .map(|sample| (&sample.seen, &sample.ticket));
+    audit
+        .findings
+        .extend(expiring::find_in_tickets(comparison, tickets));
     if let Some(keys) = &keys {
         let is_proven = |used: &&UsedKey| {
             let mut seen = samples.found.iter().map(|sample| &sample.seen);
             seen.any(|seen| seen.key_id == used.id && seen.is_key_wrong())
         };
-        let unproven: Vec<UsedKey> = used
-            .iter()
-            .filter(|used| !is_proven(used))
-            .cloned()
-            .collect();
         let now = SystemTime::now();
-        audit.findings.extend(keys::find_in_markers(
-            comparison,
-            keys,
-            (&unproven, &marked),
-            now,
-        ));
+        for (kind, (used, marked)) in &markers {
+            let unproven = used.iter().filter(|used| !is_proven(used));
+            let unproven: Vec<UsedKey> = unproven.cloned().collect();
+            let markers = (unproven.as_slice(), marked);
+            audit.findings.extend(match kind {
+                StoreKind::Age => keys::find_in_markers(comparison, keys, markers, now),
+                StoreKind::Reference => {
+                    keys::find_in_reference_markers(comparison, keys, markers, now)
+                }
+            });
+        }
     }
     let unread: Vec<_> = samples
         .unread
@@ -116,8 +137,16 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
 /// The keys that have signed tickets, and the topics that have held some.
 type Markers = (Vec<UsedKey>, BTreeSet<String>);
 
-async fn markers(claim: &ClaimCheck, namespace: &Namespace) -> Result<Markers, String> {
-    let store = open_store(claim).map_err(|error| error.to_string())?;
+fn unlisted(why: &str) -> String {
+    format!("claim_check: the store could not be listed, so a removed key may go unnoticed: {why}")
+}
+
+fn accepts_copies(comparison: &Comparison<'_>, topic: &str) -> bool {
+    let rules = comparison.policy.claim_rules();
+    rules.is_some_and(|rules| rules.accepts_copies(topic))
+}
+
+async fn read_markers(store: &Store, namespace: &Namespace) -> Result<Markers, String> {
     let listed =
         async { tokio::try_join!(store.used_keys(namespace), store.ticket_topics(namespace)) };
     match tokio::time::timeout(STORE_TIMEOUT, listed).await {
@@ -133,6 +162,7 @@ fn suspects(
 ) -> (Vec<String>, BTreeSet<String>) {
     let is_likely = |topic: &String| {
         marked.contains(topic)
+            || accepts_copies(comparison, topic)
             || redeem_settings(comparison, topic).is_some()
             || comparison
                 .topic(&format!("{topic}{DEFAULT_FALLBACK_SUFFIX}"))

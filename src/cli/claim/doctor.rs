@@ -17,8 +17,9 @@ use sizegate_policy::findings::{Commands, Comparison, Severity, find};
 use sizegate_protocol::text::{row, table};
 use sizegate_protocol::vocabulary::FindingRule;
 use sizegate_store::{Failure, StoreCode};
-use sizegate_ticket::FailureClass;
+use sizegate_ticket::{FailureClass, Namespace, StoreKind};
 
+use super::mirrors::OpenMirror;
 use super::{ClaimContext, CommandOutput, Common, audit, cluster_namespace, with_context};
 use crate::cli::{FINDINGS, FINE};
 
@@ -28,9 +29,9 @@ use crate::cli::{FINDINGS, FINE};
 Example:
   sizegate claim doctor -c sizegate.yaml
 
-The command writes, reads, overwrites, copies, lists and deletes small test objects under =trial/. It also compares \
-the store's clock with the local clock, warns about versioned buckets, prints the fingerprint of each signing key, \
-and redeems a recent ticket.
+The command writes, reads, overwrites, copies, lists and deletes small test objects under =trial/ in each store. It \
+also compares the store's clock with the local clock, warns about versioned buckets, prints the fingerprint of each \
+signing key, redeems a recent ticket, and connects to the clusters in claim_check.mirrors.
 
 Exit codes:
   0   All checks passed
@@ -83,10 +84,26 @@ struct Check {
     verdict: Diagnosis,
     said: String,
     remedy: Option<String>,
+    /// The store that was tested, if the check concerns one.
+    store: Option<&'static str>,
+}
+
+impl Check {
+    /// Returns the check's name in the text output.
+    fn title(&self) -> String {
+        match self.store == Some(StoreKind::Reference.label()) {
+            true => format!("{} (reference store)", self.name),
+            false => self.name.to_owned(),
+        }
+    }
 }
 
 #[derive(Default)]
-struct Checks(Vec<Check>);
+struct Checks {
+    all: Vec<Check>,
+    /// The store that is being tested.
+    store: Option<StoreKind>,
+}
 
 impl Checks {
     fn add(&mut self, name: &'static str, verdict: Diagnosis, said: impl Into<String>) {
@@ -100,11 +117,12 @@ impl Checks {
         said: String,
         remedy: Option<String>,
     ) {
-        self.0.push(Check {
+        self.all.push(Check {
             name,
             verdict,
             said,
             remedy,
+            store: self.store.map(StoreKind::label),
         });
     }
 
@@ -115,7 +133,7 @@ impl Checks {
         failure: &Failure,
         permission: &str,
     ) {
-        let remedy = remedy(failure, permission);
+        let remedy = remedy(failure, permission, self.store.unwrap_or(StoreKind::Age));
         self.push(name, verdict, failure.to_string(), Some(remedy));
     }
 }
@@ -130,21 +148,46 @@ pub(super) fn run(args: &DoctorArgs) -> ExitCode {
         topics(&comparison, commands, &mut checks);
         keys::list(context, &mut checks);
         let audit = audit(&comparison, cluster).await;
-        keys::verify(context, &namespace, audit, &mut checks).await;
-        store::try_store(context, &namespace, &mut checks).await;
-        Ok(outcome(context, &checks.0))
+        keys::verify(context, audit, &mut checks).await;
+        mirrors(context, namespace.cluster(), &mut checks).await;
+        for (kind, store) in context.stores.iter() {
+            checks.store = Some(kind);
+            let namespace = Namespace::new(context.address(kind), namespace.cluster());
+            store::try_store(store, &namespace, &mut checks).await;
+        }
+        Ok(outcome(context, &checks.all))
     })
 }
 
+/// Connects to each mirror, as `gc` does.
+async fn mirrors(context: &ClaimContext<'_>, cluster_id: &str, checks: &mut Checks) {
+    for mirror in &context.claim.mirrors {
+        let id = &mirror.cluster_id;
+        match OpenMirror::connect(mirror, cluster_id).await {
+            Ok(_) => {
+                let message = format!("mirror {id} is reachable and trusts this cluster's tickets");
+                checks.add("mirrors", Diagnosis::Fine, message);
+            }
+            Err(error) => checks.push(
+                "mirrors",
+                Diagnosis::Warning,
+                format!("mirror {id}: {error}"),
+                Some("Correct this before you run claim gc, which deletes nothing until it can read every mirror".to_owned()),
+            ),
+        }
+    }
+}
+
 /// Suggests a remedy for a store failure. `permission` is the permission that the operation needs.
-fn remedy(failure: &Failure, permission: &str) -> String {
+fn remedy(failure: &Failure, permission: &str, store: StoreKind) -> String {
+    let key = store.config_key();
     match (failure.class, StoreCode::parse(&failure.code)) {
-        (_, Some(StoreCode::NoSuchBucket)) => "Create the bucket, or correct its name in claim_check.store".to_owned(),
+        (_, Some(StoreCode::NoSuchBucket)) => format!("Create the bucket, or correct its name in {key}"),
         (
             _,
             Some(StoreCode::InvalidCredentials | StoreCode::AuthenticationRequired | StoreCode::InvalidTokenOrAccount),
         ) => {
-            "Provide valid credentials in claim_check.store_options or in the store's standard environment variables".to_owned()
+            format!("Provide valid credentials in {key}_options or in the store's standard environment variables")
         }
         (FailureClass::Config, _) => format!("Grant {permission} (or your store's equivalent) to the credentials in use"),
         (FailureClass::Transient, _) => {
@@ -164,6 +207,12 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
     let held = holders(comparison, Duration::ZERO);
     let mut offloaded: Vec<&str> = held.iter().map(|holder| holder.topic).collect();
     offloaded.dedup();
+    let rules = comparison.policy.claim_rules();
+    for topic in comparison.facts.topics.iter().map(|topic| &*topic.name) {
+        if rules.is_some_and(|rules| rules.accepts_copies(topic)) && !offloaded.contains(&topic) {
+            offloaded.push(topic);
+        }
+    }
     if offloaded.is_empty() {
         checks.push(
             "topics",
@@ -213,12 +262,12 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
     rows.extend(
         checks
             .iter()
-            .map(|check| row([check.name, check.verdict.label(), &check.said])),
+            .map(|check| row([&check.title(), check.verdict.label(), &check.said])),
     );
     let mut text = format!("{}\n\n{}", context.claim.store, table(&rows));
     for check in checks.iter().filter(is_bad) {
         if let Some(remedy) = &check.remedy {
-            let _ = write!(text, "\n{}: {}\n  {remedy}\n", check.name, check.said);
+            let _ = write!(text, "\n{}: {}\n  {remedy}\n", check.title(), check.said);
         }
     }
     let _ = write!(
@@ -226,9 +275,20 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
         "\nThis command cannot read the store's lifecycle rules. Make sure that they retain objects for at least {}.\n",
         sizegate_config::duration_text(context.claim.retention)
     );
+    let reference_store = context.rules.verifier.address(StoreKind::Reference);
+    if let Some(address) = reference_store {
+        let _ = writeln!(
+            text,
+            "No lifecycle rule may expire the objects in {address}. Run `sizegate claim gc` regularly instead."
+        );
+    }
     CommandOutput {
         text,
-        json: json!({"store": context.claim.store.to_string(), "checks": checks}),
+        json: json!({
+            "store": context.claim.store.to_string(),
+            "reference_store": reference_store,
+            "checks": checks,
+        }),
         exit: if count == 0 { FINE } else { FINDINGS },
     }
 }

@@ -23,7 +23,8 @@ pub(super) enum Doubt {
     UnconfirmedTopic(String),
     #[error(
         "tickets in topic {topic} refer to the store {theirs}, but claim_check.store is {ours}. Use the same address \
-         as the proxy"
+         as the proxy. If the objects were moved, list the old address in claim_check.earlier_stores or \
+         claim_check.earlier_reference_stores"
     )]
     ForeignStore {
         topic: String,
@@ -32,14 +33,30 @@ pub(super) enum Doubt {
     },
     #[error(
         "the store {store} is empty: it has no object and no marker of cluster {cluster}. Either nothing has been \
-         offloaded yet, or claim_check.store is wrong, or its volume is not mounted"
+         offloaded yet, or {key} is wrong, or its volume is not mounted"
     )]
-    EmptyStore { store: String, cluster: String },
+    EmptyStore {
+        key: &'static str,
+        store: String,
+        cluster: String,
+    },
     #[error(
         "topic {0} has objects and values above its offload threshold, but no ticket. If cluster.bootstrap_servers \
          points to a proxy that redeems tickets, use the brokers' addresses instead"
     )]
     NoTickets(String),
+    #[error("mirror {cluster_id}: {why}")]
+    Mirror { cluster_id: String, why: String },
+}
+
+impl Doubt {
+    /// Creates a doubt about the tickets in a mirror.
+    pub(super) fn in_mirror(cluster_id: &str, why: impl std::fmt::Display) -> Self {
+        Self::Mirror {
+            cluster_id: cluster_id.to_owned(),
+            why: why.to_string(),
+        }
+    }
 }
 
 /// Returns one line for each doubt.

@@ -12,15 +12,14 @@ use sizegate_protocol::batch::{Headers, RecordParts};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{grouped, row, table};
 use sizegate_ticket::fallback_record::{
-    ERROR, ERROR_MESSAGE, FALLBACK_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION, ORIGINAL_TOPIC,
+    ERASED, ERROR, ERROR_MESSAGE, FALLBACK_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION,
+    ORIGINAL_TOPIC,
 };
-use sizegate_ticket::{
-    Namespace, ObjectKey, OpenBatch, OpenBatchError, Ticket, offset_delta, tickets_from,
-};
+use sizegate_ticket::{OpenBatch, OpenBatchError, VerifiedTicket, offset_delta};
 
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
-use super::{ClaimContext, CommandOutput, Common, exit_code, read_error, with_context};
+use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, read_error, with_context};
 
 /// The maximum number of records listed per topic.
 const MAX_SHOWN: usize = 20;
@@ -33,8 +32,8 @@ Examples:
   sizegate claim fallback scans invoices --output json -c sizegate.yaml
 
 Exit codes:
-  0   The fallback topics hold no records of these topics
-  1   Records were found
+  0   The fallback topics hold no records of these topics, except for erased ones
+  1   Records with missing or corrupt values were found
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct FallbackArgs {
@@ -52,7 +51,7 @@ pub(super) struct FallbackRecord {
     pub at: (i32, i64),
     /// The original topic, partition and offset.
     pub original: (String, i32, i64),
-    /// `missing` or `corrupt`.
+    /// `missing`, `corrupt` or `erased`.
     pub class: String,
     pub message: String,
     pub key: Option<Bytes>,
@@ -60,8 +59,15 @@ pub(super) struct FallbackRecord {
     pub value: Bytes,
     /// The record's own headers, including the ticket's marker header.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// The ticket and its object key, or `None` if the ticket cannot be verified.
-    pub ticket: Option<(Ticket, ObjectKey)>,
+    /// The ticket, or `None` if it is not valid in the original topic.
+    pub ticket: Option<VerifiedTicket>,
+}
+
+impl FallbackRecord {
+    /// Returns whether the record was skipped because its value had been erased.
+    pub(super) fn is_erased(&self) -> bool {
+        self.class == ERASED
+    }
 }
 
 /// Reads the fallback topic of `topic`, skipping records that came from other topics.
@@ -71,11 +77,11 @@ pub(super) async fn read(
     cluster: &Cluster,
     commands: &Commands,
     progress: &mut ProgressLine,
-) -> Result<(Vec<FallbackRecord>, Namespace), String> {
+) -> Result<Vec<FallbackRecord>, String> {
     let describe_error = |error: ReadError| read_error(&error, commands);
     let name = context.claim.fallback_of(topic);
     let mut reader = cluster.reader(&name).await.map_err(describe_error)?;
-    let namespace = context.namespace(&reader)?;
+    let cluster_id = cluster_id(&reader)?;
     let mut decoders = Decoders::new();
     let mut all = Vec::new();
     for partition in reader.partitions() {
@@ -96,15 +102,15 @@ pub(super) async fn read(
                     ));
                 }
             };
-            let found = batch.parts().filter_map(|(record, parts)| {
+            let found = batch.parts().filter_map(|(_, parts)| {
                 let delta = offset_delta(batch.records(), &parts)?;
                 let offset = stored.base_offset.saturating_add(i64::from(delta));
                 parse_record(
                     &batch,
-                    (record, &parts),
+                    &parts,
                     (partition, offset),
                     topic,
-                    &namespace,
+                    &cluster_id,
                     context,
                 )
             });
@@ -112,15 +118,15 @@ pub(super) async fn read(
             progress.update(|| format!("{name}-{partition}: offset {}", stored.last_offset));
         }
     }
-    Ok((all, namespace))
+    Ok(all)
 }
 
 fn parse_record(
     batch: &OpenBatch,
-    (record, parts): (u32, &RecordParts),
+    parts: &RecordParts,
     at: (i32, i64),
     topic: &str,
-    namespace: &Namespace,
+    cluster_id: &str,
     context: &ClaimContext<'_>,
 ) -> Option<FallbackRecord> {
     let records = batch.records();
@@ -148,10 +154,7 @@ fn parse_record(
     if original.0 != topic {
         return None;
     }
-    let ticket = tickets_from(record, batch, topic, namespace, &context.keys)
-        .take(1)
-        .find(|found| found.record == record)
-        .and_then(|found| found.ticket.ok());
+    let verdict = context.verify(cluster_id, topic, batch, parts);
     Some(FallbackRecord {
         at,
         original,
@@ -160,7 +163,7 @@ fn parse_record(
         key: parts.key.clone().and_then(copied),
         value: parts.value.clone().and_then(copied).unwrap_or_default(),
         headers: record_headers,
-        ticket,
+        ticket: verdict.and_then(Result::ok),
     })
 }
 
@@ -169,7 +172,7 @@ pub(super) fn run(args: &FallbackArgs) -> ExitCode {
         let mut progress = ProgressLine::new();
         let mut by_topic = Vec::new();
         for topic in &args.topics {
-            let (all, _) = read(topic, context, cluster, commands, &mut progress).await?;
+            let all = read(topic, context, cluster, commands, &mut progress).await?;
             by_topic.push((topic.clone(), all));
         }
         drop(progress);
@@ -193,7 +196,7 @@ fn outcome(
     for (topic, all) in by_topic {
         let mut by_class: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for entry in all {
-            let bytes = entry.ticket.as_ref().map_or(0, |(ticket, _)| ticket.size);
+            let bytes = entry.ticket.as_ref().map_or(0, |found| found.ticket.size);
             let (records, total) = by_class.entry(&entry.class).or_default();
             *records = records.saturating_add(1);
             *total = total.saturating_add(bytes);
@@ -222,11 +225,13 @@ fn outcome(
     }
     let mut text = table(&rows);
     if !examples.is_empty() {
-        text.push_str(&format!(
-            "\n{examples}\nRestore the objects, then run: sizegate claim redrive TOPIC --apply\n"
-        ));
+        text.push_str(&format!("\n{examples}"));
     }
-    let is_any = by_topic.iter().any(|(_, all)| !all.is_empty());
+    let mut records = by_topic.iter().flat_map(|(_, all)| all);
+    let is_any = records.any(|entry| !entry.is_erased());
+    if is_any {
+        text.push_str("\nRestore the objects, then run: sizegate claim redrive TOPIC --apply\n");
+    }
     CommandOutput {
         text,
         json: json!({"topics": topics}),
@@ -246,7 +251,7 @@ pub(super) fn describe(entry: &FallbackRecord) -> String {
 /// Describes a record as JSON, without its key or value.
 pub(super) fn record_json(entry: &FallbackRecord) -> Value {
     let (topic, partition, offset) = &entry.original;
-    let ticket = entry.ticket.as_ref().map(|(ticket, _)| ticket);
+    let ticket = entry.ticket.as_ref().map(|found| &found.ticket);
     json!({
         "partition": entry.at.0,
         "offset": entry.at.1,

@@ -9,38 +9,38 @@
 //! * A short race remains between the last check and the move. An object that loses it can still be read from the
 //!   trash. The next run restores it, and never removes a referenced object from the trash.
 //!
-//! If a batch is unreadable or there is any other [`Doubt`], nothing is trashed or removed.
+//! If a batch or a mirror is unreadable or there is any other [`Doubt`], nothing is trashed or removed. Only this
+//! cluster's prefix is listed, so the objects of other clusters that share a store are never touched.
+//!
+//! Erasure markers are never removed. A ticket may survive where no run can see it, such as in a backup, and without its
+//! marker it would count as lost and block a compacted partition.
 
 mod report;
+mod steps;
 
 use std::collections::{BTreeMap, HashSet};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use sizegate_config::parse_duration;
-use sizegate_protocol::text::{counted, grouped};
-use sizegate_store::{Failure, MoveOutcome, ObjectInfo};
-use sizegate_ticket::ObjectKey;
+use sizegate_protocol::text::grouped;
+use sizegate_store::{MoveOutcome, ObjectInfo};
+use sizegate_ticket::{ObjectKey, StoreKind};
 
 use self::report::GcReport;
+use self::steps::{Executor, GcAction, PlannedStep, StepOutcome};
 use super::doubt::{Doubt, describe};
 use super::progress::ProgressLine;
 use super::references::{References, TopicNames};
 use super::sources::{Extent, Selection};
 use super::{ClaimContext, Common, with_context};
 
-/// The maximum number of objects that one run moves. The next run continues.
+/// The maximum number of objects that one run moves in each store. The next run continues.
 const MAX_STEPS: usize = 100_000;
 /// The minimum age of an object that is moved, because stores report times in whole seconds.
 const MIN_AGE: Duration = Duration::from_secs(2);
-/// The number of objects that are moved concurrently.
-const CONCURRENT_MOVES: usize = 16;
-/// The number of failures after which no further moves are started.
-const MAX_FAILURES: u64 = 20;
 
 /// Arguments of `claim gc`.
 #[derive(Debug, Args)]
@@ -50,17 +50,19 @@ Examples:
   sizegate claim gc --apply -c sizegate.yaml
   sizegate claim gc scans --restore --apply -c sizegate.yaml
 
-Without --apply, this is a dry run. Producers and consumers can keep running during a collection.
+Without --apply, this is a dry run. Producers and consumers can keep running during a collection. It covers \
+this cluster's objects in claim_check.store and claim_check.reference_store.
 
 An object is moved to the trash (trash/ under its topic's prefix) if no ticket references it and it is older than \
 claim_check.grace plus one day. If half of claim_check.retention is less than a day, that time replaces the day. The \
 object is deleted after it has been in the trash for --trash-for. Until then it can still be redeemed, and the next \
 run restores it if a ticket references it.
 
-Tickets are read from the topics given as arguments, the topics that a rule offloads or redeems, their fallback, \
-retry and dead-letter topics, and the topics given with --also. Objects of other topics are skipped. If one of these \
-topics is hidden or unreadable, if tickets refer to another store, or if the store is empty, nothing is trashed or \
-deleted and the exit code is 2.
+Tickets are read from the topics given as arguments, the topics that a rule offloads or redeems, the topics that \
+trust their tickets, the fallback, retry and dead-letter topics of all these, and the topics given with --also. The \
+clusters in claim_check.mirrors are read afterwards. Objects of other topics are skipped. If one of these topics or \
+clusters is hidden or unreadable, if tickets refer to an unknown store, or if the store is empty, nothing is trashed \
+or deleted and the exit code is 2.
 
 Exit codes:
   0   Nothing is left to do
@@ -71,7 +73,7 @@ pub struct GcArgs {
     /// Topics whose objects to collect; defaults to all topics that have objects
     #[arg(value_name = "TOPIC")]
     pub topics: Vec<String>,
-    /// Additional topic that holds tickets, such as a mirror or a copy
+    /// Additional topic that holds tickets, such as a copy in this cluster
     #[arg(long, value_name = "TOPIC")]
     pub also: Vec<String>,
     /// Move and delete objects instead of only reporting the plan
@@ -80,7 +82,7 @@ pub struct GcArgs {
     /// Time an object stays in the trash before it is deleted; never less than claim_check.grace
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1d")]
     pub trash_for: Duration,
-    /// Restore all objects from the trash and do nothing else
+    /// Restore all objects from the trash, except for erased ones, and do nothing else
     #[arg(long, conflicts_with_all = ["trash_for", "gone_topics"])]
     pub restore: bool,
     /// Also collect the objects of topics that the broker confirms no longer exist
@@ -91,7 +93,7 @@ pub struct GcArgs {
     pub common: Common,
 }
 
-/// The actual or planned results for one topic's objects. The field names appear in the JSON output.
+/// The actual or planned results for one topic's objects in one store. The field names appear in the JSON output.
 #[derive(Debug, Default, Serialize)]
 struct TopicCounts {
     objects: u64,
@@ -108,22 +110,12 @@ struct TopicCounts {
     restored: u64,
     removed: u64,
     removed_bytes: u64,
+    /// The objects left over from an erasure, which are deleted instead of moved.
+    erased: u64,
 }
 
-/// The action to take on an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum GcAction {
-    IntoTrash,
-    Restore,
-    Remove,
-}
-
-struct PlannedStep {
-    step: GcAction,
-    topic: String,
-    object_key: ObjectKey,
-    listed: ObjectInfo,
-}
+/// The results by topic and store.
+type Counts = BTreeMap<(String, StoreKind), TopicCounts>;
 
 pub(super) fn run(args: &GcArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
@@ -138,7 +130,13 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
                 Extent::Named
             },
         };
-        let read = References::read(selection, context, cluster, commands, &mut progress).await?;
+        // Restoring is safe whatever the tickets say.
+        let mirrors = match args.restore {
+            true => &[],
+            false => context.claim.mirrors.as_slice(),
+        };
+        let scope = (selection, mirrors);
+        let read = References::read(scope, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
         let mut plan = GcPlan {
             args,
@@ -148,17 +146,17 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             read: &read,
             counts: BTreeMap::new(),
             steps: Vec::new(),
+            planned: BTreeMap::new(),
             foreign: 0,
             is_truncated: false,
         };
-        let note = |object: ObjectInfo| {
+        let note = |store, object: ObjectInfo| {
             let key = object.key.clone();
-            plan.note(object);
+            plan.note(store, object);
             progress.update(|| format!("{key}: {} to be moved", grouped(plan.steps.len() as u64)));
         };
         let mut doubts = read.list(&args.topics, context, note).await?;
         if args.restore {
-            // Restoring is safe whatever the tickets say.
             doubts.retain(|doubt| matches!(doubt, Doubt::EmptyStore { .. }));
         }
         if !doubts.is_empty() {
@@ -172,14 +170,13 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             is_truncated,
             ..
         } = plan;
-        let failures = match args.apply {
-            true => apply(context, steps, &mut counts, &mut progress).await,
-            false => {
-                let planned = steps.iter().map(|planned| (planned, MoveOutcome::Moved));
-                planned.for_each(|(planned, moved)| count(&mut counts, planned, moved));
-                Vec::new()
-            }
+        let executor = Executor {
+            context,
+            applies: args.apply,
+            may_delete: doubts.is_empty(),
         };
+        let note = |planned: &PlannedStep, outcome| count(&mut counts, planned, outcome);
+        let failures = executor.run(steps, &mut progress, note).await;
         drop(progress);
         let doubts = describe(&doubts);
         for doubt in &doubts {
@@ -188,8 +185,7 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         let found = GcReport {
             doubts,
             counts,
-            unreadable: read.tickets.unreadable_batches,
-            read: read.topics,
+            read: &read,
             foreign,
             is_truncated,
             failures,
@@ -204,8 +200,10 @@ struct GcPlan<'a> {
     started: SystemTime,
     names: TopicNames,
     read: &'a References,
-    counts: BTreeMap<String, TopicCounts>,
+    counts: Counts,
     steps: Vec<PlannedStep>,
+    /// The number of steps for each store. Each has its own limit, so that a backlog in one does not starve the other.
+    planned: BTreeMap<StoreKind, usize>,
     /// The number of objects that sizegate did not write.
     foreign: u64,
     is_truncated: bool,
@@ -219,10 +217,10 @@ impl GcPlan<'_> {
             .steps
             .iter()
             .filter(|planned| planned.step == GcAction::IntoTrash);
-        let trashed: HashSet<ObjectKey> =
-            trashed.map(|planned| planned.object_key.clone()).collect();
+        let object = |planned: &PlannedStep| (planned.store, planned.object_key.clone());
+        let trashed: HashSet<(StoreKind, ObjectKey)> = trashed.map(object).collect();
         self.steps.retain(|planned| {
-            planned.step != GcAction::Remove || !trashed.contains(&planned.object_key)
+            planned.step != GcAction::Remove || !trashed.contains(&object(planned))
         });
     }
 
@@ -233,14 +231,17 @@ impl GcPlan<'_> {
             .extract_if(.., |planned| planned.step != GcAction::Restore)
         {
             if planned.step == GcAction::IntoTrash {
-                let counts = self.counts.entry(planned.topic).or_default();
+                let counts = self
+                    .counts
+                    .entry((planned.topic, planned.store))
+                    .or_default();
                 counts.left = counts.left.saturating_add(1);
             }
         }
         self.is_truncated = self.steps.len() >= MAX_STEPS;
     }
 
-    fn note(&mut self, object: ObjectInfo) {
+    fn note(&mut self, store: StoreKind, object: ObjectInfo) {
         let Some(own) = self.read.namespace.own_key(&object.key) else {
             self.foreign = self.foreign.saturating_add(1);
             return;
@@ -252,7 +253,7 @@ impl GcPlan<'_> {
             .started
             .duration_since(object.written)
             .unwrap_or_default();
-        let counts = self.counts.entry(topic.clone()).or_default();
+        let counts = self.counts.entry((topic.clone(), store)).or_default();
         let counted = match own.is_trash {
             true => &mut counts.in_trash,
             false => &mut counts.objects,
@@ -281,13 +282,16 @@ impl GcPlan<'_> {
             }
             false => GcAction::IntoTrash,
         };
-        if self.steps.len() >= MAX_STEPS {
+        let planned = self.planned.entry(store).or_default();
+        if *planned >= MAX_STEPS {
             self.is_truncated = true;
             return;
         }
+        *planned = planned.saturating_add(1);
         self.steps.push(PlannedStep {
             step,
             topic,
+            store,
             object_key: own.place,
             listed: object,
         });
@@ -295,8 +299,18 @@ impl GcPlan<'_> {
 }
 
 /// Counts the actual or planned result of one step.
-fn count(counts: &mut BTreeMap<String, TopicCounts>, planned: &PlannedStep, moved: MoveOutcome) {
-    let counts = counts.entry(planned.topic.clone()).or_default();
+fn count(counts: &mut Counts, planned: &PlannedStep, outcome: StepOutcome) {
+    let counts = counts
+        .entry((planned.topic.clone(), planned.store))
+        .or_default();
+    let moved = match outcome {
+        StepOutcome::Done(moved) => moved,
+        StepOutcome::Erased => {
+            counts.erased = counts.erased.saturating_add(1);
+            return;
+        }
+        StepOutcome::Withheld => return,
+    };
     let (objects, bytes) = match (planned.step, moved) {
         (_, MoveOutcome::Gone) | (GcAction::Remove, MoveOutcome::Written) => return,
         (GcAction::IntoTrash, MoveOutcome::Moved) => {
@@ -314,51 +328,5 @@ fn count(counts: &mut BTreeMap<String, TopicCounts>, planned: &PlannedStep, move
     *objects = objects.saturating_add(1);
     if let Some(bytes) = bytes {
         *bytes = bytes.saturating_add(planned.listed.bytes);
-    }
-}
-
-/// Executes the steps. Returns the failures, each with its object key.
-async fn apply(
-    context: &ClaimContext<'_>,
-    steps: Vec<PlannedStep>,
-    counts: &mut BTreeMap<String, TopicCounts>,
-    progress: &mut ProgressLine,
-) -> Vec<(String, Failure)> {
-    let all = steps.len() as u64;
-    let mut steps = steps.into_iter();
-    let mut moving = FuturesUnordered::new();
-    let mut failures = Vec::new();
-    let mut done = 0u64;
-    loop {
-        while moving.len() < CONCURRENT_MOVES && (failures.len() as u64) < MAX_FAILURES {
-            let Some(planned) = steps.next() else { break };
-            moving.push(async move {
-                let moved = execute_step(context, &planned).await;
-                (planned, moved)
-            });
-        }
-        let Some((planned, moved)) = moving.next().await else {
-            return failures;
-        };
-        match moved {
-            Ok(moved) => count(counts, &planned, moved),
-            Err(failure) => failures.push((planned.listed.key, failure)),
-        }
-        done = done.saturating_add(1);
-        progress.update(|| format!("{} of {} moved", grouped(done), counted(all, "object")));
-    }
-}
-
-async fn execute_step(
-    context: &ClaimContext<'_>,
-    planned: &PlannedStep,
-) -> Result<MoveOutcome, Failure> {
-    let PlannedStep {
-        object_key, listed, ..
-    } = planned;
-    match planned.step {
-        GcAction::IntoTrash => context.store.put_into_trash(object_key, listed).await,
-        GcAction::Restore => context.store.restore(object_key).await,
-        GcAction::Remove => context.store.remove_from_trash(object_key, listed).await,
     }
 }

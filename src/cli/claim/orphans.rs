@@ -11,10 +11,11 @@ use clap::Args;
 use serde_json::{Value, json};
 use sizegate_protocol::text::{counted, grouped, rfc3339, row, table};
 use sizegate_store::ObjectInfo;
+use sizegate_ticket::StoreKind;
 
 use super::doubt::describe;
 use super::progress::ProgressLine;
-use super::references::{References, TopicNames};
+use super::references::{References, TopicNames, row_name};
 use super::sources::{Extent, Selection};
 use super::{ClaimContext, CommandOutput, Common, exit_code, with_context};
 
@@ -31,12 +32,13 @@ Examples:
   sizegate claim orphans scans --also scans-mirrored -c sizegate.yaml
 
 An object becomes an orphan when a Produce request fails after the upload, or when Kafka deletes the record that \
-holds its ticket. Objects older than claim_check.retention are counted separately, because the store's lifecycle \
-rules should delete them. Objects newer than claim_check.grace and objects in the trash are not reported. Use `claim \
-gc` to remove orphans.
+holds its ticket. Objects in claim_check.store that are older than claim_check.retention are counted \
+separately, because the store's lifecycle rules should delete them. Objects newer than claim_check.grace and objects \
+in the trash are not reported. Use `claim gc` to remove orphans.
 
-Tickets are read from every topic that has objects, its fallback, retry and dead-letter topics, and the topics given \
-with --also. If one of them cannot be read, no orphans are reported.
+Tickets are read from every topic that has objects, the topics that trust its tickets, their fallback, retry and \
+dead-letter topics, the topics given with --also, and the clusters in claim_check.mirrors. If one of them cannot be \
+read, no orphans are reported.
 
 Exit codes:
   0   No orphans were found
@@ -47,7 +49,7 @@ pub struct OrphansArgs {
     /// Topics whose objects to check; defaults to all topics that have objects
     #[arg(value_name = "TOPIC")]
     pub topics: Vec<String>,
-    /// Additional topic that holds tickets, such as a mirror or a copy
+    /// Additional topic that holds tickets, such as a copy in this cluster
     #[arg(long, value_name = "TOPIC")]
     pub also: Vec<String>,
     /// The shared arguments.
@@ -55,7 +57,7 @@ pub struct OrphansArgs {
     pub common: Common,
 }
 
-/// The object counts of one topic.
+/// The object counts of one topic in one store.
 #[derive(Debug, Default)]
 struct TopicCounts {
     objects: u64,
@@ -77,7 +79,8 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
             also: &args.also,
             extent: Extent::Stored,
         };
-        let read = References::read(selection, context, cluster, commands, &mut progress).await?;
+        let scope = (selection, context.claim.mirrors.as_slice());
+        let read = References::read(scope, context, cluster, commands, &mut progress).await?;
         let known = read.known.iter().map(|topic| &**topic);
         let requested = args.topics.iter().map(String::as_str);
         let mut counted = OrphanCounter {
@@ -88,7 +91,7 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
             counts: BTreeMap::new(),
             progress: &mut progress,
         };
-        let count = |object| counted.count(&object);
+        let count = |store, object| counted.count(store, &object);
         let doubts = read.list(&args.topics, context, count).await?;
         if !doubts.is_empty() {
             return Err(format!(
@@ -107,12 +110,12 @@ struct OrphanCounter<'a> {
     names: TopicNames,
     read: &'a References,
     started: SystemTime,
-    counts: BTreeMap<String, TopicCounts>,
+    counts: BTreeMap<(String, StoreKind), TopicCounts>,
     progress: &'a mut ProgressLine,
 }
 
 impl OrphanCounter<'_> {
-    fn count(&mut self, object: &ObjectInfo) {
+    fn count(&mut self, store: StoreKind, object: &ObjectInfo) {
         let own = self.read.namespace.own_key(&object.key);
         if own.is_some_and(|own| own.is_trash) {
             return;
@@ -122,13 +125,13 @@ impl OrphanCounter<'_> {
             .started
             .duration_since(object.written)
             .unwrap_or_default();
-        let counts = self.counts.entry(topic).or_default();
+        let counts = self.counts.entry((topic, store)).or_default();
         counts.objects = counts.objects.saturating_add(1);
         if self.read.tickets.contains(&object.key) {
             counts.referenced = counts.referenced.saturating_add(1);
         } else if age <= self.context.claim.grace {
             counts.young = counts.young.saturating_add(1);
-        } else if age > self.context.claim.retention {
+        } else if store == StoreKind::Age && age > self.context.claim.retention {
             counts.past_retention = counts.past_retention.saturating_add(1);
         } else {
             counts.orphans = counts.orphans.saturating_add(1);
@@ -148,7 +151,10 @@ impl OrphanCounter<'_> {
     }
 }
 
-fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> CommandOutput {
+fn outcome(
+    counts: &BTreeMap<(String, StoreKind), TopicCounts>,
+    read: &References,
+) -> CommandOutput {
     let unreadable = read.tickets.unreadable_batches;
     let mut rows = vec![row([
         "TOPIC",
@@ -161,7 +167,8 @@ fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> Command
         "OLDEST",
     ])];
     let mut examples = String::new();
-    for (topic, counts) in counts {
+    for (place, counts) in counts {
+        let topic = &row_name(place);
         rows.push(row([
             topic,
             &grouped(counts.objects),
@@ -179,12 +186,7 @@ fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> Command
             examples.push_str(&format!("and {} more for {topic}\n", grouped(more)));
         }
     }
-    let read: Vec<&str> = read.topics.iter().map(String::as_str).collect();
-    let mut text = format!(
-        "Tickets were read from: {}.\n\n{}",
-        read.join(" "),
-        table(&rows)
-    );
+    let mut text = format!("{}\n{}", read.describe(), table(&rows));
     if !examples.is_empty() {
         text.push_str(&format!("\n{examples}"));
     }
@@ -194,9 +196,10 @@ fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> Command
             counted(unreadable, "batch")
         ));
     }
-    let topics = counts.iter().map(|(topic, counts)| {
+    let topics = counts.iter().map(|((topic, store), counts)| {
         json!({
             "topic": topic,
+            "store": store.label(),
             "objects": counts.objects,
             "with_ticket": counts.referenced,
             "young": counts.young,
@@ -211,7 +214,8 @@ fn outcome(counts: &BTreeMap<String, TopicCounts>, read: &References) -> Command
         text,
         json: json!({
             "topics": topics.collect::<Vec<Value>>(),
-            "tickets_read_from": read,
+            "tickets_read_from": read.topics,
+            "mirrors": read.mirrors_json(),
             "unreadable_batches": unreadable,
         }),
         exit: exit_code(

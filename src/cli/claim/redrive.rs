@@ -5,6 +5,7 @@
 //! * A record is redriven only after its object has been read and verified against its ticket.
 //! * It gets a new timestamp, so it is retained as long as any other new record.
 //! * It has a header with its original position, so it is never redriven twice.
+//! * An erased record is never redriven, even if its object exists again.
 
 use std::collections::HashSet;
 use std::process::ExitCode;
@@ -17,13 +18,16 @@ use sizegate_policy::findings::Commands;
 use sizegate_protocol::batch::Headers;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{counted, grouped, row, table};
-use sizegate_ticket::{FailureClass, ObjectKey, OpenBatch, OpenBatchError, Ticket};
+use sizegate_store::Failure;
+use sizegate_ticket::{FailureClass, OpenBatch, OpenBatchError, StoreKind, VerifiedTicket};
 use tokio_util::sync::CancellationToken;
 
 use super::fallback::{self, FallbackRecord, describe, record_json};
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
-use super::{ClaimContext, CommandOutput, Common, exit_code, read_error, with_context};
+use super::{
+    ClaimContext, CommandOutput, Common, exit_code, read_error, store_error, with_context,
+};
 
 /// The header that holds a redriven record's original topic, partition and offset.
 const ORIGIN_HEADER: &str = "x-claim-redriven-from";
@@ -39,7 +43,7 @@ Examples:
 
 Without --apply, this is a dry run. Each record is appended to its original partition with its key, its headers and \
 a new timestamp. Consumer groups that already received the original value receive it again. The command reads the \
-main topic to skip records that were already redriven.
+main topic to skip records that were already redriven. Erased records are never redriven.
 
 Exit codes:
   0   Nothing is left to do
@@ -65,6 +69,8 @@ enum RedriveOutcome {
     Ready,
     /// This run redrove the record.
     Redriven,
+    /// The record's value was erased.
+    Erased,
     /// The record cannot be redriven, for this reason.
     Impossible(String),
 }
@@ -75,6 +81,7 @@ impl RedriveOutcome {
             Self::AlreadyRedriven => "back_before",
             Self::Ready => "ready",
             Self::Redriven => "back",
+            Self::Erased => "erased",
             Self::Impossible(_) => "not",
         }
     }
@@ -101,7 +108,7 @@ async fn redrive(
 ) -> Result<CommandOutput, String> {
     let mut progress = ProgressLine::new();
     let topic = &args.topic;
-    let (mut all, _) = fallback::read(topic, context, cluster, commands, &mut progress).await?;
+    let mut all = fallback::read(topic, context, cluster, commands, &mut progress).await?;
     // Restore the original order: records with missing objects reach the fallback topic later than those with corrupt
     // ones.
     all.sort_by(|a, b| a.original.cmp(&b.original));
@@ -117,6 +124,7 @@ async fn redrive(
         let is_before = before.contains(&position) || !seen.insert(position);
         let (_, partition, _) = entry.original;
         let status = match is_before {
+            _ if entry.is_erased() => RedriveOutcome::Erased,
             true => RedriveOutcome::AlreadyRedriven,
             false if !partitions.contains(&partition) => RedriveOutcome::Impossible(format!(
                 "partition {partition} of topic {topic} no longer exists"
@@ -195,22 +203,28 @@ async fn redrive_record(
     entry: &FallbackRecord,
     producer: &Producer,
 ) -> Result<RedriveOutcome, String> {
-    let Some((ticket, object_key)) = &entry.ticket else {
+    let Some(verified) = &entry.ticket else {
         return Ok(RedriveOutcome::Impossible(
             "its ticket could not be verified".to_owned(),
         ));
     };
-    match context.store.value(ticket, object_key).await {
+    let failed = store_error(verified.location.store);
+    if context.is_erased(verified).await.map_err(&failed)? {
+        return Ok(RedriveOutcome::Erased);
+    }
+    match context.value(verified).await {
         Ok(_) => {}
         Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
             return Ok(RedriveOutcome::Impossible(failure.to_string()));
         }
-        Err(failure) => return Err(format!("object store error: {failure}")),
+        Err(failure) => return Err(failed(failure)),
     }
     if !args.apply {
         return Ok(RedriveOutcome::Ready);
     }
-    renew(context, ticket, object_key).await?;
+    if !renew(context, verified).await.map_err(&failed)? {
+        return Ok(RedriveOutcome::Erased);
+    }
     let mut headers = entry.headers.clone();
     headers.push((ORIGIN_HEADER.to_owned(), Some(Bytes::from(origin(entry)))));
     let (_, partition, _) = entry.original;
@@ -229,25 +243,23 @@ async fn redrive_record(
     Ok(RedriveOutcome::Redriven)
 }
 
-/// Renews the object, which must outlive the redriven record.
-async fn renew(
-    context: &ClaimContext<'_>,
-    ticket: &Ticket,
-    object_key: &ObjectKey,
-) -> Result<(), String> {
-    let describe_error = |failure| format!("object store error: {failure}");
+/// Renews an object that expires, because it must outlive the redriven record. Returns `false` if the value was erased
+/// meanwhile.
+async fn renew(context: &ClaimContext<'_>, verified: &VerifiedTicket) -> Result<bool, Failure> {
+    let VerifiedTicket { ticket, location } = verified;
+    if location.store == StoreKind::Reference {
+        return Ok(true);
+    }
+    let (store, key) = (context.store_of(verified)?, &location.key);
     let bytes = ticket.object_bytes.unwrap_or(ticket.size);
-    let object = context
-        .store
-        .object(object_key, bytes)
-        .await
-        .map_err(describe_error)?;
-    context
-        .store
-        .put(object_key, &object, context.claim.renew_after())
-        .await
-        .map_err(describe_error)?;
-    Ok(())
+    let object = store.object(key, bytes).await?;
+    store.put(key, &object, context.claim.renew_after()).await?;
+    if !context.is_erased(verified).await? {
+        return Ok(true);
+    }
+    // The write may have undone a concurrent erasure.
+    store.erase(key, ticket.at_ms).await?;
+    Ok(false)
 }
 
 fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) -> CommandOutput {
@@ -263,6 +275,7 @@ fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) ->
         count("back"),
         count("not"),
     );
+    let erased = count("erased");
     let rows = [
         row([
             "RECORDS",
@@ -287,6 +300,10 @@ fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) ->
                 describe(entry)
             ));
         }
+    }
+    if erased > 0 {
+        let records = counted(erased, "record");
+        text.push_str(&format!("Skipped {records} with an erased value.\n"));
     }
     if ready > 0 {
         text.push_str(&format!(
@@ -313,6 +330,7 @@ fn outcome(args: &RedriveArgs, statuses: &[(FallbackRecord, RedriveOutcome)]) ->
             "ready": ready,
             "back": back,
             "not": not,
+            "erased": erased,
             "records": records.collect::<Vec<Value>>(),
         }),
         exit: exit_code(not > 0 || ready > 0, false),

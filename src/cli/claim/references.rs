@@ -1,50 +1,57 @@
-//! Collects the objects that tickets reference, for `orphans` and `gc`.
+//! Collects the objects that tickets reference, in this cluster and its mirrors, for `orphans` and `gc`.
 //!
-//! Invariant: any value that contains an object's key protects that object, whatever store address precedes the key,
-//! whoever signed it and whether or not its transaction was committed. Only the digests of keys are held.
+//! Invariants:
+//! * Any value that contains an object's key protects that object in both stores, whatever store address precedes the
+//!   key, whoever signed it and whether or not its transaction was committed. Only the digests of keys are held.
+//! * Mirrors are listed and read after this cluster. A ticket that a lagging mirror has yet to copy is still in this
+//!   cluster, and one that was copied and then deleted here is already there. In the opposite order, both reads could
+//!   miss it. A ticket that is in transit during both reads is found by the next run, while its object is in the trash.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use memchr::memmem::Finder;
-use sizegate_cluster::{Cluster, ReadError, TopicSelection};
+use sizegate_cluster::{Cluster, TopicSelection};
+use sizegate_config::Mirror;
 use sizegate_policy::findings::{Commands, Comparison};
-use sizegate_protocol::batch::RecordParts;
-use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::text::{counted, grouped};
 use sizegate_store::ObjectInfo;
-use sizegate_ticket::{Digest, Namespace, OpenBatch, OpenBatchError, Ticket, prefix_of};
+use sizegate_ticket::{Digest, Namespace, RejectionCause, StoreKind, prefix_of};
 
 use super::doubt::Doubt;
+use super::holders::{ClusterView, Issuers};
+use super::mirrors::OpenMirror;
 use super::progress::ProgressLine;
 use super::sources::{Selection, Sources};
-use super::tickets::{MAX_DECODED_BATCH_BYTES, mark_of};
-use super::{ClaimContext, cluster_namespace, read_error};
+use super::topic_scan::{ScannedRecord, scan_topic};
+use super::{ClaimContext, cluster_namespace, read_error, store_error};
 
-/// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a date and a digest.
-const MAX_KEY_BYTES: usize = 1024;
-
-/// The references read from a cluster, before its objects are listed.
+/// The references read from a cluster and its mirrors, before its objects are listed.
 pub(super) struct References {
-    /// The topics whose tickets were read.
+    /// The topics of this cluster whose tickets were read.
     pub topics: BTreeSet<String>,
+    /// The topics of mirrors whose tickets were read, by cluster id.
+    pub mirror_topics: BTreeMap<String, BTreeSet<String>>,
     /// The topics that the cluster lists.
     pub known: Vec<Arc<str>>,
-    /// The cluster's namespace in the store.
+    /// The cluster's keys, which are the same in both stores.
     pub namespace: Namespace,
     /// The referenced object keys.
     pub tickets: ReferencedKeys,
-    /// The prefixes of the topics for whose objects every possible holder was read.
+    /// The topics for whose objects every possible holder was read.
+    owners: BTreeSet<String>,
+    /// The prefixes of `owners`.
     covered: BTreeSet<String>,
     /// Offloaded topics that show large values and no ticket, by prefix.
     without_tickets: BTreeMap<String, String>,
+    /// Whether a valid ticket names the reference store.
+    uses_reference_store: bool,
     doubts: Vec<Doubt>,
 }
 
 impl References {
-    /// Reads the tickets of every topic that may hold some.
+    /// Reads the tickets of every topic that may hold some, in this cluster and in `mirrors`.
     pub(super) async fn read(
-        selection: Selection<'_>,
+        (selection, mirrors): (Selection<'_>, &[Mirror]),
         context: &ClaimContext<'_>,
         cluster: &Cluster,
         commands: &Commands,
@@ -54,45 +61,125 @@ impl References {
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
         let namespace = cluster_namespace(&context.claim.store.to_string(), cluster).await?;
-        let sources = Sources::find(selection, &comparison, &namespace, context, cluster).await?;
-        let mut read = Self {
-            topics: BTreeSet::new(),
-            known: facts
-                .topics
-                .iter()
-                .map(|topic| Arc::clone(&topic.name))
-                .collect(),
-            covered: sources
-                .owners
-                .union(&sources.deleted)
-                .map(|topic| namespace.prefix(topic))
-                .collect(),
-            namespace,
-            tickets: ReferencedKeys::default(),
-            without_tickets: BTreeMap::new(),
-            doubts: sources.doubts,
-        };
-        if read.covered.is_empty() && read.doubts.is_empty() {
+        let id = namespace.cluster().to_owned();
+        let view = context.view(&id, cluster, &comparison);
+        let sources = Sources::find(selection, &view, &namespace, context).await?;
+        let owners: BTreeSet<String> = sources.owners.union(&sources.deleted).cloned().collect();
+        if owners.is_empty() && sources.doubts.is_empty() {
             return Err(
                 "no topic to read tickets from; pass a topic as an argument, or configure an offload rule"
                     .to_owned(),
             );
         }
+        let mut read = Self {
+            topics: BTreeSet::new(),
+            mirror_topics: BTreeMap::new(),
+            known: facts
+                .topics
+                .iter()
+                .map(|topic| Arc::clone(&topic.name))
+                .collect(),
+            covered: owners.iter().map(|topic| namespace.prefix(topic)).collect(),
+            owners,
+            namespace,
+            tickets: ReferencedKeys::default(),
+            without_tickets: BTreeMap::new(),
+            uses_reference_store: false,
+            doubts: sources.doubts,
+        };
         for topic in sources.read {
-            let mut scan = TopicScan::new(&topic, &read.namespace, context);
-            let scanned = scan.read(cluster, &mut read.tickets, progress).await;
-            scanned.map_err(|error| read_error(&error, commands))?;
-            let offload = comparison.policy.may_offload(&topic);
-            if !scan.has_references
-                && offload.is_some_and(|offload| scan.largest_value_bytes > offload.above_bytes)
-            {
-                read.without_tickets
-                    .insert(read.namespace.prefix(&topic), topic.clone());
+            read.read_own(topic, context, &view, progress).await?;
+        }
+        for mirror in mirrors {
+            if let Err(why) = read.read_mirror(mirror, progress).await {
+                read.doubts.push(Doubt::in_mirror(&mirror.cluster_id, why));
             }
-            read.doubts.extend(scan.foreign_store);
-            read.topics.insert(topic);
         }
         Ok(read)
+    }
+
+    async fn read_own(
+        &mut self,
+        topic: String,
+        context: &ClaimContext<'_>,
+        view: &ClusterView<'_>,
+        progress: &mut ProgressLine,
+    ) -> Result<(), String> {
+        let (id, comparison) = (view.id, view.comparison);
+        let root = Finder::new(&self.namespace.root()).into_owned();
+        let (mut has_references, mut largest_value_bytes) = (false, 0);
+        let mut unknown_store = None;
+        let scanned = scan_topic((view.cluster, id), &topic, progress, |record| {
+            let has_keys = self.tickets.add(record, &root);
+            has_references |= has_keys;
+            largest_value_bytes = largest_value_bytes.max(record.value.len() as u64);
+            if !has_keys || record.ticket.is_none() {
+                return;
+            }
+            // Forged tickets do not count here, or any producer could stop `gc`.
+            match context.verify(id, &topic, record.batch, record.parts) {
+                Some(Ok(verified)) => {
+                    self.uses_reference_store |= verified.location.store == StoreKind::Reference;
+                }
+                Some(Err(rejection)) => {
+                    if let RejectionCause::UnknownStore(address) = rejection.cause {
+                        unknown_store.get_or_insert(address);
+                    }
+                }
+                None => {}
+            }
+        });
+        let unreadable = scanned.await;
+        let unreadable = unreadable.map_err(|error| read_error(&error, comparison.commands()))?;
+        self.tickets.add_unreadable(unreadable);
+        let offload = comparison.policy.may_offload(&topic);
+        if !has_references
+            && offload.is_some_and(|offload| largest_value_bytes > offload.above_bytes)
+        {
+            self.without_tickets
+                .insert(self.namespace.prefix(&topic), topic.clone());
+        }
+        self.doubts
+            .extend(unknown_store.map(|theirs| Doubt::ForeignStore {
+                topic: topic.clone(),
+                theirs,
+                ours: context.claim.store.to_string(),
+            }));
+        self.topics.insert(topic);
+        Ok(())
+    }
+
+    async fn read_mirror(
+        &mut self,
+        mirror: &Mirror,
+        progress: &mut ProgressLine,
+    ) -> Result<(), String> {
+        let own_id = self.namespace.cluster();
+        let mirror = OpenMirror::connect(mirror, own_id).await;
+        let mirror = mirror.map_err(|error| error.to_string())?;
+        let comparison = mirror.comparison()?;
+        let view = mirror.view(&comparison);
+        // A mirror may also have copied the fallback, retry and dead-letter topics.
+        let copied = self.owners.union(&self.topics).cloned().collect();
+        let issuers = Issuers {
+            cluster_id: own_id,
+            topics: &copied,
+        };
+        let holders = view.holders(issuers, &[]).await?;
+        let in_mirror = |doubt: &Doubt| Doubt::in_mirror(&mirror.id, doubt);
+        self.doubts.extend(holders.doubts.iter().map(in_mirror));
+        let root = Finder::new(&self.namespace.root()).into_owned();
+        for topic in &holders.read {
+            let scanned = scan_topic((&mirror.cluster, &mirror.id), topic, progress, |record| {
+                self.tickets.add(record, &root);
+            });
+            let unreadable = scanned.await;
+            let unreadable = unreadable.map_err(|error| read_error(&error, &mirror.commands))?;
+            self.tickets.add_unreadable(unreadable);
+        }
+        let topics = self.mirror_topics.entry(mirror.id.clone()).or_default();
+        topics.extend(holders.read.iter().cloned());
+        Ok(())
     }
 
     /// Returns whether every topic that may reference the object with this key was read.
@@ -100,15 +187,14 @@ impl References {
         self.covered.contains(prefix_of(key))
     }
 
-    /// Lists the objects of these topics, or of all topics if none is given, leaving out markers and trial objects.
-    /// Returns every reason why an object without a known ticket may still be needed.
+    /// Lists this cluster's objects of these topics, or of all topics if none is given, leaving out markers and trial
+    /// objects. Returns every reason why an object without a known ticket may still be needed.
     pub(super) async fn list(
         &self,
         topics: &[String],
         context: &ClaimContext<'_>,
-        mut note: impl FnMut(ObjectInfo),
+        mut note: impl FnMut(StoreKind, ObjectInfo),
     ) -> Result<Vec<Doubt>, String> {
-        let store_error = |failure| format!("object store error: {failure}");
         let prefixes: BTreeSet<String> = match topics {
             [] => BTreeSet::from([self.namespace.root()]),
             topics => topics
@@ -118,35 +204,67 @@ impl References {
         };
         let mut doubts = self.doubts.clone();
         let mut without_tickets = self.without_tickets.clone();
-        let mut is_empty = true;
-        for prefix in prefixes {
-            let listed = context.store.list(&prefix, |object| {
-                if Namespace::is_trial(&object.key) {
-                    return;
+        let mut used = BTreeSet::new();
+        for (kind, store) in context.stores.iter() {
+            for prefix in &prefixes {
+                let listed = store.list(prefix, |object| {
+                    if Namespace::is_trial(&object.key) {
+                        return;
+                    }
+                    used.insert(kind);
+                    if !Namespace::is_marker(&object.key) {
+                        doubts.extend(
+                            without_tickets
+                                .remove(prefix_of(&object.key))
+                                .map(Doubt::NoTickets),
+                        );
+                        note(kind, object);
+                    }
+                });
+                listed.await.map_err(store_error(kind))?;
+            }
+            if !used.contains(&kind) && !topics.is_empty() {
+                let others = store.ticket_topics(&self.namespace).await;
+                if !others.map_err(store_error(kind))?.is_empty() {
+                    used.insert(kind);
                 }
-                is_empty = false;
-                if !Namespace::is_marker(&object.key) {
-                    doubts.extend(
-                        without_tickets
-                            .remove(prefix_of(&object.key))
-                            .map(Doubt::NoTickets),
-                    );
-                    note(object);
-                }
-            });
-            listed.await.map_err(store_error)?;
+            }
         }
-        if is_empty && !topics.is_empty() {
-            let others = context.store.ticket_topics(&self.namespace).await;
-            is_empty = others.map_err(store_error)?.is_empty();
-        }
-        if is_empty {
-            doubts.push(Doubt::EmptyStore {
-                store: context.claim.store.to_string(),
-                cluster: self.namespace.cluster().to_owned(),
-            });
-        }
+        // One of two stores may be unused.
+        let empty = if self.uses_reference_store && !used.contains(&StoreKind::Reference) {
+            Some(StoreKind::Reference)
+        } else {
+            used.is_empty().then_some(StoreKind::Age)
+        };
+        doubts.extend(empty.map(|kind| Doubt::EmptyStore {
+            key: kind.config_key(),
+            store: context.address(kind).to_owned(),
+            cluster: self.namespace.cluster().to_owned(),
+        }));
         Ok(doubts)
+    }
+
+    /// Names the topics that were read, in one line for each cluster.
+    pub(super) fn describe(&self) -> String {
+        let names = |topics: &BTreeSet<String>| match topics.is_empty() {
+            true => "no topic".to_owned(),
+            false => Vec::from_iter(topics.iter().map(String::as_str)).join(" "),
+        };
+        let mirrors = self.mirror_topics.iter();
+        let mirrors = mirrors.map(|(id, topics)| format!("In mirror {id}: {}.\n", names(topics)));
+        format!(
+            "Tickets were read from: {}.\n{}",
+            names(&self.topics),
+            mirrors.collect::<String>()
+        )
+    }
+
+    /// Lists the topics that were read in each mirror.
+    pub(super) fn mirrors_json(&self) -> serde_json::Value {
+        let mirrors = self.mirror_topics.iter();
+        mirrors
+            .map(|(id, topics)| serde_json::json!({"cluster_id": id, "tickets_read_from": topics}))
+            .collect()
     }
 }
 
@@ -179,6 +297,14 @@ impl TopicNames {
     }
 }
 
+/// Returns the name of a table row, which counts one topic's objects in one store.
+pub(super) fn row_name((topic, store): &(String, StoreKind)) -> String {
+    match store {
+        StoreKind::Age => topic.clone(),
+        StoreKind::Reference => format!("{topic} (reference store)"),
+    }
+}
+
 /// The first half of a key's digest, which is enough to tell keys apart. Nothing else of a ticket is kept.
 type KeyHash = [u8; 16];
 
@@ -204,135 +330,18 @@ impl ReferencedKeys {
     pub(super) fn contains(&self, key: &str) -> bool {
         self.hashes.contains(&hash(key.as_bytes()))
     }
-}
 
-/// The search of one topic for object keys.
-struct TopicScan<'a> {
-    topic: &'a str,
-    namespace: &'a Namespace,
-    context: &'a ClaimContext<'a>,
-    /// Finds the start of every key of this cluster.
-    root: Finder<'static>,
-    has_references: bool,
-    largest_value_bytes: u64,
-    foreign_store: Option<Doubt>,
-}
-
-impl<'a> TopicScan<'a> {
-    fn new(topic: &'a str, namespace: &'a Namespace, context: &'a ClaimContext<'a>) -> Self {
-        Self {
-            topic,
-            namespace,
-            context,
-            root: Finder::new(&namespace.root()).into_owned(),
-            has_references: false,
-            largest_value_bytes: 0,
-            foreign_store: None,
+    /// Adds the keys in a record's value, and returns whether it has any.
+    fn add(&mut self, record: &ScannedRecord<'_>, root: &Finder<'_>) -> bool {
+        let mut has_keys = false;
+        for key in record.keys(root) {
+            has_keys = true;
+            self.hashes.insert(hash(key));
         }
+        has_keys
     }
 
-    /// Reads each partition up to the end offset that it has when its scan starts.
-    async fn read(
-        &mut self,
-        cluster: &Cluster,
-        tickets: &mut ReferencedKeys,
-        progress: &mut ProgressLine,
-    ) -> Result<(), ReadError> {
-        let topic = self.topic;
-        let mut reader = cluster.reader(topic).await?;
-        if reader.partitions().is_empty() {
-            return Err(ReadError::Stuck {
-                place: topic.to_owned(),
-                why: "the broker lists no partitions for the topic".to_owned(),
-            });
-        }
-        let mut decoders = Decoders::new();
-        for partition in reader.partitions() {
-            let (from, end) = reader.start_and_end(partition).await?;
-            let mut batches = reader.batches(partition, from, end);
-            while let Some(batch) = batches.next().await? {
-                match OpenBatch::open(&batch.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
-                    Ok(open) => open
-                        .parts()
-                        .for_each(|(_, parts)| self.note(&open, &parts, tickets)),
-                    Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
-                    Err(_) => {
-                        tickets.unreadable_batches = tickets.unreadable_batches.saturating_add(1)
-                    }
-                }
-                let (at, count) = (batch.last_offset, tickets.hashes.len());
-                progress.update(|| {
-                    format!(
-                        "{topic}-{partition}: offset {} of {}, {}",
-                        grouped(at.unsigned_abs()),
-                        grouped(end.unsigned_abs()),
-                        counted(count as u64, "ticket")
-                    )
-                });
-            }
-        }
-        Ok(())
+    fn add_unreadable(&mut self, batches: u64) {
+        self.unreadable_batches = self.unreadable_batches.saturating_add(batches);
     }
-
-    fn note(&mut self, batch: &OpenBatch, parts: &RecordParts, tickets: &mut ReferencedKeys) {
-        let Some(value) = parts
-            .value
-            .clone()
-            .and_then(|range| batch.records().get(range))
-        else {
-            return;
-        };
-        self.largest_value_bytes = self.largest_value_bytes.max(value.len() as u64);
-        // Searching the bytes also finds tickets of later versions and tickets inside a dead letter's envelope.
-        // Parsing also finds those that were written again with escaped slashes.
-        let ticket = Ticket::from_json(value).ok();
-        let text = ticket
-            .as_ref()
-            .map_or(value, |ticket| ticket.uri.as_bytes());
-        for key in keys_in(text, &self.root) {
-            self.has_references = true;
-            tickets.hashes.insert(hash(key));
-        }
-        if let Some(ticket) = ticket.filter(|_| self.foreign_store.is_none()) {
-            self.foreign_store = self.foreign_store(&ticket, mark_of(batch, parts));
-        }
-    }
-
-    /// Reports a genuine ticket with another store's address. Unsigned ones do not count, or any producer could stop `gc`.
-    fn foreign_store(&self, ticket: &Ticket, mark: Option<&[u8]>) -> Option<Doubt> {
-        let root = self.namespace.root();
-        if self
-            .namespace
-            .key_of(&ticket.uri)
-            .is_some_and(|key| key.starts_with(&root))
-        {
-            return None;
-        }
-        let (theirs, _) = ticket
-            .uri
-            .rsplit_once(&format!("/{}", self.namespace.prefix(self.topic)))?;
-        let keys = &self.context.keys;
-        keys.verify(self.namespace.cluster(), self.topic, ticket, mark?)
-            .ok()?;
-        Some(Doubt::ForeignStore {
-            topic: self.topic.to_owned(),
-            theirs: theirs.to_owned(),
-            ours: self.context.claim.store.to_string(),
-        })
-    }
-}
-
-/// Returns every run of key characters that starts with the cluster's root.
-fn keys_in<'a>(text: &'a [u8], root: &'a Finder<'_>) -> impl Iterator<Item = &'a [u8]> {
-    let is_key_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-=/".contains(byte);
-    root.find_iter(text).filter_map(move |start| {
-        let rest = text.get(start..)?;
-        rest.get(
-            ..rest
-                .iter()
-                .take(MAX_KEY_BYTES)
-                .take_while(|byte| is_key_byte(byte))
-                .count(),
-        )
-    })
 }

@@ -9,7 +9,9 @@ use sizegate_policy::findings::claims::keys::SeenTicket;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::first_chars;
-use sizegate_ticket::{Keys, Namespace, OpenBatch, Ticket};
+use sizegate_ticket::{
+    Keys, Location, Namespace, OpenBatch, Rejection, RejectionCause, Ticket, Verifier,
+};
 
 use super::tickets::{key_id_of, mark_of};
 
@@ -32,6 +34,8 @@ const MAX_KEY_ID_CHARS: usize = 32;
 pub(super) struct Sample {
     pub seen: SeenTicket,
     pub ticket: Ticket,
+    /// The location of its object, or the reason why it is not valid; `None` without a claim check.
+    pub verdict: Option<Result<Location, Box<Rejection>>>,
 }
 
 /// The result of sampling.
@@ -47,7 +51,7 @@ pub(super) async fn sample(
     cluster: &Cluster,
     topics: &[String],
     namespace: &Namespace,
-    keys: Option<&Keys>,
+    keys: Option<(&Keys, &Verifier)>,
 ) -> Samples {
     let deadline = deadline_in(TIME_LIMIT);
     let reads = stream::iter(topics).map(|topic| async move {
@@ -83,7 +87,7 @@ pub(super) async fn sample(
 struct Sampler<'a> {
     topic: &'a str,
     namespace: &'a Namespace,
-    keys: Option<&'a Keys>,
+    keys: Option<(&'a Keys, &'a Verifier)>,
 }
 
 impl Sampler<'_> {
@@ -151,14 +155,29 @@ impl Sampler<'_> {
         Ok(last)
     }
 
-    /// Returns a record's ticket, if it was issued for this topic. Copies from other topics are never redeemed.
+    /// Returns a record's ticket, if it was issued for this topic or for a trusted origin. Other copies are never
+    /// redeemed.
     fn ticket(&self, batch: &OpenBatch, parts: &RecordParts, partition: i32) -> Option<Sample> {
         let mark = mark_of(batch, parts)?;
         let ticket = Ticket::from_json(batch.records().get(parts.value.clone()?)?).ok()?;
-        if !ticket.uri.contains(&self.namespace.prefix(self.topic)) {
-            return None;
-        }
         let cluster = self.namespace.cluster();
+        let verdict = self.keys.map(|(_, verifier)| {
+            let verified = verifier.verify_signed(cluster, self.topic, ticket.clone(), mark);
+            verified.map(|verified| verified.location)
+        });
+        let verified = if ticket.uri.contains(&self.namespace.prefix(self.topic)) {
+            self.keys
+                .map(|(keys, _)| keys.verify(cluster, self.topic, &ticket, mark))
+        } else {
+            Some(match verdict.as_ref()? {
+                Ok(_) => Ok(()),
+                Err(rejection) => match rejection.cause {
+                    RejectionCause::UnknownStore(_) => Ok(()),
+                    RejectionCause::Signature(_) => Err(rejection.why),
+                    RejectionCause::Invalid | RejectionCause::UntrustedOrigin(_) => return None,
+                },
+            })
+        };
         let seen = SeenTicket {
             topic: self.topic.to_owned(),
             partition,
@@ -166,10 +185,12 @@ impl Sampler<'_> {
             key_id: first_chars(key_id_of(mark)?, MAX_KEY_ID_CHARS)
                 .escape_default()
                 .to_string(),
-            verified: self
-                .keys
-                .map(|keys| keys.verify(cluster, self.topic, &ticket, mark)),
+            verified,
         };
-        Some(Sample { seen, ticket })
+        Some(Sample {
+            seen,
+            ticket,
+            verdict,
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! `sizegate claim inspect` and `sizegate claim redeem`: show one record by topic, partition and offset.
 
+use std::fmt;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,13 +15,14 @@ use sizegate_policy::findings::Commands;
 use sizegate_protocol::batch::{Headers, RecordParts};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{grouped, rfc3339, row, table};
-use sizegate_store::ObjectInfo;
+use sizegate_store::{Failure, ObjectInfo};
 use sizegate_ticket::{
-    FailureClass, Namespace, ObjectKey, OpenBatch, OpenBatchError, TICKET_HEADER, Ticket,
-    TicketVerifyError, tickets,
+    FailureClass, OpenBatch, OpenBatchError, Rejection, StoreKind, TICKET_HEADER, VerifiedTicket,
 };
 
-use super::{ClaimContext, CommandOutput, Common, read_error, with_context};
+use super::{
+    ClaimContext, CommandOutput, Common, cluster_id, read_error, store_error, with_context,
+};
 use crate::cli::check::Format;
 use crate::cli::{FINDINGS, FINE};
 
@@ -38,6 +40,16 @@ pub struct Record {
     pub offset: i64,
 }
 
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}-{} at offset {}",
+            self.topic, self.partition, self.offset
+        )
+    }
+}
+
 /// Arguments of `claim inspect`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -46,7 +58,7 @@ Example:
 
 Exit codes:
   0   The ticket is valid and its object exists
-  1   The record has no valid ticket, or its object is missing or corrupt
+  1   The record has no valid ticket, or its object is missing, corrupt or erased
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct InspectArgs {
@@ -70,7 +82,7 @@ ticket, its own value is written.
 
 Exit codes:
   0   The value was written
-  1   The value is null, or the ticket or its object is invalid or missing
+  1   The value is null or erased, or the ticket or its object is invalid or missing
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct RedeemArgs {
@@ -86,24 +98,24 @@ pub struct RedeemArgs {
 }
 
 /// A record read from a topic.
-struct StoredRecord {
+pub(super) struct StoredRecord {
+    pub cluster_id: String,
     batch: OpenBatch,
     parts: RecordParts,
     /// The result of verifying the ticket, or `None` if the record has no marker header.
-    ticket: Option<Result<(Ticket, ObjectKey), TicketVerifyError>>,
+    pub ticket: Option<Result<VerifiedTicket, Box<Rejection>>>,
 }
 
 pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let found = find(&args.record, context, cluster, commands).await?;
         let object = match &found.ticket {
-            Some(Ok((_, object_key))) => Some(
-                context
-                    .store
-                    .locate(object_key)
-                    .await
-                    .map_err(|failure| format!("object store error: {failure}"))?,
-            ),
+            Some(Ok(verified)) => match context.locate(verified).await {
+                Err(failure) if failure.class != FailureClass::Missing => {
+                    return Err(store_error(verified.location.store)(failure));
+                }
+                located => Some(located),
+            },
             _ => None,
         };
         Ok(inspected(&args.record, context, &found, object))
@@ -135,14 +147,14 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
                     "the record has a ticket header, but the ticket could not be verified: {why}"
                 )));
             }
-            Some(Ok((ticket, object_key))) => match context.store.value(ticket, object_key).await {
+            Some(Ok(verified)) => match context.value(verified).await {
                 Ok(value) => value,
                 Err(failure)
                     if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) =>
                 {
-                    return Ok(no_value(format!("{}: {failure}", ticket.uri)));
+                    return Ok(no_value(format!("{}: {failure}", context.uri_of(verified))));
                 }
-                Err(failure) => return Err(format!("object store error: {failure}")),
+                Err(failure) => return Err(store_error(verified.location.store)(failure)),
             },
         };
         write(args.out.as_deref(), &value)?;
@@ -170,7 +182,8 @@ fn write(out: Option<&Path>, value: &Bytes) -> Result<(), String> {
     std::fs::write(path, value).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-async fn find(
+/// Reads a record and verifies its ticket.
+pub(super) async fn find(
     wanted: &Record,
     context: &ClaimContext<'_>,
     cluster: &Cluster,
@@ -209,26 +222,14 @@ async fn find(
     let found = batch
         .parts()
         .find(|(_, parts)| batch.offset(parts) == Some(*offset));
-    let (record, parts) = found.ok_or_else(gone)?;
-    let namespace = context.namespace(&reader)?;
-    let ticket = ticket(&batch, record, topic, &namespace, context);
+    let (_, parts) = found.ok_or_else(gone)?;
+    let cluster_id = cluster_id(&reader)?;
     Ok(StoredRecord {
-        ticket,
+        ticket: context.verify(&cluster_id, topic, &batch, &parts),
+        cluster_id,
         parts,
         batch,
     })
-}
-
-fn ticket(
-    batch: &OpenBatch,
-    record: u32,
-    topic: &str,
-    namespace: &Namespace,
-    context: &ClaimContext<'_>,
-) -> Option<Result<(Ticket, ObjectKey), TicketVerifyError>> {
-    tickets(batch, topic, namespace, &context.keys)
-        .find(|found| found.record == record)
-        .map(|found| found.ticket)
 }
 
 /// Returns the value of a record's `x-claim-check` header.
@@ -248,7 +249,7 @@ fn inspected(
     wanted: &Record,
     context: &ClaimContext<'_>,
     found: &StoredRecord,
-    object: Option<Option<ObjectInfo>>,
+    object: Option<Result<ObjectInfo, Failure>>,
 ) -> CommandOutput {
     let length =
         |range: &Option<std::ops::Range<usize>>| range.as_ref().map(ExactSizeIterator::len);
@@ -259,13 +260,7 @@ fn inspected(
     let codec = found.batch.header().codec();
     let codec = codec.map_or_else(|| "unknown".to_owned(), |codec| codec.to_string());
     let mut rows = vec![
-        row([
-            "record",
-            &format!(
-                "{}-{} at offset {}",
-                wanted.topic, wanted.partition, wanted.offset
-            ),
-        ]),
+        row(["record", &wanted.to_string()]),
         row(["key", &bytes(key)]),
         row(["value", &bytes(value)]),
         row(["headers", &found.parts.headers_count.to_string()]),
@@ -283,6 +278,7 @@ fn inspected(
         "ticket": Value::Null,
         "refuted": Value::Null,
         "object": Value::Null,
+        "location": Value::Null,
     });
     let mut put = |name: &str, value: Value| {
         if let Value::Object(fields) = &mut json {
@@ -290,25 +286,41 @@ fn inspected(
         }
     };
     let exit = match (&found.ticket, object) {
-        (None, _) => {
-            rows.push(row(["ticket", "none: the value is stored inline"]));
-            FINDINGS
-        }
-        (Some(Err(why)), _) => {
-            rows.push(row(["ticket", &format!("invalid: {why}")]));
-            put("refuted", json!(why.label()));
-            FINDINGS
-        }
-        (Some(Ok((ticket, _))), object) => {
-            rows.extend(ticket_rows(ticket, key_id));
+        (Some(Ok(verified)), Some(object)) => {
+            let VerifiedTicket { ticket, location } = verified;
+            rows.extend(ticket_rows(verified, key_id));
+            let (origin, uri) = (&location.origin, context.uri_of(verified));
+            if origin.cluster != found.cluster_id || origin.topic != wanted.topic {
+                rows.push(row(["issued for", &origin.to_string()]));
+            }
+            if uri != ticket.uri {
+                rows.push(row(["moved to", &uri]));
+            }
             put(
                 "ticket",
                 serde_json::from_slice(&ticket.to_json()).unwrap_or_default(),
             );
-            let (verdict, about, exit) = describe_object(ticket, object.flatten(), context);
+            put(
+                "location",
+                json!({
+                    "uri": uri,
+                    "store": location.store.label(),
+                    "origin": {"cluster_id": origin.cluster, "topic": origin.topic},
+                }),
+            );
+            let (verdict, about, exit) = describe_object(verified, object, context);
             rows.push(row(["object", &verdict]));
             put("object", about);
             exit
+        }
+        (Some(Err(rejection)), _) => {
+            rows.push(row(["ticket", &format!("invalid: {rejection}")]));
+            put("refuted", json!(rejection.why.label()));
+            FINDINGS
+        }
+        _ => {
+            rows.push(row(["ticket", "none: the value is stored inline"]));
+            FINDINGS
         }
     };
     CommandOutput {
@@ -318,7 +330,8 @@ fn inspected(
     }
 }
 
-fn ticket_rows(ticket: &Ticket, key_id: Option<&str>) -> Vec<Vec<String>> {
+fn ticket_rows(verified: &VerifiedTicket, key_id: Option<&str>) -> Vec<Vec<String>> {
+    let ticket = &verified.ticket;
     let at = ticket.at_ms.map(Duration::from_millis);
     let at = at.and_then(|at| SystemTime::UNIX_EPOCH.checked_add(at));
     vec![
@@ -337,16 +350,22 @@ fn ticket_rows(ticket: &Ticket, key_id: Option<&str>) -> Vec<Vec<String>> {
 }
 
 fn describe_object(
-    ticket: &Ticket,
-    object: Option<ObjectInfo>,
+    VerifiedTicket { ticket, location }: &VerifiedTicket,
+    object: Result<ObjectInfo, Failure>,
     context: &ClaimContext<'_>,
 ) -> (String, Value, u8) {
-    let Some(object) = object else {
-        return ("missing".to_owned(), json!({"there": false}), FINDINGS);
+    let object = match object {
+        Ok(object) => object,
+        Err(failure) => {
+            let about = json!({"there": false, "erased": failure.is_erased()});
+            return (failure.label().to_owned(), about, FINDINGS);
+        }
     };
     let expected = ticket.object_bytes.unwrap_or(ticket.size);
+    let expires = location.store == StoreKind::Age;
     let left = (object.written.checked_add(context.claim.retention))
-        .and_then(|until| until.duration_since(SystemTime::now()).ok());
+        .and_then(|until| until.duration_since(SystemTime::now()).ok())
+        .filter(|_| expires);
     let about = json!({
         "there": true,
         "bytes": object.bytes,
@@ -362,7 +381,10 @@ fn describe_object(
         return (text, about, FINDINGS);
     }
     let left = left.map_or_else(
-        || "older than claim_check.retention".to_owned(),
+        || match expires {
+            true => "older than claim_check.retention".to_owned(),
+            false => "retained while a ticket references it".to_owned(),
+        },
         |left| {
             format!(
                 "retained for at least another {}",

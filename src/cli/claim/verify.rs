@@ -11,13 +11,11 @@ use sizegate_cluster::{ReadError, TopicReader};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
-use sizegate_ticket::{
-    FailureClass, Namespace, ObjectKey, OpenBatch, OpenBatchError, Ticket, tickets,
-};
+use sizegate_ticket::{FailureClass, OpenBatch, OpenBatchError, RejectionCause, VerifiedTicket};
 
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
-use super::{ClaimContext, CommandOutput, Common, exit_code, read_error, with_context};
+use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, read_error, with_context};
 
 /// The maximum number of objects that are read concurrently.
 const MAX_CONCURRENT_READS: usize = 8;
@@ -36,11 +34,14 @@ Examples:
   sizegate claim verify scans --sizes-only --output json -c sizegate.yaml
 
 Unless --sizes-only is given, every object is downloaded and hashed, which incurs the store's read charges. Records \
-produced while the command runs are not checked.
+produced while the command runs are not checked. Erased values are counted, but are not a problem.
+
+A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
+`untrusted_origin` if it names another cluster or topic that the configuration does not trust here.
 
 Exit codes:
-  0   Every ticket has an intact object
-  1   Some objects are missing or corrupt, or some tickets are forged
+  0   Every ticket has an intact object, or was erased
+  1   Some objects are missing or corrupt, or some tickets are not valid
   2   The command failed, or its result is incomplete
   64  Invalid configuration or usage")]
 pub struct VerifyArgs {
@@ -71,7 +72,12 @@ struct Tally {
     sound_bytes: u64,
     missing: u64,
     corrupt: u64,
+    erased: u64,
     forged: u64,
+    /// The genuine tickets whose store is not configured.
+    unknown_store: u64,
+    /// The tickets that name another cluster or topic, which is not trusted.
+    untrusted_origin: u64,
     /// The tickets for which the store gave no definite answer.
     unknown: u64,
     /// The batches that could not be opened.
@@ -92,27 +98,26 @@ pub(super) fn run(args: &VerifyArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let describe_error = |error: ReadError| read_error(&error, commands);
         let mut reader = cluster.reader(&args.topic).await.map_err(describe_error)?;
-        let namespace = context.namespace(&reader)?;
-        let mut verifier = Verifier {
+        let mut check = TopicCheck {
             context,
-            namespace,
+            cluster_id: cluster_id(&reader)?,
             args,
             tally: Tally::default(),
             progress: ProgressLine::new(),
         };
         for partition in reader.partitions() {
-            let read = verifier.partition(&mut reader, partition).await;
+            let read = check.partition(&mut reader, partition).await;
             read.map_err(describe_error)?;
         }
-        let tally = std::mem::take(&mut verifier.tally);
-        drop(verifier);
+        let tally = std::mem::take(&mut check.tally);
+        drop(check);
         Ok(outcome(&args.topic, &tally))
     })
 }
 
-struct Verifier<'a> {
+struct TopicCheck<'a> {
     context: &'a ClaimContext<'a>,
-    namespace: Namespace,
+    cluster_id: String,
     args: &'a VerifyArgs,
     tally: Tally,
     progress: ProgressLine,
@@ -126,7 +131,7 @@ struct TicketCheck {
     found: Result<(), Failure>,
 }
 
-impl Verifier<'_> {
+impl TopicCheck<'_> {
     async fn partition(
         &mut self,
         reader: &mut TopicReader,
@@ -140,9 +145,8 @@ impl Verifier<'_> {
         let mut decoders = Decoders::new();
         let mut batches = reader.batches(partition, from, end);
         while let Some(batch) = batches.next().await? {
-            for (offset, ticket, object_key) in self.tickets(&batch.bytes, partition, &mut decoders)
-            {
-                let bytes = if sizes_only { 0 } else { ticket.size };
+            for (offset, verified) in self.tickets(&batch.bytes, partition, &mut decoders) {
+                let bytes = if sizes_only { 0 } else { verified.ticket.size };
                 while !in_flight.is_empty()
                     && (in_flight.len() >= MAX_CONCURRENT_READS
                         || in_flight_bytes.saturating_add(bytes) > MAX_IN_FLIGHT_BYTES)
@@ -152,7 +156,7 @@ impl Verifier<'_> {
                 }
                 in_flight_bytes = in_flight_bytes.saturating_add(bytes);
                 in_flight.push(async move {
-                    let found = check_object(context, &ticket, &object_key, sizes_only).await;
+                    let found = check_object(context, &verified, sizes_only).await;
                     TicketCheck {
                         partition,
                         offset,
@@ -178,13 +182,13 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Returns the genuine tickets of a batch with their offsets, and counts the forged ones.
+    /// Returns the valid tickets of a batch with their offsets, and counts the others.
     fn tickets(
         &mut self,
         batch: &bytes::Bytes,
         partition: i32,
         decoders: &mut Decoders,
-    ) -> Vec<(i64, Ticket, ObjectKey)> {
+    ) -> Vec<(i64, VerifiedTicket)> {
         let batch = match OpenBatch::open(batch, MAX_DECODED_BATCH_BYTES, decoders) {
             Ok(batch) => batch,
             // A control batch, or one that compaction has emptied.
@@ -194,34 +198,38 @@ impl Verifier<'_> {
                 return Vec::new();
             }
         };
-        let offsets: Vec<i64> = batch
-            .parts()
-            .map(|(_, parts)| batch.offset(&parts).unwrap_or(-1))
-            .collect();
-        self.tally.records = self.tally.records.saturating_add(offsets.len() as u64);
+        let (topic, tally) = (&self.args.topic, &mut self.tally);
         let mut sound = Vec::new();
-        let found: Vec<_> = tickets(
-            &batch,
-            &self.args.topic,
-            &self.namespace,
-            &self.context.keys,
-        )
-        .collect();
-        for found in found {
-            self.tally.tickets = self.tally.tickets.saturating_add(1);
-            let offset = offsets.get(found.record as usize).copied().unwrap_or(-1);
-            match found.ticket {
-                Ok((ticket, object_key)) => sound.push((offset, ticket, object_key)),
-                Err(why) => {
-                    self.tally.forged = self.tally.forged.saturating_add(1);
-                    self.tally.note(BadRecord {
-                        partition,
-                        offset,
-                        class: "forged",
-                        why: why.to_string(),
-                    });
+        for (_, parts) in batch.parts() {
+            tally.records = tally.records.saturating_add(1);
+            let Some(verdict) = self.context.verify(&self.cluster_id, topic, &batch, &parts) else {
+                continue;
+            };
+            tally.tickets = tally.tickets.saturating_add(1);
+            let offset = batch.offset(&parts).unwrap_or(-1);
+            let rejection = match verdict {
+                Ok(verified) => {
+                    sound.push((offset, verified));
+                    continue;
                 }
-            }
+                Err(rejection) => rejection,
+            };
+            let (class, count) = match rejection.cause {
+                RejectionCause::UnknownStore(_) => ("unknown_store", &mut tally.unknown_store),
+                RejectionCause::UntrustedOrigin(_) => {
+                    ("untrusted_origin", &mut tally.untrusted_origin)
+                }
+                RejectionCause::Invalid | RejectionCause::Signature(_) => {
+                    ("forged", &mut tally.forged)
+                }
+            };
+            *count = count.saturating_add(1);
+            tally.note(BadRecord {
+                partition,
+                offset,
+                class,
+                why: rejection.to_string(),
+            });
         }
         sound
     }
@@ -235,6 +243,9 @@ impl Verifier<'_> {
             Ok(()) => {
                 self.tally.sound = self.tally.sound.saturating_add(1);
                 self.tally.sound_bytes = self.tally.sound_bytes.saturating_add(check.bytes);
+            }
+            Err(failure) if failure.is_erased() => {
+                self.tally.erased = self.tally.erased.saturating_add(1);
             }
             Err(failure) => {
                 let counted = match failure.class {
@@ -257,26 +268,20 @@ impl Verifier<'_> {
 
 async fn check_object(
     context: &ClaimContext<'_>,
-    ticket: &Ticket,
-    object_key: &ObjectKey,
+    verified: &VerifiedTicket,
     sizes_only: bool,
 ) -> Result<(), Failure> {
     if !sizes_only {
-        return context.store.value(ticket, object_key).await.map(drop);
+        return context.value(verified).await.map(drop);
     }
-    let expected = ticket.object_bytes.unwrap_or(ticket.size);
-    match context.store.locate(object_key).await? {
-        None => Err(Failure::new(
-            FailureClass::Missing,
-            "NoSuchKey",
-            "there is no such object",
-        )),
-        Some(object) if object.bytes != expected => Err(Failure::new(
+    let expected = verified.ticket.object_bytes.unwrap_or(verified.ticket.size);
+    match context.locate(verified).await?.bytes {
+        bytes if bytes == expected => Ok(()),
+        bytes => Err(Failure::new(
             FailureClass::Corrupt,
             "SizeMismatch",
-            format_args!("{} bytes, not {expected}", object.bytes),
+            format_args!("{bytes} bytes, not {expected}"),
         )),
-        Some(_) => Ok(()),
     }
 }
 
@@ -284,7 +289,9 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
     let bad = tally
         .missing
         .saturating_add(tally.corrupt)
-        .saturating_add(tally.forged);
+        .saturating_add(tally.forged)
+        .saturating_add(tally.unknown_store)
+        .saturating_add(tally.untrusted_origin);
     let exit = exit_code(bad > 0, tally.unknown > 0 || tally.unreadable_batches > 0);
     let mut text = table(&[
         row(["records", &grouped(tally.records)]),
@@ -292,7 +299,10 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
         row(["intact", &grouped(tally.sound)]),
         row(["missing", &grouped(tally.missing)]),
         row(["corrupt", &grouped(tally.corrupt)]),
+        row(["erased", &grouped(tally.erased)]),
         row(["forged", &grouped(tally.forged)]),
+        row(["unknown store", &grouped(tally.unknown_store)]),
+        row(["untrusted origin", &grouped(tally.untrusted_origin)]),
         row(["unknown", &grouped(tally.unknown)]),
         row(["unreadable batches", &grouped(tally.unreadable_batches)]),
     ]);

@@ -226,6 +226,16 @@ impl Bucket {
         objects
     }
 
+    /// Moves every object, including the markers, from one top-level folder to another.
+    pub fn move_folder(&self, from: &str, to: &str) {
+        for object in self.ask("list", &[]).iter().map(Object::read) {
+            if let Some(name) = object.key.strip_prefix(&format!("{from}/")) {
+                let target = format!("{to}/{name}");
+                self.ask("rename", &[("object", &object.key), ("to", &target)]);
+            }
+        }
+    }
+
     /// Makes the bucket keep every version of an object.
     pub fn enable_versioning(&self) {
         self.ask("versioning", &[]);

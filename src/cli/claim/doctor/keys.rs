@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sizegate_ticket::{FailureClass, Namespace, SigningKey};
+use sizegate_ticket::{FailureClass, SigningKey, VerifiedTicket};
 
 use super::{Checks, ClaimContext, Diagnosis};
 use crate::cli::claim::audit::Audit;
@@ -34,12 +34,7 @@ pub(super) fn list(context: &ClaimContext<'_>, checks: &mut Checks) {
 }
 
 /// Reports keys that tickets need, and redeems the newest ticket.
-pub(super) async fn verify(
-    context: &ClaimContext<'_>,
-    namespace: &Namespace,
-    audit: Audit,
-    checks: &mut Checks,
-) {
+pub(super) async fn verify(context: &ClaimContext<'_>, audit: Audit, checks: &mut Checks) {
     let has_no_findings = audit.findings.is_empty() && audit.unread.is_none();
     for finding in audit.findings {
         checks.push(
@@ -57,7 +52,7 @@ pub(super) async fn verify(
         .iter()
         .filter(|sample| sample.seen.verified == Some(Ok(())));
     match genuine.max_by_key(|sample| sample.ticket.at_ms) {
-        Some(newest) => redeem(context, namespace, newest, checks).await,
+        Some(newest) => redeem(context, newest, checks).await,
         None if has_no_findings => checks.add(
             "tickets",
             Diagnosis::Fine,
@@ -67,22 +62,21 @@ pub(super) async fn verify(
     }
 }
 
-async fn redeem(
-    context: &ClaimContext<'_>,
-    namespace: &Namespace,
-    sample: &Sample,
-    checks: &mut Checks,
-) {
-    let Sample { seen, ticket } = sample;
+async fn redeem(context: &ClaimContext<'_>, sample: &Sample, checks: &mut Checks) {
+    let Sample {
+        seen,
+        ticket,
+        verdict,
+    } = sample;
     let signed = format!(
         "the ticket in {} is signed with key `{}`",
         seen.position(),
         seen.key_id
     );
-    let Ok(object_key) = namespace.find(&seen.topic, &ticket.uri, ticket.form, &ticket.sha256)
-    else {
+    let Some(Ok(location)) = verdict else {
         let message = format!("{signed}, but refers to another store: {}", ticket.uri);
-        let remedy = "Set claim_check.store to the address in the tickets";
+        let remedy = "Set claim_check.store to the address in the tickets. If the objects were moved, list that address \
+                      in claim_check.earlier_stores or claim_check.earlier_reference_stores instead";
         return checks.push(
             "tickets",
             Diagnosis::Error,
@@ -90,11 +84,21 @@ async fn redeem(
             Some(remedy.to_owned()),
         );
     };
-    match context.store.value(ticket, &object_key).await {
+    let verified = VerifiedTicket {
+        ticket: ticket.clone(),
+        location: location.clone(),
+    };
+    checks.store = Some(location.store);
+    match context.value(&verified).await {
         Ok(_) => checks.add(
             "tickets",
             Diagnosis::Fine,
             format!("{signed}, and its value is intact"),
+        ),
+        Err(failure) if failure.is_erased() => checks.add(
+            "tickets",
+            Diagnosis::Fine,
+            format!("{signed}, and its value was erased"),
         ),
         Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
             let message = format!("{signed}, but its object is missing or corrupt: {failure}");
@@ -106,4 +110,5 @@ async fn redeem(
         }
         Err(failure) => checks.failed("tickets", Diagnosis::Error, &failure, "s3:GetObject"),
     }
+    checks.store = None;
 }

@@ -3,24 +3,20 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sizegate_store::PutOutcome;
-use sizegate_ticket::{FailureClass, Namespace, ObjectKey};
+use sizegate_store::{PutOutcome, Store};
+use sizegate_ticket::{FailureClass, Namespace, ObjectKey, StoreKind};
 
-use super::{Checks, ClaimContext, Diagnosis, remedy};
+use super::{Checks, Diagnosis, remedy};
 
 /// The maximum tolerated clock skew. An object's age is computed from the store's timestamp.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
-/// Runs all checks of the store.
-pub(super) async fn try_store(
-    context: &ClaimContext<'_>,
-    namespace: &Namespace,
-    checks: &mut Checks,
-) {
+/// Runs all checks of one store.
+pub(super) async fn try_store(store: &Store, namespace: &Namespace, checks: &mut Checks) {
     let object_key = namespace.trial();
     let object = Bytes::from(format!("sizegate test object {}", object_key.key()));
     let bytes = object.len() as u64;
-    let written = context.store.put(&object_key, &object, Duration::MAX).await;
+    let written = store.put(&object_key, &object, Duration::MAX).await;
     if let Err(failure) = written {
         checks.failed("write", Diagnosis::Error, &failure, "s3:PutObject");
         for name in [
@@ -43,7 +39,7 @@ pub(super) async fn try_store(
         Diagnosis::Fine,
         format!("{} was written", namespace.uri(&object_key)),
     );
-    match context.store.get(&object_key, bytes).await {
+    match store.get(&object_key, bytes).await {
         Ok(read) if read == object => checks.add(
             "read",
             Diagnosis::Fine,
@@ -60,17 +56,14 @@ pub(super) async fn try_store(
         ),
         Err(failure) => checks.failed("read", Diagnosis::Error, &failure, "s3:GetObject"),
     }
-    rewrite(context, &object_key, &object, checks).await;
-    renew(context, &object_key, checks).await;
-    missing(context, &namespace.trial(), checks).await;
-    clock_and_list(context, &object_key, checks).await;
+    rewrite(store, &object_key, &object, checks).await;
+    renew(store, &object_key, checks).await;
+    missing(store, &namespace.trial(), checks).await;
+    clock_and_list(store, &object_key, checks).await;
     let target = namespace.trial();
-    copy(context, (&object_key, &target), checks).await;
-    let version = context.store.version(&object_key).await;
-    let deleted = [
-        context.store.delete(&object_key).await,
-        context.store.delete(&target).await,
-    ];
+    copy(store, (&object_key, &target), checks).await;
+    let version = store.version(&object_key).await;
+    let deleted = [store.delete(&object_key).await, store.delete(&target).await];
     if let Some(failure) = deleted.into_iter().find_map(Result::err) {
         checks.failed("delete", Diagnosis::Warning, &failure, "s3:DeleteObject");
         checks.add("versioning", Diagnosis::Skipped, "the delete test failed");
@@ -78,21 +71,18 @@ pub(super) async fn try_store(
     }
     checks.add("delete", Diagnosis::Fine, "the test objects were deleted");
     match version {
-        Ok(version) => versioning(context, &object_key, version, checks).await,
+        Ok(version) => versioning(store, &object_key, version, checks).await,
         Err(failure) => checks.failed("versioning", Diagnosis::Warning, &failure, "s3:GetObject"),
     }
 }
 
 /// Overwrites the trial object, as the proxy does when a value is sent again and its object is old.
-async fn renew(context: &ClaimContext<'_>, object_key: &ObjectKey, checks: &mut Checks) {
+async fn renew(store: &Store, object_key: &ObjectKey, checks: &mut Checks) {
     // Another size forces the overwrite, whatever the store's clock says.
     let object = Bytes::from_static(b"renewed");
     let renewed = async {
-        context
-            .store
-            .put(object_key, &object, Duration::MAX)
-            .await?;
-        context.store.get(object_key, object.len() as u64).await
+        store.put(object_key, &object, Duration::MAX).await?;
+        store.get(object_key, object.len() as u64).await
     };
     match renewed.await {
         Ok(_) => checks.add(
@@ -109,12 +99,8 @@ async fn renew(context: &ClaimContext<'_>, object_key: &ObjectKey, checks: &mut 
 }
 
 /// Copies the trial object, as `gc` does to move an object to the trash.
-async fn copy(
-    context: &ClaimContext<'_>,
-    (from, to): (&ObjectKey, &ObjectKey),
-    checks: &mut Checks,
-) {
-    match context.store.copy(from, to).await {
+async fn copy(store: &Store, (from, to): (&ObjectKey, &ObjectKey), checks: &mut Checks) {
+    match store.copy(from, to).await {
         Ok(true) => checks.add(
             "copy",
             Diagnosis::Fine,
@@ -134,14 +120,14 @@ async fn copy(
 
 /// Reports whether the deleted trial object still exists as an old version.
 async fn versioning(
-    context: &ClaimContext<'_>,
+    store: &Store,
     deleted: &ObjectKey,
     version: Option<String>,
     checks: &mut Checks,
 ) {
     // GCS numbers the versions of every object, so only reading the old version settles it.
     let kept = match version {
-        Some(version) => context.store.has_version(deleted, &version).await,
+        Some(version) => store.has_version(deleted, &version).await,
         None => Ok(false),
     };
     let message = match kept {
@@ -162,13 +148,8 @@ async fn versioning(
 }
 
 /// Checks that a second write of the same object finds the first one instead of uploading again.
-async fn rewrite(
-    context: &ClaimContext<'_>,
-    object_key: &ObjectKey,
-    object: &Bytes,
-    checks: &mut Checks,
-) {
-    match context.store.put(object_key, object, Duration::MAX).await {
+async fn rewrite(store: &Store, object_key: &ObjectKey, object: &Bytes, checks: &mut Checks) {
+    match store.put(object_key, object, Duration::MAX).await {
         Ok(PutOutcome::There) => checks.add("again", Diagnosis::Fine, "an existing object is not uploaded again"),
         Ok(put) => checks.push(
             "again",
@@ -182,8 +163,8 @@ async fn rewrite(
 
 /// Checks that a missing object is reported as missing. Without permission to list, S3 answers 403, so a lost object
 /// would look like a missing permission.
-async fn missing(context: &ClaimContext<'_>, absent_key: &ObjectKey, checks: &mut Checks) {
-    match context.store.get(absent_key, 1).await {
+async fn missing(store: &Store, absent_key: &ObjectKey, checks: &mut Checks) {
+    match store.get(absent_key, 1).await {
         Err(failure) if failure.class == FailureClass::Missing => {
             let message = format!(
                 "a nonexistent object is reported as missing ({})",
@@ -204,14 +185,18 @@ async fn missing(context: &ClaimContext<'_>, absent_key: &ObjectKey, checks: &mu
                 "missing",
                 Diagnosis::Error,
                 message,
-                Some(remedy(&failure, permission)),
+                Some(remedy(
+                    &failure,
+                    permission,
+                    checks.store.unwrap_or(StoreKind::Age),
+                )),
             );
         }
     }
 }
 
-async fn clock_and_list(context: &ClaimContext<'_>, object_key: &ObjectKey, checks: &mut Checks) {
-    match context.store.head(object_key).await {
+async fn clock_and_list(store: &Store, object_key: &ObjectKey, checks: &mut Checks) {
+    match store.head(object_key).await {
         Ok(Some(object)) => {
             let now = SystemTime::now();
             let skew = now
@@ -247,8 +232,7 @@ async fn clock_and_list(context: &ClaimContext<'_>, object_key: &ObjectKey, chec
         .rsplit_once('/')
         .map_or("", |(folder, _)| folder);
     let mut is_listed = false;
-    let listed = context
-        .store
+    let listed = store
         .list(folder, |object| is_listed |= object.key == object_key.key())
         .await;
     match listed {

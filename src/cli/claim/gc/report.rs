@@ -1,36 +1,36 @@
 //! Formats the result of `claim gc` as text and JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde_json::{Value, json};
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
 
-use super::{GcArgs, TopicCounts};
+use super::{Counts, GcArgs};
+use crate::cli::claim::references::{References, row_name};
 use crate::cli::claim::{CommandOutput, exit_code};
 
 /// The result of a run.
-pub(super) struct GcReport {
+pub(super) struct GcReport<'a> {
     /// The reasons why nothing was trashed or removed.
     pub doubts: Vec<String>,
-    pub counts: BTreeMap<String, TopicCounts>,
-    pub read: BTreeSet<String>,
-    pub unreadable: u64,
+    pub counts: Counts,
+    pub read: &'a References,
     pub foreign: u64,
     pub is_truncated: bool,
     pub failures: Vec<(String, Failure)>,
 }
 
-impl GcReport {
+impl GcReport<'_> {
     pub(super) fn outcome(&self, args: &GcArgs) -> CommandOutput {
+        let unreadable = self.read.tickets.unreadable_batches;
         let counts = self.counts.values();
-        let is_any = counts
-            .clone()
-            .any(|counts| counts.into_trash > 0 || counts.restored > 0 || counts.removed > 0);
-        let topics = self.counts.iter().map(|(topic, counts)| {
+        let is_any = counts.clone().any(|counts| {
+            counts.into_trash > 0 || counts.restored > 0 || counts.removed > 0 || counts.erased > 0
+        });
+        let topics = self.counts.iter().map(|((topic, store), counts)| {
             let mut counts = serde_json::to_value(counts).unwrap_or_default();
             if let Value::Object(fields) = &mut counts {
                 fields.insert("topic".to_owned(), json!(topic));
+                fields.insert("store".to_owned(), json!(store.label()));
             }
             counts
         });
@@ -44,8 +44,9 @@ impl GcReport {
             json: json!({
                 "applied": args.apply,
                 "topics": topics.collect::<Vec<Value>>(),
-                "tickets_read_from": self.read,
-                "unreadable_batches": self.unreadable,
+                "tickets_read_from": self.read.topics,
+                "mirrors": self.read.mirrors_json(),
+                "unreadable_batches": unreadable,
                 "foreign_objects": self.foreign,
                 "doubts": self.doubts,
                 "more_is_left": self.is_truncated,
@@ -53,7 +54,7 @@ impl GcReport {
             }),
             exit: exit_code(
                 is_left,
-                self.unreadable > 0 || !self.doubts.is_empty() || !self.failures.is_empty(),
+                unreadable > 0 || !self.doubts.is_empty() || !self.failures.is_empty(),
             ),
         }
     }
@@ -72,9 +73,9 @@ impl GcReport {
             "REMOVED",
             "BYTES",
         ])];
-        for (topic, counts) in &self.counts {
+        for (place, counts) in &self.counts {
             rows.push(row([
-                topic,
+                &row_name(place),
                 &grouped(counts.objects),
                 &grouped(counts.with_ticket),
                 &grouped(counts.young),
@@ -87,22 +88,18 @@ impl GcReport {
                 &grouped(counts.removed_bytes),
             ]));
         }
-        let read: Vec<&str> = self.read.iter().map(String::as_str).collect();
-        let mut text = format!(
-            "Tickets were read from: {}.\n\n{}",
-            read.join(" "),
-            table(&rows)
-        );
+        let unreadable = self.read.tickets.unreadable_batches;
+        let mut text = format!("{}\n{}", self.read.describe(), table(&rows));
         let mut push_paragraph = |line: String| text.push_str(&format!("\n{line}\n"));
         let left: u64 = self
             .counts
             .values()
             .map(|counts| counts.left)
             .fold(0, u64::saturating_add);
-        if self.unreadable > 0 {
+        if unreadable > 0 {
             push_paragraph(format!(
                 "{} could not be read and may contain tickets, so nothing is trashed or removed.",
-                counted(self.unreadable, "batch")
+                counted(unreadable, "batch")
             ));
         } else if !self.doubts.is_empty() {
             push_paragraph("Nothing is trashed or removed, because it is uncertain which objects are still needed.".to_owned());
@@ -111,6 +108,13 @@ impl GcReport {
                 "Skipped {} of topics whose tickets were not read. Pass these topics as arguments, or use \
                  --gone-topics if they were deleted.",
                 counted(left, "object")
+            ));
+        }
+        let erased = self.counts.values().map(|counts| counts.erased);
+        if let erased @ 1.. = erased.fold(0, u64::saturating_add) {
+            push_paragraph(format!(
+                "Found {} left over from an erasure. Such objects are deleted, and never restored.",
+                counted(erased, "object")
             ));
         }
         if self.foreign > 0 {

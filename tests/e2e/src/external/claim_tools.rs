@@ -1,7 +1,7 @@
 //! The claim check's commands when something is wrong: they delete nothing in doubt, and they name the cause.
 
 mod doctor;
-mod gateway;
+pub(super) mod gateway;
 mod keys;
 mod memory;
 mod proof;

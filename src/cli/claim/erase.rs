@@ -1,0 +1,137 @@
+//! `sizegate claim erase`: deletes the object of one record, and records that it was erased.
+//!
+//! Invariants:
+//! * Only a ticket that the proxy would redeem in the record's topic selects an object, so a forged record cannot erase
+//!   another topic's data.
+//! * A topic or mirror that cannot be read is reported, and never prevents the erasure.
+
+mod copies;
+mod report;
+
+use std::process::ExitCode;
+
+use clap::Args;
+use sizegate_store::Failure;
+use sizegate_ticket::VerifiedTicket;
+
+use self::copies::Copies;
+use self::report::{ErasureReport, ObjectState};
+use super::tickets::{Record, find};
+use super::{ClaimContext, Common, store_error, with_context};
+
+/// Arguments of `claim erase`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  sizegate claim erase scans 0 1234 -c sizegate.yaml
+  sizegate claim erase scans 0 1234 --apply -c sizegate.yaml
+
+Without --apply, this is a dry run. With it, the record's object and its copy in the trash are deleted permanently, \
+and a marker in the store records the erasure. Consumers then skip the record. The command is safe to repeat.
+
+Records with the same value may share one object, and all of them lose it. The command lists them by reading the \
+topic, its fallback, retry and dead-letter topics, the topics that trust its tickets, and the clusters in \
+claim_check.mirrors. It also lists the copies that it cannot erase. The record's key, headers and ticket stay in Kafka.
+
+Exit codes:
+  0   The value is erased
+  1   The value is not erased yet: --apply is missing, or the object was written again meanwhile
+  2   The record has no valid ticket, or the command could not be completed
+  64  Invalid configuration or usage")]
+pub struct EraseArgs {
+    /// The record whose value to erase.
+    #[command(flatten)]
+    pub record: Record,
+    /// Delete the object instead of only reporting the plan
+    #[arg(long)]
+    pub apply: bool,
+    /// The shared arguments.
+    #[command(flatten)]
+    pub common: Common,
+}
+
+pub(super) fn run(args: &EraseArgs) -> ExitCode {
+    with_context(&args.common, async |context, cluster, commands| {
+        let record = &args.record;
+        let found = find(record, context, cluster, commands).await?;
+        let verified = match found.ticket {
+            Some(Ok(verified)) => verified,
+            Some(Err(rejection)) => {
+                return Err(format!(
+                    "nothing was erased, because {record} has no valid ticket: {rejection}"
+                ));
+            }
+            None => {
+                return Err(format!(
+                    "nothing was erased, because {record} has no ticket. Only offloaded values can be erased"
+                ));
+            }
+        };
+        let failed = store_error(verified.location.store);
+        let before = object_state(context, &verified).await.map_err(&failed)?;
+        let own = (cluster, found.cluster_id.as_str());
+        let copies = Copies::find(record, &verified, context, own, commands).await;
+        let mut report = ErasureReport {
+            args,
+            context,
+            verified: &verified,
+            keeps_versions: before.version.is_some(),
+            before,
+            copies,
+            is_written_again: false,
+        };
+        if args.apply {
+            let erased = erase(&mut report).await;
+            erased.map_err(|failure| {
+                let error = failed(failure);
+                format!("{error}. The object may still exist; run the command again")
+            })?;
+        }
+        Ok(report.outcome())
+    })
+}
+
+async fn object_state(
+    context: &ClaimContext<'_>,
+    verified: &VerifiedTicket,
+) -> Result<ObjectState, Failure> {
+    let (store, key) = (context.store_of(verified)?, &verified.location.key);
+    let trash = key.in_trash();
+    let has_object = store.head(key).await?.is_some();
+    let has_trash_copy = store.head(&trash).await?.is_some();
+    // Any object that was written to a versioned bucket reveals the versioning.
+    let has_marker = context.is_erased(verified).await?;
+    let existing = [
+        (has_object, key.clone()),
+        (has_trash_copy, trash),
+        (has_marker, key.erasure_marker()),
+    ];
+    let version = match existing.into_iter().find(|(exists, _)| *exists) {
+        Some((_, key)) => {
+            let version = store.version(&key).await.ok().flatten();
+            version.map(|version| (key, version))
+        }
+        None => None,
+    };
+    Ok(ObjectState {
+        has_object,
+        has_trash_copy,
+        has_marker,
+        version,
+    })
+}
+
+async fn erase(report: &mut ErasureReport<'_>) -> Result<(), Failure> {
+    let verified = report.verified;
+    let store = report.context.store_of(verified)?;
+    let newest_ticket_ms = report.copies.newest_ticket_ms.max(verified.ticket.at_ms);
+    let erased = store
+        .erase(&verified.location.key, newest_ticket_ms)
+        .await?;
+    report.is_written_again = erased.is_written_again;
+    // GCS numbers the versions of every object, so only reading the replaced version settles it.
+    if let Some((key, version)) = &report.before.version {
+        report.keeps_versions = store.has_version(key, version).await.unwrap_or(true);
+    }
+    Ok(())
+}

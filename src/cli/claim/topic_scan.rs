@@ -1,0 +1,102 @@
+//! Reads every record of a topic, for the commands that search for the references to objects.
+
+use memchr::memmem::Finder;
+use sizegate_cluster::{Cluster, ReadError};
+use sizegate_protocol::batch::RecordParts;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::text::grouped;
+use sizegate_ticket::{OpenBatch, OpenBatchError, Ticket};
+
+use super::progress::ProgressLine;
+use super::tickets::MAX_DECODED_BATCH_BYTES;
+
+/// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a date and a digest.
+const MAX_KEY_BYTES: usize = 1024;
+
+/// A record that has a value.
+pub(super) struct ScannedRecord<'a> {
+    pub partition: i32,
+    pub batch: &'a OpenBatch,
+    pub parts: &'a RecordParts,
+    pub value: &'a [u8],
+    /// The value as a ticket, if it has that form. It is not verified.
+    pub ticket: Option<Ticket>,
+}
+
+impl ScannedRecord<'_> {
+    /// Returns every run of key characters in the value that starts with a cluster's root.
+    ///
+    /// Searching the bytes also finds tickets of later versions and tickets inside a dead letter's envelope. Parsing
+    /// also finds those that were written again with escaped slashes.
+    pub(super) fn keys<'a>(&'a self, root: &'a Finder<'_>) -> impl Iterator<Item = &'a [u8]> {
+        let text = self.ticket.as_ref();
+        let text = text.map_or(self.value, |ticket| ticket.uri.as_bytes());
+        let is_key_byte = |byte: &&u8| byte.is_ascii_alphanumeric() || b"._-=/".contains(byte);
+        root.find_iter(text).filter_map(move |start| {
+            let rest = text.get(start..)?;
+            let key = rest.iter().take(MAX_KEY_BYTES).take_while(is_key_byte);
+            rest.get(..key.count())
+        })
+    }
+}
+
+/// Reads each partition up to the end offset that it has when its scan starts. That includes aborted transactions, and
+/// the overwritten records that the log cleaner has not removed yet. Returns the number of unreadable batches.
+pub(super) async fn scan_topic(
+    (cluster, cluster_id): (&Cluster, &str),
+    topic: &str,
+    progress: &mut ProgressLine,
+    mut visit: impl FnMut(&ScannedRecord<'_>),
+) -> Result<u64, ReadError> {
+    let stuck = |why: String| ReadError::Stuck {
+        place: topic.to_owned(),
+        why,
+    };
+    let mut reader = cluster.reader(topic).await?;
+    if reader.partitions().is_empty() {
+        return Err(stuck(
+            "the broker lists no partitions for the topic".to_owned(),
+        ));
+    }
+    if let Some(other) = reader.cluster_id().filter(|id| *id != cluster_id) {
+        return Err(stuck(format!(
+            "the bootstrap servers belong to two clusters, {cluster_id} and {other}"
+        )));
+    }
+    let mut decoders = Decoders::new();
+    let mut unreadable_batches = 0u64;
+    for partition in reader.partitions() {
+        let (from, end) = reader.start_and_end(partition).await?;
+        let mut batches = reader.batches(partition, from, end);
+        while let Some(stored) = batches.next().await? {
+            match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
+                Ok(batch) => visit_batch(&batch, partition, &mut visit),
+                Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
+                Err(_) => unreadable_batches = unreadable_batches.saturating_add(1),
+            }
+            progress.update(|| {
+                format!(
+                    "{topic}-{partition}: offset {} of {}",
+                    grouped(stored.last_offset.unsigned_abs()),
+                    grouped(end.unsigned_abs()),
+                )
+            });
+        }
+    }
+    Ok(unreadable_batches)
+}
+
+fn visit_batch(batch: &OpenBatch, partition: i32, visit: &mut impl FnMut(&ScannedRecord<'_>)) {
+    for (_, parts) in batch.parts() {
+        let value = parts.value.clone();
+        if let Some(value) = value.and_then(|range| batch.records().get(range)) {
+            visit(&ScannedRecord {
+                partition,
+                batch,
+                parts: &parts,
+                value,
+                ticket: Ticket::from_json(value).ok(),
+            });
+        }
+    }
+}
