@@ -6,7 +6,7 @@
 //! 2. [`session`] applies the request to the connection's fetch session (KIP-227), which steps 3 and 5 both read.
 //! 3. [`response`] walks the response as it streams through, and [`observe`] reports its batch sizes, oversized batches
 //!    and stuck consumers.
-//! 4. [`share`] keeps topics that hold tickets out of share sessions (KIP-932).
+//! 4. [`share`] controls which records a share consumer (KIP-932) acquires, and keeps those that a response withholds.
 //! 5. [`redeem`] replaces the tickets in a buffered response with their values, before step 3 sees it. Nothing more is
 //!    read from the broker until that response has been sent, which preserves the order of responses.
 //!
@@ -19,5 +19,6 @@ mod response;
 mod session;
 mod share;
 
-pub(crate) use self::handler::{FetchHandler, ForwardedFetch, Redeeming, Rewrite};
+pub(crate) use self::handler::{FetchHandler, ForwardedFetch};
+pub(crate) use self::redeem::{Redeeming, Rewrite};
 pub(crate) use self::response::ResponseStream;

@@ -1,5 +1,6 @@
 //! The process-wide state that all connections share.
 
+mod share_pauses;
 mod tickets;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use sizegate_telemetry::log::{CloseLog, OffloadLog, RedeemLog, RefusalLog};
 use sizegate_telemetry::{Metrics, ObserverFindings, Refusals};
 use tokio::sync::Semaphore;
 
+pub(crate) use self::share_pauses::{Pause, PauseKey, SharePauses};
 use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
@@ -71,6 +73,8 @@ pub struct Shared {
     pub is_control_plane_lost: AtomicBool,
     /// The claim check, if one is configured.
     pub claims: Option<Claims>,
+    /// The partitions from which share groups must not acquire records.
+    pub(crate) share_pauses: SharePauses,
     /// The log of offloaded values, which summarises repeats.
     pub offload_log: OffloadLog,
     /// The log of tickets that cannot be redeemed, which summarises repeats.

@@ -1,14 +1,16 @@
 //! Builds the batch that a consumer receives: tickets are replaced with their original values, records that went to the
 //! fallback topic are omitted, and the batch may be truncated after any record.
 //!
-//! The batch is spliced. It is always sent uncompressed, because offloaded values are large and the consumer is
-//! waiting.
+//! The batch is spliced, and then compressed if the caller asks for that. Its producer id, epoch, base sequence and
+//! transactional flag are unchanged.
 //!
 //! A complete batch keeps its last offset even if its last record is omitted, as on a compacted topic. A truncated
 //! batch ends at the offset of the last record that was processed.
 
 use bytes::Bytes;
-use sizegate_protocol::batch::put_varint;
+use sizegate_protocol::batch::{BatchHeader, put_varint};
+use sizegate_protocol::codec::{Encoder, Encoding};
+use sizegate_protocol::wire::splice::chain_bytes;
 
 use crate::chain::Chain;
 use crate::open::{OpenBatch, offset_delta};
@@ -16,13 +18,15 @@ use crate::rewrite::{Edit, HeaderEdit, RewriteError, part, seal_with, splice_rec
 
 /// The codec bits of a batch's attributes.
 const CODEC_BITS: i16 = 0x07;
+/// The value of these bits for none, gzip, snappy, lz4 and zstd.
+const CODEC_IDS: [i16; 5] = [0, 1, 2, 3, 4];
 
 /// The way in which a record with a ticket is delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivery {
     /// The original value replaces the ticket, and the ticket header is removed.
     Redeemed(Bytes),
-    /// The record is omitted, because it has been written to the fallback topic.
+    /// The record is omitted, for example because it has been written to the fallback topic.
     LeftOut,
     /// The ticket is delivered, with this [encoded header](encoded_header) appended.
     Explained(Bytes),
@@ -38,8 +42,8 @@ pub fn encoded_header(name: &str, value: &str) -> Bytes {
     out.into()
 }
 
-/// Builds a batch from the first `records` records. `deliveries` must be sorted by record index. Records without an
-/// entry are unchanged.
+/// Builds an uncompressed batch from the first `records` records. `deliveries` must be sorted by record index. Records
+/// without an entry are unchanged.
 ///
 /// # Errors
 /// See [`RewriteError`].
@@ -48,6 +52,42 @@ pub fn deliver(
     records: u32,
     deliveries: &[(u32, Delivery)],
 ) -> Result<Vec<Bytes>, RewriteError> {
+    batch.deliver_as(Encoding::None, records, deliveries)
+}
+
+impl OpenBatch {
+    /// Like [`deliver`], but compresses the records. A batch without records is not compressed, as on a compacted topic.
+    ///
+    /// # Errors
+    /// See [`RewriteError`].
+    pub fn deliver_as(
+        &self,
+        encoding: Encoding,
+        records: u32,
+        deliveries: &[(u32, Delivery)],
+    ) -> Result<Vec<Bytes>, RewriteError> {
+        let (mut header, payload) = splice(self, records, deliveries)?;
+        header.attributes &= !CODEC_BITS;
+        if encoding == Encoding::None || header.records_count == 0 {
+            return seal_with(header, payload);
+        }
+        header.attributes |= *encoding.codec().select(&CODEC_IDS);
+        let mut encoder = Encoder::sized(encoding, chain_bytes(&payload))?;
+        for piece in &payload {
+            encoder.write(piece)?;
+        }
+        let mut compressed = encoder.finish()?;
+        compressed.shrink_to_fit();
+        seal_with(header, vec![compressed.into()])
+    }
+}
+
+/// Returns the header and the uncompressed records of the delivered batch.
+fn splice(
+    batch: &OpenBatch,
+    records: u32,
+    deliveries: &[(u32, Delivery)],
+) -> Result<(BatchHeader, Vec<Bytes>), RewriteError> {
     let all = batch.records();
     let mut deliveries = deliveries.iter().peekable();
     let mut chain = Chain::default();
@@ -87,9 +127,8 @@ pub fn deliver(
         return Err(RewriteError::Mismatch);
     }
     chain.share(part(all, copied_to..all.len())?);
-    header.attributes &= !CODEC_BITS;
     header.records_count = count;
-    seal_with(header, chain.finish())
+    Ok((header, chain.finish()))
 }
 
 /// Returns the offset delta of the record at index `records - 1`.

@@ -132,6 +132,19 @@ impl Encoder {
         }))
     }
 
+    /// Creates an encoder for exactly `input_bytes`. A zstd frame then states its content size, without which librdkafka
+    /// must guess the size of its buffer and kafka-python limits it to 1 MiB.
+    ///
+    /// # Errors
+    /// Fails if the library cannot allocate its context.
+    pub fn sized(encoding: Encoding, input_bytes: usize) -> Result<Self, EncodeError> {
+        let mut encoder = Self::new(encoding)?;
+        if let CodecWriter::Zstd(zstd) = &mut encoder.0 {
+            zstd.set_pledged_src_size(Some(input_bytes as u64))?;
+        }
+        Ok(encoder)
+    }
+
     /// Compresses the next chunk.
     ///
     /// # Errors
@@ -288,6 +301,19 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_sized_zstd_frame_states_its_content_size() {
+        let plain = plain(3_000_000);
+        let mut encoder = Encoder::sized(Encoding::Zstd, plain.len()).unwrap();
+        for piece in plain.chunks(70_000) {
+            encoder.write(piece).unwrap();
+        }
+        let payload = encoder.finish().unwrap();
+        let size = zstd::zstd_safe::get_frame_content_size(&payload);
+        assert_eq!(size.ok().flatten(), Some(3_000_000));
+        assert_eq!(decoded(Codec::Zstd, &payload), plain);
     }
 
     #[test]

@@ -253,7 +253,7 @@ impl FetchResponseLayout {
     }
 }
 
-fn into_bytes(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
+pub(super) fn into_bytes(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
     let bytes = |piece| match piece {
         Piece::Original(range) => frame
             .get(range)

@@ -1,12 +1,13 @@
-//! Reads ShareFetch requests (KIP-932), removes topics from them, and writes errors for these topics.
+//! Reads ShareFetch requests (KIP-932), changes their limits and their share session, and writes errors for topics.
 //!
 //! Versions 1 and 2.
 
 mod response;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-pub use self::response::ShareResponse;
+pub use self::response::{AcquiredRange, ResponsePartition, ShareEntry, ShareResponse};
 use super::produce::MAX_ENTRIES;
 use super::{Malformed, MalformedReason, Reader, Writer, api};
 
@@ -36,19 +37,89 @@ pub fn topics(frame: &[u8], version: i16) -> Result<Vec<ShareTopic>, Malformed> 
     ShareRequest::read(frame, version).map(|request| request.topics)
 }
 
-/// The topics of a request and their positions in its frame.
+/// The limits of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShareLimits {
+    /// `max_wait_ms`
+    pub max_wait_ms: i32,
+    /// `min_bytes`
+    pub min_bytes: i32,
+    /// `max_bytes`
+    pub max_bytes: i32,
+    /// `max_records`
+    pub max_records: i32,
+    /// `batch_size`
+    pub batch_size: i32,
+    /// `share_acquire_mode`; `None` before version 2.
+    pub acquire_mode: Option<i8>,
+}
+
+impl ShareLimits {
+    /// The acquire mode in which the broker does not round `max_records` up to whole batches (KIP-1206).
+    pub const RECORD_LIMIT_MODE: i8 = 1;
+
+    /// Returns whether the request asks for records, as opposed to only acknowledging or renewing them.
+    pub const fn wants_records(&self) -> bool {
+        self.max_records > 0 && self.max_bytes > 0
+    }
+
+    fn read(r: &mut Reader<'_>, version: i16) -> Result<Self, Malformed> {
+        Ok(Self {
+            max_wait_ms: r.int32("max_wait_ms")?,
+            min_bytes: r.int32("min_bytes")?,
+            max_bytes: r.int32("max_bytes")?,
+            max_records: r.int32("max_records")?,
+            batch_size: r.int32("batch_size")?,
+            acquire_mode: (version >= 2)
+                .then(|| r.int8("share_acquire_mode"))
+                .transpose()?,
+        })
+    }
+
+    fn write(&self, w: &mut Writer) {
+        w.int32(self.max_wait_ms);
+        w.int32(self.min_bytes);
+        w.int32(self.max_bytes);
+        w.int32(self.max_records);
+        w.int32(self.batch_size);
+        if let Some(mode) = self.acquire_mode {
+            w.raw(&mode.to_be_bytes());
+        }
+    }
+}
+
+/// A partition, identified by its topic's id and its index.
+pub type SharePartition = ([u8; 16], i32);
+
+/// The changes to a request's share session.
+#[derive(Debug, Default)]
+pub struct SessionChanges {
+    /// The partitions whose entries are removed from the request, with their acknowledgements.
+    pub removed: BTreeSet<SharePartition>,
+    /// The partitions that get an entry unless they have one.
+    pub added: BTreeSet<SharePartition>,
+    /// The partitions that leave the session. The broker still processes their acknowledgements.
+    pub forgotten: BTreeSet<SharePartition>,
+}
+
+/// The fields of a request and their positions in its frame.
 #[derive(Debug)]
 pub struct ShareRequest {
+    /// `group_id`
+    pub group: Vec<u8>,
     /// `share_session_epoch`
     pub epoch: i32,
+    /// The client's limits.
+    pub limits: ShareLimits,
     /// The partitions that are added to the session or acknowledged.
     pub topics: Vec<ShareTopic>,
     /// The partitions that are removed from the session.
     pub forgotten: Vec<ShareTopic>,
-    /// The position of each of `topics`.
+    limits_at: Range<usize>,
+    /// The position of each partition entry of `topics`.
     entries: Vec<Range<usize>>,
-    /// The array of topics, including its count.
-    array: Range<usize>,
+    /// The position of both arrays of topics, including their counts.
+    arrays: Range<usize>,
 }
 
 impl ShareRequest {
@@ -58,49 +129,103 @@ impl ShareRequest {
         r.take(api::HEAD_BYTES, "request_header")?;
         api::client_id(r)?;
         r.skip_tags("request_header_tags")?;
-        r.string(true, "group_id")?;
+        let group = r.string(true, "group_id")?.unwrap_or_default().to_vec();
         r.string(true, "member_id")?;
         let epoch = r.int32("share_session_epoch")?;
-        // The maximum wait, the minimum and maximum bytes, the maximum records, and the batch size.
-        for _ in 0..5 {
-            r.int32("share_fetch")?;
-        }
+        let limits_start = r.position();
+        let limits = ShareLimits::read(r, version)?;
+        let limits_at = limits_start..r.position();
         if version >= 2 {
-            r.int8("share_acquire_mode")?;
             r.int8("is_renew_ack")?;
         }
-        let array_at = r.position();
+        let arrays_start = r.position();
         let (topics, entries) = read_topics(r, partition)?;
-        let array = array_at..r.position();
         let (forgotten, _) = read_topics(r, |r| r.int32("partition_index"))?;
         Ok(Self {
+            group,
             epoch,
+            limits,
             topics,
             forgotten,
+            limits_at,
             entries,
-            array,
+            arrays: arrays_start..r.position(),
         })
     }
 
-    /// Returns the frame without some topics, or `None` if it names none of them.
-    pub fn without(&self, frame: &[u8], is_removed: impl Fn(&[u8; 16]) -> bool) -> Option<Vec<u8>> {
-        let all = self.topics.iter().zip(&self.entries);
-        let kept: Vec<_> = all.filter(|(topic, _)| !is_removed(&topic.id)).collect();
-        if kept.len() == self.topics.len() {
+    /// Returns the frame with other limits and a changed session, or `None` if nothing changes.
+    pub fn rewrite(
+        &self,
+        frame: &[u8],
+        limits: ShareLimits,
+        changes: &SessionChanges,
+    ) -> Option<Vec<u8>> {
+        let sets = [&changes.removed, &changes.added, &changes.forgotten];
+        if limits == self.limits && sets.iter().all(|set| set.is_empty()) {
             return None;
         }
         let part = |range: Range<usize>| frame.get(range).unwrap_or_default();
+        let listed = partitions(&self.topics).zip(self.entries.iter().cloned().map(Some));
+        let kept = listed.filter(|(partition, _)| !changes.removed.contains(partition));
+        let listed: BTreeSet<_> = partitions(&self.topics).collect();
+        let added = changes.added.difference(&listed).map(|new| (*new, None));
+        let forgotten = partitions(&self.forgotten).chain(changes.forgotten.iter().copied());
+
         let mut w = Writer::frame(frame.len());
-        w.raw(part(api::PREFIX_BYTES..self.array.start));
-        w.count(true, kept.len());
-        for (_, entry) in kept {
-            w.raw(part(entry.clone()));
-        }
-        w.raw(part(self.array.end..frame.len()));
+        w.raw(part(api::PREFIX_BYTES..self.limits_at.start));
+        limits.write(&mut w);
+        w.raw(part(self.limits_at.end..self.arrays.start));
+        write_topics(&mut w, kept.chain(added), |w, index, entry| match entry {
+            Some(entry) => w.raw(part(entry)),
+            None => {
+                // No acknowledgements and no tags.
+                w.int32(index);
+                w.count(true, 0);
+                w.unsigned_varint(0);
+            }
+        });
+        write_topics(&mut w, forgotten.map(|it| (it, ())), |w, index, ()| {
+            w.int32(index);
+        });
+        w.raw(part(self.arrays.end..frame.len()));
         Some(w.into_frame())
     }
 }
 
+/// Iterates over the partitions of some topics.
+pub fn partitions(topics: &[ShareTopic]) -> impl Iterator<Item = SharePartition> + '_ {
+    (topics.iter()).flat_map(|topic| topic.partitions.iter().map(|index| (topic.id, *index)))
+}
+
+/// Groups partition entries by topic.
+fn by_topic<T>(
+    entries: impl Iterator<Item = (SharePartition, T)>,
+) -> BTreeMap<[u8; 16], Vec<(i32, T)>> {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for ((id, index), entry) in entries {
+        topics.entry(id).or_default().push((index, entry));
+    }
+    topics
+}
+
+fn write_topics<T>(
+    w: &mut Writer,
+    entries: impl Iterator<Item = (SharePartition, T)>,
+    write_partition: impl Fn(&mut Writer, i32, T),
+) {
+    let topics = by_topic(entries);
+    w.count(true, topics.len());
+    for (id, entries) in topics {
+        w.raw(&id);
+        w.count(true, entries.len());
+        for (index, entry) in entries {
+            write_partition(w, index, entry);
+        }
+        w.unsigned_varint(0);
+    }
+}
+
+/// Reads an array of topics, and the position of each partition entry.
 fn read_topics(
     r: &mut Reader<'_>,
     read_partition: fn(&mut Reader<'_>) -> Result<i32, Malformed>,
@@ -108,18 +233,20 @@ fn read_topics(
     let (mut topics, mut positions) = (Vec::new(), Vec::new());
     let mut entries = 0usize;
     for _ in 0..r.count(true, "topics")?.unwrap_or(0) {
-        let entry_at = r.position();
         let id = r.array("topic_id")?;
         let count = r.count(true, "partitions")?.unwrap_or(0);
         entries = entries.saturating_add(count).saturating_add(1);
         if entries > MAX_ENTRIES {
             return Err(Malformed::new("topics", MalformedReason::TooLong));
         }
-        let partitions = (0..count).map(|_| read_partition(r));
-        let partitions = partitions.collect::<Result<_, _>>()?;
+        let mut partitions = Vec::new();
+        for _ in 0..count {
+            let entry_at = r.position();
+            partitions.push(read_partition(r)?);
+            positions.push(entry_at..r.position());
+        }
         r.skip_tags("topic_tags")?;
         topics.push(ShareTopic { id, partitions });
-        positions.push(entry_at..r.position());
     }
     Ok((topics, positions))
 }
@@ -175,21 +302,31 @@ fn write_refusal(w: &mut Writer, topic: &ShareTopic, refusal: ShareRefusal<'_>) 
     w.raw(&topic.id);
     w.count(true, topic.partitions.len());
     for index in &topic.partitions {
-        w.int32(*index);
-        w.int16(refusal.error_code);
-        w.string(true, Some(refusal.text.as_bytes()));
-        // Acknowledgements for this partition did not reach the broker either.
-        w.int16(refusal.error_code);
-        w.string(true, None);
-        // No leader hint.
-        w.int32(-1);
-        w.int32(-1);
-        w.unsigned_varint(0);
-        // The records must be empty, not null: the Java client cannot parse a response with null records.
-        w.count(true, 0);
-        w.count(true, 0);
-        w.unsigned_varint(0);
+        write_refused_partition(w, *index, refusal);
     }
+    w.unsigned_varint(0);
+}
+
+fn write_refused_partition(w: &mut Writer, index: i32, refusal: ShareRefusal<'_>) {
+    write_partition_head(w, index, Some(refusal));
+    // The records must be empty, not null: the Java client cannot parse a response with null records.
+    w.count(true, 0);
+    w.count(true, 0);
+    w.unsigned_varint(0);
+}
+
+/// Writes the fields of a response's partition entry that precede its records.
+fn write_partition_head(w: &mut Writer, index: i32, refusal: Option<ShareRefusal<'_>>) {
+    let error_code = refusal.map_or(0, |refusal| refusal.error_code);
+    w.int32(index);
+    w.int16(error_code);
+    w.string(true, refusal.map(|refusal| refusal.text.as_bytes()));
+    // Acknowledgements for a refused partition did not reach the broker either.
+    w.int16(error_code);
+    w.string(true, None);
+    // No leader hint.
+    w.int32(-1);
+    w.int32(-1);
     w.unsigned_varint(0);
 }
 
@@ -262,6 +399,63 @@ mod tests {
                 .map(|entry| (entry.partition_index, entry.error_code))
                 .collect();
             assert_eq!(codes, [(0, 29), (2, 29)]);
+        }
+    }
+
+    #[test]
+    fn a_rewritten_request_keeps_the_acknowledgements_of_forgotten_partitions() {
+        let frame = frame();
+        let request = ShareRequest::read(&frame, 1).unwrap();
+        let unchanged = request.rewrite(&frame, request.limits, &SessionChanges::default());
+        assert_eq!(unchanged, None);
+        let changes = SessionChanges {
+            removed: [([1; 16], 0), ([1; 16], 2)].into(),
+            added: [([2; 16], 0), ([2; 16], 5), ([3; 16], 1)].into(),
+            forgotten: [([2; 16], 2)].into(),
+        };
+        let limits = ShareLimits {
+            max_records: 7,
+            ..request.limits
+        };
+        let rewritten = request.rewrite(&frame, limits, &changes).unwrap();
+        let mut body = bytes::Bytes::from(rewritten).slice(4..);
+        RequestHeader::decode(&mut body, ApiKey::ShareFetch.request_header_version(1)).unwrap();
+        let decoded = ShareFetchRequest::decode(&mut body, 1).unwrap();
+        assert!(body.is_empty());
+        assert_eq!(decoded.max_records, 7);
+        let entries = decoded.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|entry| {
+                let acknowledgements = entry.acknowledgement_batches.len();
+                (
+                    topic.topic_id.as_bytes()[0],
+                    entry.partition_index,
+                    acknowledgements,
+                )
+            })
+        });
+        let expected = [(2, 0, 0), (2, 2, 2), (2, 5, 0), (3, 1, 0)];
+        assert_eq!(entries.collect::<Vec<_>>(), expected);
+        let [forgotten] = &decoded.forgotten_topics_data[..] else {
+            panic!("{decoded:?}");
+        };
+        assert_eq!(forgotten.topic_id, Uuid::from_bytes([2; 16]));
+        assert_eq!(forgotten.partitions, [2]);
+    }
+
+    #[test]
+    fn no_prefix_and_no_flipped_byte_of_a_response_panics() {
+        let topics = topics(&frame(), 1).unwrap();
+        let refusal = ShareRefusal {
+            error_code: 29,
+            text: "no",
+        };
+        let frame = refusal_response(7, topics.iter().map(|topic| (topic, refusal)));
+        assert_eq!(ShareResponse::read(&frame).unwrap().partitions.len(), 4);
+        for at in 0..frame.len() {
+            let _ = ShareResponse::read(&frame[..at]);
+            let mut changed = frame.clone();
+            changed[at] ^= 0xff;
+            let _ = ShareResponse::read(&changed);
         }
     }
 

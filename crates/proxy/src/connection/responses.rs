@@ -27,6 +27,9 @@ use crate::produce::StoredTally;
 /// The largest response that is buffered. A Produce response for 100,000 partitions has 4 MB.
 const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
 
+/// The maximum that is allocated for a buffered Fetch response before its bytes arrive.
+const MAX_PREALLOCATED_BYTES: usize = 9 * 1024 * 1024;
+
 /// The response side of a session.
 #[derive(Default)]
 pub(super) struct Responses {
@@ -218,8 +221,13 @@ impl Responses {
             return Ok(false);
         };
         link.timers.on_activity();
-        if let State::Redeeming { expected, .. } = std::mem::take(&mut self.state) {
-            send_rewritten(pieces, &expected, link)?;
+        if let State::Redeeming {
+            expected,
+            frame_bytes,
+            ..
+        } = std::mem::take(&mut self.state)
+        {
+            send_rewritten(pieces, frame_bytes, &expected, link);
             self.finish(&expected, link);
         }
         self.process(link)?;
@@ -399,7 +407,14 @@ impl Responses {
                 if frame_bytes > MAX_BUFFERED_BYTES.saturating_add(batch_bytes as usize) {
                     return Err(Malformed::new("response_length", MalformedReason::TooLong));
                 }
-                State::Buffering(PartialResponse::new(expected, frame_bytes))
+                let mut partial = PartialResponse::new(expected, frame_bytes);
+                // Growing the buffer would copy the records a second time.
+                if is_fetch && !link.ctx.shared.budget.is_short_for_responses() {
+                    partial
+                        .frame
+                        .reserve(frame_bytes.min(MAX_PREALLOCATED_BYTES));
+                }
+                State::Buffering(partial)
             }
         };
         Ok(())
@@ -462,7 +477,9 @@ impl Responses {
             .on_response(frame, &mut expected, &mut link.ctx)?
         {
             Processed::Frame(frame) => link.to_client.push(frame),
-            Processed::Fetch(Rewrite::Ready(pieces)) => send_rewritten(pieces, &expected, link)?,
+            Processed::Fetch(Rewrite::Ready(pieces)) => {
+                send_rewritten(pieces, frame_bytes, &expected, link);
+            }
             Processed::Fetch(Rewrite::Pending(redeeming)) => {
                 self.state = State::Redeeming {
                     expected,
@@ -587,22 +604,15 @@ fn send_whole_fetch(
     (link.handlers.fetch).on_whole_response(frame, kind, version, &mut link.ctx, emit)
 }
 
-/// Sends a Fetch or ShareFetch response that the claim check has rewritten.
-fn send_rewritten(
-    pieces: Vec<Bytes>,
-    expected: &Expected,
-    link: &mut Link,
-) -> Result<(), Malformed> {
-    let version = expected.api_version;
-    if Handler::of(expected.api_key) == Handler::ShareFetch {
-        // The result is one frame, whose addresses are not rewritten yet.
-        let mut frames = pieces.into_iter();
-        return frames
-            .try_for_each(|frame| send_whole_fetch(frame, TailKind::ShareFetch, version, link));
+/// Sends a Fetch or ShareFetch response that the claim check has rewritten. The pieces keep the broker's frame of
+/// `frame_bytes` alive, and any others carry their own memory reservation.
+fn send_rewritten(pieces: Vec<Bytes>, frame_bytes: usize, expected: &Expected, link: &mut Link) {
+    if let Some(kind) = Handler::of(expected.api_key).fetch_kind() {
+        (link.handlers.fetch).on_rewritten(&pieces, kind, expected.api_version, &mut link.ctx);
     }
-    (link.handlers.fetch).on_rewritten(&pieces, version, &mut link.ctx);
     for piece in pieces {
         link.to_client.push_paid(piece);
     }
-    Ok(())
+    let lease = link.ctx.shared.budget.charge_response(frame_bytes);
+    link.to_client.hold(lease);
 }

@@ -2,9 +2,6 @@
 //!
 //! Invariant: a connection that consumes nothing allocates nothing here.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
@@ -17,7 +14,7 @@ use sizegate_protocol::wire::share_fetch::ShareRequest;
 use sizegate_protocol::wire::{Malformed, api, fetch, fetch_request, fetch_response, share_fetch};
 
 use super::observe::Consumer;
-use super::redeem::{self, Job, RedeemState, TrackedFetch};
+use super::redeem::{self, RedeemState, Rewrite, TrackedFetch};
 use super::response::{self, ResponseStream};
 use super::session::FetchSession;
 use super::share::{ShareSession, TrackedShareFetch};
@@ -41,17 +38,6 @@ pub(crate) enum ForwardedFetch {
     Fetch(Box<TrackedFetch>),
     Share(Box<TrackedShareFetch>),
 }
-
-/// A buffered response on its way to the client.
-pub(crate) enum Rewrite {
-    /// The pieces of the response, for [`FetchHandler::on_rewritten`].
-    Ready(Vec<Bytes>),
-    /// The response waits for the object store or the cluster.
-    Pending(Redeeming),
-}
-
-/// A future that yields the pieces of a rewritten response.
-pub(crate) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malformed>> + Send>>;
 
 impl FetchHandler {
     /// Records and forwards a Fetch request. With a claim check, it lowers the limits of partitions that return tickets.
@@ -136,13 +122,13 @@ impl FetchHandler {
         let mut tracked = redeem.on_request(layout, version, partitions, shared, topics);
         if tracked.is_inspected(shared, topics, ctx.now)? {
             let mut lowered = BytesMut::from(&frame[..]);
-            tracked.lower_limits(layout, &mut lowered, shared.budget.is_short_for_responses());
+            tracked.lower_limits(layout, &mut lowered, shared);
             *frame = lowered.freeze();
         }
         Ok(Some(tracked))
     }
 
-    /// Forwards a ShareFetch request without the topics that hold tickets.
+    /// Forwards a ShareFetch request. It limits or pauses the partitions whose records may be tickets.
     pub(crate) fn on_share_fetch(
         &mut self,
         request: Request,
@@ -154,11 +140,9 @@ impl FetchHandler {
         } = request;
         ctx.client.learn_client_id(api::frame_client_id(&frame));
         ctx.refresh_topics();
-        let tracked = ShareRequest::read(&frame, head.api_version).and_then(|request| {
-            let session = self.share.get_or_insert_default();
-            let tracked = session.track(&request, &ctx.shared, &mut ctx.topics)?;
-            Ok(tracked.map(|tracked| (request, tracked)))
-        });
+        let session = self.share.get_or_insert_default();
+        let tracked = ShareRequest::read(&frame, head.api_version)
+            .and_then(|request| session.track(&request, &frame, ctx));
         topic_lookup::before_fetch(ctx, out);
         match tracked {
             Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
@@ -167,14 +151,10 @@ impl FetchHandler {
                     share_fetch::error_response(head.correlation_id, SHARE_SESSION_NOT_FOUND);
                 out.reply(&head, ctx.now, error.into());
             }
-            Ok(Some((request, tracked))) => {
-                let reduced = request.without(&frame, |id| tracked.is_refused(id));
-                out.expect(
-                    &head,
-                    ctx.now,
-                    Some(ForwardedFetch::Share(Box::new(tracked))),
-                );
-                out.send(reduced.map_or(frame, Bytes::from));
+            Ok(Some((tracked, forwarded))) => {
+                let state = ForwardedFetch::Share(Box::new(tracked));
+                out.expect(&head, ctx.now, Some(state));
+                out.send(forwarded);
                 out.hold(lease);
             }
         }
@@ -265,9 +245,16 @@ impl FetchHandler {
         response::rewrite_whole(frame, kind, version, consumer, ctx, emit)
     }
 
-    /// Observes a redeemed Fetch response as if it had streamed through.
-    pub(crate) fn on_rewritten(&mut self, pieces: &[Bytes], version: i16, ctx: &mut Context) {
-        response::observe_pieces(pieces, version, self.consumer.get_or_insert_default(), ctx);
+    /// Observes a redeemed response as if it had streamed through.
+    pub(crate) fn on_rewritten(
+        &mut self,
+        pieces: &[Bytes],
+        kind: TailKind,
+        version: i16,
+        ctx: &mut Context,
+    ) {
+        let consumer = self.consumer.get_or_insert_default();
+        response::observe_pieces(pieces, kind, version, consumer, ctx);
     }
 
     /// Finishes the observation of a response.
@@ -313,40 +300,17 @@ impl ForwardedFetch {
         }
     }
 
-    /// Starts redeeming the tickets in a Fetch response, or adding the refused topics to a ShareFetch response.
+    /// Starts redeeming the tickets in a buffered response.
     pub(crate) fn on_response(
         self,
         frame: Bytes,
         version: i16,
         ctx: &mut Context,
     ) -> Result<Rewrite, Malformed> {
-        let (shared, topics, now) = (&ctx.shared, &mut ctx.topics, ctx.now);
-        let tracked = match self {
-            Self::Fetch(tracked) => tracked,
-            Self::Share(tracked) => {
-                let rewriting = tracked.rewrite(frame, shared, topics, now)?;
-                return Ok(Rewrite::Pending(Box::pin(async {
-                    Ok(vec![rewriting.await])
-                })));
-            }
-        };
-        let layout = fetch_response::FetchResponseLayout::read(&frame, version)?;
-        let (candidates, ordinary) =
-            redeem::candidates(&frame, &layout, &tracked, (shared, topics, now));
-        if candidates.is_empty() {
-            tracked.clear_queue();
-            let pieces = layout.splice(&frame, |_| None, &shared.advertised)?;
-            return Ok(Rewrite::Ready(pieces));
+        match self {
+            Self::Fetch(tracked) => redeem::redeem_fetched(tracked, frame, version, ctx),
+            Self::Share(tracked) => tracked.rewrite(frame, ctx),
         }
-        Ok(Rewrite::Pending(Box::pin(redeem::redeem(Job {
-            shared: Arc::clone(shared),
-            frame,
-            layout,
-            request: tracked,
-            candidates,
-            ordinary,
-            rules: topics.rules(),
-        }))))
     }
 
     /// Estimates the memory that this state uses.

@@ -1,12 +1,14 @@
-//! Replaces the tickets in a Fetch response with their original values, as far as these fit and arrive in time.
+//! Replaces the tickets in a Fetch or ShareFetch response with their original values, as far as these fit and arrive in
+//! time.
 //!
-//! `request` decides whether a response is inspected at all. If it is, `run` takes a `job` through these steps:
+//! `request` decides whether a Fetch response is inspected at all, and `fetched` starts a `job` for it. `acquired` does
+//! that for the records of a share consumer. A job has these steps:
 //!
 //! 1. `candidates` finds the batches that may contain tickets.
-//! 2. `scan` opens them and verifies the tickets.
+//! 2. `scan` opens them with `decode`, and verifies the tickets.
 //! 3. `choose` selects the records that fit the client's limits and the available memory.
 //! 4. `resolve` waits for the values, or for the fallback topic if a value is lost.
-//! 5. `build` assembles the response.
+//! 5. `build` or `acquired` assembles the records, `encode` compresses them again, and `report` counts them.
 //!
 //! Invariants:
 //!
@@ -16,18 +18,28 @@
 //! * A response never advances past a record that is neither delivered nor acknowledged in the fallback topic.
 //! * A response is delayed by at most five seconds. Values that arrive later serve the next request.
 
+mod acquired;
 mod build;
 mod candidates;
 mod choose;
+mod decode;
+mod encode;
+mod fetched;
 mod job;
+mod offsets;
 mod queue;
+mod report;
 mod request;
 mod resolve;
 mod run;
 mod scan;
 mod transactions;
 
-pub(crate) use self::candidates::candidates;
-pub(crate) use self::job::Job;
-pub(crate) use self::request::{RedeemState, TrackedFetch};
-pub(crate) use self::run::redeem;
+pub(crate) use self::acquired::{Acquired, Split, check_acquired, redeem_acquired};
+pub(crate) use self::encode::Codecs;
+pub(crate) use self::fetched::redeem_fetched;
+pub(crate) use self::job::{Job, Redeeming, Rewrite};
+pub(crate) use self::offsets::AcquiredOffsets;
+pub(crate) use self::request::{
+    LOW_MEMORY_REQUESTED_BYTES, MAX_REQUESTED_BYTES, RedeemState, TrackedFetch,
+};

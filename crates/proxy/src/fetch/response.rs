@@ -149,15 +149,16 @@ pub(super) fn rewrite_whole(
     Ok(())
 }
 
-/// Observes a complete Fetch response that consists of several pieces.
+/// Observes a complete response that consists of several pieces.
 pub(super) fn observe_pieces(
     pieces: &[Bytes],
+    kind: TailKind,
     version: i16,
     consumer: &mut Consumer,
     ctx: &mut Context,
 ) {
     let frame_bytes = pieces.iter().map(Bytes::len).sum();
-    let mut walker = begin(TailKind::Fetch, version, frame_bytes, false, consumer);
+    let mut walker = begin(kind, version, frame_bytes, false, consumer);
     let mut head_bytes = RESPONSE_HEAD_BYTES;
     for piece in pieces {
         let skipped = head_bytes.min(piece.len());

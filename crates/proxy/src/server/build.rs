@@ -18,7 +18,7 @@ use crate::budget::Budget;
 use crate::claims::Claims;
 use crate::family_lock::FamilyLock;
 use crate::refusal_topic::RefusalTopic;
-use crate::shared::Shared;
+use crate::shared::{SharePauses, Shared};
 
 /// The maximum number of concurrent cluster lookups for requests that set topic configs. Each lookup opens a connection
 /// to every broker.
@@ -92,6 +92,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         stuck: StuckConsumerTracker::default(),
         metrics,
         claims,
+        share_pauses: SharePauses::default(),
         offload_log: OffloadLog::default(),
         redeem_log,
         frame_bytes: config.listener.frame_bytes,

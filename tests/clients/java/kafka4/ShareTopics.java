@@ -1,5 +1,8 @@
+import java.nio.charset.StandardCharsets;
+import java.security.MessageDigest;
 import java.time.Duration;
 import java.util.HashSet;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -11,32 +14,43 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
-import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.header.Header;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * Reads several topics from their start in a new share group, until it is stopped or five minutes have passed.
+ * Reads several topics from their start in a share group, until it is stopped or five minutes have passed.
  *
- * <p>{@code bootstrap= topics=a,b}. Prints {@code topic} and {@code value} for each record, and {@code unauthorized}
- * once for each topic that is refused.
+ * <p>{@code bootstrap= topics=a,b [group=]}. Prints {@code topic}, {@code offset}, {@code deliveries}, {@code sha256},
+ * {@code error} (the header {@code x-claim-error}) and the start of {@code value} for each record. Prints
+ * {@code acknowledged} with the topic and {@code offset} for each acknowledgement that the broker accepts, and
+ * {@code unauthorized} once for each topic that is refused.
  */
 public final class ShareTopics {
+    private static final int PRINTED_VALUE_BYTES = 40;
+
     public static void main(String[] args) throws Exception {
         Cli cli = new Cli(args);
-        String group = "share-" + UUID.randomUUID();
+        String group = cli.get("group", "share-" + UUID.randomUUID());
         try (Admin admin = Admin.create(cli.client())) {
             ConfigResource resource = new ConfigResource(ConfigResource.Type.GROUP, group);
             admin.incrementalAlterConfigs(Map.of(resource, List.of(new AlterConfigOp(
                 new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET)))).all().get();
         }
         Set<String> refused = new HashSet<>();
-        try (KafkaShareConsumer<String, String> consumer = new KafkaShareConsumer<>(
-                cli.client("group.id", group), new StringDeserializer(), new StringDeserializer())) {
+        try (KafkaShareConsumer<byte[], byte[]> consumer = new KafkaShareConsumer<>(
+                cli.client("group.id", group), new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.setAcknowledgementCommitCallback((offsets, error) -> {
+                if (error == null) {
+                    offsets.forEach((partition, all) ->
+                        all.forEach(offset -> Cli.line("acknowledged", partition.topic(), "offset", offset)));
+                }
+            });
             consumer.subscribe(List.of(cli.get("topics").split(",")));
             long end = System.nanoTime() + Duration.ofMinutes(5).toNanos();
             while (System.nanoTime() < end) {
                 try {
-                    for (ConsumerRecord<String, String> record : consumer.poll(Duration.ofMillis(500))) {
-                        Cli.line("topic", record.topic(), "value", record.value());
+                    for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(500))) {
+                        print(record);
                     }
                 } catch (TopicAuthorizationException e) {
                     for (String topic : e.unauthorizedTopics()) {
@@ -48,5 +62,18 @@ public final class ShareTopics {
                 }
             }
         }
+    }
+
+    private static void print(ConsumerRecord<byte[], byte[]> record) throws Exception {
+        byte[] value = record.value();
+        String start = new String(value, 0, Math.min(value.length, PRINTED_VALUE_BYTES), StandardCharsets.ISO_8859_1);
+        Header error = record.headers().lastHeader("x-claim-error");
+        Cli.line(
+            "topic", record.topic(),
+            "offset", record.offset(),
+            "deliveries", (int) record.deliveryCount().orElseThrow(),
+            "sha256", HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(value)),
+            "error", error == null ? "" : new String(error.value(), StandardCharsets.UTF_8),
+            "value", start.replaceAll("[^ -~]", "?"));
     }
 }

@@ -651,7 +651,7 @@ fn killed_at_any_moment_it_has_skipped_nothing_that_is_not_in_the_fallback_topic
 fn a_share_group_is_refused_where_it_would_lose_records() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
-    let sizegate = folder.start(kafka, "");
+    let sizegate = folder.start(kafka, "  fallback: {on_corrupt: hold}\n");
     for (topic, expected) in [
         (kafka.topic("claims", 1, &[]), true),
         (kafka.topic("others", 1, &[]), false),

@@ -1,26 +1,24 @@
-//! Assembles the response. Each partition is cut at a record, before its first unresolved ticket.
+//! Assembles a Fetch response. Each partition is cut at a record, before its first unresolved ticket.
 //!
 //! A partition that is cut keeps either a record at or after the requested offset, or nothing. A fetch that starts
 //! inside a batch receives that batch from its first record; given only the earlier records, most clients repeat the
-//! request without a delay, and some stop.
+//! request without a delay, and some stop. A rewritten batch omits those earlier records.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
+use sizegate_protocol::codec::Encoding;
 use sizegate_protocol::error_code::UNKNOWN_TOPIC_ID;
 use sizegate_protocol::wire::Malformed;
-use sizegate_protocol::wire::fetch_response::Replacement;
+use sizegate_protocol::wire::fetch_response::{FetchResponseLayout, Replacement};
 use sizegate_protocol::wire::splice::chain_bytes;
-use sizegate_store::Failure;
 use sizegate_ticket::fallback_record::ERROR;
-use sizegate_ticket::{Delivery, FailureClass, deliver, encoded_header};
+use sizegate_ticket::{Delivery, encoded_header};
 
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::job::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use super::scan::ScannedBatch;
-use crate::claims::{ClaimTopic, RecordId};
-use crate::shared::Shared;
+use super::{encode, report};
 
 /// The maximum number of bytes that are checksummed on the connection's thread. That takes about 50 µs, which is
 /// roughly the cost of handing the work to another thread.
@@ -42,17 +40,7 @@ fn cut(partition: &ChosenPartition) -> Cut {
         batches: partition.batches,
         records: partition.records,
     };
-    let unresolved = partition.tickets.iter().find(|ticket| {
-        !matches!(
-            ticket.state,
-            TicketState::Resolved(
-                Resolution::Original(_)
-                    | Resolution::Skipped
-                    | Resolution::Explained(_)
-                    | Resolution::Unverified(_)
-            )
-        )
-    });
+    let unresolved = partition.tickets.iter().find(|ticket| !is_resolved(ticket));
     match unresolved {
         None => chosen,
         Some(ticket) => Cut {
@@ -60,6 +48,18 @@ fn cut(partition: &ChosenPartition) -> Cut {
             records: ticket.record,
         },
     }
+}
+
+const fn is_resolved(ticket: &ChosenTicket) -> bool {
+    matches!(
+        ticket.state,
+        TicketState::Resolved(
+            Resolution::Original(_)
+                | Resolution::Skipped
+                | Resolution::Explained(_)
+                | Resolution::Unverified(_)
+        )
+    )
 }
 
 /// Returns the cut if it keeps a record at or after the requested offset.
@@ -74,7 +74,7 @@ fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
     let whole = partition.opened.batches.iter().take(cut.batches);
     let is_useful = cut.records > 0
         || whole.into_iter().any(|batch| match batch {
-            ScannedBatch::Original { last_offset, .. } => *last_offset >= partition.opened.offset,
+            ScannedBatch::Original { is_requested, .. } => *is_requested,
             // A batch is opened only if it contains a requested record.
             ScannedBatch::Open(_) => true,
         });
@@ -83,21 +83,35 @@ fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
 
 /// Returns whether a partition delivers any requested record.
 pub(super) fn delivers_records(partition: &ChosenPartition) -> bool {
-    deliverable_cut(partition).is_some()
+    match partition.opened.requested.is_ordered() {
+        true => deliverable_cut(partition).is_some(),
+        false => partition.opened.has_ordinary || partition.tickets.iter().any(is_resolved),
+    }
 }
 
-/// Assembles the response, on a blocking thread unless there is little to checksum.
-pub(super) async fn build(job: Job, chosen: Vec<ChosenPartition>) -> Result<Vec<Bytes>, Malformed> {
-    if checksum_bytes(&chosen) <= MAX_INLINE_BYTES {
-        return splice(&job, &chosen);
+/// Returns the stored size of the batches from which a partition delivers records.
+pub(super) fn delivered_bytes(partition: &ChosenPartition) -> usize {
+    let batches = deliverable_cut(partition).map_or(0, |cut| {
+        cut.batches.saturating_add(usize::from(cut.records > 0))
+    });
+    let delivered = partition.opened.batches.iter().take(batches);
+    delivered.map(|batch| batch.range().len()).sum()
+}
+
+/// Runs `assemble` on a blocking thread, unless there is nothing to compress and little to checksum.
+pub(super) async fn off_thread<T: Send + 'static>(
+    chosen: Vec<ChosenPartition>,
+    assemble: impl FnOnce(&[ChosenPartition]) -> Result<T, Malformed> + Send + 'static,
+) -> Result<T, Malformed> {
+    if is_cheap(&chosen) {
+        return assemble(&chosen);
     }
     // The size of a response bounds this work, so it does not queue behind decodes.
-    let built = tokio::task::spawn_blocking(move || splice(&job, &chosen));
+    let built = tokio::task::spawn_blocking(move || assemble(&chosen));
     built.await.map_err(|_| INTERNAL_ERROR)?
 }
 
-/// Estimates the bytes to checksum: the values and the other records of their batches.
-fn checksum_bytes(chosen: &[ChosenPartition]) -> usize {
+fn is_cheap(chosen: &[ChosenPartition]) -> bool {
     let tickets = chosen.iter().flat_map(|partition| &partition.tickets);
     let originals = tickets.map(|ticket| match &ticket.state {
         TicketState::Resolved(Resolution::Original(value)) => value.len(),
@@ -107,26 +121,31 @@ fn checksum_bytes(chosen: &[ChosenPartition]) -> usize {
         .iter()
         .flat_map(|partition| &partition.opened.batches);
     let records = batches.map(|batch| match batch {
-        ScannedBatch::Open(batch) => batch.batch.records().len(),
+        ScannedBatch::Open(open) if open.batch.encoding() != Encoding::None => usize::MAX,
+        ScannedBatch::Open(open) => open.batch.records().len(),
         ScannedBatch::Original { .. } => 0,
     });
-    originals.chain(records).sum()
+    originals.chain(records).fold(0, usize::saturating_add) <= MAX_INLINE_BYTES
 }
 
-fn splice(job: &Job, chosen: &[ChosenPartition]) -> Result<Vec<Bytes>, Malformed> {
+/// Returns the pieces of the response `frame` with the chosen partitions replaced.
+pub(super) fn splice(
+    job: &Job,
+    (frame, layout): (&Bytes, &FetchResponseLayout),
+    chosen: &[ChosenPartition],
+) -> Result<Vec<Bytes>, Malformed> {
     for partition in chosen {
-        report(&job.shared, partition);
+        let cut = deliverable_cut(partition);
+        let is_delivered = |ticket: &ChosenTicket| {
+            cut.is_some_and(|cut| (ticket.batch, ticket.record) < (cut.batches, cut.records))
+        };
+        report::update_holds(&job.shared, partition, is_delivered);
+        report::count_deliveries(&job.shared, partition, is_delivered);
     }
     let mut replaced: HashMap<usize, Replacement> = chosen
         .iter()
         .map(|partition| (partition.opened.entry, replacement(job, partition)))
         .collect();
-    let Job {
-        shared,
-        layout,
-        frame,
-        ..
-    } = job;
     // A value near the client's maximum response size must not be pushed over it by other partitions.
     let is_alone = replaced
         .values()
@@ -136,11 +155,11 @@ fn splice(job: &Job, chosen: &[ChosenPartition]) -> Result<Vec<Bytes>, Malformed
             .remove(&entry)
             .or_else(|| is_alone.then(Replacement::default))
     };
-    layout.splice(frame, replace, &shared.advertised)
+    layout.splice(frame, replace, &job.shared.advertised)
 }
 
 fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
-    let Some(cut) = deliverable_cut(partition) else {
+    let (Some(cut), Some(claims)) = (deliverable_cut(partition), &job.shared.claims) else {
         let is_unknown = partition.opened.topic.is_none();
         return Replacement {
             records: Vec::new(),
@@ -161,17 +180,16 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
         }
         match batch {
             ScannedBatch::Original { range, .. } => {
-                let part = job.frame.get(range.clone()).unwrap_or_default();
-                records.push(job.frame.slice_ref(part));
+                records.push(partition.opened.records.slice(range.clone()));
             }
             ScannedBatch::Open(batch) => {
-                let deliveries: Vec<(u32, Delivery)> = partition
-                    .tickets
-                    .iter()
+                let earlier = (0..batch.first).map(|record| (record, Delivery::LeftOut));
+                let tickets = (partition.tickets.iter())
                     .filter(|ticket| ticket.batch == at && ticket.record < kept)
-                    .filter_map(|ticket| Some((ticket.record, delivery(ticket)?)))
-                    .collect();
-                match deliver(&batch.batch, kept, &deliveries) {
+                    .filter_map(|ticket| Some((ticket.record, delivery(ticket)?)));
+                let deliveries: Vec<(u32, Delivery)> = earlier.chain(tickets).collect();
+                let values = claims.handle().values();
+                match encode::encode(&batch.batch, (kept, &deliveries), job.codecs, values) {
                     Ok(chain) => records.extend(chain),
                     // The batch would overflow its length field.
                     Err(_) => break,
@@ -185,7 +203,8 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
     }
 }
 
-fn delivery(ticket: &ChosenTicket) -> Option<Delivery> {
+/// Returns how a ticket is delivered, or `None` if it is not resolved.
+pub(super) fn delivery(ticket: &ChosenTicket) -> Option<Delivery> {
     let TicketState::Resolved(outcome) = &ticket.state else {
         return None;
     };
@@ -198,81 +217,5 @@ fn delivery(ticket: &ChosenTicket) -> Option<Delivery> {
         ))),
         Resolution::Unverified(_) => Some(Delivery::Explained(encoded_header(ERROR, UNVERIFIED))),
         Resolution::Held(_) => None,
-    }
-}
-
-/// Counts the delivered records, and reports the tickets that block or stop blocking their partition.
-fn report(shared: &Shared, partition: &ChosenPartition) {
-    let Some(topic) = &partition.opened.topic else {
-        return;
-    };
-    let metrics = shared.metrics.claims();
-    let is_any_held = metrics.is_any_held();
-    let delivered = deliverable_cut(partition);
-    if let Some(offset) = partition.opened.too_large_at
-        && metrics.hold((Arc::clone(&topic.name), partition.opened.key.1, offset))
-    {
-        let text = "the batch may contain tickets and decompresses to more than a quarter of memory.budget: raise it";
-        let failure = Failure::new(FailureClass::Config, "BatchTooLarge", text);
-        shared.redeem_log.log_held(
-            (&topic.name, partition.opened.key.1, offset),
-            failure.log_fields(),
-        );
-    }
-    for ticket in &partition.tickets {
-        let at = (
-            Arc::clone(&ticket.id.topic),
-            ticket.id.partition,
-            ticket.id.offset,
-        );
-        let is_delivered = delivered.is_some_and(|cut| {
-            ticket.batch < cut.batches
-                || (ticket.batch == cut.batches && ticket.record < cut.records)
-        });
-        let blocked_by = match &ticket.state {
-            TicketState::Resolved(Resolution::Held(failure))
-            | TicketState::Unverifiable(failure) => Some(failure.clone()),
-            TicketState::Reading(waiting) => waiting.last_failure().or_else(|| {
-                let fallbacks = shared.claims.as_ref()?.fallbacks();
-                let error = fallbacks.last_error(&ticket.id)?;
-                Some(Failure::new(
-                    FailureClass::Config,
-                    "FallbackNotWritten",
-                    error,
-                ))
-            }),
-            TicketState::Resolved(_) | TicketState::WritingFallback => None,
-        };
-        if let Some(failure) = blocked_by {
-            let is_new = metrics.hold(at.clone());
-            if is_new {
-                shared
-                    .redeem_log
-                    .log_held((&at.0, at.1, at.2), failure.log_fields());
-            }
-        } else if is_any_held && is_delivered && metrics.release_hold(&at) {
-            shared.redeem_log.log_released((&at.0, at.1, at.2));
-        }
-        if let (TicketState::Resolved(resolution), true) = (&ticket.state, is_delivered) {
-            count_delivered(shared, topic, &ticket.id, resolution);
-        }
-    }
-}
-
-fn count_delivered(shared: &Shared, topic: &ClaimTopic, id: &RecordId, resolution: &Resolution) {
-    match resolution {
-        Resolution::Original(value) => {
-            topic.counts().redeemed_records.inc();
-            topic.counts().redeemed_bytes.inc_by(value.len() as u64);
-        }
-        Resolution::Explained(failure) | Resolution::Unverified(failure) => {
-            // A lost value was counted when its read failed.
-            if matches!(resolution, Resolution::Unverified(_)) {
-                topic.counts().forged.inc();
-            }
-            let at = (&*id.topic, id.partition, id.offset);
-            shared.redeem_log.log_passed(at, failure.log_fields());
-        }
-        Resolution::Skipped | Resolution::Held(_) => {}
     }
 }

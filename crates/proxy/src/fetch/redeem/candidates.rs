@@ -1,30 +1,27 @@
-//! Finds the batches of a response that may contain tickets, without keeping any decompressed data.
+//! Finds the batches of a response that may contain tickets, without decompressing any.
 //!
-//! The cheapest checks come first: the topic, the batch header, and a search for the header's name. Compressed batches
-//! are searched on another thread, and those without the name are remembered.
-
-use std::ops::Range;
-use std::sync::Arc;
+//! The cheapest checks come first: the topic, the batch header, and then a search for the header's name in an
+//! uncompressed batch, or a lookup among the compressed batches that are known to have no tickets.
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{BatchHeader, is_crc_valid};
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::fetch_response::{AbortedTransaction, FetchResponseLayout};
 use sizegate_protocol::wire::record_batch::{LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
-use sizegate_ticket::{MAX_SEARCHED_BYTES, search};
-use tokio::time::Instant;
+use sizegate_ticket::search;
 
-use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, TicketSign};
+use super::job::{CandidateBatch, CandidatePartition, TicketSign};
+use super::offsets::Requested;
 use super::request::TrackedFetch;
 use super::transactions::Transactions;
-use crate::claims::{BatchId, TicketFreeBatches};
+use crate::claims::TicketFreeBatches;
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 
 /// Returns the partitions that may contain tickets, in the order in which they are served, and the entries with records
 /// of topics that are not known to hold tickets.
-pub(crate) fn candidates(
+pub(super) fn candidates(
     frame: &Bytes,
     layout: &FetchResponseLayout,
     request: &TrackedFetch,
@@ -35,6 +32,7 @@ pub(crate) fn candidates(
         return (found, ordinary);
     };
     let is_in_doubt = shared.are_ticket_topics_in_doubt(now);
+    let queue = request.queue();
     for topic_entry in &layout.topics {
         let entries = topic_entry.partitions.clone().filter_map(|entry| {
             let partition = layout.partitions.get(entry)?;
@@ -64,34 +62,35 @@ pub(crate) fn candidates(
                 .unwrap_or_default();
             let requested = request.partitions.partition(key, partition.index);
             let key = (owned_key.clone(), partition.index);
+            let records = frame.slice(records);
             let candidate = CandidatePartition {
                 entry,
-                batches: batches(frame, records, aborted, (&key, claims.ticket_free())),
+                batches: batches(&records, aborted, (&key, claims.ticket_free())),
+                had_tickets: queue.delivered_bytes(&key).is_some(),
                 key,
                 topic: topic.clone(),
-                offset: requested.map_or(i64::MIN, |state| state.offset),
+                requested: Requested::From(requested.map_or(i64::MIN, |state| state.offset)),
                 max_bytes: requested.map_or(i32::MAX, |state| state.max_bytes),
+                records,
             };
             found.extend(candidate.may_have_tickets().then_some(candidate));
         }
     }
-    let queue = request.queue();
     found.sort_by_cached_key(|candidate| queue.rank(&candidate.key));
     (found, ordinary)
 }
 
 /// Returns the whole batches at the front of `records`; a partial batch may follow them.
-fn batches(
-    frame: &[u8],
-    records: Range<usize>,
+pub(super) fn batches(
+    records: &[u8],
     aborted: &[AbortedTransaction],
     (partition, ticket_free): (&(OwnedKey, i32), &TicketFreeBatches),
 ) -> Vec<CandidateBatch> {
     let mut transactions = Transactions::new(aborted);
     let mut decoders = Decoders::new();
     let mut batches = Vec::new();
-    let mut at = records.start;
-    while let Some(rest) = frame.get(at..records.end) {
+    let mut at = 0usize;
+    while let Some(rest) = records.get(at..) {
         let Some(bytes) = batch_bytes(rest) else {
             break;
         };
@@ -130,55 +129,4 @@ fn batch_bytes(rest: &[u8]) -> Option<usize> {
     let length = usize::try_from(i32::from_be_bytes(*length)).ok()?;
     let bytes = length.checked_add(LOG_OVERHEAD_BYTES)?;
     (bytes >= UP_TO_MAGIC_BYTES && bytes <= rest.len()).then_some(bytes)
-}
-
-/// Searches the compressed batches, and drops the partitions that turn out to have no tickets. Batches that are not
-/// reached in time stay [`TicketSign::Unsearched`] and are left for the next request.
-pub(super) async fn search_compressed(job: &mut Job, deadlines: &Deadlines) {
-    let batches = job
-        .candidates
-        .iter_mut()
-        .flat_map(|partition| &mut partition.batches);
-    let unsearched: Vec<(&mut CandidateBatch, BatchId)> = batches
-        .filter_map(|batch| match batch.kind {
-            TicketSign::Unsearched(id) => Some((batch, id)),
-            TicketSign::Absent | TicketSign::Marked { .. } => None,
-        })
-        .collect();
-    let Some(claims) = job
-        .shared
-        .claims
-        .as_ref()
-        .filter(|_| !unsearched.is_empty())
-    else {
-        return;
-    };
-    let work: Vec<(Bytes, BatchId)> = unsearched
-        .iter()
-        .map(|(batch, id)| (job.frame.slice(batch.range.clone()), *id))
-        .collect();
-    let (shared, stop_at) = (Arc::clone(&job.shared), deadlines.all_values);
-    let searching = claims.decode(deadlines.first_value, move || {
-        let mut decoders = Decoders::new();
-        let mut kinds = Vec::new();
-        for (batch, id) in work {
-            let kind = search(&batch, &mut { MAX_SEARCHED_BYTES }, &mut decoders).into();
-            // A damaged copy says nothing about the stored batch.
-            if let (TicketSign::Absent, Some(claims)) = (kind, &shared.claims)
-                && BatchHeader::read(&batch).is_ok_and(|header| is_crc_valid(&header, &batch))
-            {
-                claims.ticket_free().insert(id);
-            }
-            kinds.push(kind);
-            if Instant::now() >= stop_at {
-                break;
-            }
-        }
-        kinds
-    });
-    let kinds = searching.await.unwrap_or_default();
-    for ((batch, _), kind) in unsearched.into_iter().zip(kinds) {
-        batch.kind = kind;
-    }
-    job.candidates.retain(CandidatePartition::may_have_tickets);
 }

@@ -7,18 +7,21 @@ use std::sync::Arc;
 
 use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
+use sizegate_protocol::count::Count as _;
 use sizegate_store::{Failure, PendingValue, ReadProgress, ValueReader, WantedValue};
 use sizegate_ticket::offset_delta;
 use uuid::Uuid;
 
-use super::job::{Job, MAX_RESPONSE_BYTES};
-use super::scan::{OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
+use super::encode::max_encoded_bytes;
+use super::job::Job;
+use super::scan::{MAX_TICKETS, OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
 use crate::claims::{FallbackWriter, RecordId};
 
-/// One response may use the memory for values divided by this.
-const MEMORY_DIVISOR: u64 = 4;
+/// The number of failing reads after which no further ticket of a share consumer's partition is selected.
+const MAX_BLOCKED_TICKETS: usize = 64;
 
-/// A partition and the records that it delivers if all of their tickets are resolved.
+/// A partition and the records that it delivers if all of their tickets are resolved. A share consumer receives all
+/// ordinary records, so `batches` and `records` do not apply to it.
 pub(super) struct ChosenPartition {
     pub opened: OpenedPartition,
     /// The number of batches that are selected completely.
@@ -102,16 +105,10 @@ pub(super) fn choose(job: &Job, opened: Vec<OpenedPartition>) -> Vec<ChosenParti
         return Vec::new();
     };
     let values = claims.handle().values();
-    let max_bytes = u64::try_from(job.request.max_bytes).unwrap_or(0);
     let mut capacity = Capacity {
         values,
         fallbacks: claims.fallbacks(),
-        response_bytes: max_bytes.min(MAX_RESPONSE_BYTES).min(
-            values
-                .capacity_bytes()
-                .checked_div(MEMORY_DIVISOR)
-                .unwrap_or(0),
-        ),
+        response_bytes: job.response_bytes(),
         partition_bytes: 0,
         has_records: false,
         has_queued: false,
@@ -130,14 +127,21 @@ fn choose_partition(opened: OpenedPartition, capacity: &mut Capacity<'_>) -> Cho
         tickets: Vec::new(),
         opened,
     };
+    if !chosen.opened.requested.is_ordered() {
+        chosen.tickets = choose_acquired(&chosen.opened, capacity);
+        return chosen;
+    }
     for (batch_index, batch) in chosen.opened.batches.iter().enumerate() {
         let (is_whole, records) = match batch {
-            ScannedBatch::Original { range, last_offset } => {
+            ScannedBatch::Original {
+                range,
+                is_requested,
+            } => {
                 let bytes = range.len() as u64;
                 let fits = capacity.fits(bytes);
                 if fits {
                     capacity.spend(bytes);
-                    capacity.has_records |= *last_offset >= chosen.opened.offset;
+                    capacity.has_records |= *is_requested;
                 }
                 (fits, 0)
             }
@@ -167,75 +171,120 @@ fn choose_records(
     chosen: &mut Vec<ChosenTicket>,
 ) -> (bool, u32) {
     let mut tickets = batch.tickets.iter().peekable();
-    for (record, parts) in batch.batch.parts() {
+    // The records before the requested offset are omitted.
+    for (record, parts) in batch.batch.parts().skip(batch.first as usize) {
         if record >= batch.records {
             return (false, record);
         }
-        let ticket = tickets.next_if(|(index, _)| *index == record);
-        let bytes = parts.sizes.record_bytes;
-        match ticket {
-            None | Some((_, TicketStatus::NotATicket | TicketStatus::Invalid(_))) => {
-                let is_requested = record >= batch.first;
-                if is_requested && !capacity.fits(bytes) {
-                    return (false, record);
-                }
-                if let Some((_, TicketStatus::Invalid(failure))) = ticket {
-                    chosen.push(ChosenTicket {
-                        batch: batch_index,
-                        record,
-                        id: record_id(opened, batch, &parts, None),
-                        state: TicketState::Resolved(Resolution::Unverified(failure.clone())),
-                    });
-                }
-                capacity.spend(bytes);
-                capacity.has_records |= is_requested;
-            }
-            Some((_, TicketStatus::Unverifiable(failure))) => {
-                chosen.push(ChosenTicket {
-                    batch: batch_index,
-                    record,
-                    id: record_id(opened, batch, &parts, None),
-                    state: TicketState::Unverifiable(failure.clone()),
-                });
-                return (false, record);
-            }
-            Some((_, TicketStatus::Redeemable(wanted))) => {
-                let id = record_id(opened, batch, &parts, Some(wanted));
-                if let Some(state) = capacity.fallback_state(&id) {
-                    chosen.push(ChosenTicket {
-                        batch: batch_index,
-                        record,
-                        id,
-                        state,
-                    });
-                    continue;
-                }
-                let bytes = bytes.saturating_add(wanted.value_bytes());
-                if !capacity.fits(bytes) {
-                    return (false, record);
-                }
-                let may_queue = !capacity.has_records && !capacity.has_queued;
-                let Some(waiting) = capacity.values.begin(wanted, may_queue) else {
-                    return (false, record);
-                };
-                let is_blocked = may_block(opened, wanted, &waiting);
-                chosen.push(ChosenTicket {
-                    batch: batch_index,
-                    record,
-                    id,
-                    state: TicketState::Reading(waiting),
-                });
-                if is_blocked {
-                    // Later records would wait with it. Other partitions keep the response's memory and first position.
-                    return (false, record.saturating_add(1));
-                }
-                capacity.has_queued |= may_queue;
-                capacity.spend(bytes);
-                capacity.has_records = true;
+        let status = tickets.next_if(|(index, _)| *index == record);
+        let at = (batch_index, batch, record, &parts);
+        match choose_record(opened, at, status.map(|(_, status)| status), capacity) {
+            Choice::NoRoom => return (false, record),
+            Choice::Selected(ticket) => chosen.extend(ticket),
+            Choice::Blocked(ticket) => {
+                // Later records would wait with it. Other partitions keep the response's memory and first position.
+                chosen.push(ticket);
+                return (false, record.saturating_add(1));
             }
         }
     }
     (true, 0)
+}
+
+/// Selects the tickets of a share consumer's partition. A ticket that is blocked does not hold back later ones.
+fn choose_acquired(opened: &OpenedPartition, capacity: &mut Capacity<'_>) -> Vec<ChosenTicket> {
+    let (mut chosen, mut blocked) = (Vec::new(), 0usize);
+    for (batch_index, batch) in opened.batches.iter().enumerate() {
+        let ScannedBatch::Open(batch) = batch else {
+            continue;
+        };
+        let mut tickets = batch.tickets.iter().peekable();
+        for (record, parts) in batch.batch.parts() {
+            let Some((_, status)) = tickets.next_if(|(index, _)| *index == record) else {
+                continue;
+            };
+            let at = (batch_index, batch.as_ref(), record, &parts);
+            match choose_record(opened, at, Some(status), capacity) {
+                Choice::NoRoom => return chosen,
+                Choice::Selected(ticket) => chosen.extend(ticket),
+                Choice::Blocked(ticket) => {
+                    chosen.push(ticket);
+                    blocked.increment();
+                }
+            }
+            if blocked >= MAX_BLOCKED_TICKETS || chosen.len() >= MAX_TICKETS {
+                return chosen;
+            }
+        }
+    }
+    chosen
+}
+
+/// The decision about one record.
+enum Choice {
+    /// The record exceeds a limit, or there is no memory for its value.
+    NoRoom,
+    /// The record is selected. It may be a ticket.
+    Selected(Option<ChosenTicket>),
+    /// The record is a ticket that may remain unresolved indefinitely, so it uses none of the response's capacity.
+    Blocked(ChosenTicket),
+}
+
+/// Decides about one requested record, and starts reading its value if it is a ticket.
+fn choose_record(
+    opened: &OpenedPartition,
+    (batch_index, batch, record, parts): (usize, &TicketBatch, u32, &RecordParts),
+    status: Option<&TicketStatus>,
+    capacity: &mut Capacity<'_>,
+) -> Choice {
+    let ticket = |id, state| ChosenTicket {
+        batch: batch_index,
+        record,
+        id,
+        state,
+    };
+    let id = |wanted| record_id(opened, batch, parts, wanted);
+    let value_bytes = match status {
+        Some(TicketStatus::Unverifiable(failure)) => {
+            return Choice::Blocked(ticket(id(None), TicketState::Unverifiable(failure.clone())));
+        }
+        Some(TicketStatus::Redeemable(wanted)) => {
+            let id = id(Some(wanted));
+            if let Some(state) = capacity.fallback_state(&id) {
+                return Choice::Selected(Some(ticket(id, state)));
+            }
+            wanted.value_bytes()
+        }
+        None | Some(TicketStatus::NotATicket | TicketStatus::Invalid(_)) => 0,
+    };
+    let bytes = parts.sizes.record_bytes.saturating_add(value_bytes);
+    let bytes = max_encoded_bytes(&batch.batch, bytes);
+    if !capacity.fits(bytes) {
+        return Choice::NoRoom;
+    }
+    let selected = match status {
+        Some(TicketStatus::Redeemable(wanted)) => {
+            let may_queue = !capacity.has_records && !capacity.has_queued;
+            let Some(waiting) = capacity.values.begin(wanted, may_queue) else {
+                return Choice::NoRoom;
+            };
+            let is_blocked = may_block(opened, wanted, &waiting);
+            let reading = ticket(id(Some(wanted)), TicketState::Reading(waiting));
+            if is_blocked {
+                return Choice::Blocked(reading);
+            }
+            capacity.has_queued |= may_queue;
+            Some(reading)
+        }
+        Some(TicketStatus::Invalid(failure)) => {
+            let resolution = Resolution::Unverified(failure.clone());
+            Some(ticket(id(None), TicketState::Resolved(resolution)))
+        }
+        None | Some(TicketStatus::NotATicket | TicketStatus::Unverifiable(_)) => None,
+    };
+    capacity.spend(bytes);
+    capacity.has_records = true;
+    Choice::Selected(selected)
 }
 
 /// Returns whether a ticket may keep its partition waiting indefinitely.
@@ -250,7 +299,7 @@ fn may_block(opened: &OpenedPartition, wanted: &WantedValue, waiting: &PendingVa
     }
 }
 
-fn record_id(
+pub(super) fn record_id(
     opened: &OpenedPartition,
     batch: &TicketBatch,
     parts: &RecordParts,

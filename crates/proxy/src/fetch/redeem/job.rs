@@ -1,43 +1,75 @@
-//! The data that the steps of redeeming share: the response, its candidate batches and its deadlines.
+//! The data that the steps of redeeming share: the candidate batches of a response, its limits and its deadlines.
 
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_policy::{ClientRules, Policy};
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
 use sizegate_protocol::wire::{Malformed, MalformedReason};
 use sizegate_ticket::SearchResult;
 use tokio::time::Instant;
 
-use super::request::TrackedFetch;
+use super::encode::Codecs;
+use super::offsets::Requested;
 use crate::claims::{BatchId, ClaimTopic};
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
 
 /// The maximum response size, whatever the client allows; most clients accept 100 MB. The first record may exceed it.
 pub(super) const MAX_RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
+/// One response may use the memory for values divided by this.
+const MEMORY_DIVISOR: u64 = 4;
+
+/// The maximum wait for values. It is well below the shortest default request timeout of any client, which is 10 s.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The wait after which a response is sent with the values that have arrived.
+const USUAL_WAIT: Duration = Duration::from_millis(500);
+/// The delay of a response that has no records for its client. The client's other partitions wait with it.
+const EMPTY_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 
 /// The error for an internal failure, after which no part of the response may be sent.
 pub(super) const INTERNAL_ERROR: Malformed =
     Malformed::new("records", MalformedReason::InvalidValue);
 
-/// A response to redeem.
+/// A buffered response on its way to the client.
+pub(crate) enum Rewrite {
+    /// The pieces of the response.
+    Ready(Vec<Bytes>),
+    /// The response waits for the object store or the cluster.
+    Pending(Redeeming),
+}
+
+/// A future that yields the pieces of a rewritten response.
+pub(crate) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malformed>> + Send>>;
+
+/// The records of a Fetch or ShareFetch response to redeem.
 pub(crate) struct Job {
     pub shared: Arc<Shared>,
-    /// The response as received from the broker.
-    pub frame: Bytes,
-    /// The parsed form of `frame`.
-    pub layout: FetchResponseLayout,
-    /// The request that the response answers.
-    pub request: Box<TrackedFetch>,
-    /// The partitions that may contain tickets.
+    /// The client's own limit for the response.
+    pub max_bytes: i32,
+    /// The codecs that the client can read.
+    pub codecs: Codecs,
+    /// The partitions that may contain tickets, in the order in which they are served.
     pub candidates: Vec<CandidatePartition>,
-    /// The partition entries that have records and whose topics are not known to hold tickets.
+    /// The partition entries that have records.
+    pub with_records: Vec<usize>,
+    /// Those of them whose topics are not known to hold tickets.
     pub ordinary: Vec<usize>,
-    /// The current policy and the client's rules.
+    /// The current policy and the client's rules, for topics whose ids are still unknown.
     pub rules: Option<(Arc<Policy>, ClientRules)>,
+}
+
+impl Job {
+    /// Returns the limit for the redeemed partitions of the response.
+    pub(crate) fn response_bytes(&self) -> u64 {
+        let claims = self.shared.claims.as_ref();
+        let memory_bytes = claims.map_or(0, |claims| claims.handle().values().capacity_bytes());
+        let max_bytes = u64::try_from(self.max_bytes).unwrap_or(0);
+        (max_bytes.min(MAX_RESPONSE_BYTES)).min(memory_bytes / MEMORY_DIVISOR)
+    }
 }
 
 /// The deadlines of one response.
@@ -50,8 +82,21 @@ pub(super) struct Deadlines {
     pub first_value: Instant,
 }
 
+impl Deadlines {
+    /// Returns the deadlines of a response that has just arrived.
+    pub(super) fn start() -> Self {
+        let started = Instant::now();
+        let after = |time| started.checked_add(time).unwrap_or(started);
+        Self {
+            all_values: after(USUAL_WAIT),
+            empty_response: after(EMPTY_RESPONSE_DELAY),
+            first_value: after(MAX_WAIT),
+        }
+    }
+}
+
 /// A partition that may contain tickets.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct CandidatePartition {
     /// The index of the partition entry in the response.
     pub(super) entry: usize,
@@ -59,16 +104,20 @@ pub(crate) struct CandidatePartition {
     pub(super) key: (OwnedKey, i32),
     /// `None` if the topic id is unknown.
     pub(super) topic: Option<Arc<ClaimTopic>>,
-    /// The requested offset.
-    pub(super) offset: i64,
+    pub(super) requested: Requested,
     /// The client's limit for the partition.
     pub(super) max_bytes: i32,
+    /// Whether the partition had tickets in the previous response.
+    pub(super) had_tickets: bool,
+    /// The partition's records as the broker sent them.
+    pub(super) records: Bytes,
     pub(super) batches: Vec<CandidateBatch>,
 }
 
 /// A batch in the response.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct CandidateBatch {
+    /// The batch's position in its partition's records.
     pub range: Range<usize>,
     pub header: Option<BatchHeader>,
     pub kind: TicketSign,

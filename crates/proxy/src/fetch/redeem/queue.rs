@@ -1,4 +1,4 @@
-//! Rotates the first position of a response among the partitions that return tickets.
+//! Remembers what a connection's latest Fetch response contained, which shapes its next request and response.
 
 use std::collections::HashMap;
 
@@ -14,39 +14,53 @@ use crate::topics::OwnedKey;
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
     round: u64,
-    waiting_since: HashMap<(OwnedKey, i32), u64>,
+    partitions: HashMap<(OwnedKey, i32), Queued>,
     /// The first value that the latest response left without. A slow consumer's next request must still find it cached.
     pub pinned: Option<ValuePin>,
+    /// The size of the latest response as the broker sent it.
+    pub response_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Queued {
+    rank: u64,
+    delivered_bytes: usize,
 }
 
 impl PartitionQueue {
     /// Returns a partition's position in the queue; lower numbers are served first.
     pub(super) fn rank(&self, partition: &(OwnedKey, i32)) -> u64 {
-        *self.waiting_since.get(partition).unwrap_or(&self.round)
+        let queued = self.partitions.get(partition);
+        queued.map_or(self.round, |queued| queued.rank)
     }
 
     /// Returns whether the latest response had no tickets.
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting_since.is_empty()
+        self.partitions.is_empty()
     }
 
-    /// Returns whether a partition had tickets in the latest response.
-    pub(super) fn contains(&self, partition: &(OwnedKey, i32)) -> bool {
-        self.waiting_since.contains_key(partition)
+    /// Returns the stored size of the batches that a partition delivered in the latest response, if it had tickets.
+    pub(super) fn delivered_bytes(&self, partition: &(OwnedKey, i32)) -> Option<usize> {
+        let queued = self.partitions.get(partition)?;
+        Some(queued.delivered_bytes)
     }
 
-    /// Records the partitions that had tickets in a response, each with whether it delivered any record.
-    pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), bool)>) {
+    /// Records the partitions that had tickets in a response, each with the stored size of the batches that it delivered.
+    pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), usize)>) {
         // A partition that is new in the next response goes before those that were just served.
         let last = self.round.saturating_add(2);
-        let ranked = partitions.map(|(partition, is_served)| {
-            let rank = match is_served {
-                true => last,
-                false => self.rank(&partition),
+        let ranked = partitions.map(|(partition, delivered_bytes)| {
+            let rank = match delivered_bytes {
+                0 => self.rank(&partition),
+                _ => last,
             };
-            (partition, rank)
+            let queued = Queued {
+                rank,
+                delivered_bytes,
+            };
+            (partition, queued)
         });
-        self.waiting_since = ranked.collect();
+        self.partitions = ranked.collect();
         self.round.increment();
     }
 }

@@ -88,14 +88,8 @@ pub(super) fn pin_next_value(partition: &ChosenPartition) -> Option<ValuePin> {
 
 /// Returns whether the response has records in partitions without tickets.
 fn has_other_records(job: &Job, redeemed: &HashSet<usize>) -> bool {
-    let mut partitions = job.layout.partitions.iter().enumerate();
-    partitions.any(|(entry, partition)| {
-        let has_records = partition
-            .records
-            .as_ref()
-            .is_some_and(|all| !all.is_empty());
-        has_records && !redeemed.contains(&entry)
-    })
+    let mut entries = job.with_records.iter();
+    entries.any(|entry| !redeemed.contains(entry))
 }
 
 /// Returns whether every pending read of a partition has already failed.
@@ -220,54 +214,57 @@ impl PendingTicket {
         fallback_resolution(claims.fallbacks().write(write).await)
     }
 
-    /// Builds the fallback record: the original key, ticket and headers, followed by headers with the origin and the
-    /// error.
     fn record(&self, failure: &Failure) -> NewRecord {
-        let records = self.batch.records();
-        let found = self
-            .batch
-            .parts()
-            .find(|(record, _)| *record == self.record);
-        let (key, value, mut headers) = match found {
-            Some((_, parts)) => (
-                parts.key.clone().map(|range| copied(records, range)),
-                parts.value.clone().map(|range| copied(records, range)),
-                headers(records, &parts),
-            ),
-            None => (None, None, Vec::new()),
-        };
-        let id = Some(self.id.topic_id).filter(|id| !id.is_nil());
-        let added = [
-            (fallback_record::ERROR, Some(failure.label().to_owned())),
-            (fallback_record::ERROR_MESSAGE, Some(failure.to_string())),
-            (
-                fallback_record::ORIGINAL_TOPIC,
-                Some(self.id.topic.to_string()),
-            ),
-            (
-                fallback_record::ORIGINAL_TOPIC_ID,
-                id.map(|id| id.to_string()),
-            ),
-            (
-                fallback_record::ORIGINAL_PARTITION,
-                Some(self.id.partition.to_string()),
-            ),
-            (
-                fallback_record::ORIGINAL_OFFSET,
-                Some(self.id.offset.to_string()),
-            ),
-        ];
-        let added = added
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)));
-        let added = added.map(|(name, value)| (name.to_owned(), Some(Bytes::from(value))));
-        headers.extend(added);
-        NewRecord {
-            topic: self.topic.rules.fallback_topic(&self.id.topic).into(),
-            key,
-            value: Some(value.unwrap_or_default()),
-            headers,
-        }
+        let found = self.batch.parts().nth(self.record as usize);
+        let parts = found.as_ref().map(|(_, parts)| parts);
+        fallback_copy(&self.topic, (&self.batch, parts), &self.id, failure)
+    }
+}
+
+/// Builds the fallback record: the original key, ticket and headers, followed by headers with the origin and the error.
+pub(super) fn fallback_copy(
+    topic: &ClaimTopic,
+    (batch, parts): (&OpenBatch, Option<&RecordParts>),
+    id: &RecordId,
+    failure: &Failure,
+) -> NewRecord {
+    let records = batch.records();
+    let (key, value, mut headers) = match parts {
+        Some(parts) => (
+            parts.key.clone().map(|range| copied(records, range)),
+            parts.value.clone().map(|range| copied(records, range)),
+            headers(records, parts),
+        ),
+        None => (None, None, Vec::new()),
+    };
+    let topic_id = Some(id.topic_id).filter(|id| !id.is_nil());
+    let added = [
+        (fallback_record::ERROR, Some(failure.label().to_owned())),
+        (fallback_record::ERROR_MESSAGE, Some(failure.to_string())),
+        (fallback_record::ORIGINAL_TOPIC, Some(id.topic.to_string())),
+        (
+            fallback_record::ORIGINAL_TOPIC_ID,
+            topic_id.map(|id| id.to_string()),
+        ),
+        (
+            fallback_record::ORIGINAL_PARTITION,
+            Some(id.partition.to_string()),
+        ),
+        (
+            fallback_record::ORIGINAL_OFFSET,
+            Some(id.offset.to_string()),
+        ),
+    ];
+    let added = added
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    let added = added.map(|(name, value)| (name.to_owned(), Some(Bytes::from(value))));
+    headers.extend(added);
+    NewRecord {
+        topic: topic.rules.fallback_topic(&id.topic).into(),
+        key,
+        value: Some(value.unwrap_or_default()),
+        headers,
     }
 }
 

@@ -16,7 +16,7 @@ use sizegate_test_support::{Connection, ErrorKind, Part, Record, Sizegate, Topic
 use super::{
     AUTHORIZED, PASSWORD, UNAUTHORIZED, config_changes, logged_in, secured, secured_proxy,
 };
-use crate::trust::{TOPIC_AUTHORIZATION_FAILED, claim_check, large, objects, offloading};
+use crate::trust::{claim_check, large, objects, offloading};
 
 /// The result of one request for a client: an error code, or the end of its connection.
 type Seen = Result<i16, ErrorKind>;
@@ -232,29 +232,13 @@ impl Scene {
             .with_member_id(Some(text("AAAAAAAAAAAAAAAAAAAAAQ")))
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
-        let share = case("ShareFetch", share, 1, |response| {
-            let mut partitions = response
-                .responses
-                .iter()
-                .flat_map(|topic| &topic.partitions);
-            // The broker denies the group, and sizegate the topic.
-            match partitions
-                .next()
-                .map_or(response.error_code, |partition| partition.error_code)
-            {
-                30 => TOPIC_AUTHORIZATION_FAILED,
-                code => code,
-            }
-        });
+        let share = case("ShareFetch", share, 1, |response| response.error_code);
         vec![
             case("Fetch of tickets", fetch, 12, |r| {
                 r.responses[0].partitions[0].error_code
             }),
             case("Fetch in an unknown session", resumed, 12, |r| r.error_code),
-            Case {
-                authorized: Some(Ok(TOPIC_AUTHORIZATION_FAILED)),
-                ..share
-            },
+            share,
         ]
     }
 

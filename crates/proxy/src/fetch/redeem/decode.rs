@@ -1,0 +1,154 @@
+//! Decompresses the batches of a response that may contain tickets, within the memory for values.
+//!
+//! A compressed batch is decoded once. While tickets are arriving it is opened directly. Otherwise it is only searched,
+//! which keeps no output, so only a batch that ends a run of ordinary ones is decoded again. Batches without tickets are
+//! remembered for all consumers.
+
+use bytes::Bytes;
+use memchr::memmem;
+use sizegate_protocol::batch::is_crc_valid;
+use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::count::Count as _;
+use sizegate_ticket::{MAX_SEARCHED_BYTES, OpenBatch, OpenBatchError, TICKET_HEADER, search};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::job::{CandidateBatch, TicketSign};
+use crate::claims::{BatchId, Claims};
+
+/// The maximum number of bytes of a response that are kept decompressed without a reservation, so that small batches
+/// never wait behind large values.
+const MAX_UNRESERVED_BYTES: u64 = 1024 * 1024;
+/// The maximum that is decompressed before its memory is reserved. The number of concurrent decodes bounds the total.
+const MAX_DIRECT_BYTES: u64 = 8 * 1024 * 1024;
+
+/// The result of looking into a batch.
+pub(super) enum Decoded {
+    /// The batch has no tickets, or cannot be opened: sizegate offloads only from batches that it can open.
+    Ordinary,
+    /// The name of the ticket header occurs in the batch.
+    Open(OpenBatch),
+    /// There is no time or memory for the batch at the moment.
+    Deferred,
+    /// The batch needs more memory than the budget allows.
+    TooLarge,
+}
+
+/// The decoder for the batches of one response.
+pub(super) struct BatchDecoder<'a> {
+    claims: &'a Claims,
+    decoders: Decoders,
+    /// The time after which only the first compressed batch is searched.
+    stop_at: Instant,
+    has_searched: bool,
+    /// Whether a batch has needed memory. Only the first one may wait for it.
+    has_needed_memory: bool,
+    unreserved_bytes: u64,
+    /// A reservation for that first batch.
+    reserved: Option<OwnedSemaphorePermit>,
+    /// The memory that the first batch needed and did not get.
+    pub missing_bytes: Option<u64>,
+}
+
+impl<'a> BatchDecoder<'a> {
+    pub(super) fn new(
+        claims: &'a Claims,
+        stop_at: Instant,
+        reserved: Option<OwnedSemaphorePermit>,
+    ) -> Self {
+        Self {
+            claims,
+            decoders: Decoders::new(),
+            stop_at,
+            has_searched: false,
+            has_needed_memory: false,
+            unreserved_bytes: MAX_UNRESERVED_BYTES,
+            reserved,
+            missing_bytes: None,
+        }
+    }
+
+    /// Looks into one of the batches in `records`, and updates its `kind`.
+    pub(super) fn decode(
+        &mut self,
+        records: &Bytes,
+        batch: &mut CandidateBatch,
+        are_tickets_arriving: bool,
+    ) -> Decoded {
+        if matches!(batch.kind, TicketSign::Absent) {
+            return Decoded::Ordinary;
+        }
+        let bytes = records.slice(batch.range.clone());
+        let mut opened = None;
+        if let TicketSign::Unsearched(id) = batch.kind {
+            // Check again: another consumer may have searched this batch meanwhile.
+            if self.claims.ticket_free().contains(id) {
+                return Decoded::Ordinary;
+            }
+            if std::mem::replace(&mut self.has_searched, true) && Instant::now() >= self.stop_at {
+                return Decoded::Deferred;
+            }
+            (batch.kind, opened) = match are_tickets_arriving {
+                true => self.open_directly(&bytes),
+                false => (self.search(&bytes), None),
+            };
+            self.remember(id, batch, &bytes);
+        }
+        let TicketSign::Marked { decoded_bytes } = batch.kind else {
+            return Decoded::Ordinary;
+        };
+        match self.reserve(decoded_bytes) {
+            Err(decoded) => decoded,
+            Ok(permit) => opened
+                .or_else(|| OpenBatch::open(&bytes, u64::MAX, &mut self.decoders).ok())
+                .map_or(Decoded::Ordinary, |batch| {
+                    Decoded::Open(batch.with_permit(permit))
+                }),
+        }
+    }
+
+    fn search(&mut self, bytes: &[u8]) -> TicketSign {
+        search(bytes, &mut { MAX_SEARCHED_BYTES }, &mut self.decoders).into()
+    }
+
+    fn open_directly(&mut self, bytes: &Bytes) -> (TicketSign, Option<OpenBatch>) {
+        let max_bytes = MAX_DIRECT_BYTES.min(self.claims.max_opened_bytes());
+        match OpenBatch::open(bytes, max_bytes, &mut self.decoders) {
+            Ok(batch) if memmem::find(batch.records(), TICKET_HEADER.as_bytes()).is_some() => {
+                let decoded_bytes = batch.records().len() as u64;
+                (TicketSign::Marked { decoded_bytes }, Some(batch))
+            }
+            Err(OpenBatchError::TooLarge) => (self.search(bytes), None),
+            Ok(_) | Err(_) => (TicketSign::Absent, None),
+        }
+    }
+
+    /// Remembers a batch without tickets. A damaged copy says nothing about the stored batch.
+    fn remember(&self, id: BatchId, batch: &CandidateBatch, bytes: &[u8]) {
+        if let (TicketSign::Absent, Some(header)) = (batch.kind, &batch.header)
+            && is_crc_valid(header, bytes)
+        {
+            self.claims.ticket_free().insert(id);
+        }
+    }
+
+    /// Reserves the memory for a batch's records, if they need a reservation.
+    fn reserve(&mut self, bytes: u64) -> Result<Option<OwnedSemaphorePermit>, Decoded> {
+        let is_first = !self.has_needed_memory;
+        if bytes <= self.unreserved_bytes {
+            self.has_needed_memory |= bytes > 0;
+            self.unreserved_bytes.decrease_by(bytes);
+            return Ok(None);
+        }
+        if bytes > self.claims.max_opened_bytes() {
+            return Err(Decoded::TooLarge);
+        }
+        self.has_needed_memory = true;
+        let values = self.claims.handle().values();
+        let permit = self.reserved.take().or_else(|| values.try_reserve(bytes));
+        if permit.is_none() && is_first {
+            self.missing_bytes = Some(bytes);
+        }
+        permit.map(Some).ok_or(Decoded::Deferred)
+    }
+}

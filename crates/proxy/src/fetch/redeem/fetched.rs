@@ -1,0 +1,69 @@
+//! Redeems a buffered Fetch response, and records what the connection's next request needs to know about it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sizegate_protocol::wire::Malformed;
+use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
+
+use super::encode::Codecs;
+use super::job::{Job, Rewrite};
+use super::request::TrackedFetch;
+use super::{build, candidates, resolve, run};
+use crate::pipeline::Context;
+
+/// Starts redeeming the response to `request`.
+///
+/// # Errors
+/// Fails if the response is malformed.
+pub(crate) fn redeem_fetched(
+    mut request: Box<TrackedFetch>,
+    frame: Bytes,
+    version: i16,
+    ctx: &mut Context,
+) -> Result<Rewrite, Malformed> {
+    request.reservation = None;
+    request.queue().response_bytes = frame.len();
+    let layout = FetchResponseLayout::read(&frame, version)?;
+    let context = (&*ctx.shared, &mut ctx.topics, ctx.now);
+    let (candidates, ordinary) = candidates::candidates(&frame, &layout, &request, context);
+    if candidates.is_empty() {
+        request.queue().record(std::iter::empty());
+        let pieces = layout.splice(&frame, |_| None, &ctx.shared.advertised)?;
+        return Ok(Rewrite::Ready(pieces));
+    }
+    let entries = layout.partitions.iter().enumerate();
+    let with_records = entries.filter(|(_, partition)| {
+        partition
+            .records
+            .as_ref()
+            .is_some_and(|all| !all.is_empty())
+    });
+    let mut job = Job {
+        shared: Arc::clone(&ctx.shared),
+        max_bytes: request.max_bytes,
+        codecs: Codecs::of(&ctx.client, version),
+        candidates,
+        with_records: with_records.map(|(entry, _)| entry).collect(),
+        ordinary,
+        rules: ctx.topics.rules(),
+    };
+    Ok(Rewrite::Pending(Box::pin(async move {
+        let chosen = run::resolve_tickets(&mut job).await;
+        let with_tickets = (chosen.iter()).map(|partition| {
+            (
+                partition.opened.key.clone(),
+                build::delivered_bytes(partition),
+            )
+        });
+        request.queue().record(with_tickets);
+        request.queue().pinned = chosen.iter().find_map(resolve::pin_next_value);
+        if !chosen.is_empty() {
+            run::trim_cache(&job);
+        }
+        build::off_thread(chosen, move |chosen| {
+            build::splice(&job, (&frame, &layout), chosen)
+        })
+        .await
+    })))
+}

@@ -1,0 +1,190 @@
+//! Keeps the records that a connection has acquired and not delivered yet, and sizes its next acquisition.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use sizegate_protocol::wire::share_fetch::SharePartition;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::abandoned;
+use crate::claims::ClaimTopic;
+use crate::fetch::redeem::Acquired;
+use crate::shared::{Pause, PauseKey, Shared};
+
+/// The number of records that a connection may acquire before anything is known about their values.
+const INITIAL_WINDOW: u64 = 16;
+/// The factor by which the window grows after a response that filled it and withheld nothing.
+const GROWTH_FACTOR: u64 = 4;
+/// The age of withheld records from which each response halves the window, because the store or the consumer is slow.
+const SLOW_AFTER: Duration = Duration::from_secs(2);
+
+/// The state that a share session and its requests in flight share.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SharedBacklog(Arc<Mutex<Backlog>>);
+
+impl SharedBacklog {
+    /// Locks the backlog, and removes the records that were abandoned meanwhile.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Backlog> {
+        let mut backlog = lock(&self.0);
+        (backlog.partitions).retain(|_, entry| lock(&entry.withheld).is_some());
+        backlog
+    }
+}
+
+/// The undelivered records of one connection. Records that are removed from it undelivered are abandoned.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    partitions: BTreeMap<SharePartition, Entry>,
+    /// The maximum number of records that a request acquires.
+    window: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// `None` once the records are delivered or abandoned.
+    withheld: Arc<Mutex<Option<Withheld>>>,
+    key: PauseKey,
+    topic: Option<Arc<ClaimTopic>>,
+    acquired_at: Instant,
+    /// Wakes the task that watches the lock when the entry is dropped.
+    _on_drop: oneshot::Sender<()>,
+}
+
+#[derive(Debug)]
+struct Withheld {
+    acquired: Acquired,
+    /// The group's pause, while a ticket is blocked.
+    pause: Option<Arc<Pause>>,
+}
+
+impl Default for Backlog {
+    fn default() -> Self {
+        Self {
+            partitions: BTreeMap::new(),
+            window: INITIAL_WINDOW,
+        }
+    }
+}
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    pub(super) fn contains(&self, partition: &SharePartition) -> bool {
+        self.partitions.contains_key(partition)
+    }
+
+    /// Returns whether any records are waiting only for time or for room in a response.
+    pub(super) fn is_draining(&self) -> bool {
+        let is_unblocked = |withheld: &Withheld| withheld.pause.is_none();
+        let mut entries = self.partitions.values();
+        entries.any(|entry| lock(&entry.withheld).as_ref().is_some_and(is_unblocked))
+    }
+
+    /// Returns the withheld records, oldest first.
+    pub(super) fn records(&self) -> Vec<(SharePartition, Acquired)> {
+        let mut entries: Vec<_> = self.partitions.iter().collect();
+        entries.sort_by_key(|(_, entry)| entry.acquired_at);
+        let records = entries.into_iter().filter_map(|(partition, entry)| {
+            Some((*partition, lock(&entry.withheld).as_ref()?.acquired.clone()))
+        });
+        records.collect()
+    }
+
+    /// Returns the memory that the withheld records use.
+    pub(super) fn bytes(&self) -> usize {
+        let bytes = |withheld: &Withheld| withheld.acquired.records.len();
+        let entries = self.partitions.values();
+        (entries.map(|entry| lock(&entry.withheld).as_ref().map_or(0, bytes))).sum()
+    }
+
+    /// Abandons the records of the partitions that `keep` rejects.
+    pub(super) fn retain(&mut self, keep: impl Fn(&SharePartition) -> bool) {
+        self.partitions.retain(|partition, _| keep(partition));
+    }
+
+    /// Adds records that were just acquired. They are abandoned after half of `lock_timeout`, because a consumer that
+    /// received them later would have too little time to process them.
+    pub(super) fn insert(
+        &mut self,
+        shared: &Arc<Shared>,
+        (key, topic): (PauseKey, Option<Arc<ClaimTopic>>),
+        acquired: Acquired,
+        lock_timeout: Duration,
+    ) {
+        let pause = None;
+        let withheld = Arc::new(Mutex::new(Some(Withheld { acquired, pause })));
+        let (on_drop, dropped) = oneshot::channel();
+        let entry = Entry {
+            withheld: Arc::clone(&withheld),
+            key: key.clone(),
+            topic: topic.clone(),
+            acquired_at: Instant::now(),
+            _on_drop: on_drop,
+        };
+        self.partitions.insert(key.1, entry);
+        let shared = Arc::clone(shared);
+        let timeout = lock_timeout.checked_div(2).unwrap_or_default();
+        tokio::spawn(async move {
+            let _ = tokio::time::timeout(timeout, dropped).await;
+            let (Some(withheld), Some(topic)) = (lock(&withheld).take(), topic) else {
+                return;
+            };
+            let pause = withheld.pause;
+            let pause = pause.unwrap_or_else(|| shared.share_pauses.pause(&key, &topic));
+            abandoned::protect(shared, key, pause, withheld.acquired).await;
+        });
+    }
+
+    /// Records what remains of a partition's records after a response, and whether a ticket among them is blocked.
+    pub(super) fn update(
+        &mut self,
+        shared: &Shared,
+        partition: &SharePartition,
+        remaining: Option<Acquired>,
+        is_blocked: bool,
+    ) {
+        let Some(entry) = self.partitions.get(partition) else {
+            return;
+        };
+        if entry.acquired_at.elapsed() >= SLOW_AFTER {
+            self.window = self.window.div_ceil(2);
+        }
+        let topic = entry.topic.as_ref().filter(|_| is_blocked);
+        let pause = topic.map(|topic| shared.share_pauses.pause(&entry.key, topic));
+        let mut withheld = lock(&entry.withheld);
+        if withheld.is_some() {
+            *withheld = remaining.map(|acquired| Withheld { acquired, pause });
+        }
+        let is_done = withheld.is_none();
+        drop(withheld);
+        if is_done {
+            self.partitions.remove(partition);
+        }
+    }
+
+    pub(super) fn window(&self) -> i32 {
+        i32::try_from(self.window).unwrap_or(i32::MAX)
+    }
+
+    /// Adapts the window to a response that acquired `records` with `value_bytes` of offloaded values, so that the next
+    /// acquisition fits into `response_bytes`.
+    pub(super) fn resize_window(&mut self, records: u64, value_bytes: u64, response_bytes: u64) {
+        if records >= self.window && self.is_empty() {
+            self.window = self.window.saturating_mul(GROWTH_FACTOR);
+        }
+        if let Some(fitting) = records
+            .saturating_mul(response_bytes)
+            .checked_div(value_bytes)
+        {
+            self.window = self.window.min(fitting).max(1);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
