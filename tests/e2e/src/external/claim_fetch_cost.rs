@@ -227,7 +227,7 @@ fn a_read_committed_consumer_skips_the_aborted_records_among_compressed_batches(
         vec![last_committed.base_offset],
         last_committed.base_offset + 1,
     );
-    let fetched = responses.iter().flat_map(|it| batches(it)).next().unwrap();
+    let fetched = responses.iter().flat_map(batches).next().unwrap();
     let header = BatchHeader::read(&fetched).unwrap();
     assert_eq!(
         (header.codec(), header.is_transactional()),
