@@ -3,11 +3,11 @@
 //! `clippy.toml` bans raw decoders outside this module, because each of them trusts something that a peer declares: a
 //! size, a window or a member count. It bans raw encoders because their output must be readable by Kafka ([`Encoder`]).
 //!
-//! Every decode has an output limit and streams through fixed-size buffers. Nothing is allocated based on a declared
-//! size alone. Each decoder accepts the same input as Kafka's own reader (`org.apache.kafka.common.compress`),
+//! Every decode has an output limit and uses buffers of bounded size, whatever size the payload declares.
+//! Each decoder accepts the same input as Kafka's own reader (`org.apache.kafka.common.compress`),
 //! including its quirks, which are documented where they are implemented.
 //!
-//! [`upper_bound`] and [`scanned_bound`] bound a payload's decompressed size without producing any output.
+//! [`upper_bound`] and [`scanned_bound`] bound a payload's decompressed size without returning any output.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -15,7 +15,6 @@
 )]
 
 mod bound;
-mod deflate;
 mod encode;
 mod gain;
 mod gzip;
@@ -26,14 +25,20 @@ mod zstd;
 use std::fmt;
 use std::ops::ControlFlow;
 
-pub use bound::{UpperBound, scan_cost_bytes, scanned_bound, upper_bound};
+pub(crate) use bound::scan;
+pub use bound::{UpperBound, expected_bytes, scan_cost_bytes, scanned_bound, upper_bound};
 pub use encode::{EncodeError, Encoder, Encoding};
 pub use gain::gain_percent;
+pub(crate) use lz4::MAX_BLOCK_BYTES as MAX_LZ4_BLOCK_BYTES;
 
 use crate::vocabulary::Codec;
 
 /// The size of the output buffer for gzip and zstd, as recommended by `ZSTD_DStreamOutSize`.
 const CHUNK_BYTES: usize = 128 * 1024;
+
+/// The largest gzip member or snappy block that is decoded in one call, which is three times as fast as streaming it.
+/// This covers a batch of the broker's default maximum size at a compression ratio of eight.
+const MAX_WHOLE_BYTES: usize = 8 * 1024 * 1024;
 
 /// A sink for a decoder's output.
 pub trait DecodeSink {
@@ -50,6 +55,15 @@ pub trait DecodeSink {
     /// read: an empty lz4 block or a broken header between xerial chunks. Breaks if all expected output has been
     /// received.
     fn false_end(&mut self) -> ControlFlow<()> {
+        ControlFlow::Continue(())
+    }
+}
+
+/// A sink that ignores its input.
+pub(crate) struct Discard;
+
+impl DecodeSink for Discard {
+    fn piece(&mut self, _: &[u8]) -> ControlFlow<()> {
         ControlFlow::Continue(())
     }
 }
@@ -103,23 +117,21 @@ impl std::error::Error for DecodeError {}
 
 /// Returns the CRC-32 (IEEE 802.3) of `bytes`, as used by gzip and by magic 0 and 1 messages.
 pub fn crc32(bytes: &[u8]) -> u32 {
-    let mut crc = flate2::Crc::new();
-    crc.update(bytes);
-    crc.sum()
+    libdeflater::crc32(bytes)
 }
 
 /// The contexts and buffers of all decoders. Each worker has one set, which is allocated lazily and reused for every
 /// batch.
 ///
-/// Between decodes it retains an lz4 block of up to 4 MiB and a snappy window of up to 2 MiB. The zstd library also
-/// retains a window of up to 8 MiB in its own memory.
+/// Between decodes it retains an output buffer of up to 8 MiB and a snappy window of up to 2 MiB. The zstd library
+/// also retains a window of up to 8 MiB in its own memory.
 #[derive(Default)]
 pub struct Decoders {
-    gzip: Option<gzip::Inflater>,
-    lz4: lz4::BlockBuffer,
+    gzip: gzip::Inflater,
     snappy: snappy::Window,
     zstd: Option<zstd::Context>,
-    piece: Vec<u8>,
+    output: OutputBuffer,
+    produced_bytes: u64,
 }
 
 impl fmt::Debug for Decoders {
@@ -144,9 +156,25 @@ impl Decoders {
         }
     }
 
-    fn piece_buffer(piece: &mut Vec<u8>) -> &mut [u8] {
-        piece.resize(CHUNK_BYTES, 0);
-        piece.as_mut_slice()
+    /// Returns the total output of all decodes so far, including output that no sink received.
+    pub const fn produced_bytes(&self) -> u64 {
+        self.produced_bytes
+    }
+}
+
+/// The output buffer that all codecs share. Its size is at most [`MAX_WHOLE_BYTES`].
+#[derive(Default)]
+struct OutputBuffer(Vec<u8>);
+
+impl OutputBuffer {
+    /// Returns `bytes` bytes with arbitrary content.
+    fn space(&mut self, bytes: usize) -> &mut [u8] {
+        if self.0.len() < bytes {
+            // Unlike `resize`, this neither copies the old content nor touches the pages of a large buffer.
+            self.0 = Vec::new();
+            self.0 = vec![0; bytes.min(MAX_WHOLE_BYTES).next_power_of_two()];
+        }
+        self.0.get_mut(..bytes).unwrap_or_default()
     }
 }
 
@@ -175,27 +203,22 @@ impl Decoder<'_> {
         payload: &[u8],
         out: &mut impl DecodeSink,
     ) -> Result<DecodeOutcome, DecodeError> {
-        let sink = &mut LimitedOutput {
-            out,
-            left: self.max_output_bytes,
-        };
+        let sink = &mut LimitedOutput::new(out, self.max_output_bytes);
         let Decoders {
             gzip,
-            lz4,
             snappy,
             zstd,
-            piece,
+            output,
+            produced_bytes,
         } = self.decoders;
         let done = match self.codec {
             Codec::None => sink.piece(payload),
-            Codec::Gzip => {
-                gzip.get_or_insert_default()
-                    .decode(payload, Decoders::piece_buffer(piece), sink)
-            }
-            Codec::Snappy => snappy.decode(payload, sink),
-            Codec::Lz4 => lz4.decode(payload, self.verify_lz4_header, sink),
-            Codec::Zstd => zstd::decode(zstd, payload, Decoders::piece_buffer(piece), sink),
+            Codec::Gzip => gzip.decode(payload, output, sink),
+            Codec::Snappy => snappy.decode(payload, output, sink),
+            Codec::Lz4 => lz4::decode(payload, self.verify_lz4_header, output, sink),
+            Codec::Zstd => zstd::decode(zstd, payload, output.space(CHUNK_BYTES), sink),
         };
+        *produced_bytes = produced_bytes.saturating_add(sink.produced_bytes);
         match done {
             Ok(()) => Ok(DecodeOutcome::Complete),
             Err(Interrupt::Stopped) => Ok(DecodeOutcome::Stopped),
@@ -223,13 +246,40 @@ impl From<DecodeError> for Interrupt {
 struct LimitedOutput<'a, O> {
     out: &'a mut O,
     left: u64,
+    /// The decoder's output so far, including any that the sink did not receive.
+    produced_bytes: u64,
 }
 
-impl<O: DecodeSink> LimitedOutput<'_, O> {
-    fn piece(&mut self, bytes: &[u8]) -> Result<(), Interrupt> {
-        if bytes.is_empty() {
-            return Ok(());
+impl<'a, O: DecodeSink> LimitedOutput<'a, O> {
+    const fn new(out: &'a mut O, max_bytes: u64) -> Self {
+        Self {
+            out,
+            left: max_bytes,
+            produced_bytes: 0,
         }
+    }
+
+    /// Returns whether a part that declares this size may be decoded in one call.
+    const fn can_take_whole(&self, declared_bytes: usize) -> bool {
+        declared_bytes <= MAX_WHOLE_BYTES && declared_bytes as u64 <= self.left
+    }
+
+    const fn count(&mut self, bytes: usize) {
+        self.produced_bytes = self.produced_bytes.saturating_add(bytes as u64);
+    }
+
+    fn piece(&mut self, bytes: &[u8]) -> Result<(), Interrupt> {
+        self.pieces(bytes, usize::MAX)
+    }
+
+    /// Passes `bytes` to the sink in chunks of `chunk_bytes`, which must not be zero.
+    fn pieces(&mut self, bytes: &[u8], chunk_bytes: usize) -> Result<(), Interrupt> {
+        self.count(bytes.len());
+        let mut chunks = bytes.chunks(chunk_bytes);
+        chunks.try_for_each(|chunk| self.pass(chunk))
+    }
+
+    fn pass(&mut self, bytes: &[u8]) -> Result<(), Interrupt> {
         let allowed = usize::try_from(self.left.saturating_add(1))
             .unwrap_or(usize::MAX)
             .min(bytes.len());

@@ -4,13 +4,14 @@
 //! [`inspect`] tries these methods, cheapest first, and stops at the first that is conclusive:
 //!
 //! 1. [`Proof::Header`]: the batch header.
-//! 2. [`Proof::UpperBound`]: a bound from the compressed payload's headers, or from a scan of its symbols.
+//! 2. [`Proof::UpperBound`]: a bound from the compressed payload's headers, or from a scan of lz4 tokens.
 //! 3. [`Proof::Walk`]: a pass over the lengths of uncompressed records.
 //! 4. [`Proof::Decode`]: a streaming decode.
 //!
 //! Invariants:
 //!
 //! * A size is reported as exact only if it was measured to its end. Every other size is reported as "at least".
+//! * A valid batch is decoded at most once, and a batch that is scanned and passes is not decoded.
 //! * A batch never passes a limit because it could not be parsed.
 //! * A batch with a wrong checksum is never refused. The broker rejects it.
 
@@ -27,6 +28,7 @@ mod tally;
 
 use std::ops::ControlFlow;
 
+use decode::CompressedBatch;
 pub use effort::InspectOptions;
 pub use key::key_of;
 use limits::ResolvedLimits;
@@ -39,7 +41,7 @@ pub use sizes::{LargestParts, SizeBuckets, Sizes};
 use tally::Tally;
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, is_crc_valid, walk_records};
-use crate::codec::{DecodeError, Decoders};
+use crate::codec::{DecodeError, DecodeSink, Decoders, Discard};
 use crate::vocabulary::{Codec, Gate, Size};
 
 /// The method that decided an inspection.
@@ -47,7 +49,7 @@ use crate::vocabulary::{Codec, Gate, Size};
 pub enum Proof {
     /// The batch header.
     Header,
-    /// The headers of the compressed payload, or a scan of its symbols.
+    /// The headers of the compressed payload, or a scan of its content.
     UpperBound,
     /// A pass over the lengths of uncompressed records.
     Walk,
@@ -168,6 +170,12 @@ impl Inspection {
         }
     }
 
+    /// The result of an inspection that did not start a decode for lack of budget.
+    const DECLINED: Self = Self {
+        is_cut: true,
+        ..Self::new(InspectVerdict::Unfinished, Proof::Decode)
+    };
+
     /// Returns the total cost, in decoded bytes.
     #[inline]
     pub const fn spent_bytes(&self) -> u64 {
@@ -195,6 +203,11 @@ impl Scratch {
     /// Creates the state without allocating.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Returns this worker's decoders.
+    pub const fn decoders(&mut self) -> &mut Decoders {
+        &mut self.decoders
     }
 
     /// Calls [`crate::codec::gain_percent`] with this worker's decoders.
@@ -225,8 +238,21 @@ pub fn inspect(
     effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Inspection {
+    inspect_with_observer(header, batch, limits, effort, scratch, &mut Discard)
+}
+
+/// Like [`inspect`], and also passes any decompressed bytes to `observer`, which cannot stop the decode. The observer has
+/// seen all records of a compressed batch if [`Inspection::records`] is `Some`.
+pub fn inspect_with_observer(
+    header: &BatchHeader,
+    batch: &[u8],
+    limits: &ContentLimits,
+    effort: InspectOptions,
+    scratch: &mut Scratch,
+    observer: &mut dyn DecodeSink,
+) -> Inspection {
     scratch.overs.clear();
-    inspect_keeping_violations(header, batch, limits, effort, scratch)
+    inspect_keeping_violations(header, batch, limits, effort, scratch, observer)
 }
 
 /// Returns the result of [`inspect`] if the header alone proves that the batch is within all limits.
@@ -259,9 +285,10 @@ fn inspect_keeping_violations(
     limits: &ContentLimits,
     effort: InspectOptions,
     scratch: &mut Scratch,
+    observer: &mut dyn DecodeSink,
 ) -> Inspection {
     scratch.sizes.clear();
-    let inspection = inspect_batch(header, batch, limits, effort, scratch);
+    let inspection = inspect_batch(header, batch, limits, effort, scratch, observer);
     if inspection.records.is_none() {
         scratch.sizes.clear();
     }
@@ -283,6 +310,7 @@ fn inspect_batch(
     limits: &ContentLimits,
     effort: InspectOptions,
     scratch: &mut Scratch,
+    observer: &mut dyn DecodeSink,
 ) -> Inspection {
     let wire_bytes = header.wire_bytes();
     let is_unlimited = limits.is_none();
@@ -316,7 +344,13 @@ fn inspect_batch(
         None => unreadable(Undecodable::UnknownCodec),
         Some(Codec::None) => inspect_uncompressed(header, records, &resolved, effort, scratch),
         Some(codec) => {
-            decode::inspect_compressed(codec, header, records, &resolved, effort, scratch)
+            let batch = CompressedBatch {
+                codec,
+                payload: records,
+                records_count: header.records_count,
+                resolved: &resolved,
+            };
+            batch.inspect(effort, scratch, observer)
         }
     }
 }

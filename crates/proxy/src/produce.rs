@@ -10,10 +10,11 @@
 //! 6. `response` merges the refusals into the broker's response.
 //!
 //! While a step runs (`steps`), the request waits in its connection's `queue`; afterwards it returns to stage 2. The
-//! stages share `evaluator`, `state` and `inspect`. A request above `frame_bytes` bypasses them (`oversized`), and
-//! `dry_run` evaluates a stored batch without a connection.
+//! stages share `evaluator`, `state`, `inspect` and `sampling`. Long decodes run in `decode_pool`. A request above
+//! `frame_bytes` bypasses the stages (`oversized`), and `dry_run` evaluates a stored batch without a connection.
 
 mod commit;
+mod decode_pool;
 mod dry_run;
 mod evaluate;
 mod evaluator;
@@ -25,8 +26,11 @@ mod offload;
 mod oversized;
 mod queue;
 mod response;
+mod sampling;
 mod state;
 mod steps;
+#[cfg(test)]
+mod tests;
 
 pub use self::dry_run::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub(crate) use self::fast_path::HeaderVerdict;

@@ -1,4 +1,4 @@
-//! Upper bounds on a payload's decompressed size, computed without decompressing it.
+//! Upper bounds and estimates of a payload's decompressed size.
 //!
 //! A bound is a proof only if Kafka's reader enforces it:
 //!
@@ -8,11 +8,14 @@
 //! * Deflate cannot exceed its maximum compression ratio.
 //!
 //! The gzip size field is not a bound, although Kafka verifies it. Kafka ignores bytes after a member, so the last four
-//! bytes of a payload need not belong to one, and only a scan of all preceding symbols can tell. The lz4 content size
+//! bytes of a payload need not belong to one, and only inflating everything before them can tell. The lz4 content size
 //! is not a bound either, because Kafka never verifies it.
 
-use super::{DecodeError, Input, deflate, gzip, lz4, snappy, zstd};
+use super::{DecodeError, Input, gzip, lz4, snappy, zstd};
 use crate::vocabulary::Codec;
+
+/// The compression ratio that is assumed for the last block of an lz4 frame. JSON reaches 3 to 6.
+const EXPECTED_LZ4_RATIO: u64 = 8;
 
 /// An upper bound on the decompressed size. It holds for any payload that decodes successfully.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +35,7 @@ pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
             is_exact: true,
         }),
         Codec::Gzip => Some(UpperBound {
-            at_most: (payload.len() as u64).saturating_mul(deflate::MAX_RATIO),
+            at_most: gzip::max_output_bytes(payload),
             is_exact: false,
         }),
         Codec::Snappy => snappy::declared(payload).ok(),
@@ -45,24 +48,73 @@ pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
     }
 }
 
-/// Returns a tighter bound by scanning lz4 tokens or gzip symbols, at a fraction of the cost of a decode.
+/// Estimates the decompressed size from the payload's headers, to decide where to decode it. Returns `u64::MAX` if they
+/// are invalid.
+///
+/// The real size can exceed the estimate in two cases: by up to 4 MiB in the last block of an lz4 frame, and by any
+/// amount if a gzip payload is not exactly one valid member.
+pub fn expected_bytes(codec: Codec, payload: &[u8]) -> u64 {
+    let expected = match codec {
+        Codec::Gzip => Some(gzip::declared_bytes(payload)),
+        Codec::Lz4 => expected_lz4_bytes(payload).ok(),
+        Codec::None | Codec::Snappy | Codec::Zstd => {
+            upper_bound(codec, payload).map(|bound| bound.at_most)
+        }
+    };
+    expected.unwrap_or(u64::MAX)
+}
+
+/// Counts every block but the last at its maximum. Go clients declare blocks of 4 MiB even for the smallest batch.
+fn expected_lz4_bytes(payload: &[u8]) -> Result<u64, DecodeError> {
+    let input = &mut Input::new(payload);
+    let frame = lz4::FrameHeader::read(input, false)?;
+    let (mut expected, mut at_most) = (0, 0u64);
+    while let Some(block) = frame.next_block(input)? {
+        let at_ratio = |ratio: u64| {
+            let ratio = if block.is_stored { 1 } else { ratio };
+            let bytes = (block.bytes.len() as u64).saturating_mul(ratio);
+            at_most.saturating_add(bytes.min(frame.max_block_bytes as u64))
+        };
+        (expected, at_most) = (at_ratio(EXPECTED_LZ4_RATIO), at_ratio(lz4::MAX_RATIO));
+    }
+    Ok(expected)
+}
+
+/// Returns a tighter bound by adding up lz4 tokens or by inflating gzip. Neither verifies a checksum, so a payload that
+/// cannot be decoded may still have a bound.
 ///
 /// Returns `None` if the codec has no scan, the scan fails or the size exceeds `ceiling`. The cost grows with the
 /// payload: see [`scan_cost_bytes`].
 pub fn scanned_bound(codec: Codec, payload: &[u8], ceiling: u64) -> Option<UpperBound> {
+    let (bound, _) = scan(codec, payload, ceiling, u64::MAX);
+    bound
+}
+
+/// Like [`scanned_bound`], at a cost of at most `budget_bytes`. Also returns an upper bound on the cost.
+pub(crate) fn scan(
+    codec: Codec,
+    payload: &[u8],
+    ceiling: u64,
+    budget_bytes: u64,
+) -> (Option<UpperBound>, u64) {
+    let cost = scan_cost_bytes(codec, payload);
     match codec {
-        Codec::Gzip => gzip::scan(payload, ceiling).ok().flatten(),
-        Codec::Lz4 => scanned_lz4_bound(payload, ceiling),
-        Codec::None | Codec::Snappy | Codec::Zstd => None,
+        Codec::Gzip => {
+            let max_bytes = ceiling.min(budget_bytes);
+            let bound = gzip::scan(payload, max_bytes).filter(|bound| bound.at_most <= ceiling);
+            (bound, max_bytes.min(gzip::max_output_bytes(payload)))
+        }
+        Codec::Lz4 if cost <= budget_bytes => (scanned_lz4_bound(payload, ceiling), cost),
+        Codec::Lz4 | Codec::None | Codec::Snappy | Codec::Zstd => (None, 0),
     }
 }
 
 /// Returns the cost of a scan, as the output size of a gzip decode that takes equally long; 0 if the codec has no scan.
 pub const fn scan_cost_bytes(codec: Codec, payload: &[u8]) -> u64 {
     match codec {
-        // A scan takes 4.4 ns per input byte, and a decode 2.5 ns per output byte.
-        Codec::Gzip => (payload.len() as u64).saturating_mul(2),
-        Codec::Lz4 => payload.len() as u64 / 8,
+        Codec::Gzip => gzip::declared_bytes(payload),
+        // A scan takes 0.7 ns per input byte, and a gzip decode about as long per output byte.
+        Codec::Lz4 => payload.len() as u64,
         Codec::None | Codec::Snappy | Codec::Zstd => 0,
     }
 }

@@ -5,7 +5,7 @@
 
 use std::hash::Hasher;
 
-use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput};
+use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, OutputBuffer};
 
 const MAGIC: u32 = 0x184d_2204;
 const VERSION: u8 = 1;
@@ -13,6 +13,8 @@ const STORED: u32 = 0x8000_0000;
 /// The maximum compression ratio. The shortest sequence is a token and an offset, and each further input byte adds at
 /// most 255 output bytes.
 pub(super) const MAX_RATIO: u64 = 255;
+/// The largest block size that a frame can declare.
+pub(crate) const MAX_BLOCK_BYTES: usize = 4 * 1024 * 1024;
 
 /// The frame descriptor.
 pub(super) struct FrameHeader {
@@ -39,7 +41,7 @@ impl FrameHeader {
             4 => 64 * 1024,
             5 => 256 * 1024,
             6 => 1024 * 1024,
-            7 => 4 * 1024 * 1024,
+            7 => MAX_BLOCK_BYTES,
             _ => return Err(DecodeError::Unsupported),
         };
         if has_content_size {
@@ -94,43 +96,42 @@ pub(super) struct Block<'a> {
     checksum: Option<u32>,
 }
 
-/// A buffer for one decoded block. It grows to the largest block size seen, at most 4 MiB.
-#[derive(Default)]
-pub(super) struct BlockBuffer(Vec<u8>);
-
-impl BlockBuffer {
-    pub(super) fn decode<O: DecodeSink>(
-        &mut self,
-        payload: &[u8],
-        verify_header: bool,
-        sink: &mut LimitedOutput<'_, O>,
-    ) -> Result<(), Interrupt> {
-        let input = &mut Input::new(payload);
-        let frame = FrameHeader::read(input, verify_header)?;
-        if self.0.len() < frame.max_block_bytes {
-            self.0.resize(frame.max_block_bytes, 0);
+pub(super) fn decode<O: DecodeSink>(
+    payload: &[u8],
+    verify_header: bool,
+    output: &mut OutputBuffer,
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<(), Interrupt> {
+    let input = &mut Input::new(payload);
+    let frame = FrameHeader::read(input, verify_header)?;
+    let space = output.space(frame.max_block_bytes);
+    while let Some(block) = frame.next_block(input)? {
+        if block
+            .checksum
+            .is_some_and(|checksum| checksum != xxh32(block.bytes))
+        {
+            return Err(DecodeError::ChecksumMismatch.into());
         }
-        while let Some(block) = frame.next_block(input)? {
-            if block
-                .checksum
-                .is_some_and(|checksum| checksum != xxh32(block.bytes))
-            {
-                return Err(DecodeError::ChecksumMismatch.into());
-            }
-            if block.is_stored {
-                sink.piece(block.bytes)?;
-                continue;
-            }
-            let space = self.0.get_mut(..frame.max_block_bytes).unwrap_or_default();
-            let produced = lz4_flex::block::decompress_into(block.bytes, space)
-                .map_err(|_| DecodeError::Corrupt)?;
-            if produced == 0 {
-                sink.false_end()?;
-            }
-            sink.piece(space.get(..produced).unwrap_or_default())?;
+        if block.is_stored {
+            sink.piece(block.bytes)?;
+            continue;
         }
-        Ok(())
+        let produced = decode_block(block.bytes, space)?;
+        if produced == 0 {
+            sink.false_end()?;
+        }
+        sink.piece(space.get(..produced).unwrap_or_default())?;
     }
+    Ok(())
+}
+
+/// Decodes a block with liblz4, which brokers use too and which is twice as fast as `lz4_flex`. liblz4 also rejects some
+/// blocks whose last match is too close to their end. Their size is well defined, so that verdict is left to the broker.
+fn decode_block(block: &[u8], space: &mut [u8]) -> Result<usize, DecodeError> {
+    let space_bytes = i32::try_from(space.len()).unwrap_or(i32::MAX);
+    lz4::block::decompress_to_buffer(block, Some(space_bytes), space)
+        .or_else(|_| lz4_flex::block::decompress_into(block, space))
+        .map_err(|_| DecodeError::Corrupt)
 }
 
 /// Returns the decoded size of a compressed block by adding up its tokens, assuming that the block decodes. Stops early

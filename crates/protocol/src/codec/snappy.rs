@@ -1,11 +1,11 @@
 //! A snappy decoder that behaves like snappy-java's `SnappyInputStream`. It reads xerial chunks, possibly with repeated
 //! headers between them, or one raw block if the payload does not start with the xerial magic.
 //!
-//! A block of up to 1 MiB is decoded in one piece, and a larger one through a sliding window. The format lets a copy
+//! A block of up to 8 MiB is decoded in one piece, and a larger one through a sliding window. The format lets a copy
 //! refer back to the first byte of its block. In practice, encoders refer back between 64 KiB (Google's) and 4 MiB
 //! (klauspost/s2, used by franz-go and sarama).
 
-use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, UpperBound};
+use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, OutputBuffer, UpperBound};
 
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The size of Kafka's reads from the stream (`SnappyCompression.decompressionOutputSize`).
@@ -15,8 +15,8 @@ const XERIAL_HEADER_BYTES: usize = 16;
 /// `SnappyInputStream.MAX_CHUNK_SIZE`
 const MAX_CHUNK_BYTES: u32 = 512 * 1024 * 1024;
 
-/// The largest block that the `snap` crate decodes in one piece. Larger blocks use the sliding window, which emits
-/// chunks of about this size.
+/// The approximate size of the chunks that the sink receives. A block up to this size is decoded in one piece even if it
+/// exceeds the output limit.
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// The maximum back-reference distance, equal to the maximum zstd window.
 const MAX_OFFSET_BYTES: usize = 128 * 1024 * 1024;
@@ -215,6 +215,7 @@ impl Window {
     pub(super) fn decode<O: DecodeSink>(
         &mut self,
         payload: &[u8],
+        output: &mut OutputBuffer,
         sink: &mut LimitedOutput<'_, O>,
     ) -> Result<(), Interrupt> {
         let mut blocks = Blocks::new(payload)?;
@@ -223,7 +224,7 @@ impl Window {
         loop {
             match blocks.next_part()? {
                 Part::Block(block) => {
-                    let produced = self.decode_block(block, sink)?;
+                    let produced = self.decode_block(block, output, sink)?;
                     fill_bytes = fill_bytes.wrapping_add(produced);
                 }
                 Part::BrokenHeader => {
@@ -240,12 +241,13 @@ impl Window {
     fn decode_block<O: DecodeSink>(
         &mut self,
         block: &[u8],
+        output: &mut OutputBuffer,
         sink: &mut LimitedOutput<'_, O>,
     ) -> Result<usize, Interrupt> {
         let mut input = Input::new(block);
         let declared = read_preamble(&mut input)? as usize;
-        if declared <= CHUNK_BYTES {
-            self.decode_whole(block, declared, sink)?;
+        if declared <= CHUNK_BYTES || sink.can_take_whole(declared) {
+            Self::decode_whole(block, output.space(declared), sink)?;
         } else {
             let window_bytes = self.reserve(input, declared)?;
             let done = self.decode_elements(&mut input, declared, window_bytes, sink);
@@ -257,22 +259,17 @@ impl Window {
         Ok(declared)
     }
 
-    /// Decodes a block in one piece.
+    /// Decodes a block in one piece. `space` has its declared size.
     fn decode_whole<O: DecodeSink>(
-        &mut self,
         block: &[u8],
-        declared: usize,
+        space: &mut [u8],
         sink: &mut LimitedOutput<'_, O>,
     ) -> Result<(), Interrupt> {
-        if self.buffer.len() < declared {
-            self.buffer.resize(declared, 0);
-        }
-        let space = self.buffer.get_mut(..declared).unwrap_or_default();
         let decoded = snap::raw::Decoder::new().decompress(block, space);
-        if decoded.map_err(|_| DecodeError::Corrupt)? != declared {
+        if decoded.map_err(|_| DecodeError::Corrupt)? != space.len() {
             return Err(DecodeError::Corrupt.into());
         }
-        sink.piece(space)
+        sink.pieces(space, CHUNK_BYTES)
     }
 
     /// Grows the buffer for a block and returns how many bytes must be kept when the window slides.

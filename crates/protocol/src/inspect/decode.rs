@@ -7,120 +7,161 @@ use super::limits::ResolvedLimits;
 use super::near::NearGates;
 use super::tally::{Tally, record_at};
 use super::{InspectVerdict, Inspection, Proof, Scratch, Undecodable};
-use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, RecordSizes, RecordStream};
+use crate::batch::{BATCH_HEADER_BYTES, RecordError, RecordSizes, RecordStream};
 use crate::codec::{
-    DecodeError, DecodeOutcome, DecodeSink, UpperBound, scan_cost_bytes, scanned_bound, upper_bound,
+    DecodeError, DecodeOutcome, DecodeSink, MAX_LZ4_BLOCK_BYTES, UpperBound, expected_bytes, scan,
+    upper_bound,
 };
 use crate::inspect::RecordSummary;
 use crate::vocabulary::{Codec, Size};
 
-/// Inspects a compressed batch. This is the counterpart of [`super::inspect_uncompressed`].
-pub(super) fn inspect_compressed(
-    codec: Codec,
-    header: &BatchHeader,
-    payload: &[u8],
-    resolved: &ResolvedLimits,
-    effort: InspectOptions,
-    scratch: &mut Scratch,
-) -> Inspection {
-    let (proven, is_far, scanned_bytes) = within_by_bound(codec, payload, resolved, effort);
-    if let (Some(within), false) = (proven, effort.measures())
-        && is_far
-    {
-        return within;
-    }
-    let effort = effort.less(scanned_bytes);
-    let Ok(count @ 1..) = u32::try_from(header.records_count) else {
-        return proven.unwrap_or(Inspection::new(
-            InspectVerdict::Undecodable(Undecodable::RecordCount),
-            Proof::Header,
-        ));
-    };
-    let Scratch {
-        decoders,
-        sizes,
-        overs,
-    } = scratch;
-    let mut sink = RecordSink {
-        stream: Ok(RecordStream::new(count)),
-        needs_records: resolved.limits_records,
-        decoded: 0,
-        tally: Tally::new(resolved, None, effort.measures().then_some(sizes))
-            .collect_violations(effort.checks_all_gates().then_some(overs)),
-    };
-    let cap = resolved
-        .decode_at_most(effort)
-        .saturating_sub(BATCH_HEADER_BYTES as u64)
-        .min(effort.decode_at_most_bytes());
-    let end = decoders.decoder(codec, cap).decode(payload, &mut sink);
-    let decoded = Inspection {
-        scanned_bytes,
-        is_cut: end == Ok(DecodeOutcome::OverCap) && cap == effort.decode_at_most_bytes(),
-        ..sink.conclude(end, resolved)
-    };
-    match proven {
-        None => decoded,
-        // The decode served only for measurements, so its errors do not change the verdict.
-        Some(within) => Inspection {
-            finding: within.finding,
-            proof: within.proof,
-            uncompressed: match decoded.uncompressed {
-                Some(Size::Exact(_)) => decoded.uncompressed,
-                _ => within.uncompressed.or(decoded.uncompressed),
-            },
-            near: within.near.and(decoded.near),
-            ..decoded
-        },
-    }
+/// A compressed batch and its limits.
+pub(super) struct CompressedBatch<'a> {
+    pub(super) codec: Codec,
+    pub(super) payload: &'a [u8],
+    pub(super) records_count: i32,
+    pub(super) resolved: &'a ResolvedLimits,
 }
 
-/// Tries to prove from the payload's headers or symbols that the batch is within all limits. Returns the proof, whether
-/// the batch is also far from all limits, and the cost of the scan.
-fn within_by_bound(
-    codec: Codec,
-    payload: &[u8],
-    resolved: &ResolvedLimits,
-    effort: InspectOptions,
-) -> (Option<Inspection>, bool, u64) {
-    let is_unlimited = resolved.admits(u64::MAX);
-    let admits = |bound: &UpperBound| resolved.admits(uncompressed(bound.at_most));
-    let far = |bound: &UpperBound| resolved.are_far(uncompressed(bound.at_most), bound.is_exact);
-    let mut scanned_bytes = 0;
-    let by_headers = upper_bound(codec, payload).filter(admits);
-    let bound = by_headers.filter(far).or_else(|| {
-        let cost = scan_cost_bytes(codec, payload);
-        if is_unlimited || cost == 0 || cost > effort.decode_at_most_bytes() {
-            return by_headers;
+impl CompressedBatch<'_> {
+    /// Inspects the batch. This is the counterpart of [`super::inspect_uncompressed`].
+    pub(super) fn inspect(
+        &self,
+        effort: InspectOptions,
+        scratch: &mut Scratch,
+        observer: &mut dyn DecodeSink,
+    ) -> Inspection {
+        let resolved = self.resolved;
+        let is_unlimited = resolved.admits(u64::MAX);
+        let is_far =
+            |bound: &UpperBound| resolved.are_far(uncompressed(bound.at_most), bound.is_exact);
+        let mut bound = upper_bound(self.codec, self.payload)
+            .filter(|bound| resolved.admits(uncompressed(bound.at_most)));
+        // Only an lz4 scan is cheaper than a decode, and only without per-record limits is it sure to be conclusive.
+        let scans_first = self.codec == Codec::Lz4 && !resolved.limits_records;
+        let mut scanned_bytes = 0;
+        if scans_first && !is_unlimited && !bound.as_ref().is_some_and(is_far) {
+            let scanned;
+            (scanned, scanned_bytes) = self.scan(effort);
+            bound = scanned.or(bound);
         }
-        scanned_bytes = cost;
-        scanned_bound(codec, payload, resolved.max_safe_records_bytes())
-            .filter(admits)
-            .or(by_headers)
-    });
-    let within = Inspection {
-        scanned_bytes,
-        ..Inspection::new(
-            InspectVerdict::Within,
-            if is_unlimited {
-                Proof::Header
-            } else {
-                Proof::UpperBound
+        let proven = self.proven_by(bound);
+        if let Some(within) = proven
+            && !effort.measures()
+            && (is_unlimited || bound.as_ref().is_some_and(is_far))
+        {
+            return Inspection {
+                scanned_bytes,
+                ..within
+            };
+        }
+        let decoded = self.decode(effort.less(scanned_bytes), scratch, observer);
+        let proven = match decoded.finding {
+            // A broken batch that is too small to exceed a limit is left to the broker, whatever its codec.
+            InspectVerdict::Undecodable(_) if proven.is_none() && !scans_first => {
+                (bound, scanned_bytes) = self.scan(effort);
+                self.proven_by(bound)
+            }
+            _ => proven,
+        };
+        let decoded = Inspection {
+            scanned_bytes,
+            ..decoded
+        };
+        match proven {
+            None => decoded,
+            // The decode served only for measurements, so its errors do not change the verdict.
+            Some(within) => Inspection {
+                finding: within.finding,
+                proof: within.proof,
+                uncompressed: match decoded.uncompressed {
+                    Some(Size::Exact(_)) => decoded.uncompressed,
+                    _ => within.uncompressed.or(decoded.uncompressed),
+                },
+                near: within.near.and(decoded.near),
+                ..decoded
             },
-        )
-    };
-    let proven = match bound {
-        Some(bound) if bound.is_exact => {
-            let size = Size::Exact(uncompressed(bound.at_most));
-            Some(Inspection {
-                near: resolved.batch_near(size),
-                ..within.measured(size)
-            })
         }
-        Some(_) => Some(within),
-        None => is_unlimited.then_some(within),
-    };
-    let is_far = is_unlimited || bound.as_ref().is_some_and(far);
-    (proven, is_far, scanned_bytes)
+    }
+
+    /// Scans for a bound that is within all limits. Also returns the cost of the scan.
+    fn scan(&self, effort: InspectOptions) -> (Option<UpperBound>, u64) {
+        let ceiling = self.resolved.max_safe_records_bytes();
+        let budget_bytes = effort.decode_at_most_bytes();
+        let (bound, cost) = scan(self.codec, self.payload, ceiling, budget_bytes);
+        let is_within = |bound: &UpperBound| self.resolved.admits(uncompressed(bound.at_most));
+        (bound.filter(is_within), cost)
+    }
+
+    /// Returns the inspection that follows from a bound within all limits, or from the absence of limits.
+    fn proven_by(&self, bound: Option<UpperBound>) -> Option<Inspection> {
+        let is_unlimited = self.resolved.admits(u64::MAX);
+        let proof = if is_unlimited {
+            Proof::Header
+        } else {
+            Proof::UpperBound
+        };
+        let within = Inspection::new(InspectVerdict::Within, proof);
+        match bound {
+            Some(bound) if bound.is_exact => {
+                let size = Size::Exact(uncompressed(bound.at_most));
+                Some(Inspection {
+                    near: self.resolved.batch_near(size),
+                    ..within.measured(size)
+                })
+            }
+            Some(_) => Some(within),
+            None => is_unlimited.then_some(within),
+        }
+    }
+
+    fn decode(
+        &self,
+        effort: InspectOptions,
+        scratch: &mut Scratch,
+        observer: &mut dyn DecodeSink,
+    ) -> Inspection {
+        let Ok(count @ 1..) = u32::try_from(self.records_count) else {
+            let finding = InspectVerdict::Undecodable(Undecodable::RecordCount);
+            return Inspection::new(finding, Proof::Header);
+        };
+        let resolved = self.resolved;
+        let wanted_bytes = resolved
+            .decode_at_most(effort)
+            .saturating_sub(BATCH_HEADER_BYTES as u64);
+        let mut budget_bytes = effort.decode_at_most_bytes();
+        if effort.is_all_or_nothing() {
+            if expected_bytes(self.codec, self.payload).min(wanted_bytes) > budget_bytes {
+                return Inspection::DECLINED;
+            }
+            if self.codec == Codec::Lz4 {
+                budget_bytes = budget_bytes.saturating_add(MAX_LZ4_BLOCK_BYTES as u64);
+            }
+        }
+        let Scratch {
+            decoders,
+            sizes,
+            overs,
+        } = scratch;
+        let sizes = (effort.measures() || effort.samples()).then_some(sizes);
+        let mut sink = RecordSink {
+            stream: Ok(RecordStream::new(count)),
+            resolved,
+            decoded: 0,
+            tally: Tally::new(resolved, None, sizes)
+                .needing_sizes(effort.measures())
+                .collect_violations(effort.checks_all_gates().then_some(overs)),
+            observer,
+        };
+        let cap = wanted_bytes.min(budget_bytes);
+        let end = decoders
+            .decoder(self.codec, cap)
+            .decode(self.payload, &mut sink);
+        Inspection {
+            is_cut: end == Ok(DecodeOutcome::OverCap) && cap == budget_bytes,
+            ..sink.conclude(end)
+        }
+    }
 }
 
 const fn uncompressed(records_bytes: u64) -> u64 {
@@ -131,24 +172,33 @@ const fn uncompressed(records_bytes: u64) -> u64 {
 struct RecordSink<'a> {
     /// The record parser, or the error that ended it.
     stream: Result<RecordStream, RecordError>,
-    needs_records: bool,
+    resolved: &'a ResolvedLimits,
     decoded: u64,
     tally: Tally<'a>,
+    observer: &'a mut dyn DecodeSink,
 }
 
 impl DecodeSink for RecordSink<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
-        self.decoded = self.decoded.saturating_add(bytes.len() as u64);
-        let Ok(stream) = &mut self.stream else {
-            return ControlFlow::Continue(());
-        };
-        let tally = &mut self.tally;
-        match stream.feed(bytes, |sizes: &RecordSizes| tally.record(sizes)) {
-            Err(error) => self.on_parse_error(error),
-            Ok(ControlFlow::Break(())) => ControlFlow::Break(()),
-            Ok(ControlFlow::Continue(())) => {
-                tally.partial_record(&stream.partial(), bytes.len() as u64)
+        let _ = self.observer.piece(bytes);
+        // Only a check of all gates reads past the first byte above the batch's limit. It must name the same first
+        // violation as a check that stops there.
+        let last_bytes = self
+            .resolved
+            .uncompressed
+            .max(uncompressed(0))
+            .saturating_add(1);
+        let left = last_bytes.saturating_sub(uncompressed(self.decoded));
+        match bytes.split_at_checked(usize::try_from(left).unwrap_or(usize::MAX)) {
+            Some((within, beyond)) if left > 0 && self.tally.violations.is_some() => {
+                self.parse(within)?;
+                let over = self
+                    .resolved
+                    .batch_violation(Size::AtLeast(self.size_bytes()));
+                self.tally.first_violation = self.tally.first_violation.or(over);
+                self.parse(beyond)
             }
+            _ => self.parse(bytes),
         }
     }
 
@@ -169,10 +219,30 @@ impl DecodeSink for RecordSink<'_> {
 }
 
 impl RecordSink<'_> {
+    fn parse(&mut self, bytes: &[u8]) -> ControlFlow<()> {
+        self.decoded = self.decoded.saturating_add(bytes.len() as u64);
+        let Ok(stream) = &mut self.stream else {
+            return ControlFlow::Continue(());
+        };
+        let tally = &mut self.tally;
+        match stream.feed(bytes, |sizes: &RecordSizes| tally.record(sizes)) {
+            Err(error) => self.on_parse_error(error),
+            Ok(ControlFlow::Break(())) => ControlFlow::Break(()),
+            Ok(ControlFlow::Continue(())) => {
+                tally.partial_record(&stream.partial(), bytes.len() as u64)
+            }
+        }
+    }
+
+    /// Returns the uncompressed size so far, as received or as the broker rewrites it, whichever is larger.
+    fn size_bytes(&self) -> u64 {
+        uncompressed(self.decoded).max(self.tally.rewritten_bytes())
+    }
+
     /// Handles a parse error. Decoding continues if the limits need only the total size.
     fn on_parse_error(&mut self, error: RecordError) -> ControlFlow<()> {
         self.stream = Err(error);
-        if self.needs_records {
+        if self.resolved.limits_records {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -191,16 +261,11 @@ impl RecordSink<'_> {
         begun.filter(is_larger).or(largest)
     }
 
-    fn conclude(
-        self,
-        end: Result<DecodeOutcome, DecodeError>,
-        resolved: &ResolvedLimits,
-    ) -> Inspection {
-        let seen = self.seen();
+    fn conclude(self, end: Result<DecodeOutcome, DecodeError>) -> Inspection {
+        let (resolved, seen, so_far) = (self.resolved, self.seen(), self.size_bytes());
         let records = self
             .stream
             .and_then(|stream| stream.finish().map(|()| stream.complete_records()));
-        let so_far = uncompressed(self.decoded).max(self.tally.rewritten_bytes());
         let is_whole = match end {
             Ok(DecodeOutcome::Complete) => true,
             // The decode stopped between gzip members or at a spurious end of data.
@@ -223,7 +288,7 @@ impl RecordSink<'_> {
             (Some(over), _, _) => InspectVerdict::Over(over),
             (None, Err(error), _) => InspectVerdict::Undecodable(Undecodable::Payload(error)),
             (None, Ok(DecodeOutcome::OverCap), _) => InspectVerdict::Unfinished,
-            (None, Ok(_), Err(error)) if self.needs_records => {
+            (None, Ok(_), Err(error)) if resolved.limits_records => {
                 InspectVerdict::Undecodable(Undecodable::Records(error))
             }
             (None, Ok(_), _) => InspectVerdict::Within,

@@ -4,7 +4,9 @@
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct InspectOptions {
     measures: bool,
+    samples: bool,
     all_gates: bool,
+    is_all_or_nothing: bool,
     near_share: Option<f64>,
     decode_at_most_bytes: u64,
 }
@@ -13,7 +15,9 @@ impl InspectOptions {
     /// Only the work that the limits require.
     pub const VERDICT: Self = Self {
         measures: false,
+        samples: false,
         all_gates: false,
+        is_all_or_nothing: false,
         near_share: None,
         decode_at_most_bytes: u64::MAX,
     };
@@ -21,9 +25,7 @@ impl InspectOptions {
     /// All measurements, for metrics, whether or not a limit needs them.
     pub const MEASURES: Self = Self {
         measures: true,
-        all_gates: false,
-        near_share: None,
-        decode_at_most_bytes: u64::MAX,
+        ..Self::VERDICT
     };
 
     /// Limits decompression to `bytes`, and scanning to the time that this would take.
@@ -34,6 +36,27 @@ impl InspectOptions {
     pub const fn decode_at_most(self, bytes: u64) -> Self {
         Self {
             decode_at_most_bytes: bytes,
+            ..self
+        }
+    }
+
+    /// Starts a decode only if it is [expected](crate::codec::expected_bytes) to fit into the budget, so that no work is
+    /// lost if the caller has to repeat the inspection with a larger one. An lz4 decode that has started may exceed the
+    /// budget by its last block.
+    #[inline]
+    pub const fn all_or_nothing(self) -> Self {
+        Self {
+            is_all_or_nothing: true,
+            ..self
+        }
+    }
+
+    /// Collects [`Scratch::sizes`](super::Scratch::sizes) if the limits require a decode. This never causes or prolongs
+    /// a decode.
+    #[inline]
+    pub const fn with_sizes_if_decoded(self) -> Self {
+        Self {
+            samples: true,
             ..self
         }
     }
@@ -66,6 +89,14 @@ impl InspectOptions {
     #[inline]
     pub(super) const fn checks_all_gates(self) -> bool {
         self.all_gates
+    }
+
+    pub(super) const fn is_all_or_nothing(self) -> bool {
+        self.is_all_or_nothing
+    }
+
+    pub(super) const fn samples(self) -> bool {
+        self.samples
     }
 
     pub(super) const fn less(self, bytes: u64) -> Self {

@@ -19,7 +19,9 @@ use crate::batch::{
     BATCH_HEADER_BYTES, BatchHeader, Message, MessageStream, RecordError, RecordSizes,
     RewrittenBatch, as_one_batch, messages,
 };
-use crate::codec::{DecodeError, DecodeOutcome, DecodeSink, crc32, upper_bound};
+use crate::codec::{
+    DecodeError, DecodeOutcome, DecodeSink, Discard, crc32, expected_bytes, upper_bound,
+};
 use crate::vocabulary::{Codec, Size};
 
 /// Inspects a message set. In the result, `proof` is the most expensive method that any message needed, and
@@ -32,6 +34,9 @@ pub fn inspect_message_set(
 ) -> Inspection {
     scratch.sizes.clear();
     scratch.overs.clear();
+    if effort.is_all_or_nothing() && expected_set_bytes(set) > effort.decode_at_most_bytes() {
+        return Inspection::DECLINED;
+    }
     let mut combined = Inspection::new(InspectVerdict::Within, Proof::Header);
     let mut index = 0u32;
     for message in messages(set) {
@@ -40,7 +45,14 @@ pub fn inspect_message_set(
         let left = effort.less(combined.spent_bytes());
         let (one, count) = match (message.magic, BatchHeader::read(message.bytes)) {
             (2, Ok(header)) => {
-                let one = inspect_keeping_violations(&header, message.bytes, limits, left, scratch);
+                let one = inspect_keeping_violations(
+                    &header,
+                    message.bytes,
+                    limits,
+                    left,
+                    scratch,
+                    &mut Discard,
+                );
                 (one, u32::try_from(header.records_count).unwrap_or(0))
             }
             (2, Err(_)) => break,
@@ -84,6 +96,18 @@ pub fn inspect_message_set(
         }
     }
     combined
+}
+
+/// Estimates the decompressed size of all wrapper messages in a set.
+fn expected_set_bytes(set: &[u8]) -> u64 {
+    let expected = |message: Message<'_>| {
+        let codec = Codec::from_attributes(message.attributes)?;
+        let is_wrapper = message.magic < 2 && codec != Codec::None;
+        let value = message.value().filter(|_| is_wrapper)?;
+        Some(expected_bytes(codec, value))
+    };
+    let sizes = messages(set).map_while(Result::ok).filter_map(expected);
+    sizes.fold(0, u64::saturating_add)
 }
 
 fn larger(a: Option<Size>, b: Option<Size>) -> Option<Size> {

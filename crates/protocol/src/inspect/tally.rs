@@ -11,13 +11,15 @@ use crate::inspect::RecordSummary;
 use crate::vocabulary::Size;
 
 /// The number of bytes that are measured after the first violation. This lets a refusal report an exact size and the
-/// rest of the batch instead of "at least", where that is cheap: about 2 ms for gzip and 0.5 ms for lz4.
+/// rest of the batch instead of "at least", where that is cheap: at most 2 ms.
 pub(super) const GRACE_BYTES: u64 = 1024 * 1024;
 
 /// An accumulator that counts records and keeps the first violation.
 pub(super) struct Tally<'a> {
     resolved: &'a ResolvedLimits,
     sizes: Option<&'a mut Sizes>,
+    /// Whether `sizes` is wanted even for a batch that exceeds a limit.
+    needs_sizes: bool,
     /// The first violation of each gate, if requested.
     pub(super) violations: Option<&'a mut Vec<SizeViolation>>,
     index: u32,
@@ -40,6 +42,7 @@ impl<'a> Tally<'a> {
     ) -> Self {
         Self {
             resolved,
+            needs_sizes: sizes.is_some(),
             sizes,
             violations: None,
             index: 0,
@@ -58,6 +61,12 @@ impl<'a> Tally<'a> {
         violations: Option<&'a mut Vec<SizeViolation>>,
     ) -> Self {
         self.violations = violations;
+        self
+    }
+
+    /// Sets whether the sizes justify reading on after a violation.
+    pub(super) const fn needing_sizes(mut self, needs_sizes: bool) -> Self {
+        self.needs_sizes = needs_sizes;
         self
     }
 
@@ -105,12 +114,7 @@ impl<'a> Tally<'a> {
         }
         self.note_violations(index, sizes, Size::Exact);
         let flow = self.check(index, sizes);
-        if let (None, None, None, Some(largest)) = (
-            &self.sizes,
-            &self.violations,
-            &self.first_violation,
-            &self.largest,
-        ) {
+        if let (None, None, Some(largest)) = (&self.sizes, &self.first_violation, &self.largest) {
             let safe_bytes = self.resolved.safe_record_bytes;
             self.skip_up_to_bytes = largest
                 .record_bytes
@@ -207,7 +211,7 @@ impl<'a> Tally<'a> {
                 ControlFlow::Continue(())
             }
             // Measurements and per-gate violations need all records.
-            None if self.sizes.is_some() || self.violations.is_some() => ControlFlow::Continue(()),
+            None if self.needs_sizes || self.violations.is_some() => ControlFlow::Continue(()),
             None => ControlFlow::Break(()),
         }
     }

@@ -12,4 +12,5 @@ mod ladder;
 mod lies;
 mod measures;
 mod near;
+mod once;
 mod pieces;

@@ -5,9 +5,7 @@
 mod counting;
 mod ordering;
 mod refuse;
-mod sampling;
 mod verdict;
 
 pub(crate) use self::counting::may_linger;
-pub(crate) use self::sampling::needs_buffering;
 pub(crate) use self::verdict::{Forward, Verdict};

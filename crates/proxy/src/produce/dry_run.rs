@@ -145,9 +145,13 @@ impl DryRun {
         ) = (true, true, true);
         for _ in 0..MAX_STEPS {
             let policy = self.ctx.shared.policy.load_full();
-            let evaluated =
-                self.evaluator
-                    .evaluate(&frame, PRODUCE_VERSION, &policy, &inputs, &mut self.ctx);
+            let evaluated = self.evaluator.evaluate(
+                &frame,
+                PRODUCE_VERSION,
+                &policy,
+                &mut inputs,
+                &mut self.ctx,
+            );
             match evaluated {
                 Ok(Step::Run(Work::Decode(deferred))) => {
                     inputs.add_inspected(inspect_deferred(&frame, &deferred))

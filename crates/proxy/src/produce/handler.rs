@@ -235,7 +235,7 @@ impl ProduceHandler {
         let (frame, version) = (&pending.frame, pending.head.api_version);
         let step = self
             .evaluator
-            .evaluate(frame, version, policy, &pending.inputs, ctx)?;
+            .evaluate(frame, version, policy, &mut pending.inputs, ctx)?;
         let waits = !matches!(step, Step::Done) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));

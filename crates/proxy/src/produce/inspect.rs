@@ -2,14 +2,20 @@
 
 use std::cell::RefCell;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
-    ContentLimits, InspectOptions, InspectVerdict, Inspection, Scratch, SizeViolation, inspect,
-    inspect_message_set,
+    ContentLimits, InspectOptions, InspectVerdict, Inspection, Scratch, SizeViolation, Sizes,
+    inspect, inspect_message_set, inspect_with_observer,
 };
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_ticket::Searcher;
 
-/// The bytes of one request that one background decode may decompress: 2.5 s of gzip.
+/// The bytes of one request that may be decompressed on the connection's thread: at most half a millisecond of work.
+pub(super) const MAX_INLINE_DECODE_BYTES: u64 = 400 * 1024;
+
+/// The bytes of one request that one background decode may decompress: about two seconds of gzip.
 const MAX_DEFERRED_DECODE_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// The bytes decompressed for one sample or one refusal message: under a millisecond of zstd.
@@ -45,6 +51,12 @@ pub(super) struct InspectScope {
     pub(super) all_gates: bool,
     /// The header already shows that the batch exceeds a limit.
     pub(super) is_over: bool,
+    /// If the batch is decoded, also collect its record sizes for the histograms.
+    pub(super) samples: bool,
+    /// If the batch is decoded, also search it for the ticket header.
+    pub(super) searches: bool,
+    /// Do not start a decode that is expected to exceed the budget, because the caller can defer it.
+    pub(super) can_defer: bool,
 }
 
 impl InspectScope {
@@ -53,6 +65,9 @@ impl InspectScope {
         near_share: None,
         all_gates: false,
         is_over: false,
+        samples: false,
+        searches: false,
+        can_defer: false,
     };
 
     pub(super) fn effort(self) -> InspectOptions {
@@ -68,13 +83,58 @@ pub(crate) struct Contents {
     pub(super) inspection: Inspection,
     /// One violation per gate, if all gates were checked.
     pub(super) overs: Vec<SizeViolation>,
+    /// The record sizes, if they were requested and all records were decoded.
+    pub(super) sample: Option<Box<Sample>>,
+    /// All records were decoded and searched, and the name of the ticket header does not occur.
+    pub(super) is_ticket_free: bool,
 }
 
-/// The results of background decodes, sorted by the key in [`DeferredDecode`].
-pub(crate) type Inspected = Vec<(usize, Contents)>;
+impl Contents {
+    pub(super) const fn of(inspection: Inspection) -> Self {
+        Self {
+            inspection,
+            overs: Vec::new(),
+            sample: None,
+            is_ticket_free: false,
+        }
+    }
+
+    /// Returns whether the decode budget did not suffice.
+    pub(super) const fn is_cut(&self) -> bool {
+        self.inspection.is_cut || matches!(self.inspection.finding, InspectVerdict::Unfinished)
+    }
+}
+
+/// The record sizes of one batch, for the histograms.
+#[derive(Debug, Clone)]
+pub(crate) struct Sample {
+    pub(super) sizes: Sizes,
+    /// The time that measuring the batch took.
+    pub(super) elapsed: Duration,
+}
+
+impl Sample {
+    /// Takes the sizes of the batch that was inspected last.
+    pub(super) fn new(scratch: &Scratch, started: Instant) -> Box<Self> {
+        Box::new(Self {
+            sizes: *scratch.sizes(),
+            elapsed: started.elapsed(),
+        })
+    }
+}
+
+/// The result of a decode, which later evaluations of the same request reuse.
+#[derive(Debug)]
+pub(crate) struct Decoded {
+    /// See [`DeferredDecode::key`].
+    pub(super) key: usize,
+    /// The limits that the result is valid for. A topic lookup can change them.
+    pub(super) limits: ContentLimits,
+    pub(super) contents: Contents,
+}
 
 /// Inspects the batches that take too long for the connection's thread. Call it from a blocking thread.
-pub(crate) fn inspect_deferred(frame: &[u8], decodes: &[DeferredDecode]) -> Inspected {
+pub(crate) fn inspect_deferred(frame: &[u8], decodes: &[DeferredDecode]) -> Vec<Decoded> {
     let mut budget_bytes = MAX_DEFERRED_DECODE_BYTES;
     let inspect_one = |decode: &DeferredDecode| {
         let records = frame.get(decode.records.clone())?;
@@ -85,13 +145,17 @@ pub(crate) fn inspect_deferred(frame: &[u8], decodes: &[DeferredDecode]) -> Insp
             decode.scope,
             &mut budget_bytes,
         );
-        Some((decode.key, contents))
+        Some(Decoded {
+            key: decode.key,
+            limits: decode.limits,
+            contents,
+        })
     };
     decodes.iter().filter_map(inspect_one).collect()
 }
 
-/// Inspects a batch until its verdict is known, and then as far as `wanted` asks. Subtracts the decoded bytes from
-/// `left`.
+/// Inspects a batch, or the legacy message set that `header` stands for, until its verdict is known and then as far as
+/// `scope` asks. Subtracts the decoded bytes from `budget_bytes`.
 pub(super) fn inspect_batch(
     header: &BatchHeader,
     records: &[u8],
@@ -99,36 +163,72 @@ pub(super) fn inspect_batch(
     scope: InspectScope,
     budget_bytes: &mut u64,
 ) -> Contents {
+    let mut effort = scope.effort().decode_at_most(*budget_bytes);
+    if scope.can_defer {
+        effort = effort.all_or_nothing();
+    }
     with_scratch(|scratch| {
-        let mut inspect_with = |effort: InspectOptions, scratch: &mut Scratch| {
-            let effort = effort.decode_at_most(*budget_bytes);
-            let inspection = inspect_once(header, records, limits, effort, scratch);
-            *budget_bytes = budget_bytes.saturating_sub(inspection.spent_bytes());
-            inspection
+        let before = scratch.decoders().produced_bytes();
+        let contents = if header.magic == 2 && header.codec() != Some(Codec::None) {
+            inspect_compressed(header, records, limits, (scope, effort), scratch)
+        } else {
+            inspect_in_two_passes(header, records, limits, (scope, effort), scratch)
         };
-        let mut inspection = inspect_with(scope.effort(), scratch);
-        let is_over = scope.is_over || matches!(inspection.finding, InspectVerdict::Over(_));
-        let mut overs = Vec::new();
-        if scope.all_gates && is_over && !inspection.is_cut {
-            let all = inspect_with(InspectOptions::VERDICT.with_all_gates(), scratch);
-            inspection.is_cut = all.is_cut;
-            overs = scratch.violations().to_vec();
-        }
-        Contents { inspection, overs }
+        let decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
+        let spent_bytes = decoded_bytes.saturating_add(contents.inspection.scanned_bytes);
+        *budget_bytes = budget_bytes.saturating_sub(spent_bytes);
+        contents
     })
 }
 
-/// Inspects a batch, or the legacy message set that `header` stands for.
-fn inspect_once(
+/// Does everything that `scope` asks for in one decode.
+fn inspect_compressed(
     header: &BatchHeader,
     records: &[u8],
     limits: &ContentLimits,
-    effort: InspectOptions,
+    (scope, mut effort): (InspectScope, InspectOptions),
     scratch: &mut Scratch,
-) -> Inspection {
-    if header.magic < 2 {
-        inspect_message_set(records, limits, effort, scratch)
-    } else {
-        inspect(header, records, limits, effort, scratch)
+) -> Contents {
+    if scope.all_gates {
+        effort = effort.with_all_gates();
     }
+    if scope.samples {
+        effort = effort.with_sizes_if_decoded();
+    }
+    let started = scope.samples.then(Instant::now);
+    let mut searcher = scope.searches.then(Searcher::default);
+    let inspection = match &mut searcher {
+        Some(searcher) => inspect_with_observer(header, records, limits, effort, scratch, searcher),
+        None => inspect(header, records, limits, effort, scratch),
+    };
+    let is_whole = inspection.records.is_some();
+    Contents {
+        inspection,
+        overs: scratch.violations().to_vec(),
+        sample: started
+            .filter(|_| is_whole)
+            .map(|started| Sample::new(scratch, started)),
+        is_ticket_free: is_whole && searcher.is_some_and(|searcher| !searcher.is_found()),
+    }
+}
+
+/// Inspects an uncompressed batch or a legacy message set, and checks all gates only if it exceeds a limit.
+fn inspect_in_two_passes(
+    header: &BatchHeader,
+    records: &[u8],
+    limits: &ContentLimits,
+    (scope, effort): (InspectScope, InspectOptions),
+    scratch: &mut Scratch,
+) -> Contents {
+    let inspect_with = |effort, scratch: &mut Scratch| match header.magic {
+        ..2 => inspect_message_set(records, limits, effort, scratch),
+        _ => inspect(header, records, limits, effort, scratch),
+    };
+    let mut contents = Contents::of(inspect_with(effort, scratch));
+    let is_over = scope.is_over || matches!(contents.inspection.finding, InspectVerdict::Over(_));
+    if scope.all_gates && is_over && !contents.inspection.is_cut {
+        contents.inspection.is_cut = inspect_with(effort.with_all_gates(), scratch).is_cut;
+        contents.overs = scratch.violations().to_vec();
+    }
+    contents
 }

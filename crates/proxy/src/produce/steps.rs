@@ -13,7 +13,8 @@ use sizegate_store::Failure;
 use sizegate_ticket::FailureClass;
 use tokio::sync::oneshot;
 
-use super::inspect::{DeferredDecode, Inspected, inspect_deferred};
+use super::decode_pool;
+use super::inspect::{Decoded, DeferredDecode, inspect_deferred};
 use super::lookups::ask;
 use super::offload::{Permissions, plan, upload, verify};
 use super::response::ForwardedProduce;
@@ -87,7 +88,7 @@ async fn run_work(shared: &Shared, work: Work, pending: &mut PendingProduce) {
     match work {
         Work::Decode(decodes) => {
             let (frame, lease) = (pending.frame.clone(), std::mem::take(&mut pending.lease));
-            let (inspected, lease) = decode(shared, frame, decodes, lease).await;
+            let (inspected, lease) = decode(frame, decodes, lease).await;
             pending.inputs.add_inspected(inspected);
             pending.lease = lease;
         }
@@ -97,14 +98,9 @@ async fn run_work(shared: &Shared, work: Work, pending: &mut PendingProduce) {
     }
 }
 
-/// Decodes on a blocking thread. That cannot be cancelled, so the task owns the frame's memory lease.
-async fn decode(
-    shared: &Shared,
-    frame: Bytes,
-    decodes: Vec<DeferredDecode>,
-    lease: Lease,
-) -> (Inspected, Lease) {
-    let decoding = shared.run_blocking(move || (inspect_deferred(&frame, &decodes), lease));
+/// Decodes on another thread. A decode that has started cannot be cancelled, so the task owns the frame's memory lease.
+async fn decode(frame: Bytes, decodes: Vec<DeferredDecode>, lease: Lease) -> (Vec<Decoded>, Lease) {
+    let decoding = decode_pool::run(move || (inspect_deferred(&frame, &decodes), lease));
     decoding.await.unwrap_or_default()
 }
 

@@ -203,7 +203,7 @@ fn limits_of_exactly_the_measured_sizes_pass_every_client_and_one_less_refuses()
 }
 
 #[test]
-fn what_every_client_compresses_is_bounded_to_the_byte_without_a_decode() {
+fn every_clients_batches_are_bounded_exactly_and_only_gzip_needs_a_decode() {
     let roomy = ContentLimits {
         uncompressed_bytes: Some(4 << 20),
         ..ContentLimits::NONE
@@ -211,8 +211,10 @@ fn what_every_client_compresses_is_bounded_to_the_byte_without_a_decode() {
     each_batch(|expected, batch, header| {
         let found = judge(batch, &roomy);
         assert_eq!(found.finding, InspectVerdict::Within, "{}", expected.file);
-        assert_eq!(found.decoded_bytes, 0, "{}", expected.file);
         let codec = header.codec().unwrap();
+        if codec != Codec::Gzip {
+            assert_eq!(found.decoded_bytes, 0, "{}", expected.file);
+        }
         let records_bytes = expected.uncompressed_bytes - 61;
         let scanned = scanned_bound(codec, &batch[BATCH_HEADER_BYTES..], records_bytes);
         match codec {

@@ -46,8 +46,8 @@ fn an_uncompressed_batch_within_every_limit_by_its_header_is_not_walked() {
 }
 
 #[test]
-fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode() {
-    for codec in COMPRESSED {
+fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode_except_for_gzip() {
+    for codec in [Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         for size in [16 * 1024, 64 * 1024, 1024 * 1024] {
             let content: Vec<_> = (0..size / 1024)
                 .map(|i| value(text(i as u64, 1_000)))
@@ -62,7 +62,7 @@ fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode() {
 }
 
 #[test]
-fn a_gzip_batch_is_decided_by_its_symbols_where_1032_times_its_size_is_too_much() {
+fn a_gzip_batch_is_decoded_where_1032_times_its_size_is_too_much() {
     let small = batch(Codec::Gzip, &[value(text(1, 12_000))]);
     assert!(small.len() < 4_000, "{}", small.len());
     let found = judge(&small, &UNCOMPRESSED_4_MIB);
@@ -71,16 +71,14 @@ fn a_gzip_batch_is_decided_by_its_symbols_where_1032_times_its_size_is_too_much(
     let large = batch(Codec::Gzip, &content);
     assert!(large.len() > 8_000, "{}", large.len());
     let found = judge(&large, &UNCOMPRESSED_4_MIB);
-    assert_eq!((found.proof, found.decoded_bytes), (Proof::UpperBound, 0));
-    let cost = 2 * (large.len() as u64 - 61);
-    assert_eq!(found.scanned_bytes, cost);
-    // What scanning costs counts, where little may be spent.
+    let cost = records(&content).len() as u64;
+    assert_eq!((found.proof, found.decoded_bytes), (Proof::Decode, cost));
+    assert_eq!(found.scanned_bytes, 0);
     let little = InspectOptions::VERDICT.decode_at_most(cost - 1);
     assert_eq!(
         look(&large, &UNCOMPRESSED_4_MIB, little).finding,
         InspectVerdict::Unfinished
     );
-    // As tight as can be: no rest to be estimated is left.
     let exact = 61 + records(&content).len() as u64;
     let limited_to = |bytes| {
         judge(
@@ -94,7 +92,7 @@ fn a_gzip_batch_is_decided_by_its_symbols_where_1032_times_its_size_is_too_much(
     let found = limited_to(exact);
     assert_eq!(
         (found.finding, found.proof),
-        (InspectVerdict::Within, Proof::UpperBound)
+        (InspectVerdict::Within, Proof::Decode)
     );
     assert_eq!(found.uncompressed, Some(Size::Exact(exact)));
     let found = limited_to(exact - 1);

@@ -6,9 +6,9 @@ use std::time::Instant;
 use sizegate_policy::LoopDetector;
 use sizegate_protocol::vocabulary::Gate;
 
-use super::sampling::sample;
 use crate::client::ClientInfo;
 use crate::produce::evaluator::Evaluator;
+use crate::produce::sampling::sample;
 use crate::produce::state::{EvaluationInputs, Measured, OffloadState};
 use crate::topics::TopicHandle;
 

@@ -19,8 +19,9 @@ use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 
 use super::codec::{evaluate_codec, observe_codec};
-use super::inspector::Inspector;
+use super::inspector::{Decodes, Inspector};
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
+use crate::produce::sampling::wants_sample;
 use crate::produce::state::{EvaluationInputs, Measured, Outcome};
 use crate::topics::TopicHandle;
 
@@ -75,9 +76,9 @@ impl<'a> BatchEvaluator<'a> {
         self.by_rules_only = true;
     }
 
-    /// Returns the batches that need a background decode.
-    pub(super) fn into_deferred(self) -> Vec<DeferredDecode> {
-        self.inspector.into_deferred()
+    /// Returns the decodes that were finished or deferred, if any.
+    pub(super) fn into_decodes(self) -> Option<Box<Decodes>> {
+        self.inspector.into_decodes()
     }
 
     /// Returns the key under which the `codec` gate's decode of a partition entry is stored.
@@ -253,6 +254,13 @@ impl<'a> BatchEvaluator<'a> {
             let (contents, _) =
                 self.inspect_contents(&measured, partition_entry, records, bytes, true);
             measured.record_other_violations(&contents.overs, &violation);
+            if contents.inspection.decoded_bytes > 0 {
+                // These spare the sample and the message a second decode. The header remains the proof.
+                let (proof, near) = (measured.proof, measured.near);
+                measured.inspected(&contents.inspection);
+                (measured.proof, measured.near) = (proof, near);
+                measured.sample = contents.sample;
+            }
         }
         let key = self.codec_key(partition_entry);
         observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
@@ -276,6 +284,7 @@ impl<'a> BatchEvaluator<'a> {
             self.inspect_contents(&measured, partition_entry, records, bytes, false);
         let inspection = contents.inspection;
         measured.inspected(&inspection);
+        measured.sample = contents.sample;
         let violation = match inspection.finding {
             InspectVerdict::Within => return Outcome::Within(measured),
             // The broker will refuse the batch for its checksum.
@@ -309,8 +318,8 @@ impl<'a> BatchEvaluator<'a> {
         }
     }
 
-    /// Inspects a batch as far as the decode budget allows, and schedules a background decode for the rest. Also
-    /// returns whether the result is final.
+    /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
+    /// whether the result is final.
     fn inspect_contents(
         &mut self,
         measured: &Measured,
@@ -319,7 +328,12 @@ impl<'a> BatchEvaluator<'a> {
         bytes: &[u8],
         is_over: bool,
     ) -> (Contents, bool) {
-        if let Some(contents) = self.inspector.deferred_result(partition_entry) {
+        let header = measured.header;
+        let limits = ContentLimits {
+            is_rewritten: header.magic == 2 && measured.topic.is_rewritten(header.codec()),
+            ..self.limits_inside(&measured.topic)
+        };
+        if let Some(contents) = self.inspector.earlier_result(partition_entry, &limits) {
             return (contents.clone(), true);
         }
         let policy = &measured.topic.policy;
@@ -327,22 +341,21 @@ impl<'a> BatchEvaluator<'a> {
             near_share: Some(policy.near_limit),
             all_gates: policy.action == Action::Observe,
             is_over,
-        };
-        let header = measured.header;
-        let limits = ContentLimits {
-            is_rewritten: header.magic == 2 && measured.topic.is_rewritten(header.codec()),
-            ..self.limits_inside(&measured.topic)
+            samples: header.codec() != Some(Codec::None) && wants_sample(self.inspector.decode),
+            searches: measured.topic.verifies_tickets,
+            can_defer: false,
         };
         let by_measures =
             |measures: &BatchMaxima| measures.within(&header, &limits, scope.effort());
         if let Some(inspection) = self.measures.and_then(by_measures) {
-            let overs = Vec::new();
-            return (Contents { inspection, overs }, true);
+            return (Contents::of(inspection), true);
         }
-        let contents = self.inspector.inspect_now(&header, bytes, &limits, scope);
-        let is_cut =
-            contents.inspection.is_cut || contents.inspection.finding == InspectVerdict::Unfinished;
-        if is_cut && !self.inspector.is_decode_exhausted() && self.inspector.decode != Decode::Never
+        let contents = self
+            .inspector
+            .inspect_now(partition_entry, &header, bytes, &limits, scope);
+        if contents.is_cut()
+            && !self.inspector.is_decode_exhausted()
+            && self.inspector.decode != Decode::Never
         {
             self.inspector.decode_later(DeferredDecode {
                 key: partition_entry,

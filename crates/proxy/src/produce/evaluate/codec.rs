@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use sizegate_policy::{CodecRule, Size, Violation};
-use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::inspect::{ContentLimits, InspectVerdict};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RewrittenBatch, is_crc_valid};
+use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Proof};
 use sizegate_protocol::vocabulary::{Action, Codec};
 
 use super::inspector::Inspector;
@@ -78,15 +78,22 @@ fn check_codec(
     if rule.allows(measured.facts.codec) || is_small(measured.facts.uncompressed) {
         return CodecVerdict::Within;
     }
+    if let Some(violation) = known_violation(rule, measured) {
+        // The broker will refuse a batch with a wrong checksum.
+        if !is_crc_valid(&measured.header, bytes) {
+            return CodecVerdict::Undecided;
+        }
+        return unless_incompressible(rule, measured, violation, bytes);
+    }
     let limits = limits(rule);
     let known = inspector
-        .deferred_result(decode_key)
+        .earlier_result(decode_key, &limits)
         .map(|contents| contents.inspection);
     let was_decoded = known.is_some() || inspector.is_decode_exhausted();
     let header = measured.header;
     let inspection = known.unwrap_or_else(|| {
         inspector
-            .inspect_now(&header, bytes, &limits, InspectScope::VERDICT)
+            .inspect_now(decode_key, &header, bytes, &limits, InspectScope::VERDICT)
             .inspection
     });
     measured.proof = Some(inspection.proof);
@@ -117,9 +124,32 @@ fn check_codec(
             return CodecVerdict::Undecided;
         }
     };
-    let Some(violation) = violation else {
-        return CodecVerdict::Within;
-    };
+    match violation {
+        Some(violation) => unless_incompressible(rule, measured, violation, bytes),
+        None => CodecVerdict::Within,
+    }
+}
+
+/// Returns the violation if the other gates' decode has already shown that the batch exceeds the threshold.
+fn known_violation(rule: &CodecRule, measured: &Measured) -> Option<Violation> {
+    if measured.proof != Some(Proof::Decode) || measured.header.magic != 2 {
+        return None;
+    }
+    // That size may include growth from the broker's rewriting, which this gate ignores.
+    let size = measured.facts.uncompressed?;
+    let records = measured.header.records_count.unsigned_abs();
+    let growth_bytes = RewrittenBatch::max_growth_bytes(records).saturating_mul(records.into());
+    let is_over = size.bytes().saturating_sub(growth_bytes) > rule.above_bytes;
+    rule.violation(size).filter(|_| is_over)
+}
+
+/// Upholds a violation, unless the rule exempts incompressible batches and this is one.
+fn unless_incompressible(
+    rule: &CodecRule,
+    measured: &mut Measured,
+    violation: Violation,
+    bytes: &[u8],
+) -> CodecVerdict {
     measured.gain = gain(rule, measured, bytes);
     let is_incompressible = violation.unreadable.is_none()
         && measured

@@ -47,7 +47,11 @@ enum ViolationStatus {
 impl Evaluator {
     /// Returns the step that must come before a refusal: confirming that the topic and partition exist, so that the
     /// broker would check the batch's size at all, and that a learned limit is still in force.
-    pub(super) fn confirmation_step(&mut self, frame: &[u8], inputs: &EvaluationInputs) -> Step {
+    pub(super) fn confirmation_step(
+        &mut self,
+        frame: &[u8],
+        inputs: &mut EvaluationInputs,
+    ) -> Step {
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.all(|outcome| outcome.to_confirm().is_none()) {
             return Step::Done;
@@ -87,7 +91,7 @@ impl Evaluator {
         &mut self,
         frame: &[u8],
         indexes: &[usize],
-        inputs: &EvaluationInputs,
+        inputs: &mut EvaluationInputs,
     ) -> Option<Work> {
         let mut batches = BatchEvaluator::new(frame, &self.layout, self.decode, inputs)
             .with_measures(self.measures.as_ref());
@@ -107,8 +111,7 @@ impl Evaluator {
                 };
             }
         }
-        let deferred = batches.into_deferred();
-        (!deferred.is_empty()).then_some(Work::Decode(deferred))
+        batches.into_decodes()?.settle(inputs)
     }
 
     /// Returns the topics to confirm, and the indexes in `evaluated` whose learned limit does not apply. A rule is

@@ -1,19 +1,37 @@
 //! Divides a request's decoding between the connection's thread and background decodes.
+//!
+//! The place is chosen from a batch's headers before its decode starts, and the result is kept for later evaluations of
+//! the request. A valid batch is therefore decoded at most once.
 
 use sizegate_config::Decode;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::ContentLimits;
 
-use crate::produce::inspect::{Contents, DeferredDecode, InspectScope, inspect_batch};
-use crate::produce::state::EvaluationInputs;
-
-/// The bytes of one request that may be decompressed on the connection's thread: a millisecond of gzip, and less with
-/// any other codec.
-const MAX_INLINE_DECODE_BYTES: u64 = 400 * 1024;
+use crate::produce::inspect::{
+    Contents, Decoded, DeferredDecode, InspectScope, MAX_INLINE_DECODE_BYTES, inspect_batch,
+};
+use crate::produce::state::{EvaluationInputs, Work};
 
 /// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
 /// whose learned limit turns out not to apply, and one more after each of these for the `codec` gate.
 const MAX_DEFERRED_DECODES: u8 = 5;
+
+/// The decodes of one evaluation.
+#[derive(Default)]
+pub(super) struct Decodes {
+    finished: Vec<Decoded>,
+    deferred: Vec<DeferredDecode>,
+}
+
+impl Decodes {
+    /// Adds the finished decodes to `inputs`, and returns the work for the others.
+    pub(super) fn settle(self, inputs: &mut EvaluationInputs) -> Option<Work> {
+        if !self.finished.is_empty() {
+            inputs.remember(self.finished);
+        }
+        (!self.deferred.is_empty()).then_some(Work::Decode(self.deferred))
+    }
+}
 
 /// The decode budget of one evaluation.
 pub(super) struct Inspector<'a> {
@@ -21,7 +39,8 @@ pub(super) struct Inspector<'a> {
     pub decode: Decode,
     /// The bytes that may still be decompressed on the connection's thread.
     decode_left: u64,
-    deferred: Vec<DeferredDecode>,
+    /// `None` costs nothing to drop in the usual case, where nothing is decoded.
+    decodes: Option<Box<Decodes>>,
 }
 
 impl<'a> Inspector<'a> {
@@ -30,21 +49,23 @@ impl<'a> Inspector<'a> {
             inputs,
             decode,
             decode_left: MAX_INLINE_DECODE_BYTES,
-            deferred: Vec::new(),
+            decodes: None,
         }
     }
 
-    /// Returns the batches that need a background decode.
-    pub(super) fn into_deferred(self) -> Vec<DeferredDecode> {
-        self.deferred
+    /// Returns the decodes that were finished or deferred, if any.
+    pub(super) fn into_decodes(self) -> Option<Box<Decodes>> {
+        self.decodes
     }
 
-    /// Returns the result of a background decode by its key (see [`DeferredDecode`]).
-    pub(super) fn deferred_result(&self, entry: usize) -> Option<&'a Contents> {
-        let inspected = &self.inputs.inspected;
-        let index = inspected.binary_search_by_key(&entry, |(entry, _)| *entry);
-        let (_, contents) = inspected.get(index.ok()?)?;
-        Some(contents)
+    /// Returns the result of an earlier decode with this key (see [`DeferredDecode`]) and these limits.
+    pub(super) fn earlier_result(
+        &self,
+        key: usize,
+        limits: &ContentLimits,
+    ) -> Option<&'a Contents> {
+        let decoded = self.inputs.decoded(key)?;
+        (decoded.limits == *limits).then_some(&decoded.contents)
     }
 
     /// Returns whether the request has used up its background decodes.
@@ -54,12 +75,13 @@ impl<'a> Inspector<'a> {
 
     /// Schedules a background decode.
     pub(super) fn decode_later(&mut self, deferred: DeferredDecode) {
-        self.deferred.push(deferred);
+        self.decodes.get_or_insert_default().deferred.push(deferred);
     }
 
-    /// Inspects a batch on the connection's thread, within the remaining decode budget.
+    /// Inspects a batch on the connection's thread, unless its decode would exceed the remaining budget.
     pub(super) fn inspect_now(
         &mut self,
+        key: usize,
         header: &BatchHeader,
         bytes: &[u8],
         limits: &ContentLimits,
@@ -67,9 +89,22 @@ impl<'a> Inspector<'a> {
     ) -> Contents {
         // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.
         if self.decode == Decode::Never {
-            inspect_batch(header, bytes, limits, scope, &mut 0)
-        } else {
-            inspect_batch(header, bytes, limits, scope, &mut self.decode_left)
+            return inspect_batch(header, bytes, limits, scope, &mut 0);
         }
+        let scope = InspectScope {
+            can_defer: !self.is_decode_exhausted(),
+            ..scope
+        };
+        let left_before = self.decode_left;
+        let contents = inspect_batch(header, bytes, limits, scope, &mut self.decode_left);
+        if self.decode_left < left_before && !contents.is_cut() {
+            let finished = &mut self.decodes.get_or_insert_default().finished;
+            finished.push(Decoded {
+                key,
+                limits: *limits,
+                contents: contents.clone(),
+            });
+        }
+        contents
     }
 }

@@ -25,7 +25,7 @@ impl Evaluator {
         frame: &[u8],
         version: i16,
         policy: &Arc<Policy>,
-        inputs: &EvaluationInputs,
+        inputs: &mut EvaluationInputs,
         ctx: &mut Context,
     ) -> Result<Step, Malformed> {
         self.layout.read(frame, version)?;
@@ -86,7 +86,8 @@ impl Evaluator {
                 }
             }
         }
-        let deferred = batches.into_deferred();
+        let decodes = batches.into_decodes();
+        let deferred = decodes.and_then(|decodes| decodes.settle(inputs));
         self.evaluated = evaluated;
         if let Some(verifications) = &inputs.verified {
             self.apply_verifications(verifications);
@@ -101,8 +102,8 @@ impl Evaluator {
             let names = names.into_iter().collect();
             return Ok(Step::Query(ClusterQuery::Names(names)));
         }
-        if !deferred.is_empty() {
-            return Ok(Step::Run(Work::Decode(deferred)));
+        if let Some(work) = deferred {
+            return Ok(Step::Run(work));
         }
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.any(Outcome::invalidates_request) {
@@ -124,7 +125,7 @@ impl Evaluator {
 
     /// Returns the next step once everything is confirmed: verifying tickets, planning the offload, uploading, and
     /// checking that the request fits into the broker's socket limit.
-    fn last_step(&self, frame: &[u8], inputs: &EvaluationInputs) -> Step {
+    fn last_step(&self, frame: &[u8], inputs: &mut EvaluationInputs) -> Step {
         if !self.ticket_topics.is_empty() {
             let to_verify = self.to_verify(frame, inputs);
             if !to_verify.is_empty() {

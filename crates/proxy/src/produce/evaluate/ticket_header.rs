@@ -1,49 +1,45 @@
 //! Finds produced batches that may contain the ticket header. In a topic whose tickets are redeemed, a record with that
 //! header must be a valid ticket; otherwise a producer could block the partition's consumers.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
-use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use sizegate_protocol::codec::expected_bytes;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_ticket::{SearchResult, search};
 
 use crate::claims::{Verified, VerifyError, whole_batches};
 use crate::produce::evaluator::{Evaluator, records_of};
+use crate::produce::inspect::{MAX_INLINE_DECODE_BYTES, with_scratch};
 use crate::produce::state::{EvaluationInputs, OffloadError, Outcome, ToVerify, Verifications};
 
-/// The bytes of one request that are decompressed on the connection's thread: about a millisecond of gzip.
-const MAX_INLINE_DECODED_BYTES: u64 = 400 * 1024;
 /// Larger records are searched on another thread even if they are not compressed.
 const MAX_INLINE_SEARCHED_BYTES: usize = 4 * 1024 * 1024;
 
-thread_local! {
-    static DECODERS: RefCell<Decoders> = RefCell::new(Decoders::new());
-}
-
 impl Evaluator {
     /// Returns the entries of the request last evaluated in which a quick search does not rule out the header.
-    pub(super) fn to_verify(&self, frame: &[u8], inputs: &EvaluationInputs) -> Vec<ToVerify> {
+    pub(super) fn to_verify(&self, frame: &[u8], inputs: &mut EvaluationInputs) -> Vec<ToVerify> {
         // Offloading starts only after verification.
         if inputs.verified.is_some() || inputs.is_offload_decided() {
             return Vec::new();
         }
-        let mut budget_bytes = MAX_INLINE_DECODED_BYTES;
-        let mut is_clean = |records: &[u8]| {
-            records.len() <= MAX_INLINE_SEARCHED_BYTES
-                && DECODERS.with_borrow_mut(|decoders| {
-                    whole_batches(records).all(|batch| {
-                        search(batch, &mut budget_bytes, decoders) == SearchResult::Absent
-                    })
-                })
-        };
+        let mut budget_bytes = MAX_INLINE_DECODE_BYTES;
         let entries = self
             .ticket_topics
             .iter()
             .flat_map(|(topic, entries)| entries.clone().map(move |entry| (topic, entry)));
         let to_verify = entries.filter_map(|(topic, partition_entry)| {
+            if inputs.is_ticket_free(partition_entry) {
+                return None;
+            }
             let records = records_of(&self.layout, partition_entry)?;
-            (!is_clean(frame.get(records.clone())?)).then(|| ToVerify {
+            let budget_before = budget_bytes;
+            let is_clean = is_clean(frame.get(records.clone())?, &mut budget_bytes);
+            if is_clean && budget_bytes < budget_before {
+                inputs.note_ticket_free(partition_entry);
+            }
+            (!is_clean).then(|| ToVerify {
                 partition_entry,
                 records,
                 topic: Arc::clone(topic),
@@ -86,6 +82,24 @@ impl Evaluator {
             };
         }
     }
+}
+
+/// Returns whether a search within the budget rules out the header. A decode that would exceed the budget is not started.
+fn is_clean(records: &[u8], budget_bytes: &mut u64) -> bool {
+    records.len() <= MAX_INLINE_SEARCHED_BYTES
+        && with_scratch(|scratch| {
+            whole_batches(records).all(|batch| {
+                expected_decode_bytes(batch).is_none_or(|bytes| bytes <= *budget_bytes)
+                    && search(batch, budget_bytes, scratch.decoders()) == SearchResult::Absent
+            })
+        })
+}
+
+/// Estimates the decompressed size of a batch. Returns `None` if it is not compressed.
+fn expected_decode_bytes(batch: &[u8]) -> Option<u64> {
+    let codec = BatchHeader::read(batch).ok()?.codec()?;
+    let payload = batch.get(BATCH_HEADER_BYTES..)?;
+    (codec != Codec::None).then(|| expected_bytes(codec, payload))
 }
 
 /// Returns whether the batch breaks a configured limit that offloading will not fix.

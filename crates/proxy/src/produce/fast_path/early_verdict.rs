@@ -21,10 +21,11 @@ use smallvec::SmallVec;
 
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
-use crate::produce::commit::{may_linger, needs_buffering};
+use crate::produce::commit::may_linger;
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, is_checked_for_size};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, SentBatches};
+use crate::produce::sampling::needs_buffering;
 use crate::produce::state::Measured;
 use crate::topics::{Resolved, TopicCache, TopicHandle};
 

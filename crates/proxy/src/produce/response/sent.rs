@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use sizegate_policy::{BatchFacts, Size};
 use sizegate_protocol::count::{Count as _, total};
-use sizegate_protocol::inspect::{SizeBuckets, Sizes};
+use sizegate_protocol::inspect::SizeBuckets;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::SizeBounds;
 use smallvec::SmallVec;
 
+use crate::produce::inspect::Sample;
 use crate::produce::state::Measured;
 use crate::topics::TopicHandle;
 
@@ -34,7 +35,7 @@ pub(crate) struct SentBatch {
     /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
     /// The sizes of the records, if they were sampled.
-    sizes: Option<Box<Sizes>>,
+    sample: Option<Box<Sample>>,
     /// The uncompressed size for the histogram, if it was sampled.
     uncompressed_bytes: Option<u64>,
     /// The size of its largest record, if the verdict had to walk all of them.
@@ -63,7 +64,7 @@ impl Measured {
         let Measured {
             topic,
             facts,
-            sizes,
+            sample,
             uncompressed_bytes,
             ..
         } = self;
@@ -83,7 +84,7 @@ impl Measured {
             records,
             uncompressed,
             objects: 0,
-            sizes,
+            sample,
             uncompressed_bytes,
             largest_record_bytes: largest.map(|record| record.record_bytes),
             is_refused: Cell::new(false),
@@ -179,7 +180,7 @@ impl StoredTally {
         if let Some(bytes) = sent.uncompressed_bytes {
             metrics.uncompressed(codec, bytes);
         }
-        if let Some(sizes) = &sent.sizes {
+        if let Some(Sample { sizes, .. }) = sent.sample.as_deref() {
             metrics.record_bytes.observe_tally(&sizes.record_bytes);
             metrics.estimate_bytes.observe_tally(&sizes.estimate_bytes);
             metrics.largest_parts(&sizes.largest);

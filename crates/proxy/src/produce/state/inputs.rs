@@ -8,7 +8,7 @@ use sizegate_policy::LearnedBatchLimit;
 
 use super::offload::RequestOffload;
 use crate::claims::{Verified, VerifyError};
-use crate::produce::inspect::Inspected;
+use crate::produce::inspect::Decoded;
 use crate::topics::TopicHandle;
 
 /// A learned limit of at most this age may refuse a batch without being read again. No broker changes a limit and
@@ -35,11 +35,20 @@ pub(crate) struct EvaluationInputs {
     pub frame_limit: Option<u64>,
     /// The number of background decodes so far.
     pub decodes: u8,
-    pub inspected: Inspected,
+    findings: Option<Box<Findings>>,
     /// The result of verifying the records with the ticket header, once that is done.
     pub verified: Option<Box<Verifications>>,
     /// The state of the offload, once it has been planned.
     pub offload: Option<Box<RequestOffload>>,
+}
+
+/// The results of decoding the request's batches.
+#[derive(Debug, Default)]
+struct Findings {
+    /// Sorted by key.
+    decoded: Vec<Decoded>,
+    /// The partition entries that a search of their own found free of tickets.
+    ticket_free: BTreeSet<usize>,
 }
 
 /// The broker's answers about the topics that were confirmed.
@@ -76,10 +85,10 @@ impl EvaluationInputs {
         self.offload.is_some()
     }
 
-    /// Discards the results of background decodes, because the frame has been rewritten.
+    /// Discards the results of decodes, because the frame has been rewritten.
     pub(crate) fn forget_inspected(&mut self) {
         self.decodes = 0;
-        self.inspected.clear();
+        self.findings = None;
     }
 
     /// Returns whether the topic could not be confirmed.
@@ -106,10 +115,38 @@ impl EvaluationInputs {
     }
 
     /// Adds the results of a background decode. Another may follow if a learned limit turns out not to apply.
-    pub(crate) fn add_inspected(&mut self, inspected: Inspected) {
+    pub(crate) fn add_inspected(&mut self, decoded: Vec<Decoded>) {
         self.decodes = self.decodes.saturating_add(1);
-        self.inspected.extend(inspected);
-        self.inspected.sort_by_key(|(entry, _)| *entry);
+        self.remember(decoded);
+    }
+
+    /// Keeps the results of decodes for later evaluations. They replace earlier results with the same key.
+    pub(crate) fn remember(&mut self, mut decoded: Vec<Decoded>) {
+        let findings = self.findings.get_or_insert_default();
+        decoded.append(&mut findings.decoded);
+        decoded.sort_by_key(|decoded| decoded.key);
+        decoded.dedup_by_key(|decoded| decoded.key);
+        findings.decoded = decoded;
+    }
+
+    /// Returns the result of an earlier decode by its key.
+    pub(crate) fn decoded(&self, key: usize) -> Option<&Decoded> {
+        let decoded = &self.findings.as_ref()?.decoded;
+        let index = decoded.binary_search_by_key(&key, |decoded| decoded.key);
+        decoded.get(index.ok()?)
+    }
+
+    /// Records that a search found no ticket header in a partition entry.
+    pub(crate) fn note_ticket_free(&mut self, partition_entry: usize) {
+        let findings = self.findings.get_or_insert_default();
+        findings.ticket_free.insert(partition_entry);
+    }
+
+    /// Returns whether an earlier decode or search found no ticket header in a partition entry.
+    pub(crate) fn is_ticket_free(&self, partition_entry: usize) -> bool {
+        let (decoded, findings) = (self.decoded(partition_entry), self.findings.as_ref());
+        decoded.is_some_and(|decoded| decoded.contents.is_ticket_free)
+            || findings.is_some_and(|findings| findings.ticket_free.contains(&partition_entry))
     }
 
     /// Returns the learned limit to apply: the confirmed one after a confirmation, and the cached one before.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use sizegate_policy::{BatchFacts, LearnedBatchLimit, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation, Sizes};
+use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 
 use super::offload::OffloadError;
+use crate::produce::inspect::Sample;
 use crate::topics::TopicHandle;
 
 /// One partition entry and its outcome.
@@ -56,7 +57,7 @@ pub(crate) struct Measured {
     /// The gates inside the batch at which it is near the limit.
     pub near: NearGates,
     /// The sizes of the records, if they were sampled for the histograms.
-    pub sizes: Option<Box<Sizes>>,
+    pub sample: Option<Box<Sample>>,
     /// The uncompressed size including the 61-byte header, if it was sampled.
     pub uncompressed_bytes: Option<u64>,
     /// Further violations of a batch that exceeds a limit, as far as they were checked.
@@ -150,7 +151,7 @@ impl Measured {
             is_near: limit.is_some_and(|limit| policy.is_near(header.wire_bytes(), limit)),
             proof: None,
             near: NearGates::NONE,
-            sizes: None,
+            sample: None,
             uncompressed_bytes: None,
             also: Vec::new(),
             gain: None,

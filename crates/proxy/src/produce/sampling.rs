@@ -1,4 +1,5 @@
-//! Samples batches that no limit requires to be inspected, for the size histograms.
+//! Samples batches for the size histograms. A batch that is decoded for its verdict is sampled by that decode or not at
+//! all.
 //!
 //! Invariant: on average, sampling takes at most one part in [`TIME_DIVISOR`] of a worker's time. Batches are skipped evenly
 //! over time, not by size, except for those that could be streamed. At most one in [`STREAMED_SAMPLE_INTERVAL`] of these is
@@ -17,7 +18,7 @@ use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::Metrics;
 
-use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, with_scratch};
+use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, Sample, with_scratch};
 use crate::produce::state::Measured;
 
 /// Sampling may take a worker's time divided by this.
@@ -38,6 +39,9 @@ const STREAMED_SAMPLE_INTERVAL: u32 = 32;
 const FIRST_BUFFERED: u32 = 8;
 /// The extra cost of buffering a request compared with splicing it: its bytes are copied twice.
 const BUFFERING_NS_PER_KIB: u64 = 300;
+
+/// The extra cost of sampling one record during a decode that happens anyway.
+const RECORD_SAMPLING_TIME: Duration = Duration::from_nanos(20);
 
 /// The number of extra samples that a worker can save up. It earns one per [`WINDOW`].
 const MAX_EXTRA_SAMPLES: u32 = 16;
@@ -154,6 +158,15 @@ impl Sampler {
     }
 }
 
+/// Returns whether a decode for a verdict should also collect the sizes of the records.
+pub(super) fn wants_sample(decode: Decode) -> bool {
+    match decode {
+        Decode::Always => true,
+        Decode::WhenNeeded => SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(Instant::now())),
+        Decode::Never => false,
+    }
+}
+
 /// Measures the records of a forwarded batch: always, never, or as often as the time budget allows.
 pub(super) fn sample(
     measured: &mut Measured,
@@ -162,6 +175,15 @@ pub(super) fn sample(
     metrics: &Metrics,
     now: Instant,
 ) {
+    if let Some(sample) = &measured.sample {
+        let cost = RECORD_SAMPLING_TIME.saturating_mul(sample.sizes.record_bytes.count());
+        account(measured.facts.codec, cost, sample.elapsed, metrics);
+        measured.uncompressed_bytes = measured.facts.uncompressed.map(Size::bytes);
+        return;
+    }
+    if was_decoded(measured) {
+        return;
+    }
     let (may_sample, max) = match decode {
         Decode::Always => (true, u64::MAX),
         Decode::WhenNeeded
@@ -176,13 +198,9 @@ pub(super) fn sample(
         ),
         Decode::Never => return,
     };
-    let Some(codec) = measured
-        .facts
-        .codec
-        .filter(|_| may_sample && measured.header.magic == 2)
-    else {
+    if !may_sample || measured.header.magic != 2 || measured.facts.codec.is_none() {
         return;
-    };
+    }
     let started = Instant::now();
     let inspection = with_scratch(|scratch| {
         let effort = InspectOptions::MEASURES.decode_at_most(max);
@@ -194,24 +212,34 @@ pub(super) fn sample(
             scratch,
         );
         if inspection.records.is_some() {
-            measured.sizes = Some(Box::new(*scratch.sizes()));
+            measured.sample = Some(Sample::new(scratch, started));
         }
         inspection
     });
     let elapsed = started.elapsed();
-    SAMPLER.with_borrow_mut(|sampler| {
-        sampler.spent = sampler.spent.saturating_add(elapsed);
-        sampler.samples.increment();
-    });
-    if codec != Codec::None {
-        metrics.inspection("sampled", codec);
-        metrics.inspection_seconds(codec).observe(elapsed);
-    }
+    account(measured.facts.codec, elapsed, elapsed, metrics);
     // If the broker refuses the batch, the explanation uses these sizes.
     if let Some(Size::Exact(bytes)) = inspection.uncompressed {
         measured.uncompressed_bytes = Some(bytes);
     }
     measured.facts.uncompressed = measured.facts.uncompressed.or(inspection.uncompressed);
+}
+
+/// Returns whether the batch was decompressed for its verdict, or to find out which limits it is near.
+fn was_decoded(measured: &Measured) -> bool {
+    measured.facts.codec != Some(Codec::None) && measured.facts.seen.is_some()
+}
+
+/// Charges `cost` to the sampling budget, and counts a sample that took `elapsed` in total.
+fn account(codec: Option<Codec>, cost: Duration, elapsed: Duration, metrics: &Metrics) {
+    SAMPLER.with_borrow_mut(|sampler| {
+        sampler.spent = sampler.spent.saturating_add(cost);
+        sampler.samples.increment();
+    });
+    if let Some(codec) = codec.filter(|codec| *codec != Codec::None) {
+        metrics.inspection("sampled", codec);
+        metrics.inspection_seconds(codec).observe(elapsed);
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,193 @@
+//! Counts the bytes that evaluating and committing a request decompresses.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use sizegate_policy::RequestArrival;
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::client::{frame, produce_request};
+use sizegate_test_support::fixtures::tickets::SECRET;
+use sizegate_test_support::inspect::make::{COMPRESSED, Record, batch, records, text, value};
+use sizegate_test_support::{Part, Topic};
+
+use super::evaluator::Evaluator;
+use super::inspect::{inspect_deferred, with_scratch};
+use super::state::{ClusterQuery, Confirmation, EvaluationInputs, Outcome, Step, Work};
+use crate::client::ClientInfo;
+use crate::pipeline::Context;
+use crate::testing::shared;
+
+const VERSION: i16 = 9;
+
+/// The limits of the README's rule.
+const LIMITS: &str = "limits: {record_bytes: 64KiB, uncompressed_bytes: 4MiB}";
+
+/// The work that one request caused.
+#[derive(Debug, Default)]
+struct Cost {
+    /// The bytes decompressed on the connection's thread.
+    inline_bytes: u64,
+    /// The bytes decompressed by background decodes.
+    deferred_bytes: u64,
+    /// The partitions that were sent for a background search for tickets.
+    verified: usize,
+    /// The batches that exceed a limit.
+    over: usize,
+    /// The records in the size histogram after the commit.
+    sampled_records: f64,
+}
+
+fn decoded_bytes() -> u64 {
+    with_scratch(|scratch| scratch.decoders().produced_bytes())
+}
+
+/// Takes a request with one partition per batch through its steps and commits it. The final evaluation is repeated, as
+/// it is for a request that waits behind another.
+fn produce(yaml: &str, batches: &[Vec<u8>]) -> Cost {
+    let topic = Topic {
+        name: "orders".to_owned(),
+        id: uuid::Uuid::nil(),
+    };
+    let part = |(index, batch): (i32, &Vec<u8>)| Part::at(&topic, index, batch.clone().into());
+    let parts: Vec<Part> = (0..).zip(batches).map(part).collect();
+    let frame = frame(&produce_request(None, -1, &parts), VERSION, 1, None);
+    let shared = shared(yaml);
+    let client = ClientInfo {
+        address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
+        client_id: None,
+        software: None,
+        principal: None,
+        revision: 0,
+    };
+    let mut ctx = Context::new(Arc::clone(&shared), client, None);
+    let mut evaluator = Evaluator::new(Arc::clone(&shared), None);
+    let (policy, mut inputs) = (shared.policy.load_full(), EvaluationInputs::default());
+    let (before, mut cost, mut done) = (decoded_bytes(), Cost::default(), 0);
+    while done < 2 {
+        let step = evaluator.evaluate(&frame, VERSION, &policy, &mut inputs, &mut ctx);
+        match step.unwrap() {
+            Step::Done => done += 1,
+            Step::Run(Work::Decode(decodes)) => {
+                let before = decoded_bytes();
+                inputs.add_inspected(inspect_deferred(&frame, &decodes));
+                cost.deferred_bytes += decoded_bytes() - before;
+            }
+            Step::Run(Work::Verify(batches)) => {
+                cost.verified += batches.len();
+                inputs.verified = Some(Box::default());
+            }
+            Step::Query(ClusterQuery::Topics(_)) => {
+                inputs.confirm("orders".into(), Confirmation::Unavailable);
+                inputs.has_confirmed = true;
+            }
+            Step::Query(ClusterQuery::FrameLimit) => inputs.has_read_frame_limit = true,
+            step => panic!("unexpected step: {step:?}"),
+        }
+    }
+    let outcomes = evaluator.evaluated.iter().map(|entry| &entry.outcome);
+    cost.over = outcomes
+        .filter(|outcome| matches!(outcome, Outcome::Over(..)))
+        .count();
+    let arrival = RequestArrival {
+        begun: ctx.now,
+        ended: ctx.now,
+        in_flight: 0,
+    };
+    drop(evaluator.commit(&frame, &inputs, &mut ctx, &arrival));
+    cost.inline_bytes = decoded_bytes() - before - cost.deferred_bytes;
+    let metrics = shared.metrics.render().unwrap();
+    let metrics = sizegate_test_support::sizegate::Metrics::parse(&metrics);
+    cost.sampled_records = metrics.sum("record_bytes_count", &[]);
+    cost
+}
+
+fn rule(settings: &str) -> String {
+    format!("rules: [{{name: r, topics: [orders], {settings}}}]\n")
+}
+
+/// Returns `count` records of about 1 kB.
+fn content(count: u64) -> Vec<Record> {
+    (0..count).map(|seed| value(text(seed, 1_000))).collect()
+}
+
+fn bytes_of(content: &[Record]) -> u64 {
+    records(content).len() as u64
+}
+
+#[test]
+fn a_batch_is_decoded_once_on_one_thread_and_that_decode_fills_the_histogram() {
+    for decode in ["when_needed", "always"] {
+        let yaml = format!("{}inspection: {{decode: {decode}}}", rule(LIMITS));
+        for (count, is_long) in [(100, false), (250, false), (900, true)] {
+            let content = content(count);
+            let bytes = bytes_of(&content);
+            for codec in COMPRESSED {
+                let cost = produce(&yaml, &[batch(codec, &content)]);
+                let expected = if is_long { (0, bytes) } else { (bytes, 0) };
+                let case = format!("{decode} {codec} {count}: {cost:?}");
+                assert_eq!((cost.inline_bytes, cost.deferred_bytes), expected, "{case}");
+                assert_eq!(cost.over, 0, "{case}");
+                if decode == "always" {
+                    assert_eq!(cost.sampled_records, count as f64, "{case}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn the_batches_of_one_request_are_divided_between_the_threads_and_none_is_repeated() {
+    let content = content(150);
+    let bytes = bytes_of(&content);
+    for codec in COMPRESSED {
+        let cost = produce(&rule(LIMITS), &vec![batch(codec, &content); 5]);
+        assert_eq!(
+            cost.inline_bytes + cost.deferred_bytes,
+            5 * bytes,
+            "{codec}"
+        );
+        assert!(
+            (bytes..=400 << 10).contains(&cost.inline_bytes),
+            "{codec}: {cost:?}"
+        );
+    }
+}
+
+#[test]
+fn a_batch_over_a_limit_is_decoded_once_whether_it_is_refused_or_observed() {
+    let mut content = content(200);
+    content.push(value(text(1, 70_000)));
+    for settings in [
+        format!("{LIMITS}, action: reject"),
+        format!("{LIMITS}, action: observe"),
+        format!("{LIMITS}, action: observe, codecs: {{allow: [none], above: 64KiB}}"),
+    ] {
+        for codec in COMPRESSED {
+            let cost = produce(&rule(&settings), &[batch(codec, &content)]);
+            let found = (cost.over, cost.inline_bytes + cost.deferred_bytes);
+            assert_eq!(found, (1, bytes_of(&content)), "{settings} {codec}");
+        }
+    }
+}
+
+#[test]
+fn the_search_for_tickets_shares_the_decode() {
+    let store = tempfile::tempdir().unwrap();
+    let yaml = format!(
+        "{}claim_check: {{store: 'file://{}', keys: [{{id: k1, secret: '{SECRET}'}}]}}\ninspection: {{decode: when_needed}}",
+        rule(&format!("{LIMITS}, action: offload")),
+        store.path().display()
+    );
+    for count in [100, 900] {
+        let mut content = content(count);
+        for codec in COMPRESSED {
+            let cost = produce(&yaml, &[batch(codec, &content)]);
+            let found = (cost.verified, cost.inline_bytes + cost.deferred_bytes);
+            assert_eq!(found, (0, bytes_of(&content)), "{codec} {count}");
+        }
+        content[50].headers = vec![(b"x-claim-check".to_vec(), Some(b"forged".to_vec()))];
+        assert_eq!(produce(&yaml, &[batch(Codec::Lz4, &content)]).verified, 1);
+    }
+}
