@@ -15,3 +15,4 @@
 
 mod claim_batches;
 mod external;
+mod specification;
