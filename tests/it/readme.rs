@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::{CommandFactory, Parser};
+use regex::{Captures, Regex};
 use sizegate::cli::Cli;
+use sizegate_test_support::certs::Certs;
 use sizegate_test_support::programs;
 use sizegate_test_support::sizegate::program;
 
@@ -23,6 +25,16 @@ impl Document {
     fn name(&self) -> String {
         let root = programs::repo();
         self.path.strip_prefix(root).unwrap().display().to_string()
+    }
+
+    /// Returns the text between a second-level heading and the next one.
+    fn section(&self, title: &str) -> Self {
+        let heading = format!("\n## {title}\n");
+        let (_, rest) = self.text.split_once(&heading).expect(title);
+        Self {
+            path: self.path.clone(),
+            text: rest.split("\n## ").next().unwrap().to_owned(),
+        }
     }
 
     /// Returns the fenced blocks of a language, without their fences and their list item's indentation.
@@ -143,6 +155,46 @@ fn the_quick_start_uses_the_commands_of_the_getting_started_guide() {
     }
 }
 
+/// Runs `sizegate check` on a configuration, with a temporary file in place of each file in `/run/secrets`.
+fn assert_accepted(name: &str, config: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let certs = Certs::make(folder.path());
+    let secret = Regex::new(r"/run/secrets/([\w.-]+)").unwrap();
+    let local = secret.replace_all(config, |found: &Captures<'_>| {
+        let path = match &found[1] {
+            "ca.crt" => certs.ca(),
+            "tls.crt" => certs.cert("server"),
+            "tls.key" => certs.key("server"),
+            other => {
+                // The content differs for each name, is long enough for a signing key, and is valid Base64.
+                let digits: String = other.chars().filter(char::is_ascii_alphanumeric).collect();
+                let path = folder.path().join(other);
+                std::fs::write(&path, format!("{digits:A<64}")).unwrap();
+                path
+            }
+        };
+        path.display().to_string()
+    });
+    let file = folder.path().join("sizegate.yaml");
+    std::fs::write(&file, local.as_bytes()).unwrap();
+    let output = Command::new(program())
+        .arg("check")
+        .arg("--config")
+        .arg(&file)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{name}: {config}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+fn has_section(config: &str, key: &str) -> bool {
+    let start = format!("{key}:");
+    config.lines().any(|line| line.starts_with(&start))
+}
+
 /// A block without `cluster` is a fragment, so the test prepends a minimal one.
 #[test]
 fn every_configuration_they_show_is_accepted() {
@@ -150,31 +202,36 @@ fn every_configuration_they_show_is_accepted() {
     for document in documents() {
         for block in document.blocks("yaml") {
             count += 1;
-            let is_whole = block.lines().any(|line| line.starts_with("cluster:"));
+            let is_whole = has_section(&block, "cluster");
             let cluster = "cluster: {bootstrap_servers: [\"localhost:9092\"]}\n";
             let config = format!("{}{block}", if is_whole { "" } else { cluster });
-            let folder = tempfile::tempdir().unwrap();
-            // The only file that the examples refer to.
-            let key = folder.path().join("claim-k1");
-            std::fs::write(&key, [7; 32]).unwrap();
-            let config = config.replace("/run/secrets/claim-k1", &key.display().to_string());
-            let file = folder.path().join("sizegate.yaml");
-            std::fs::write(&file, config).unwrap();
-            let output = Command::new(program())
-                .arg("check")
-                .arg("--config")
-                .arg(&file)
-                .output()
-                .unwrap();
-            assert!(
-                output.status.success(),
-                "{}: {block}\n{}",
-                document.name(),
-                String::from_utf8_lossy(&output.stderr)
-            );
+            assert_accepted(&document.name(), &config);
         }
     }
     assert!(count > 4, "{count}");
+}
+
+#[test]
+fn every_managed_platform_has_a_complete_configuration() {
+    let page = document("docs/managed-kafka.md");
+    for platform in [
+        "Amazon MSK",
+        "Amazon MSK Serverless",
+        "Confluent Cloud",
+        "Azure Event Hubs",
+        "Google Managed Service for Apache Kafka",
+        "Aiven",
+        "Redpanda",
+        "Strimzi",
+    ] {
+        let blocks = page.section(platform).blocks("yaml");
+        assert_eq!(blocks.len(), 1, "{platform}");
+        let config = &blocks[0];
+        assert!(has_section(config, "cluster"), "{platform}");
+        assert!(has_section(config, "listener"), "{platform}");
+        assert!(config.contains("sasl:"), "{platform}");
+        assert_accepted(platform, config);
+    }
 }
 
 #[test]
