@@ -4,7 +4,7 @@
 #   * The chart is linted, installed and upgraded on a real Kubernetes API server, once for each file in
 #     deploy/helm/sizegate/ci. `sizegate check` validates the configuration that it renders.
 #   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs.
-#   * The systemd unit must pass `systemd-analyze verify` and have an exposure level of at most 1.5.
+#   * The systemd units must pass `systemd-analyze verify`, and the services have an exposure level of at most 1.5.
 #   * All other YAML files must parse.
 #
 # etcd, kube-apiserver and kubectl come from conda-forge if micromamba is installed, and otherwise from the PATH.
@@ -100,10 +100,12 @@ check_chart() {
   for values in deploy/helm/sizegate/ci/*-values.yaml; do
     name=$(basename "$values" -values.yaml)
     helm lint --strict --quiet --kube-version "$kubernetes_version" deploy/helm/sizegate -f "$values" 2>&1 | quiet
-    helm template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" 2>&1 >"$work/$name.yaml" | quiet
-    # Unlike `helm install`, this also covers the test pod.
+    helm template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" --no-hooks \
+      2>&1 >"$work/$name.yaml" | quiet
     apply --dry-run=server -f "$work/$name.yaml" >/dev/null
     helm install "$name" deploy/helm/sizegate -f "$values" 2>&1 >/dev/null | quiet
+    # The test pod may need the release's service account.
+    helm get hooks "$name" | apply --dry-run=server -f - >/dev/null
     check_config "$work/$name.yaml"
     echo "The chart installs with $name-values.yaml, and its configuration is valid."
   done
@@ -127,8 +129,94 @@ reload config.telemetry.log_level=debug
 restart config.claim_check.store=s3://a
 reload config.claim_check.grace=5m
 restart config.claim_check.store=s3://b
+restart config.claim_check.reference_store=s3://r
+reload config.claim_check.reference_store_options.region=eu-west-1,config.claim_check.earlier_reference_stores={s3://q}
+reload config.claim_check.earlier_stores={s3://a},config.claim_check.trusted_origins[0].topics={a}
+reload config.claim_check.mirrors[0].cluster_id=west,config.claim_check.mirrors[0].config_file=/west.yaml,gc.enabled=true
+restart config.cluster.admin.bootstrap_servers={other:9098}
+restart config.cluster.admin.sasl.mechanism=OAUTHBEARER,config.cluster.admin.sasl.token_file=/token
+restart config.listener.proxy_protocol.trusted_networks={10.0.0.0/8}
+restart listener.nodePortCount=20
+restart listener.advertisedFirstNodePort=31093
 CASES
   echo "Upgrades restart the pods only for keys that cannot be reloaded."
+}
+
+# expect OBJECT JSONPATH TEXT   compares a part of an installed object.
+expect() {
+  local actual
+  actual=$(kubectl get "$1" -o "jsonpath=$2")
+  [ "$actual" = "$3" ] || fail "$1 $2: expected $3, got $actual"
+}
+
+check_installed_ports() {
+  local first='.spec.ports[?(@.name=="broker-0")]' last='.spec.ports[?(@.name=="broker-19")]'
+  expect service/node-port-sizegate "{$first.port} {$first.nodePort} {$last.port} {$last.nodePort}" '30001 30001 30020 30020'
+  expect service/node-port-sizegate '{.spec.ports[?(@.name=="kafka")].nodePort}' 30000
+  expect deployment/node-port-sizegate '{..ports[?(@.name=="broker-19")].containerPort}' 9112
+  expect service/gc-sizegate "{$first.port} {$first.targetPort}" '19093 broker-0'
+  [[ $(helm get notes node-port) == *nodes.example.com:30000*30001-30020* ]] || fail "the notes lack the node ports"
+  echo "The Service exposes the advertised ports."
+}
+
+# The CronJob's pod has everything that a replica has, and only its own network policy selects it.
+check_gc() {
+  local args
+  read -ra args <<<"$(kubectl get cronjob gc-sizegate-gc -o 'jsonpath={..containers[0].args[*]}')"
+  [ "${args[*]}" = 'claim gc --apply --gone-topics --trash-for 3d' ] || fail "the CronJob's arguments are ${args[*]}"
+  "$sizegate" "${args[@]}" --help >/dev/null
+  kubectl get cronjob,deployment,service,poddisruptionbudget,networkpolicy -l app.kubernetes.io/instance=gc -o json >"$work/gc.json"
+  python3 - "$work/gc.json" <<'P'
+import json, sys
+objects = {(o["kind"], o["metadata"]["name"]): o["spec"] for o in json.load(open(sys.argv[1]))["items"]}
+template = objects.pop(("CronJob", "gc-sizegate-gc"))["jobTemplate"]["spec"]["template"]
+selecting = []
+for key, spec in objects.items():
+    selector = spec.get("selector") or spec["podSelector"]
+    if selector.get("matchLabels", selector).items() <= template["metadata"]["labels"].items():
+        selecting.append(key)
+assert len(objects) == 6 and selecting == [("NetworkPolicy", "gc-sizegate-gc")], (list(objects), selecting)
+ports = {port["port"] for rule in objects[selecting[0]]["egress"] for port in rule["ports"]}
+assert ports == {53, 9092, 9094}, ports
+job, replica = template["spec"], objects["Deployment", "gc-sizegate"]["template"]["spec"]
+job, replica = job | {"container": job["containers"][0]}, replica | {"container": replica["containers"][0]}
+for key in "serviceAccountName", "securityContext", "automountServiceAccountToken":
+    assert job[key] == replica[key], key
+for key in "image", "securityContext", "resources":
+    assert job["container"][key] == replica["container"][key], key
+# gc-values.yaml adds one entry to each list.
+assert job["volumes"][:-1] == replica["volumes"]
+for key in "env", "volumeMounts":
+    assert job["container"][key][:-1] == replica["container"][key], key
+P
+  echo "The CronJob runs like a replica, and no selector of the replicas matches it."
+}
+
+# Each case: settings that the chart must reject, and a part of its message.
+check_rejections() {
+  local setting wanted message
+  while read -r setting wanted; do
+    if message=$(helm template case deploy/helm/sizegate --kube-version "$kubernetes_version" \
+      --set 'bootstrapServers={kafka:9092}' --set "$setting" 2>&1 >/dev/null); then fail "$setting was accepted"; fi
+    [[ $message == *"$wanted"* ]] || fail "$setting: expected \"$wanted\" in $message"
+  done <<'CASES'
+listener.nodePortCount=552 9093-9644 include the admin port
+listener.nodePortCount=10,listener.firstNodePort=9083 9083-9092 include listener.port
+listener.advertisedFirstNodePort=65527 65527-65536 exceed 65535
+listener.advertisedFirstNodePort=9092 change listener.advertisedFirstNodePort
+listener.nodePortCount=5,listener.sni.bootstrap=k,listener.tls.secret=t listener.sni serves all brokers on one port
+listener.nodePortCount=5,config.listener.node_ports.node_ids=1 does not follow config.listener.node_ports
+config.listener.node_ports.count=${COUNT} must be a positive number
+service.type=NodePort,listener.advertisedFirstNodePort=30093 requires listener.advertisedHost
+service.type=NodePort,listener.advertisedFirstNodePort=30093,listener.advertisedHost=n,service.bootstrapNodePort=30102 include service.bootstrapNodePort
+service.bootstrapNodePort=30092 requires service.type NodePort or LoadBalancer
+adminSasl.mechanism=PLAIN,adminSasl.secret=s,config.cluster.admin.sasl.token_file=/t remove one of them
+gc.enabled=true requires config.claim_check
+gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.mirrors[0].cluster_id=west can read the mirror west
+gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.reference_store=file:///r cannot reach config.claim_check.reference_store
+gc.enabled=true,config.claim_check.store=file:///c,extraVolumes[0].name=c,extraVolumes[0].emptyDir.medium=Memory,extraVolumeMounts[0].name=c,extraVolumeMounts[0].mountPath=/c cannot reach config.claim_check.store
+CASES
+  echo "The chart explains contradictory values."
 }
 
 check_examples() {
@@ -204,6 +292,22 @@ networkpolicy config.claim_check.store=s3://b,config.claim_check.store_options.e
 networkpolicy config.claim_check.store=s3://b,config.claim_check.store_options.endpoint=http://minio "port":80,
 networkpolicy config.claim_check.store=s3://b,env[0].name=AWS_ENDPOINT_URL,env[0].value=https://ceph:7480 "port":7480
 networkpolicy config.claim_check.store=s3://b,networkPolicy.storePorts={8443} {"ports":[{"port":8443,"protocol":"TCP"}]}
+networkpolicy config.claim_check.store=file:///a,config.claim_check.reference_store=file:///r !"port":443
+networkpolicy config.claim_check.store=file:///a,config.claim_check.reference_store=s3://r "port":443
+networkpolicy config.claim_check.store=s3://b,config.claim_check.reference_store=s3://r,config.claim_check.reference_store_options.endpoint=http://minio:9000 "port":9000
+networkpolicy config.cluster.admin.bootstrap_servers={a:9098,b:9098} {"ports":[{"port":9092,"protocol":"TCP"},{"port":9098,"protocol":"TCP"}]}
+networkpolicy config.cluster.admin.bootstrap_servers=a:9098 "port":9098
+networkpolicy config.cluster.admin.sasl.oauth.token_endpoint=https://idp:8443/token "port":8443
+networkpolicy config.cluster.admin.sasl.oauth.token_endpoint=https://idp/token "port":443
+networkpolicy config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "port":443
+networkpolicy config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1,networkPolicy.loginPorts={80} {"ports":[{"port":80,"protocol":"TCP"}]}
+networkpolicy listener.nodePortCount=551 "port":"broker-550"
+configmap listener.nodePortCount=20 !node_ids
+configmap listener.nodeIds=1-3,listener.advertisedFirstNodePort=30093 advertised_first: 30093
+deployment config.listener.node_ports.count=20 {"containerPort":9112,"name":"broker-19"
+deployment gc=null "kind":"Deployment"
+gc config.claim_check.store=s3://b null
+tests/cluster config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "serviceAccountName":"case-sizegate"
 monitoring config.mode=enforce !authorization
 monitoring adminToken.secret=t "authorization":{"credentials":{"key":"token","name":"t"},"type":"Bearer"}
 monitoring config.admin.metrics_require_token=true null
@@ -213,7 +317,7 @@ deployment adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288
 tests/cluster adminToken.secret=t {"mountPath":"/etc/sizegate-admin-token","name":"admin-token","readOnly":true}
 tests/cluster adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288,"secretName":"t"}}
 CASES
-  echo "The resources, network policy and admin token follow the values."
+  echo "The resources, ports, network policy and admin token follow the values."
 }
 
 # The chart's schema must reject an invalid `config` before anything is installed.
@@ -265,26 +369,35 @@ P
   "$sizegate" check --config "$work/sizegate.yaml" >/dev/null
 }
 
-check_unit() {
+check_units() {
   need systemd-analyze systemd
-  local unit=$work/sizegate.service figure
+  local unit figure
   # `verify` looks for the program.
-  sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" deploy/systemd/sizegate.service >"$unit"
-  systemd-analyze verify --man=no "$unit"
-  figure=$(systemd-analyze security --offline=yes --threshold=15 "$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
-  echo "The systemd unit is valid and has an exposure level of $figure."
+  for unit in sizegate.service sizegate-gc.service sizegate-gc.timer; do
+    sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" "deploy/systemd/$unit" >"$work/$unit"
+  done
+  systemd-analyze verify --man=no "$work"/sizegate{.service,-gc.service,-gc.timer}
+  for unit in sizegate.service sizegate-gc.service; do
+    figure=$(systemd-analyze security --offline=yes --threshold=15 "$work/$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
+    echo "$unit is valid and has an exposure level of $figure."
+  done
+  sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
+  diff <(sandbox sizegate.service) <(sandbox sizegate-gc.service) || fail "the services' sandboxes or state directories differ"
 }
 
 [ -x "$sizegate" ] || cargo build --locked
 install_tools
 start_api_server
 check_chart
+check_installed_ports
+check_gc
 check_upgrades
+check_rejections
 check_examples
 check_memory
 check_values
 check_schema
-check_unit
+check_units
 find deploy -name '*.yaml' -not -path '*/helm/*' -print0 | xargs -0 python3 -c '
 import sys, yaml
 for path in sys.argv[1:]: list(yaml.safe_load_all(open(path)))

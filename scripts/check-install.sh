@@ -102,8 +102,11 @@ check_files() {
   done
   [[ $(ldd "$1/bin/sizegate" 2>&1) != *'=>'* ]] || fail "$1/bin/sizegate is not statically linked"
   [[ $(readelf --sections "$1/bin/sizegate") != *.symtab* ]] || fail "$1/bin/sizegate is not stripped"
-  program=$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$1/lib/systemd/system/sizegate.service")
-  [[ $1/bin/sizegate == *"$program" ]] || fail "the unit starts $program, not the installed binary"
+  [ -s "$1/lib/systemd/system/sizegate-gc.timer" ] || fail "sizegate-gc.timer is missing"
+  for file in "$1"/lib/systemd/system/sizegate{,-gc}.service; do
+    program=$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$file")
+    [[ $1/bin/sizegate == *"$program" ]] || fail "$file starts $program, not the installed binary"
+  done
 }
 
 check_tarball() {
@@ -127,6 +130,7 @@ check_deb() {
   touch "$root/var/lib/dpkg/status"
   scratch_dpkg --install "${package[0]}"
   check_files "$root/usr"
+  [ ! -e "$root/etc/systemd" ] || fail "the package enabled a unit"
   "$root/usr/bin/sizegate" check --config "$config" >/dev/null || fail "the default configuration is invalid"
 
   # Edit the configuration, then upgrade to a copy of the package that has a higher version.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # dist.sh   builds the release files for this machine's architecture into dist/
 #
-#   sizegate-VERSION-linux-ARCH.tar.gz    the static binary, man pages, completions and unit, to unpack in /usr/local
+#   sizegate-VERSION-linux-ARCH.tar.gz    the static binary, man pages, completions and units, to unpack in /usr/local
 #   sizegate_VERSION_ARCH.deb             the same files under /usr, and a default configuration
 #   sizegate-VERSION-linux-ARCH.oci.tar   the container image
 #   sizegate-VERSION.tgz                  the Helm chart
@@ -54,7 +54,7 @@ sizegate=$prefix/bin/sizegate
 stage_files() {
   local doc=$prefix/share/doc/sizegate
   install -D -s "$binary" "$sizegate"
-  install -D -m 644 deploy/systemd/sizegate.service "$prefix/lib/systemd/system/sizegate.service"
+  install -D -m 644 -t "$prefix/lib/systemd/system" deploy/systemd/sizegate{.service,-gc.service,-gc.timer}
   "$sizegate" man-pages "$prefix/share/man/man1"
   gzip -9n "$prefix"/share/man/man1/*.1
   mkdir -p "$doc" "$prefix"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
@@ -75,7 +75,7 @@ build_deb() {
   local root=$work/deb script
   mkdir -p "$root/DEBIAN"
   cp -R "$prefix" "$root/usr"
-  sed -i 's|/usr/local/|/usr/|g' "$root/usr/lib/systemd/system/sizegate.service"
+  sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/*
   mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
   cp LICENSE "$root/usr/share/doc/sizegate/copyright"
   install -D -m 644 deploy/systemd/sizegate.yaml "$root/etc/sizegate/sizegate.yaml"

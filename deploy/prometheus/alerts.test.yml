@@ -78,7 +78,7 @@ tests:
           - exp_labels: {severity: page, instance: "a:9644"}
             exp_annotations:
               summary: "sizegate at a:9644 cannot read topics and limits from the cluster"
-              description: "Rules still apply. Limits read from the cluster can no longer be confirmed, so the brokers enforce them instead. See /readyz and the log for the cause."
+              description: "Rules still apply. Limits read from the cluster can no longer be confirmed, so the brokers enforce them instead. See /readyz and the log for the cause and for any features that are off."
       - eval_time: 7m
         alertname: SizegateControlPlaneDown
         exp_alerts: []
@@ -113,9 +113,29 @@ tests:
           - exp_labels: {severity: page, node_id: "7", reason: outside_node_ids}
             exp_annotations:
               summary: "sizegate cannot route clients to broker 7 (outside_node_ids)"
-              description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
+              description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
       - eval_time: 6m
         alertname: SizegateBrokerUnusable
+        exp_alerts: []
+
+  - name: two brokers map to the same port until one leaves
+    interval: 1m
+    input_series:
+      - series: 'sizegate_broker_port_conflicts{instance="a:9644"}'
+        values: "0 0 1 1 1 0 0"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SizegateBrokerPortConflict
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: SizegateBrokerPortConflict
+        exp_alerts:
+          - exp_labels: {severity: page, instance: "a:9644"}
+            exp_annotations:
+              summary: "Brokers map to the same port of sizegate at a:9644"
+              description: "Brokers without their own port: 1. They borrow unused ports, which change as brokers stop and start, so clients can reach the wrong broker. If no port is free, they are unreachable. Set listener.node_ports.count to the value in the log, and restart every replica."
+      - eval_time: 6m
+        alertname: SizegateBrokerPortConflict
         exp_alerts: []
 
   - name: a topic configuration change violates a rule
@@ -624,7 +644,7 @@ tests:
           - exp_labels: {severity: page, topic: scans}
             exp_annotations:
               summary: "Consumers of scans are blocked by values that cannot be read from the object store"
-              description: "Blocked partitions: 1. No records are skipped, and consumers resume automatically when the values can be read. The log names the record and the cause."
+              description: "Blocked partitions: 1. Consumers resume automatically when the values can be read. If a value is lost, restore its object or give it up with 'sizegate claim erase'. The log names the record and the cause."
       - eval_time: 3m
         alertname: SizegateClaimFallbackFails
         exp_alerts: []
@@ -634,7 +654,7 @@ tests:
           - exp_labels: {severity: page, topic: scans}
             exp_annotations:
               summary: "Writes to the fallback topic for scans are failing"
-              description: "Consumers are blocked until a write succeeds. Check that the fallback topic exists and that the cluster.admin.sasl user has permission to write to it."
+              description: "Consumers are blocked at a lost value until its write succeeds, and a share group's undelivered records have no copy. Check that the fallback topic exists and that the cluster.admin principal has permission to write to it."
       - eval_time: 4m
         alertname: SizegateClaimStoreFails
         exp_alerts: []
@@ -645,6 +665,28 @@ tests:
             exp_annotations:
               summary: "Object store get requests are failing (transient)"
               description: "The outcome transient means that the store is slow, busy or unreachable; config means that the permissions, bucket or credentials are wrong. Producers get a retriable error, and consumers wait."
+
+  - name: erased values and copies for share groups are not lost
+    interval: 1m
+    input_series:
+      - series: 'sizegate_claim_fallback_records_total{instance="a:9644", topic="people", class="erased"}'
+        values: "_ _ 1+1x8"
+      - series: 'sizegate_claim_fallback_records_total{instance="a:9644", topic="jobs", class="transient"}'
+        values: "_ _ _ _ 3x6"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SizegateClaimFallback
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: SizegateClaimShareCopies
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: SizegateClaimShareCopies
+        exp_alerts:
+          - exp_labels: {severity: ticket, topic: jobs}
+            exp_annotations:
+              summary: "A share group may miss records of jobs"
+              description: "About 3 tickets were copied to the fallback topic in the last 10 minutes, because a share group acquired them repeatedly without receiving their values and the broker may archive them. The values are not known to be lost. Fix the cause that the log names, and run 'sizegate claim redrive jobs' if the group has not received the records."
 
   - name: tickets that may outlive their objects
     interval: 1m
@@ -661,7 +703,7 @@ tests:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
               summary: "Tickets on scans may outlive their objects"
-              description: "The retention margin is 12h 0m 0s. A negative margin means that objects already expire too early, and -Inf means that tickets never expire. Increase claim_check.retention and the store's lifecycle rule, or decrease retention.ms and segment.ms. Run 'sizegate claim retention-check' for the calculation."
+              description: "The retention margin is 12h 0m 0s. A negative margin means that objects already expire too early, and -Inf means that tickets never expire. Increase claim_check.retention and the store's lifecycle rule, decrease retention.ms and segment.ms, or offload new values with lifetime: reference. Run 'sizegate claim retention-check' for the calculation."
 
   - name: orphaned objects accumulate
     interval: 1m
@@ -695,4 +737,4 @@ tests:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
               summary: "Records on scans have a ticket header that sizegate cannot verify"
-              description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from another topic or cluster. Run 'sizegate claim verify scans' to find such records in the topic. For the client, see /api/v1/refusals?topic=scans"
+              description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify scans' to find such records in the topic. For the client, see /api/v1/refusals?topic=scans"

@@ -25,7 +25,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "sizegate at {{ $labels.instance }} cannot read topics and limits from the cluster"
-          description: "Rules still apply. Limits read from the cluster can no longer be confirmed, so the brokers enforce them instead. See /readyz and the log for the cause."
+          description: "Rules still apply. Limits read from the cluster can no longer be confirmed, so the brokers enforce them instead. See /readyz and the log for the cause and for any features that are off."
 
       - alert: SizegateLimitsStale
         expr: sizegate_limits_age_seconds > 300
@@ -41,7 +41,15 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "sizegate cannot route clients to broker {{ $labels.node_id }} ({{ $labels.reason }})"
-          description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
+          description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
+
+      - alert: SizegateBrokerPortConflict
+        expr: sizegate_broker_port_conflicts > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Brokers map to the same port of sizegate at {{ $labels.instance }}"
+          description: "Brokers without their own port: {{ $value }}. They borrow unused ports, which change as brokers stop and start, so clients can reach the wrong broker. If no port is free, they are unreachable. Set listener.node_ports.count to the value in the log, and restart every replica."
 
       - alert: SizegateNotReady
         expr: sizegate_ready == 0
@@ -287,15 +295,16 @@ groups:
 
   - name: sizegate-claims
     rules:
+      # Erased values were deleted on purpose, and the class transient has its own alert.
       - alert: SizegateClaimFallback
         expr: |
           sum by (topic, class) (
-            increase(sizegate_claim_fallback_records_total[10m])
+            increase(sizegate_claim_fallback_records_total{class!~"erased|transient"}[10m])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_claim_fallback_records_total[1m])
-                  unless sizegate_claim_fallback_records_total offset 1m
+                min_over_time(sizegate_claim_fallback_records_total{class!~"erased|transient"}[1m])
+                  unless sizegate_claim_fallback_records_total{class!~"erased|transient"} offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
                       unless on (job, instance) (up offset 1m == 1)
@@ -310,13 +319,36 @@ groups:
           summary: "Offloaded values for {{ $labels.topic }} are lost ({{ $labels.class }})"
           description: "About {{ $value | humanize }} tickets went to the fallback topic in the last 10 minutes, and consumers continued without their values. The class missing means that the object is not in the store; corrupt means that it differs from the offloaded value. The fallback topic has the key, ticket and position of each record."
 
+      - alert: SizegateClaimShareCopies
+        expr: |
+          sum by (topic) (
+            increase(sizegate_claim_fallback_records_total{class="transient"}[10m])
+              or
+            label_replace(
+              sum_over_time((
+                min_over_time(sizegate_claim_fallback_records_total{class="transient"}[1m])
+                  unless sizegate_claim_fallback_records_total{class="transient"} offset 1m
+                  unless on (job, instance) (
+                    ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
+                      unless on (job, instance) (up offset 1m == 1)
+                  )
+                  and on () sizegate:watching offset 1m
+              )[10m:1m]),
+              "born", "yes", "", ""
+            )
+          ) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "A share group may miss records of {{ $labels.topic }}"
+          description: "About {{ $value | humanize }} tickets were copied to the fallback topic in the last 10 minutes, because a share group acquired them repeatedly without receiving their values and the broker may archive them. The values are not known to be lost. Fix the cause that the log names, and run 'sizegate claim redrive {{ $labels.topic }}' if the group has not received the records."
+
       - alert: SizegateClaimHeld
         expr: sum by (topic) (sizegate_claim_held_partitions) > 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "Consumers of {{ $labels.topic }} are blocked by values that cannot be read from the object store"
-          description: "Blocked partitions: {{ $value }}. No records are skipped, and consumers resume automatically when the values can be read. The log names the record and the cause."
+          description: "Blocked partitions: {{ $value }}. Consumers resume automatically when the values can be read. If a value is lost, restore its object or give it up with 'sizegate claim erase'. The log names the record and the cause."
 
       - alert: SizegateClaimFallbackFails
         expr: |
@@ -339,7 +371,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Writes to the fallback topic for {{ $labels.topic }} are failing"
-          description: "Consumers are blocked until a write succeeds. Check that the fallback topic exists and that the cluster.admin.sasl user has permission to write to it."
+          description: "Consumers are blocked at a lost value until its write succeeds, and a share group's undelivered records have no copy. Check that the fallback topic exists and that the cluster.admin principal has permission to write to it."
 
       - alert: SizegateClaimStoreFails
         expr: |
@@ -356,7 +388,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Tickets on {{ $labels.topic }} may outlive their objects"
-          description: "The retention margin is {{ $value | humanizeDuration }}. A negative margin means that objects already expire too early, and -Inf means that tickets never expire. Increase claim_check.retention and the store's lifecycle rule, or decrease retention.ms and segment.ms. Run 'sizegate claim retention-check' for the calculation."
+          description: "The retention margin is {{ $value | humanizeDuration }}. A negative margin means that objects already expire too early, and -Inf means that tickets never expire. Increase claim_check.retention and the store's lifecycle rule, decrease retention.ms and segment.ms, or offload new values with lifetime: reference. Run 'sizegate claim retention-check' for the calculation."
 
       - alert: SizegateClaimOrphans
         expr: sum by (topic) (increase(sizegate_claim_orphans_total[1h])) > 10
@@ -387,4 +419,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Records on {{ $labels.topic }} have a ticket header that sizegate cannot verify"
-          description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from another topic or cluster. Run 'sizegate claim verify {{ $labels.topic }}' to find such records in the topic. For the client, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify {{ $labels.topic }}' to find such records in the topic. For the client, see /api/v1/refusals?topic={{ $labels.topic }}"

@@ -23,6 +23,13 @@ listener:
   # that you may add later.
   firstNodePort: 9093
   nodeIds: 0-9
+  # For brokers whose IDs keep growing: open this many ports, and give each broker firstNodePort + ID mod nodePortCount.
+  # nodeIds is then ignored. Cloud load balancers limit the number of ports, often to 50 or 100.
+  nodePortCount: 0
+  # The first broker port that clients are told, if it differs from firstNodePort. The Service exposes the advertised
+  # ports. With service.type NodePort they are also its node ports, so choose a free range within 30000-32767.
+  # Kubernetes assigns 30000-30085 last.
+  advertisedFirstNodePort: 0
   # Alternatively, serve all brokers on one port and route by the TLS server name (SNI). This requires tls.secret.
   # advertisedHost, firstNodePort and nodeIds are then ignored.
   sni:
@@ -45,7 +52,8 @@ clusterTls:
   clientCertificate: false
 
 # SASL credentials for the control plane, which reads topic and broker limits. If the brokers require SASL and these are
-# missing, sizegate cannot resolve limits that are set to `inherit`.
+# missing, sizegate cannot resolve limits that are set to `inherit`. For OAUTHBEARER and Amazon MSK IAM, leave this
+# section empty, set config.cluster.admin.sasl, and mount its files with extraVolumes.
 adminSasl:
   # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Leave it empty to disable SASL.
   mechanism: ""
@@ -86,6 +94,27 @@ service:
   loadBalancerSourceRanges: []
   # With a load balancer, Local preserves the client's address and Cluster distributes connections more evenly.
   externalTrafficPolicy: ""
+  # The node port for listener.port. With 0, Kubernetes chooses one.
+  bootstrapNodePort: 0
+
+# A CronJob that runs `claim gc --apply` with the replicas' configuration, environment, volumes and service account.
+# Objects with `lifetime: reference` do not expire, so they need it. Runs fail until the first value has been offloaded.
+gc:
+  enabled: false
+  schedule: "17 3 * * *"
+  # For example, [--gone-topics, --trash-for, 3d].
+  extraArgs: []
+  # A Job that takes longer is stopped and fails, so that it cannot block later ones. 0 removes the limit.
+  activeDeadlineSeconds: 82800
+  # Defaults to the resources of a replica.
+  resources: {}
+  # Additions for this pod only, such as the config_file and credentials of each of config.claim_check.mirrors.
+  env: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  # Additional ports that networkPolicy lets this pod connect to, such as those of the mirrors' brokers.
+  egressPorts: []
 
 autoscaling:
   enabled: false
@@ -115,11 +144,14 @@ networkPolicy:
   # allows all sources.
   clients: []
   monitoring: []
-  # The brokers' ports. An empty list allows all egress.
+  # The brokers' ports. Those of config.cluster.admin.bootstrap_servers are added. An empty list allows all egress.
   brokerPorts: [9092]
-  # The ports of the claim check's object store. Defaults to 443 and the port of the store's endpoint, or to none for a
-  # file:// store. If credentials come from the node's metadata service, include its port: [443, 80].
+  # The ports of the claim check's object stores. Defaults to 443 and the ports of their endpoints, or to none for
+  # file:// stores. If credentials come from the node's metadata service, include its port: [443, 80].
   storePorts: []
+  # The ports that the control plane needs to get a token. Defaults to the port of the OAuth token endpoint, or to 443
+  # (AWS STS) for Amazon MSK IAM. EKS Pod Identity and the node's metadata service need [80].
+  loginPorts: []
 
 # The delay before SIGTERM, during which the Service stops sending new connections to the pod.
 preStopSeconds: 5
@@ -129,6 +161,7 @@ drainSeconds: 25
 serviceAccount:
   create: true
   name: ""
+  # For example, eks.amazonaws.com/role-arn for IAM roles for service accounts (IRSA).
   annotations: {}
 
 podAnnotations: {}

@@ -32,25 +32,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
-{{/* The number of broker IDs in nodeIds. For example, 0-9,1001-1003 has 13. */}}
-{{- define "sizegate.brokers" -}}
-{{- $count := 0 -}}
-{{- range splitList "," (toString .Values.listener.nodeIds) -}}
-{{- $ends := splitList "-" . -}}
-{{- $count = add $count 1 (sub (int (last $ends)) (int (first $ends))) -}}
-{{- end -}}
-{{- $count -}}
-{{- end -}}
-
-{{/* All ports of the listener, as JSON: {name: port}. */}}
-{{- define "sizegate.ports" -}}
-{{- $ports := dict "kafka" (int .Values.listener.port) -}}
-{{- if not .Values.listener.sni.bootstrap -}}
-{{- range $n := until (int (include "sizegate.brokers" .)) -}}
-{{- $_ := set $ports (printf "broker-%d" $n) (add (int $.Values.listener.firstNodePort) $n) -}}
-{{- end -}}
-{{- end -}}
-{{- toJson $ports -}}
+{{/* Not empty if the control plane logs in with a token. */}}
+{{- define "sizegate.usesToken" -}}
+{{- $sasl := default dict ((.Values.config.cluster).admin).sasl -}}
+{{- if pick $sasl "oauth" "token_file" "aws_msk_iam" -}}true{{- end -}}
 {{- end -}}
 
 {{/* sizegate.yaml: the keys generated from the values, overridden by .Values.config. */}}
@@ -69,6 +54,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- with .Values.adminSasl -}}
 {{- if .mechanism -}}
+{{- if include "sizegate.usesToken" $ -}}
+{{- fail "adminSasl is a password login, but config.cluster.admin.sasl is a token login; remove one of them" -}}
+{{- end -}}
 {{- $sasl := dict "mechanism" .mechanism "username" .username "password_file" "/etc/sizegate-sasl/password" -}}
 {{- $_ := set $cluster "admin" (dict "sasl" $sasl) -}}
 {{- end -}}
@@ -84,7 +72,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if not .Values.listener.sni.bootstrap -}}
 {{- $service := printf "%s.%s.svc" (include "sizegate.fullname" .) .Release.Namespace -}}
 {{- $_ := set $listener "advertised_host" (default $service .Values.listener.advertisedHost) -}}
-{{- $_ := set $listener "node_ports" (dict "first" (int .Values.listener.firstNodePort) "node_ids" (toString .Values.listener.nodeIds)) -}}
+{{- $nodePorts := dict "first" (int .Values.listener.firstNodePort) -}}
+{{- with include "sizegate.nodePortCount" . -}}
+{{- $_ := set $nodePorts "count" (int .) -}}
+{{- else -}}
+{{- $_ := set $nodePorts "node_ids" (toString .Values.listener.nodeIds) -}}
+{{- end -}}
+{{- with include "sizegate.advertisedFirst" . -}}{{- $_ := set $nodePorts "advertised_first" (int .) -}}{{- end -}}
+{{- $_ := set $listener "node_ports" $nodePorts -}}
 {{- end -}}
 {{- with .Values.listener.tls -}}
 {{- if .secret -}}
@@ -102,11 +97,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/*
 A checksum of the keys that need a restart. It is a pod annotation, so changing one of these keys starts a rolling
-update. The keys that are left out are the LIVE_KEYS of crates/config/src/reload.rs.
+update. The keys that are left out are the LIVE_KEYS of crates/config/src/reload.rs, except for the paths of the
+control plane's secrets: a new path needs a new mount, which restarts the pods anyway.
 */}}
 {{- define "sizegate.restartChecksum" -}}
 {{- $config := omit (include "sizegate.config" . | fromYaml) "mode" "limits" "rules" "families" "ignore" "near_limit" "inspection" -}}
 {{- $claim := omit (default dict $config.claim_check) "keys" "store_options" "layout" "retention" "grace" "fallback" -}}
+{{- $claim = omit $claim "reference_store_options" "earlier_stores" "earlier_reference_stores" "trusted_origins" "mirrors" -}}
 {{- $admin := omit (default dict $config.admin) "peers" "token_file" "metrics_require_token" -}}
 {{- $telemetry := omit (default dict $config.telemetry) "histograms" "log_level" -}}
 {{- list (omit $config "claim_check" "admin" "telemetry") $claim $admin $telemetry | toJson | sha256sum -}}
@@ -162,23 +159,4 @@ update. The keys that are left out are the LIVE_KEYS of crates/config/src/reload
 {{- end -}}
 {{- end -}}
 {{- toYaml $resources -}}
-{{- end -}}
-
-{{/* The ports of the claim check's object store, as a JSON list: networkPolicy.storePorts, or else 443 and its endpoint's port. */}}
-{{- define "sizegate.storePorts" -}}
-{{- $ports := default list .Values.networkPolicy.storePorts -}}
-{{- $claim := default dict .Values.config.claim_check -}}
-{{- if and (not $ports) $claim (not (hasPrefix "file://" (toString $claim.store))) -}}
-{{- $ports = list 443 -}}
-{{- $urls := values (default dict $claim.store_options) -}}
-{{- range .Values.env -}}
-{{- if regexMatch "^(AWS|AZURE|GOOGLE)_.*(ENDPOINT|URL)" .name -}}{{- $urls = append $urls .value -}}{{- end -}}
-{{- end -}}
-{{- range $urls | toStrings | sortAlpha -}}
-{{- $origin := regexFind "^https?://[^/]+" . -}}
-{{- $port := regexFind ":[0-9]+$" $origin | trimPrefix ":" -}}
-{{- if or $port (hasPrefix "http://" $origin) -}}{{- $ports = append $ports (default 80 $port | int) -}}{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- uniq $ports | toJson -}}
 {{- end -}}

@@ -1,6 +1,7 @@
 {{- if and .Values.listener.sni.bootstrap (not .Values.listener.tls.secret) }}
 {{- fail "listener.sni requires listener.tls.secret, because sizegate selects the broker by the server name in the TLS handshake" }}
 {{- end }}
+{{- include "sizegate.validatePorts" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -37,22 +38,14 @@ spec:
       priorityClassName: {{ . }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        {{- include "sizegate.podSecurityContext" . | nindent 8 }}
       containers:
         - name: sizegate
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [run, --drain-timeout, "{{ .Values.drainSeconds }}s"]
           env:
-            - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}
-            # The image sets these two variables. Empty values unset them, so that the configuration file applies.
-            - {name: SIZEGATE__LISTENER__BIND, value: ""}
-            - {name: SIZEGATE__ADMIN__BIND, value: ""}
-            {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{- end }}
+            {{- include "sizegate.env" . | nindent 12 }}
           ports:
             {{- range $name, $port := include "sizegate.ports" . | fromJson }}
             - {name: {{ $name }}, containerPort: {{ $port }}, protocol: TCP}
@@ -76,44 +69,11 @@ spec:
               sleep: {seconds: {{ .Values.preStopSeconds }}}
           resources: {{- include "sizegate.resources" . | nindent 12 }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            {{- include "sizegate.containerSecurityContext" . | nindent 12 }}
           volumeMounts:
-            - {name: config, mountPath: /etc/sizegate, readOnly: true}
-            {{- if .Values.listener.tls.secret }}
-            - {name: tls, mountPath: /etc/sizegate-tls, readOnly: true}
-            {{- end }}
-            {{- if and .Values.clusterTls.enabled .Values.clusterTls.secret }}
-            - {name: cluster-tls, mountPath: /etc/sizegate-cluster-tls, readOnly: true}
-            {{- end }}
-            {{- if .Values.adminSasl.mechanism }}
-            - {name: sasl, mountPath: /etc/sizegate-sasl, readOnly: true}
-            {{- end }}
-            {{- if (default dict .Values.adminToken).secret }}
-            - {name: admin-token, mountPath: /etc/sizegate-admin-token, readOnly: true}
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{- end }}
+            {{- include "sizegate.volumeMounts" . | nindent 12 }}
       volumes:
-        - name: config
-          configMap: {name: {{ include "sizegate.fullname" . }}}
-        {{- with .Values.listener.tls.secret }}
-        - name: tls
-          secret: {secretName: {{ . }}, defaultMode: 288}
-        {{- end }}
-        {{- if and .Values.clusterTls.enabled .Values.clusterTls.secret }}
-        - name: cluster-tls
-          secret: {secretName: {{ .Values.clusterTls.secret }}, defaultMode: 288}
-        {{- end }}
-        {{- if .Values.adminSasl.mechanism }}
-        - name: sasl
-          secret: {secretName: {{ required "adminSasl.secret is required when adminSasl.mechanism is set" .Values.adminSasl.secret }}, defaultMode: 288}
-        {{- end }}
-        {{- with (default dict .Values.adminToken).secret }}
-        - name: admin-token
-          secret: {secretName: {{ . }}, defaultMode: 288}
-        {{- end }}
-        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{- end }}
+        {{- include "sizegate.volumes" . | nindent 8 }}
       {{- if .Values.topologySpread }}
       topologySpreadConstraints:
         {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}

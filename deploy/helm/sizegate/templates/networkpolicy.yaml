@@ -26,19 +26,9 @@ spec:
         - podSelector:
             matchLabels: {{- include "sizegate.selector" $ | nindent 14 }}
       {{- end }}
-  {{- with .Values.networkPolicy.brokerPorts }}
+  {{- if .Values.networkPolicy.brokerPorts }}
   egress:
-    - ports:
-        {{- range . }}
-        - {port: {{ . }}, protocol: TCP}
-        {{- end }}
-    {{- with include "sizegate.storePorts" $ | fromJsonArray }}
-    # The claim check's object store.
-    - ports:
-        {{- range . }}
-        - {port: {{ . }}, protocol: TCP}
-        {{- end }}
-    {{- end }}
+    {{- include "sizegate.egress" . | nindent 4 }}
     - ports:
         - {port: admin, protocol: TCP}
       to:

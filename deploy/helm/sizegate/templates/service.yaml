@@ -17,8 +17,16 @@ spec:
   {{- end }}
   ports:
     # Any replica can serve any broker's port.
+    {{- $advertised := include "sizegate.advertisedFirst" . }}
     {{- range $name, $port := include "sizegate.ports" . | fromJson }}
-    - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}, protocol: TCP}
+    {{- $nodePort := 0 }}
+    {{- if eq $name "kafka" }}
+    {{- $nodePort = $.Values.service.bootstrapNodePort }}
+    {{- else if $advertised }}
+    {{- $port = add $advertised (sub $port $.Values.listener.firstNodePort) }}
+    {{- if eq $.Values.service.type "NodePort" }}{{ $nodePort = $port }}{{ end }}
+    {{- end }}
+    - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}, protocol: TCP{{ with $nodePort }}, nodePort: {{ . }}{{ end }}}
     {{- end }}
 ---
 # A headless Service for Prometheus and for peer discovery (admin.peers). Clients do not use it.

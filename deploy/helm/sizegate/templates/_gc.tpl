@@ -1,0 +1,39 @@
+{{/* The labels of the CronJob's pods. The name differs from the replicas', so that none of their selectors matches. */}}
+{{- define "sizegate.gcSelector" -}}
+app.kubernetes.io/name: {{ include "sizegate.name" . | trunc 59 | trimSuffix "-" }}-gc
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
+{{/* A CronJob's name may have 52 characters. */}}
+{{- define "sizegate.gcName" -}}
+{{ include "sizegate.fullname" . | trunc 49 | trimSuffix "-" }}-gc
+{{- end -}}
+
+{{/* Fails if no run of the CronJob could succeed. */}}
+{{- define "sizegate.validateGc" -}}
+{{- $claim := .Values.config.claim_check -}}
+{{- if not $claim -}}
+{{- fail "gc.enabled requires config.claim_check" -}}
+{{- end -}}
+{{- range $claim.mirrors -}}
+{{- if not .config_file -}}
+{{- fail (printf "gc deletes nothing unless it can read the mirror %v; set its config_file in config.claim_check.mirrors, and mount that file with gc.extraVolumes" .cluster_id) -}}
+{{- end -}}
+{{- end -}}
+{{- $shared := list -}}
+{{- range .Values.extraVolumes -}}
+{{- if not (or (hasKey . "emptyDir") (hasKey . "ephemeral")) -}}{{- $shared = append $shared .name -}}{{- end -}}
+{{- end -}}
+{{- range $key, $store := pick $claim "store" "reference_store" -}}
+{{- if and (hasPrefix "file://" (toString $store)) (not (contains "${" (toString $store))) -}}
+{{- $isShared := false -}}
+{{- range $.Values.extraVolumeMounts -}}
+{{- $contains := hasPrefix (printf "file://%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $store) -}}
+{{- if and $contains (has .name $shared) (not .readOnly) -}}{{- $isShared = true -}}{{- end -}}
+{{- end -}}
+{{- if not $isShared -}}
+{{- fail (printf "gc cannot reach config.claim_check.%s (%s); mount a writable volume that pods can share, such as a ReadWriteMany claim, with extraVolumes and extraVolumeMounts" $key $store) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
