@@ -42,7 +42,7 @@ soak: ## Run clients for an hour while brokers and proxies fail and limits chang
 compatibility: ## Test many client versions and update the table in docs/compatibility.md
 	@scripts/compatibility.sh
 
-compat: ## type-check the main.rs, tests and benches of earlier releases against the library
+compat: ## Type-check the main.rs, tests and benches of earlier releases against the library
 	@scripts/compat.sh
 
 lint: ## Check the Rust code with rustfmt and Clippy

@@ -35,30 +35,67 @@ cluster:
     #cert_file: /etc/sizegate/client.pem
     # The unencrypted PEM private key of `cert_file`. Set both or neither.
     #key_file: /etc/sizegate/client-key.pem
-    # The name to verify in the brokers' certificates. Defaults to the host that sizegate connects to.
+    # The name to send (SNI) and to verify in the brokers' certificates. Defaults to the host that sizegate connects to.
     #server_name: kafka.internal
+    # The name to send, if it differs from `server_name`.
+    #sni_name: kafka.internal
+    # The name to verify, if it differs from `server_name`. If the platform routes by SNI, set only this name.
+    #verify_name: kafka.internal
 
   # The control plane: sizegate's own connection, which reads topics and their limits. Commands such as
   # `check --cluster` use it too. Clients authenticate with their own credentials.
   admin:
+    # The brokers to contact first on another listener of the same cluster. Defaults to `cluster.bootstrap_servers`.
+    #bootstrap_servers: [kafka-1:9096]
     # The control plane's SASL login. It needs Describe and DescribeConfigs on the topics and the cluster. Without
     # these permissions, `inherit` limits are unknown and only the brokers enforce them.
     #sasl:
-      # Required. The SASL mechanism.
+      # Required. The SASL mechanism. `OAUTHBEARER` needs one of `oauth`, `token_file` and `aws_msk_iam`.
       #mechanism: SCRAM-SHA-512
-      # Required. The user name.
+      # The user name, which PLAIN and SCRAM require.
       #username: sizegate
       # A file that contains the password. Set either this key or `password`. [live]
       #password_file: /run/secrets/sizegate-password
       # The password, usually taken from an environment variable.
       #password: ${KAFKA_PASSWORD}
-    # The control plane's client certificate. It replaces `cluster.tls.cert_file` on sizegate's own connections and
-    # is never presented for clients. Requires `cluster.tls`.
+      # Requests tokens with OAuth client credentials, and renews them before they expire.
+      #oauth:
+        # Required. The URL of the OAuth server's token endpoint.
+        #token_endpoint: https://login.example.com/oauth2/token
+        # Required. The client id.
+        #client_id: sizegate
+        # A file that contains the client secret. Set either this key or `client_secret`. [live]
+        #client_secret_file: /run/secrets/sizegate-oauth
+        # The client secret, usually taken from an environment variable.
+        #client_secret: ${KAFKA_PASSWORD}
+        # The scope to request.
+        #scope: kafka
+        # A PEM file of CAs to trust for the token endpoint instead of the system's.
+        #ca_file: /etc/sizegate/login-ca.pem
+      # A file that contains a token. It is read for each login, so another program can replace it.
+      #token_file: /run/secrets/sizegate-token
+      # Signs tokens for Amazon MSK's IAM access control with credentials from the standard AWS sources.
+      #aws_msk_iam:
+        # Required. The cluster's AWS region.
+        #region: eu-west-1
+      # SASL extensions to send with the token, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.
+      #extensions: {}
+    # TLS settings for sizegate's own connections, never for those of clients. Omitted keys come from `cluster.tls`.
     #tls:
-      # Required. The PEM certificate chain.
+      # `false` connects to `cluster.admin.bootstrap_servers` without TLS.
+      #enabled: true
+      # A PEM file of CAs to trust.
+      #ca_file: /etc/sizegate/control-plane-ca.pem
+      # The control plane's PEM client certificate.
       #cert_file: /etc/sizegate/control-plane.pem
-      # Required. The unencrypted PEM private key.
+      # The unencrypted PEM private key of `cert_file`. Set both or neither.
       #key_file: /etc/sizegate/control-plane-key.pem
+      # The name to send and to verify.
+      #server_name: kafka.internal
+      # The name to send, if it differs from `server_name`.
+      #sni_name: kafka.internal
+      # The name to verify, if it differs from `server_name`.
+      #verify_name: kafka.internal
     # How often to refresh topics and their limits. sizegate also refreshes a limit before it refuses a record, unless
     # it read that limit in the last 5 ms.
     refresh_interval: 30s
@@ -77,6 +114,11 @@ listener:
     # Every broker id (`node.id`) that the cluster may ever have. Clients cannot reach a broker that is not listed,
     # and the log names its id. Append new ids at the end, so that the existing brokers keep their ports.
     node_ids: 0-9
+    # Replaces `node_ids` where broker ids keep growing. sizegate binds this many ports, and a broker's port is `first`
+    # plus its id modulo `count`. Choose a count above the difference between any two ids that are live together.
+    #count: 100
+    # The port that clients receive for `first`, if a NodePort Service or a tunnel translates ports. The others follow.
+    #advertised_first: 30093
 
   # Serves all brokers on one port and selects the broker by TLS server name (SNI). Replaces `advertised_host` and
   # `node_ports`. Requires `listener.tls`, and a certificate and DNS records (usually wildcards) for all names.
@@ -97,6 +139,11 @@ listener:
     #key_file: /etc/sizegate/tls-key.pem
     # Requires clients to present a certificate from one of the CAs in this PEM file (mutual TLS).
     #client_ca_file: /etc/sizegate/clients-ca.pem
+
+  # Accepts a PROXY protocol header (version 1 or 2) with the client's address from a load balancer.
+  #proxy_protocol:
+    # Required. The load balancers' networks or addresses. A header from any other peer closes the connection.
+    #trusted_networks: [10.0.0.0/24]
 
   # The `frame` gate: the maximum size of a whole request. The default matches Kafka's default
   # `socket.request.max.bytes`. It must not exceed `memory.budget`.
@@ -145,8 +192,8 @@ limits:
     #clients:
       # Matches the `client.id`.
       #client_ids: ["checkout-*"]
-      # Matches the user name of a SASL PLAIN or SCRAM login that the broker has accepted, without `User:`. Clients that
-      # use another mechanism never match.
+      # Matches the user name (PLAIN, SCRAM) or token subject (OAUTHBEARER) of a login that the broker has accepted, or
+      # else the subject of a verified client certificate, such as `CN=billing,O=Example`. Omit `User:`.
       #principals: ["billing"]
       # Matches the library name and version that the client reports, such as `apache-kafka-java/4.3.0`.
       #software: ["apache-kafka-java/*"]
@@ -198,6 +245,9 @@ limits:
       # Offloads every value above this size. If the batch is still too large, the largest remaining values follow until
       # it fits.
       #above: 64KiB
+      # How long objects live. `age` objects expire after `claim_check.retention`. `reference` objects stay in
+      # `claim_check.reference_store` until no ticket refers to them, which compacted topics and unlimited retention need.
+      #lifetime: age
       # How to handle a failed upload. `refuse` returns `NOT_ENOUGH_REPLICAS (19)`, which clients retry.
       # `inline_if_fits` forwards the batch unchanged if it is within the limits.
       #on_store_failure: refuse
@@ -238,6 +288,9 @@ families:
       # Connect. That producer refuses larger records whatever the topics allow. Use `none` if you know that its limit
       # is large enough.
       #writer_max_request_size: 1MiB
+      # Makes the main topic's tickets valid in its retry and dead-letter topics, whose readers can then read those
+      # values.
+      #trust_tickets: false
 
 # Acknowledged findings. `check --cluster` still shows them, but they do not affect its exit code. [live]
 #ignore:
@@ -255,6 +308,14 @@ families:
   # Options of the store's client, such as `region`, `endpoint` and `allow_http`. Append `_file` to an option's name to
   # read its value from a file. Omitted options come from the provider's usual environment variables. [live]
   #store_options: {}
+  # Earlier addresses of `store`, whose objects you have copied. Their tickets are redeemed from `store`. [live]
+  #earlier_stores: [s3://old-bucket/claims]
+  # The location of objects with `lifetime: reference`. No lifecycle rule may cover it, and it must not overlap `store`.
+  #reference_store: file:///var/lib/sizegate/referenced
+  # Options of that store's client. Defaults to `store_options` if both stores have the same provider. [live]
+  #reference_store_options: {}
+  # Earlier addresses of `reference_store`, like `earlier_stores`. [live]
+  #earlier_reference_stores: [s3://old-bucket/referenced]
   # Required. The keys that sign tickets. The first key signs, and all keys verify. To rotate, append the new key on
   # every replica, and then move it to the front. Keep the old key until its last ticket has expired. [live]
   #keys:
@@ -268,7 +329,7 @@ families:
   # How objects are named. `day` stores equal values once a day, which suits expiry by age. `content` stores equal
   # values once. `event` stores one object per record. [live]
   #layout: day
-  # The minimum time for which the store keeps an object. No topic may retain tickets for longer. [live]
+  # The minimum time for which `store` keeps an object. No topic may retain tickets for these objects for longer. [live]
   #retention: 16d
   # How long after a ticket was written a missing object may still appear. Until then, consumers wait for it. [live]
   #grace: 10m
@@ -282,6 +343,20 @@ families:
     #on_missing: fallback
     # The action for an object with the wrong size or checksum. The choices are those of `on_missing`.
     #on_corrupt: fallback
+  # Other clusters and topics whose tickets were copied into this cluster's topics. `keys` must verify them. [live]
+  #trusted_origins:
+      # The id of the cluster that issued the tickets. Defaults to this cluster.
+    #- cluster_id: 6zcvW2I9tKdYbW2W6Gv4xQ
+      # Required. The topics that the tickets were issued for.
+      #topics: ["scans", "scans.*"]
+      # The only topic in which those tickets are valid. `{topic}` stands for the original topic, and is the default.
+      #copied_to: "east.{topic}"
+  # Other clusters that hold copies of this cluster's tickets. `claim gc` deletes nothing unless it has read them. [live]
+  #mirrors:
+      # Required. The cluster's id.
+    #- cluster_id: MkU3OEVBNTcwNTJENDM2Qg
+      # sizegate's configuration file for that cluster. Only the `claim` commands read it.
+      #config_file: /etc/sizegate/west.yaml
 
 # The fraction of a limit above which a size counts as near that limit, in `sizegate_near_limit_total` and on the admin
 # page. [live]

@@ -9,7 +9,30 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need_rust
 
-releases=(615bc8d 4272d0e)
+releases=(615bc8d 4272d0e e0634f2)
+
+# Prints the dependencies and bench targets of a release that is a single package.
+package_targets() {
+  git show "$1:Cargo.toml" | sed -n '/^\[dependencies\]/,/^\[profile/p' | sed '$d'
+}
+
+# Prints the dependencies and targets of a release that is a workspace, for one package with the tests of all members.
+# The release's test support crate is its own; its other crates are those of this checkout.
+workspace_targets() {
+  local manifest test
+  manifest=$(git show "$1:Cargo.toml")
+  sed -n '/^\[workspace.package\]/,/^\[profile/p' <<<"$manifest" | sed -e '$d' -e 's|path = "crates/|path = "../../../crates/|'
+  echo '[dev-dependencies]'
+  echo 'sizegate-test-support = { workspace = true, features = ["metrics", "tickets"] }'
+  echo '[dependencies]'
+  sed -n '/^\[workspace.dependencies\]/,/^\[profile/s/^\([a-z0-9_-]*\) = .*/\1.workspace = true/p' <<<"$manifest" |
+    grep -v '^sizegate-test-support'
+  grep -A2 --no-group-separator '^\[\[bench\]\]' <<<"$manifest"
+  git ls-tree -r --name-only "$1" crates tests/e2e | grep -E '/(tests/(it/main|[a-z_]+)|e2e/src/main)\.rs$' | grep -v '^crates/.*/src/' |
+    while read -r test; do
+      printf '[[test]]\nname = "%s"\npath = "%s"\n' "${test//[\/.]/_}" "$test"
+    done
+}
 
 for release in "${releases[@]}"; do
   git cat-file -e "$release^{commit}" 2>/dev/null ||
@@ -17,7 +40,13 @@ for release in "${releases[@]}"; do
   package=target/compat/$release
   rm -rf "$package"
   mkdir -p "$package"
-  git archive "$release" src/main.rs tests benches config | tar -xm -C "$package"
+  programs=(src/main.rs tests benches config)
+  targets=package_targets
+  if git cat-file -e "$release:crates" 2>/dev/null; then
+    programs+=(':(glob)crates/*/tests/**')
+    targets=workspace_targets
+  fi
+  git archive "$release" "${programs[@]}" | tar -xm -C "$package"
   cp Cargo.lock "$package"
   cat >"$package/Cargo.toml" <<EOF
 [package]
@@ -37,8 +66,8 @@ deprecated = "allow"
 path = "../../.."
 
 EOF
-  # The release's dependencies and bench targets, then this workspace's profiles, so that compiled dependencies are shared.
-  git show "$release:Cargo.toml" | sed -n '/^\[dependencies\]/,/^\[profile/p' | sed '$d' >>"$package/Cargo.toml"
+  # This workspace's profiles follow the release's targets, so that compiled dependencies are shared.
+  "$targets" "$release" >>"$package/Cargo.toml"
   sed -n '/^\[profile/,$p' Cargo.toml >>"$package/Cargo.toml"
   cargo check --quiet --manifest-path "$package/Cargo.toml" --target-dir target --all-targets
   echo "The programs of $release type-check."

@@ -71,9 +71,10 @@ pub fn reload(old: &Config, new: &Config) -> Reload {
             .strip_prefix("claim_check.")
             .and_then(|rest| rest.split('.').next());
         match field {
+            _ if !is_live(key) => false,
             Some("store_options" | "earlier_stores") => is_same_store,
             Some("reference_store_options" | "earlier_reference_stores") => is_same_reference_store,
-            _ => is_live(key),
+            _ => true,
         }
     });
     Reload {

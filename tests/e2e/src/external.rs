@@ -11,6 +11,7 @@ mod check_cluster;
 mod claim_collection;
 mod claim_commands;
 mod claim_consume;
+mod claim_example;
 mod claim_failures;
 mod claim_fetch_cost;
 mod claim_hostile;

@@ -63,14 +63,37 @@ families: {members: [{main: a, retry: [b], dead_letter: [c]}]}
 claim_check: {store: 's3://a/a', keys: [{id: a, secret_file: DIR/a}]}
 ";
 
-/// Together, these configurations change every key of [`REQUIRED_ONLY`]. The first keeps the SASL user and the store,
-/// because a password and store options are reloaded only for the same user and store.
-const CHANGED: [&str; 2] = [
+/// Has the keys that are reloaded only for the same OAuth client and reference store.
+const WITH_TOKEN: &str = "
+cluster:
+  bootstrap_servers: [a:9092]
+  admin:
+    sasl: {mechanism: OAUTHBEARER, oauth: {token_endpoint: 'https://a', client_id: a, client_secret_file: DIR/a}}
+claim_check: {store: 's3://a/a', reference_store: 's3://r/r', keys: [{id: a, secret_file: DIR/a}]}
+";
+
+/// Changes to [`WITH_TOKEN`], as the text to replace and its replacement.
+const TOKEN_CHANGES: [(&str, &str); 3] = [
+    ("client_secret_file: DIR/a", "client_secret_file: DIR/b"),
+    (
+        "'https://a', client_id: a, client_secret_file: DIR/a}",
+        "'https://b', client_id: b, client_secret: b, scope: b, ca_file: DIR/cert}, extensions: {b: b}",
+    ),
+    (
+        "keys:",
+        "reference_store_options: {region: b}, earlier_reference_stores: ['s3://q'], keys:",
+    ),
+];
+
+/// Together with [`TOKEN_CHANGES`], these configurations change every key of [`REQUIRED_ONLY`]. The first keeps the SASL
+/// user and the store, because a password and store options are reloaded only for the same user and store.
+const CHANGED: [&str; 4] = [
     "
 cluster:
   bootstrap_servers: [b:9092]
   tls: {}
   admin:
+    bootstrap_servers: [b:9093]
     sasl: {mechanism: PLAIN, username: a, password_file: DIR/b}
     tls: {cert_file: DIR/cert, key_file: DIR/key}
     refresh_interval: 1s
@@ -78,6 +101,7 @@ listener:
   bind: 127.0.0.1:1
   sni: {bootstrap: b, node: 'b{node_id}'}
   tls: {cert_file: DIR/cert, key_file: DIR/key}
+  proxy_protocol: {trusted_networks: [10.0.0.0/8]}
   frame_bytes: 9MiB
   max_connections: 1
   idle_timeout: 1s
@@ -91,6 +115,9 @@ claim_check:
   store: s3://a/a
   store_options: {region: b}
   keys: [{id: b, secret_file: DIR/b}]
+  earlier_stores: ['s3://z']
+  trusted_origins: [{cluster_id: b, topics: [b]}]
+  mirrors: [{cluster_id: b}]
   layout: event
   retention: 30d
   grace: 1s
@@ -106,8 +133,10 @@ telemetry: {topics: 1, histograms: all, log: json, log_level: debug}
 cluster:
   bootstrap_servers: [a:9092]
   admin: {sasl: {mechanism: SCRAM-SHA-256, username: b, password: b}}
-claim_check: {store: 's3://b/b', keys: [{id: a, secret_file: DIR/a}]}
+claim_check: {store: 's3://b/b', reference_store: 's3://r/r', keys: [{id: a, secret_file: DIR/a}]}
 ",
+    "cluster: {bootstrap_servers: [a:9092], admin: {sasl: {mechanism: OAUTHBEARER, token_file: DIR/a}}}",
+    "cluster: {bootstrap_servers: [a:9092], admin: {sasl: {mechanism: OAUTHBEARER, aws_msk_iam: {region: a}}}}",
 ];
 
 /// Loads a configuration in which `DIR` stands for a directory with two secrets, a certificate and a key.
@@ -240,8 +269,12 @@ impl Reloads {
     fn observe() -> Self {
         let running = load(REQUIRED_ONLY).unwrap();
         let mut reloads = Self::default();
-        for changed in CHANGED {
-            let reload = sizegate_config::reload(&running, &load(changed).unwrap());
+        let with_token = load(WITH_TOKEN).unwrap();
+        let token_changes =
+            TOKEN_CHANGES.map(|(old, new)| (&with_token, WITH_TOKEN.replace(old, new)));
+        let changes = CHANGED.map(|changed| (&running, changed.to_owned()));
+        for (running, changed) in changes.into_iter().chain(token_changes) {
+            let reload = sizegate_config::reload(running, &load(&changed).unwrap());
             reloads.live.extend(reload.live);
             reloads.needs_restart.extend(reload.needs_restart);
         }

@@ -8,6 +8,7 @@ use super::credentials::certificates;
 use crate::interpolate::read_secret_file;
 use crate::mistakes::{Report, child_path};
 use crate::raw::{Field, Key, RawMskIam, RawOAuth, RawOptions, RawSasl};
+use crate::redact::may_be_secret;
 use crate::{Bearer, ClientCredentials, Sasl, SaslMechanism, Secret, TokenSource, trim_secret};
 
 const SECTION: &str = "cluster.admin.sasl";
@@ -101,7 +102,10 @@ fn bearer(raw: RawSasl, report: &mut Report) -> Option<Bearer> {
     let extensions = extensions(raw.extensions.section(), report);
     let oauth = raw.oauth.valid().and_then(|raw| oauth(raw, report));
     let msk_iam = raw.aws_msk_iam.valid().and_then(|raw| msk_iam(raw, report));
-    let file = raw.token_file.value().map(TokenSource::File);
+    let file = raw
+        .token_file
+        .value()
+        .and_then(|file| token_file(file, report));
     Some(Bearer {
         source: oauth.or(msk_iam).or(file)?,
         extensions,
@@ -140,6 +144,19 @@ fn oauth(raw: RawOAuth, report: &mut Report) -> Option<TokenSource> {
         scope: raw.scope.value().map(|scope| scope.0),
         ca_file,
     }))
+}
+
+/// Refuses a token that was written in place of its file's name, which messages would quote. The file need not exist.
+fn token_file(file: PathBuf, report: &mut Report) -> Option<TokenSource> {
+    if may_be_secret(&file) {
+        report.add(
+            &child_path(SECTION, "token_file"),
+            "is not the path of a file, and is not shown because it may be the token itself: write the token to a file, \
+             and its absolute path here",
+        );
+        return None;
+    }
+    Some(TokenSource::File(file))
 }
 
 fn msk_iam(raw: RawMskIam, report: &mut Report) -> Option<TokenSource> {

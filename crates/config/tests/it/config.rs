@@ -5,7 +5,10 @@ mod claim;
 mod contradictions;
 mod environment;
 mod layers;
+mod logins;
 mod mistakes;
+mod moves;
+mod network;
 mod reload;
 mod shipped;
 
@@ -61,6 +64,15 @@ fn load(text: &str) -> Result<Config, Vec<String>> {
 fn with(text: &str) -> Config {
     load(&format!("{MINIMAL}{text}"))
         .unwrap_or_else(|mistakes| panic!("{text}\n{}", mistakes.join("\n")))
+}
+
+/// Asserts that a whole configuration has exactly one mistake, and that its line contains `expected`.
+fn assert_one_mistake(text: &str, expected: &str) {
+    let mistakes = load(text).expect_err(text);
+    assert!(
+        matches!(mistakes.as_slice(), [only] if only.contains(expected)),
+        "{text}\n{mistakes:#?}"
+    );
 }
 
 /// Every line of `expected`, and no other, is what is said about a config with `text` from line 2 on.

@@ -90,6 +90,7 @@ const COMMANDS: [&str; 24] = [
     "claim gc loans",
     "claim gc loans --apply",
     "claim gc loans --restore",
+    "claim erase loans 0 0",
 ];
 
 /// Objects whose keys are data, such as the outcome of a request, instead of field names.

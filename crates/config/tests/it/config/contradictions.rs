@@ -308,7 +308,7 @@ fn tls_and_sasl_are_whole_or_a_mistake() {
         (
             sasl(""),
             vec![
-                "F:1: cluster.admin.sasl.mechanism: is missing: `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`",
+                "F:1: cluster.admin.sasl.mechanism: is missing: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`",
                 "F:1: cluster.admin.sasl.username: is missing: set the user name for the control plane",
                 "F:1: cluster.admin.sasl.password: is missing: write `password_file: FILE`, or `password: ${VARIABLE}` to \
                  take it from the environment",
@@ -317,7 +317,7 @@ fn tls_and_sasl_are_whole_or_a_mistake() {
         (
             sasl("mechanism: GSSAPI, username: u, password: p"),
             vec![
-                "F:1: cluster.admin.sasl.mechanism: `GSSAPI` is not `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`",
+                "F:1: cluster.admin.sasl.mechanism: `GSSAPI` is not `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`",
             ],
         ),
         (

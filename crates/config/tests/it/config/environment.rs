@@ -156,7 +156,7 @@ fn mistakes_of_the_environment_and_the_command_line_name_the_variable_and_the_fl
             "SIZEGATE__LISTENER__BNID",
             "x",
             "SIZEGATE__LISTENER__BNID: listener.bnid: unknown key; did you mean `bind`? Keys allowed in this section: \
-             bind, advertised_host, node_ports, sni, tls, frame_bytes, max_connections, idle_timeout",
+             bind, advertised_host, node_ports, sni, tls, proxy_protocol, frame_bytes, max_connections, idle_timeout",
         ),
         (
             "SIZEGATE__RULES__1__ACTION",
@@ -195,7 +195,7 @@ fn mistakes_of_the_environment_and_the_command_line_name_the_variable_and_the_fl
             "SIZEGATE__LISTENER",
             "x",
             "SIZEGATE__LISTENER: listener: is a single value, not a section with nested keys (bind, advertised_host, \
-             node_ports, sni, tls, frame_bytes, max_connections, idle_timeout)",
+             node_ports, sni, tls, proxy_protocol, frame_bytes, max_connections, idle_timeout)",
         ),
         (
             "SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS",

@@ -69,7 +69,7 @@ fn values_of_the_wrong_kind_say_what_is_allowed() {
             "F:6: admin.bind: is a list, not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or \
              `[::]:19092`",
             "F:7: families.members[0]: is a single value, not a section with nested keys (main, retry, dead_letter, \
-             alignment, writer_max_request_size)",
+             alignment, writer_max_request_size, trust_tickets)",
             "F:7: families.members[1].retry[0]: is a list, not a topic (`orders-dlt`, `{main}-dlt`), a glob \
              (`{main}-retry-*`) or a regular expression (`/{main}-retry-[0-9]+/`)",
         ],

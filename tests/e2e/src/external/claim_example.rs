@@ -1,0 +1,1 @@
+//! The example reader, which verifies tickets without sizegate.
