@@ -152,8 +152,9 @@ fn a_later_xerial_header_must_be_a_version_that_java_takes() {
 
 #[test]
 fn a_copy_may_reach_back_to_the_first_byte_of_a_block() {
-    // 3 MiB of noise, then a copy of its first 64 bytes: an offset of four bytes that Google's encoder never writes.
-    for filler in [100_000usize, 3 * 1024 * 1024] {
+    // Noise, then a copy of its first 64 bytes: an offset of four bytes that Google's encoder never writes. The largest
+    // block needs the sliding window.
+    for filler in [100_000usize, 3 * 1024 * 1024, 9 * 1024 * 1024] {
         let plain = noise(7, filler);
         let record_head = records(&[value(plain.clone())]);
         let mut record = record_head.clone();
