@@ -1,21 +1,32 @@
 #!/usr/bin/env bash
 # The benches. Each says in a table what it found; benches/README.md says how to read it.
 #
-#   scripts/bench.sh             sizegate beside HAProxy and a direct connection: within ten minutes
-#   scripts/bench.sh --quick     three short rounds: within two minutes once built
+#   scripts/bench.sh             `run`, `decode`, `consume` and `java`: about fifteen minutes
+#   scripts/bench.sh run         forwarding, compared with HAProxy and a direct connection
+#   scripts/bench.sh --quick     the same in three short rounds: within two minutes once built
+#   scripts/bench.sh decode      a record limit on compressed batches, compared with HAProxy plus one decode
+#   scripts/bench.sh consume     reading a topic with an offloading rule, compared with one without
+#   scripts/bench.sh java [ROUNDS] [SECONDS]   Java clients and Kafka over TLS: direct, HAProxy and sizegate
 #   scripts/bench.sh count       instructions per request, under callgrind
 #   scripts/bench.sh bombs       what others feel while 64 connections send bombs
 #   scripts/bench.sh inside      what a limit inside batches costs, by codec
 #   scripts/bench.sh claims      what offloading and redeeming cost, beside plain PUTs and GETs of the same bytes
 #
 # SIZEGATE_BIN=… measures that program instead of building one. BENCH_PROFILE=dev counts in the build that the tests use,
-# which is there already. Other arguments go to the rig: `… --help`.
+# which is there already. LOOPBACK_BIN=… uses that build of benches/loopback. Other arguments go to the rig: `… --help`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-case ${1:-} in
-    count | bombs | inside | claims) command=$1 && shift ;;
+if (($# == 0)); then
+    for command in run decode consume java; do
+        scripts/bench.sh $command
+        echo
+    done
+    exit
+fi
+case $1 in
+    run | count | bombs | inside | claims | decode | consume | java) command=$1 && shift ;;
     *) command=run ;;
 esac
 
@@ -38,7 +49,11 @@ if [[ -z ${SIZEGATE_BIN:-} ]]; then
     SIZEGATE_BIN=$built/sizegate
 fi
 [[ -x $SIZEGATE_BIN ]] || { echo "SIZEGATE_BIN: $SIZEGATE_BIN is not a program" >&2 && exit 2; }
-cargo build --profile "$BENCH_PROFILE" --locked --manifest-path benches/loopback/Cargo.toml --target-dir target
+if [[ $command == java ]]; then exec benches/end-to-end.sh "$SIZEGATE_BIN" "$@"; fi
+if [[ -z ${LOOPBACK_BIN:-} ]]; then
+    cargo build --profile "$BENCH_PROFILE" --locked --manifest-path benches/loopback/Cargo.toml --target-dir target
+    LOOPBACK_BIN=$built/loopback
+fi
 
 arguments=(--sizegate "$SIZEGATE_BIN" --directory target/bench)
 case $command in
@@ -60,7 +75,7 @@ BENCH_COMMIT=$(git describe --always --dirty 2>/dev/null || echo unknown)
 export BENCH_COMMIT
 
 # `timeout` puts the rig and its proxies into a process group and ends them together, also when we are ended.
-timeout --kill-after=5 540 "$built/loopback" "$command" "${arguments[@]}" "$@" &
+timeout --kill-after=5 540 "$LOOPBACK_BIN" "$command" "${arguments[@]}" "$@" &
 rig=$!
 trap 'kill -TERM "$rig" 2>/dev/null || true; wait "$rig" || true; exit 130' INT TERM
 wait "$rig"

@@ -4,19 +4,18 @@
 //! Invariants: no value is sent twice, so that every one is written; none is read from sizegate's cache, whose hits are
 //! counted and must not grow; what is compared is measured in turn, in every round.
 
-mod broker;
+pub mod broker;
 pub mod plain;
 mod stores;
 
-use std::fs;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};

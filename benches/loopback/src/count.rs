@@ -5,16 +5,15 @@
 //! comes in one read repeats within a per cent; a larger one comes in as many reads as the kernel likes.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use serde::Serialize;
 
-use crate::frames::{Content, Ring, Version};
+use crate::frames::{self, Codec, Content, Ring, Version};
 use crate::load::Clients;
 use crate::peers::{More, Peer, Programs};
 use crate::sink::Sink;
@@ -56,13 +55,15 @@ pub enum Rule {
     Decoding,
     /// The same, and values of another topic are offloaded and redeemed.
     ClaimsElsewhere,
+    /// A record limit below the size of a batch. Every batch is measured, so that the count does not depend on the clock.
+    RecordLimit,
 }
 
 impl Rule {
     /// More of its topic's rule, and other rules.
     const fn rules(self) -> (&'static str, &'static str) {
         match self {
-            Self::Plain | Self::Decoding => ("", ""),
+            Self::Plain | Self::Decoding | Self::RecordLimit => ("", ""),
             Self::Governed => (
                 "topic_config: {max_message_bytes: {min: 64KiB, max: 10MiB}, segment_bytes: {min: 16MiB}}",
                 "",
@@ -78,6 +79,7 @@ impl Rule {
     fn sections(self, folder: &Path) -> String {
         match self {
             Self::Plain | Self::Governed => "inspection: {decode: never}".to_owned(),
+            Self::RecordLimit => "inspection: {decode: always}".to_owned(),
             Self::Decoding => "inspection: {decode: when_needed}".to_owned(),
             Self::ClaimsElsewhere => format!(
                 "inspection: {{decode: when_needed}}\nclaim_check: {{store: 'file://{}', keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]}}",
@@ -86,8 +88,16 @@ impl Rule {
         }
     }
 
+    const fn limits(self) -> &'static str {
+        match self {
+            Self::RecordLimit => "record_bytes: 8KiB",
+            Self::Plain | Self::Governed | Self::Decoding | Self::ClaimsElsewhere => "",
+        }
+    }
+
     const fn label(self) -> &'static str {
         match self {
+            Self::RecordLimit => ", record limit",
             Self::Plain => "",
             Self::Governed => ", governed rule",
             Self::Decoding => ", decoding when needed",
@@ -102,6 +112,8 @@ pub enum Request {
     Produce(Version),
     /// A batch of the size for each of twenty partitions: no shape serves it.
     ProduceToMany,
+    /// One lz4 batch with this uncompressed size.
+    ProduceLz4,
     /// One batch of the size.
     Fetch,
 }
@@ -111,6 +123,7 @@ impl Request {
         match self {
             Self::Produce(version) => format!("{version:?}"),
             Self::ProduceToMany => "V13, 20 partitions".to_owned(),
+            Self::ProduceLz4 => "V13, lz4".to_owned(),
             Self::Fetch => "Fetch".to_owned(),
         }
     }
@@ -121,6 +134,9 @@ impl Request {
             Self::ProduceToMany => {
                 Ring::produce_to_many(8, 20, batch_bytes, Version::V13, Content::Json)
             }
+            Self::ProduceLz4 => Ring::of(8, Version::V13, |n| {
+                frames::compressed_batch(batch_bytes, Codec::Lz4, Content::Json, n as u64)
+            }),
             Self::Fetch => Ring::fetch(8, 1, batch_bytes, batch_bytes),
         }
     }
@@ -207,7 +223,7 @@ fn instructions(
         rule: more_of_rule,
         rules,
         sections: &sections,
-        ..More::default()
+        limits: rule.limits(),
     };
     let peer = Peer::start_counted(programs, sink.address(), &profile, more)?;
     let mut clients = Clients::connect(peer.address, 1)?;

@@ -5,7 +5,7 @@
 
 use std::io::Write as _;
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::protocol::Encodable;
@@ -32,7 +32,7 @@ const TURNS: usize = 8;
 /// How large a record's value is where the batch has room: a usual event.
 const VALUE_BYTES: usize = 1000;
 
-const BATCH_HEADER_BYTES: usize = 61;
+pub const BATCH_HEADER_BYTES: usize = 61;
 
 /// `SnappyOutputStream`'s block, as the Java client sets it.
 const XERIAL_CHUNK_BYTES: usize = 32 << 10;
@@ -137,8 +137,8 @@ impl Version {
 /// Frames in a row, correlation ids 0, 1, 2, …, so that many of them are one slice.
 pub struct Ring {
     bytes: Vec<u8>,
-    frame_bytes: usize,
-    count: usize,
+    /// The position of each frame, followed by the end of the last.
+    starts: Vec<usize>,
     version: Version,
     /// Fetch, not Produce: what counts is what comes back.
     is_fetch: bool,
@@ -150,7 +150,7 @@ impl Ring {
         Self::of(count, version, |n| batch(batch_bytes, content, n as u64))
     }
 
-    /// As [`Ring::produce`], with these batches, which must be of one size.
+    /// As [`Ring::produce`], with these batches.
     pub fn of(count: usize, version: Version, batch: impl Fn(usize) -> Vec<u8>) -> Self {
         Self::in_a_row(count, version, |n| {
             let partition = (n % TURNS) as i32;
@@ -182,13 +182,14 @@ impl Ring {
     }
 
     fn in_a_row(count: usize, version: Version, frame: impl Fn(usize) -> Vec<u8>) -> Self {
-        let bytes = (0..count).flat_map(frame).collect::<Vec<u8>>();
-        let frame_bytes = bytes.len() / count;
-        assert_eq!(frame_bytes * count, bytes.len(), "frames differ in size");
+        let (mut bytes, mut starts) = (Vec::new(), vec![0]);
+        for n in 0..count {
+            bytes.extend(frame(n));
+            starts.push(bytes.len());
+        }
         Self {
             bytes,
-            frame_bytes,
-            count,
+            starts,
             version,
             is_fetch: false,
         }
@@ -199,9 +200,9 @@ impl Ring {
         self.is_fetch
     }
 
-    /// Bytes of one frame, prefix included.
+    /// Returns the mean size of a frame, including its length prefix.
     pub const fn frame_bytes(&self) -> usize {
-        self.frame_bytes
+        self.bytes.len() / self.count()
     }
 
     /// How they name the topic.
@@ -211,13 +212,13 @@ impl Ring {
 
     /// Frames before the ids begin again.
     pub const fn count(&self) -> usize {
-        self.count
+        self.starts.len() - 1
     }
 
     /// At most `wanted` frames from the n-th on, in one slice; fewer where the ring ends.
     pub fn frames(&self, nth: usize, wanted: usize) -> &[u8] {
-        let end = (nth + wanted).min(self.count);
-        &self.bytes[nth * self.frame_bytes..end * self.frame_bytes]
+        let end = (nth + wanted).min(self.count());
+        &self.bytes[self.starts[nth]..self.starts[end]]
     }
 }
 
@@ -236,7 +237,7 @@ pub fn produce(correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]
 }
 
 /// The same for any topic.
-fn produce_to(
+pub fn produce_to(
     (topic, topic_id): (&str, Uuid),
     correlation_id: i32,
     version: Version,
@@ -408,6 +409,23 @@ pub fn compressed_batch(batch_bytes: usize, codec: Codec, content: Content, seed
         }
     }
     sealed(&codec.compress(&records), count, codec as i16)
+}
+
+/// Returns a batch of JSON values with these sizes.
+pub fn batch_of_values(sizes: &[usize], codec: Codec, seed: u64) -> Vec<u8> {
+    let (mut source, mut records) = (Source::new(Content::Json, seed << 32), Vec::new());
+    for (offset_delta, value_bytes) in (0..).zip(sizes) {
+        record(&mut records, offset_delta, &source.value(*value_bytes));
+    }
+    sealed(&codec.compress(&records), sizes.len() as i32, codec as i16)
+}
+
+/// Returns the offset after a batch's last record.
+pub fn next_offset(mut batch: &[u8]) -> i64 {
+    let base_offset = batch.get_i64();
+    // The length, leader epoch, magic, checksum and attributes.
+    batch.advance(15);
+    base_offset + i64::from(batch.get_i32()) + 1
 }
 
 /// The largest value whose record fits into `left` bytes.

@@ -205,11 +205,11 @@ impl Client {
             let wanted = (depth - sent_at.len()).min((max_requests - sent) as usize);
             if now < deadline && wanted > 0 {
                 let slice = ring.frames(next, wanted);
-                let count = slice.len() / ring.frame_bytes();
+                let count = wanted.min(ring.count() - next);
                 sent_at.extend(std::iter::repeat_n(now, count));
                 // One write each, as clients do: a proxy that waits for more must not find it.
-                for frame in slice.chunks_exact(ring.frame_bytes()) {
-                    self.stream.write_all(frame)?;
+                for nth in next..next + count {
+                    self.stream.write_all(ring.frames(nth, 1))?;
                 }
                 next = (next + count) % ring.count();
                 sent += count as u64;

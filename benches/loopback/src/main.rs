@@ -1,37 +1,37 @@
 //! loopback: sizegate beside HAProxy and a direct connection, on one machine, in one run.
 //!
 //! [`frames`] makes what clients send, [`load`] sends it, [`sink`] answers it; [`peers`] are what lies between.
-//! [`cases`] lists the loads, [`rounds`] measures, [`idle`] evaluates silent connections, [`report`] writes; [`count`], [`bombs`], [`inside`] and
-//! [`claims`] stand beside them. README.md in `benches` says how to read the figures.
+//! [`cases`] lists the loads, [`rounds`] measures, [`idle`] evaluates silent connections, [`report`] writes; [`count`], [`bombs`], [`inside`],
+//! [`decode`], [`consume`] and [`claims`] stand beside them. README.md in `benches` says how to read the figures.
 
 mod bombs;
 mod cases;
 mod claims;
+mod consume;
 mod count;
+mod decode;
 mod frames;
 mod idle;
 mod inside;
 mod load;
 mod peers;
 mod process;
+mod reference;
 mod report;
 mod rounds;
 mod sink;
 mod tls;
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
-
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use std::{fs, io, thread};
 
 use bombs::Bomb;
 use cases::Group;
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use frames::{Content, Ring, Version};
 use load::Clients;
 use peers::{Kind, Peer, Programs};
@@ -59,6 +59,10 @@ enum Command {
     Inside(InsideArgs),
     /// What the claim check costs, beside plain PUTs and GETs of the same bytes.
     Claims(claims::ClaimsArgs),
+    /// A record limit on compressed batches, compared with HAProxy plus one decode.
+    Decode(decode::DecodeArgs),
+    /// Reading a topic with an offloading rule, compared with one without.
+    Consume(consume::ConsumeArgs),
     /// What it is compared with: the bench starts this itself.
     #[command(hide = true)]
     Plain(claims::plain::PlainArgs),
@@ -219,6 +223,8 @@ fn start() -> io::Result<()> {
         Command::Bombs(args) => bombs(args),
         Command::Inside(args) => inside(args),
         Command::Claims(args) => claims::run(args),
+        Command::Decode(args) => decode::run(&args, &start_sink()?),
+        Command::Consume(args) => consume::run(&args),
         Command::Plain(args) => claims::plain::run(&args),
         Command::Sink { bind } => {
             let sink = Sink::start(bind, sink_workers()?)?;
@@ -305,13 +311,14 @@ fn run(args: RunArgs) -> io::Result<()> {
 
 fn count(args: CountArgs) -> io::Result<()> {
     use count::{Request, Rule};
-    const CASES: [(Request, Rule); 8] = [
+    const CASES: [(Request, Rule); 9] = [
         (Request::Produce(Version::V9), Rule::Plain),
         (Request::Produce(Version::V13), Rule::Plain),
         (Request::Produce(Version::V13), Rule::Governed),
         (Request::Produce(Version::V13), Rule::Decoding),
         (Request::Produce(Version::V13), Rule::ClaimsElsewhere),
         (Request::ProduceToMany, Rule::Plain),
+        (Request::ProduceLz4, Rule::RecordLimit),
         (Request::Fetch, Rule::Decoding),
         (Request::Fetch, Rule::ClaimsElsewhere),
     ];

@@ -1,8 +1,9 @@
 //! Reads what Linux says of a process: CPU time, resident memory, who listens on a port.
 
-use std::fs;
-use std::io;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 /// `USER_HZ`: the unit of /proc's CPU times on every Linux that Rust runs on.
 const TICKS_PER_SECOND: u64 = 100;
@@ -78,6 +79,50 @@ pub fn cpu(pid: u32) -> io::Result<Cpu> {
         user: ticks(11)?,
         system: ticks(12)?,
     })
+}
+
+/// A stopwatch for a process's CPU time. It counts nanoseconds, where [`cpu`] counts ticks, but misses threads that end.
+pub struct CpuClock {
+    pid: Option<u32>,
+    before: HashMap<PathBuf, Duration>,
+}
+
+impl CpuClock {
+    /// Starts the stopwatch. It stays at zero if there is no process.
+    pub fn start(pid: Option<u32>) -> io::Result<Self> {
+        let before = Self::by_thread(pid)?;
+        Ok(Self { pid, before })
+    }
+
+    pub fn elapsed(&self) -> io::Result<Duration> {
+        let since = |(thread, now): (PathBuf, Duration)| {
+            now.saturating_sub(self.before.get(&thread).copied().unwrap_or_default())
+        };
+        Ok(Self::by_thread(self.pid)?.into_iter().map(since).sum())
+    }
+
+    fn by_thread(pid: Option<u32>) -> io::Result<HashMap<PathBuf, Duration>> {
+        let Some(pid) = pid else {
+            return Ok(HashMap::new());
+        };
+        let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+        let times =
+            threads.filter_map(|thread| Some((thread.path(), run_time(&thread.path()).ok()?)));
+        Ok(times.collect())
+    }
+}
+
+/// Returns the CPU time of the calling thread.
+pub fn thread_cpu() -> io::Result<Duration> {
+    // The kernel updates the figure when it schedules the thread.
+    std::thread::yield_now();
+    run_time(Path::new("/proc/thread-self"))
+}
+
+fn run_time(thread: &Path) -> io::Result<Duration> {
+    let stat = fs::read_to_string(thread.join("schedstat"))?;
+    let nanos = stat.split_whitespace().next().unwrap_or_default().parse();
+    nanos.map(Duration::from_nanos).map_err(io::Error::other)
 }
 
 /// CPU time that the whole machine spent, stolen time included.

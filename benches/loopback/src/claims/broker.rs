@@ -19,13 +19,13 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use crate::frames::CLAIMS_TOPIC_ID;
+use crate::frames::{CLAIMS_TOPIC_ID, next_offset};
 use crate::sink::control;
 
 /// The largest request: what sizegate takes itself.
 const MOST_BYTES: usize = 100 << 20;
 
-/// The batches of each partition, at the offset of each: every batch has one record.
+/// The batches of each partition, in offset order.
 type Logs = Arc<Mutex<HashMap<i32, Vec<Bytes>>>>;
 
 /// A running broker. Its threads end with the process.
@@ -61,6 +61,17 @@ impl Broker {
         self.address
     }
 
+    /// Stores a batch without a Produce request.
+    pub fn append(&self, partition: i32, batch: &[u8]) {
+        append(&self.logs, partition, batch);
+    }
+
+    /// Returns the offset after a partition's last record.
+    pub fn end_offset(&self, partition: i32) -> i64 {
+        let logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        logs.get(&partition).map_or(0, |log| end_offset(log))
+    }
+
     /// Forgets all tickets.
     pub fn clear(&self) {
         self.logs
@@ -68,6 +79,19 @@ impl Broker {
             .unwrap_or_else(PoisonError::into_inner)
             .clear();
     }
+}
+
+fn end_offset(log: &[Bytes]) -> i64 {
+    log.last().map_or(0, |batch| next_offset(batch))
+}
+
+/// Stores a batch and returns its base offset.
+fn append(logs: &Logs, partition: i32, batch: &[u8]) -> i64 {
+    let mut logs = logs.lock().unwrap_or_else(PoisonError::into_inner);
+    let log = logs.entry(partition).or_default();
+    let offset = end_offset(log);
+    log.push([&offset.to_be_bytes(), &batch[8..]].concat().into());
+    offset
 }
 
 fn serve(mut stream: TcpStream, port: u16, logs: &Logs) -> io::Result<()> {
@@ -145,15 +169,8 @@ fn produce(asked: ProduceRequest, version: i16, logs: &Logs) -> ProduceResponse 
     let topics = asked.topic_data.into_iter().map(|topic| {
         let is_kept = version >= 13 && topic.topic_id == CLAIMS_TOPIC_ID;
         let partitions = topic.partition_data.into_iter().map(|partition| {
-            let mut offset = 0;
-            if let (true, Some(records)) = (is_kept, partition.records) {
-                let mut logs = logs.lock().unwrap_or_else(PoisonError::into_inner);
-                let log = logs.entry(partition.index).or_default();
-                offset = log.len() as i64;
-                let mut batch = records.to_vec();
-                batch[..8].copy_from_slice(&offset.to_be_bytes());
-                log.push(batch.into());
-            }
+            let records = partition.records.filter(|_| is_kept);
+            let offset = records.map_or(0, |batch| append(logs, partition.index, &batch));
             PartitionProduceResponse::default()
                 .with_index(partition.index)
                 .with_base_offset(offset)
@@ -172,7 +189,7 @@ fn fetch(asked: &FetchRequest, logs: &Logs) -> FetchResponse {
     let topics = asked.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|of| {
             let log = logs.get(&of.partition).map_or(&[][..], Vec::as_slice);
-            let from = usize::try_from(of.fetch_offset).unwrap_or(0).min(log.len());
+            let from = log.partition_point(|batch| next_offset(batch) <= of.fetch_offset);
             let mut records = BytesMut::new();
             for batch in &log[from..] {
                 let most = usize::try_from(of.partition_max_bytes).unwrap_or(0);
@@ -183,8 +200,8 @@ fn fetch(asked: &FetchRequest, logs: &Logs) -> FetchResponse {
             }
             PartitionData::default()
                 .with_partition_index(of.partition)
-                .with_high_watermark(log.len() as i64)
-                .with_last_stable_offset(log.len() as i64)
+                .with_high_watermark(end_offset(log))
+                .with_last_stable_offset(end_offset(log))
                 .with_log_start_offset(0)
                 .with_aborted_transactions(None)
                 .with_records(Some(records.freeze()))
