@@ -3,6 +3,7 @@
 #
 #   shell        ShellCheck
 #   python       Ruff
+#   mypy         mypy's strict check of the Python in examples/ and scripts/
 #   javascript   ESLint
 #   types        TypeScript's strict check of the page's JavaScript, with types from JSDoc comments
 #   go           go vet
@@ -34,6 +35,12 @@ lint_python() {
   local python
   python=$(python_venv lint/python scripts/lint/requirements.txt)
   "$python" -m ruff check --quiet --no-cache "$@"
+}
+
+lint_mypy() {
+  local python
+  python=$(python_venv lint/python scripts/lint/requirements.txt)
+  "$python" -m mypy --strict --python-version 3.9 --no-error-summary --cache-dir .cache/lint/mypy "$@"
 }
 
 lint_javascript() {
@@ -72,15 +79,16 @@ lint_go() {
 case $#:${1:-} in
   1:shell) pattern='\.(sh|bash|preinst|postinst|prerm|postrm)$|^\.ci/[^.]+$' lint=lint_shell ;;
   1:python) pattern='\.py$' lint=lint_python ;;
+  1:mypy) pattern='^(examples|scripts)/.*\.py$' lint=lint_mypy ;;
   1:javascript) pattern='\.[cm]?js$' lint=lint_javascript ;;
   1:types) pattern="^$page/.*\.m?js$" lint=lint_types ;;
   1:go) pattern='\.go$' lint=lint_go ;;
   0:)
     status=0
-    for check in shell python javascript types go; do scripts/lint-scripts.sh "$check" || status=1; done
+    for check in shell python mypy javascript types go; do scripts/lint-scripts.sh "$check" || status=1; done
     exit $status
     ;;
-  *) echo "usage: lint-scripts.sh [shell|python|javascript|types|go]" >&2 && exit 64 ;;
+  *) echo "usage: lint-scripts.sh [shell|python|mypy|javascript|types|go]" >&2 && exit 64 ;;
 esac
 
 mapfile -t files < <(sources "$pattern")

@@ -13,23 +13,28 @@ import json
 import sys
 import tarfile
 from pathlib import Path
+from typing import Any
 
 OCI = "application/vnd.oci.image"
 
+Descriptor = dict[str, Any]
 
-def blob_path(descriptor: dict) -> str:
+
+def blob_path(descriptor: Descriptor) -> str:
     """Returns the path of a blob in the archive."""
-    return "blobs/" + descriptor["digest"].replace(":", "/")
+    digest: str = descriptor["digest"]
+    return "blobs/" + digest.replace(":", "/")
 
 
 def archive_files(directory: Path, tag: str) -> dict[str, bytes]:
     """Returns the contents of the archive by path."""
     files: dict[str, bytes] = {}
 
-    def read(descriptor: dict) -> bytes:
-        return (directory / descriptor["digest"].removeprefix("sha256:")).read_bytes()
+    def read(descriptor: Descriptor) -> bytes:
+        digest: str = descriptor["digest"]
+        return (directory / digest.removeprefix("sha256:")).read_bytes()
 
-    def add(kind: str, content: bytes) -> dict:
+    def add(kind: str, content: bytes) -> Descriptor:
         digest = "sha256:" + hashlib.sha256(content).hexdigest()
         descriptor = {"mediaType": f"{OCI}.{kind}", "digest": digest, "size": len(content)}
         files[blob_path(descriptor)] = content
