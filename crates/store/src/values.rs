@@ -10,7 +10,7 @@
 //! * A corrupt value is read only once. A missing value counts as lost only after its grace period and at least two
 //!   attempts.
 //! * A value counts as lost only if the store shows that it held the topic's objects when the ticket was written.
-//! * An erased value has no grace period, and no value is served from the cache after [`MAX_CACHE_AGE`].
+//! * An erased value has no grace period, and a value leaves the cache [`MAX_CACHE_AGE`] after its object was last seen.
 //! * While the store as a whole is misconfigured, one read at a time probes it (`circuit_breaker`).
 
 mod cache;
@@ -81,6 +81,17 @@ impl ValueReader {
     pub fn evict_expired(&self) {
         self.reader
             .update_cache(|cache| cache.evict_expired(Instant::now()));
+    }
+
+    /// Starts checking that the objects of pinned values still exist. Otherwise a consumer that fetches less often than
+    /// [`MAX_CACHE_AGE`] would never find its value cached.
+    pub fn revalidate_pinned(&self) {
+        let due = self.reader.lock().due_for_revalidation(Instant::now());
+        for key in due {
+            let reader = Arc::clone(&self.reader);
+            self.runtime
+                .spawn(async move { reader.revalidate(&key).await });
+        }
     }
 
     /// Forgets that a value is lost, once the loss has been handled. The next request reads the object again, because

@@ -50,6 +50,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             values.evict_expired();
+            values.revalidate_pinned();
         }
     });
 }

@@ -11,8 +11,15 @@ use std::time::{Duration, Instant};
 use super::progress::ReadState;
 use super::wanted::ValueKey;
 
-/// The time after which a cached value is read again. It limits how long a replica serves an erased value.
+/// The time for which a value stays cached after its object was last seen. It limits how long a replica serves an erased
+/// value.
 pub const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
+
+/// The time after which a pinned value's object is looked up again, so that the value does not expire.
+const REVALIDATE_AFTER: Duration = Duration::from_secs(15);
+
+/// The age after which a pinned value is left to expire. It is twice the default of `max.poll.interval.ms`.
+const MAX_PINNED_AGE: Duration = Duration::from_secs(600);
 
 /// The maximum number of lost values that are remembered.
 const MAX_LOST: usize = 10_000;
@@ -32,8 +39,15 @@ pub(super) enum Pinned {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Pending,
-    Cached { bytes: u64, arrived: Instant },
-    Lost { until: Instant },
+    Cached {
+        bytes: u64,
+        arrived: Instant,
+        /// The time at which the object was last known to exist.
+        confirmed: Instant,
+    },
+    Lost {
+        until: Instant,
+    },
 }
 
 #[derive(Debug)]
@@ -46,7 +60,19 @@ struct Entry {
 
 impl Entry {
     fn is_expired(&self, now: Instant) -> bool {
-        matches!(self.state, State::Cached { arrived, .. } if now.saturating_duration_since(arrived) >= MAX_CACHE_AGE)
+        matches!(self.state, State::Cached { confirmed, .. } if now.saturating_duration_since(confirmed) >= MAX_CACHE_AGE)
+    }
+
+    fn needs_revalidation(&self, now: Instant) -> bool {
+        let State::Cached {
+            arrived, confirmed, ..
+        } = self.state
+        else {
+            return false;
+        };
+        Arc::strong_count(&self.read.pins) > 1
+            && now.saturating_duration_since(confirmed) >= REVALIDATE_AFTER
+            && now.saturating_duration_since(arrived) < MAX_PINNED_AGE
     }
 
     fn awaits_collection(&self) -> bool {
@@ -142,9 +168,11 @@ impl Cache {
         let Some(entry) = self.entry_of(key, read) else {
             return Vec::new();
         };
+        let arrived = Instant::now();
         entry.state = State::Cached {
             bytes,
-            arrived: Instant::now(),
+            arrived,
+            confirmed: arrived,
         };
         entry.last_use = last_use;
         self.cached.insert(last_use, key.clone());
@@ -222,6 +250,22 @@ impl Cache {
             .into_iter()
             .filter_map(|last_use| self.evict(last_use))
             .collect()
+    }
+
+    /// Returns the pinned values that will expire unless their objects are confirmed to exist.
+    pub(super) fn due_for_revalidation(&self, now: Instant) -> Vec<ValueKey> {
+        let entries = self.entries.iter();
+        let due = entries.filter(|(_, entry)| entry.needs_revalidation(now));
+        due.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Records that a cached value's object existed at this time.
+    pub(super) fn confirm(&mut self, key: &ValueKey, at: Instant) {
+        if let Some(entry) = self.entries.get_mut(key)
+            && let State::Cached { confirmed, .. } = &mut entry.state
+        {
+            *confirmed = at.max(*confirmed);
+        }
     }
 
     fn evict(&mut self, last_use: u64) -> Option<Arc<ReadState>> {

@@ -207,6 +207,19 @@ impl Reader {
         }
     }
 
+    /// Postpones the expiry of a cached value if its object still exists.
+    pub(super) async fn revalidate(&self, key: &ValueKey) {
+        let Ok(source) = self.sources.get(key.store) else {
+            return;
+        };
+        // The object may be erased while the response is in transit.
+        let requested = Instant::now();
+        let found = source.topics.store().locate(&key.place).await;
+        if matches!(found, Ok(Some(_))) {
+            self.lock().confirm(key, requested);
+        }
+    }
+
     fn give_up(
         &self,
         wanted: &WantedValue,

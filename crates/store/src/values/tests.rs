@@ -94,6 +94,31 @@ async fn a_cached_value_expires_even_if_it_is_pinned_and_in_use() {
 }
 
 #[tokio::test]
+async fn a_pinned_value_stays_cached_only_while_its_object_exists() {
+    let fixture = Fixture::with_memory(4 * MIB);
+    let (kept, deleted) = (fixture.stored(1024).await, fixture.stored(2048).await);
+    let unpinned = fixture.stored(4096).await;
+    let mut pins = Vec::new();
+    for wanted in [&kept, &deleted, &unpinned] {
+        let mut pending = fixture.values.begin(wanted, true).unwrap();
+        pending.outcome().await.unwrap();
+        pins.push(pending.pin().unwrap());
+    }
+    drop(pins.pop());
+    let (reader, expiry) = (&fixture.values.reader, Instant::now() + MAX_CACHE_AGE);
+    fixture.store.delete(&deleted.place).await.unwrap();
+    let due = reader.lock().due_for_revalidation(expiry);
+    assert_eq!(due.len(), pins.len());
+    for key in &due {
+        reader.revalidate(key).await;
+    }
+    let mut cache = reader.lock();
+    assert!(cache.find(&kept.key(), expiry).is_some());
+    assert!(cache.find(&deleted.key(), expiry).is_none());
+    assert!(cache.find(&unpinned.key(), expiry).is_none());
+}
+
+#[tokio::test]
 async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
     let fixture = Fixture::with_memory(4 * MIB);
     let old = written_at(fixture.stored(1024).await, unix_millis(SystemTime::now()));

@@ -29,8 +29,8 @@ pub struct WantedValue {
 /// Two tickets with the same key have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct ValueKey {
-    store: StoreKind,
-    place: ObjectKey,
+    pub(super) store: StoreKind,
+    pub(super) place: ObjectKey,
     sha256: Digest,
     size: u64,
     object_bytes: Option<u64>,
