@@ -213,11 +213,12 @@ impl References {
                     }
                     used.insert(kind);
                     if !Namespace::is_marker(&object.key) {
-                        doubts.extend(
-                            without_tickets
-                                .remove(prefix_of(&object.key))
-                                .map(Doubt::NoTickets),
-                        );
+                        // The releases that redeem tickets for `gc` cannot read the reference store. Its objects never
+                        // expire, so a doubt about them would be permanent.
+                        if kind == StoreKind::Age {
+                            let topic = without_tickets.remove(prefix_of(&object.key));
+                            doubts.extend(topic.map(Doubt::NoTickets));
+                        }
                         note(kind, object);
                     }
                 });

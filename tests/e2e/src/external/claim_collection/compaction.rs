@@ -62,6 +62,18 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
 }
 
 #[test]
+fn a_large_inline_value_does_not_stop_collection_after_the_last_ticket_is_gone() {
+    let deployment = Deployment::start();
+    let broker = deployment.kafka.bootstrap();
+    let topic = deployment.topic("ref", &[("retention.ms", "-1")]);
+    deployment.produce(&topic, "offloaded", 1);
+    send(&broker, &topic, Record::value(super::value(2)));
+    admin::delete_records(&broker, &topic.name, 1);
+    deployment.collect(&deployment.yaml(), &[]);
+    assert_holds(&deployment.reference, &[], &[1]);
+}
+
+#[test]
 fn one_run_collects_both_stores_unless_the_reference_store_is_wrong() {
     let deployment = Deployment::start();
     let yaml = deployment.yaml();
