@@ -81,7 +81,7 @@ impl Degradation {
             features_off: features.to_vec(),
             remedy: match cause {
                 DegradationCause::NoLogin => "set cluster.admin.sasl and restart",
-                DegradationCause::LoginFailed => "correct the credentials in cluster.admin.sasl",
+                DegradationCause::LoginFailed => "fix the failed login of cluster.admin.sasl",
                 DegradationCause::AdminUnreachable => {
                     "check cluster.admin.bootstrap_servers, cluster.admin.tls and the listener that they refer to"
                 }

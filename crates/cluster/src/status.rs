@@ -100,6 +100,8 @@ struct LastLogged {
     cause: Option<DegradationCause>,
     /// Whether the features that are off have been logged since the last successful refresh.
     has_listed_features: bool,
+    /// The reasons for failed logins that have been logged since then.
+    login_failures: Vec<String>,
     /// The message about a missing DescribeConfigs permission.
     forbidden: Option<String>,
     /// The last topic that lacked the Describe permission.
@@ -107,6 +109,28 @@ struct LastLogged {
     was_hidden: bool,
     nodes_outside: Vec<i32>,
     own_nodes: Vec<OwnNode>,
+}
+
+impl LastLogged {
+    /// Records the reason for a failed login. Returns whether it should be logged.
+    fn note_login_failure(&mut self, error: &CallError) -> bool {
+        /// The maximum number of reasons that are logged per outage.
+        const MAX_REASONS: usize = 4;
+        match error {
+            CallError::Every(errors) => errors.iter().any(|error| self.note_login_failure(error)),
+            CallError::Authentication { reason, .. } => {
+                // A server's explanation is in parentheses, and may contain a time or a request id.
+                let reason = reason.split(" (").next().unwrap_or_default();
+                let is_new = self.login_failures.len() < MAX_REASONS
+                    && !self.login_failures.iter().any(|known| known == reason);
+                if is_new {
+                    self.login_failures.push(reason.to_owned());
+                }
+                is_new
+            }
+            _ => false,
+        }
+    }
 }
 
 /// A topic that a client uses and that sizegate's principal may not describe.
@@ -193,6 +217,7 @@ impl StatusTracker {
         }
         logged.was_up = true;
         (logged.cause, logged.has_listed_features) = (None, false);
+        logged.login_failures.clear();
         self.is_degraded.store(false, Relaxed);
         is_first
     }
@@ -208,7 +233,20 @@ impl StatusTracker {
             .error
             .as_ref()
             .is_none_or(|(label, _)| *label != error.label());
-        if has_changed {
+        let has_new_reason = logged.note_login_failure(error);
+        // The first failure of a Kafka outage can look like a missing login or an unreachable listener.
+        let confirmed =
+            cause.filter(|cause| *cause == DegradationCause::LoginFailed || !logged.was_up);
+        let is_login = confirmed.is_some_and(|cause| cause != DegradationCause::AdminUnreachable);
+        let mut unlisted = confirmed
+            .filter(|_| !logged.has_listed_features)
+            .map(|cause| Degradation::new(cause, &self.dependent_features));
+        logged.has_listed_features |= unlisted.is_some();
+        if let Some(degradation) = unlisted.take_if(|_| is_login) {
+            tracing::warn!(target: "sizegate::cluster::status", error = text, kind = error.label(), "the control plane cannot log in; {degradation}");
+        } else if is_login && (has_changed || has_new_reason) {
+            tracing::warn!(target: "sizegate::cluster::status", error = text, kind = error.label(), "the control plane cannot log in; retrying");
+        } else if has_changed {
             tracing::warn!(
                 target: "sizegate::cluster::status",
                 error = text,
@@ -221,10 +259,8 @@ impl StatusTracker {
         logged.error = Some((error.label(), text));
         logged.was_up = false;
         logged.cause = cause;
-        if let Some(cause) = cause.filter(|_| !logged.has_listed_features) {
-            let degradation = Degradation::new(cause, &self.dependent_features);
+        if let Some(degradation) = unlisted {
             tracing::warn!(target: "sizegate::cluster::status", "{degradation}");
-            logged.has_listed_features = true;
         }
     }
 

@@ -90,7 +90,9 @@ fn a_connection_logs_in_again_with_each_renewed_token_and_its_extensions() {
                 "n,,\x01auth=Bearer {token}\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"
             ))
         };
-        if issued[..3].iter().all(is_sent) && lines_with(&sizegate, "control plane is down") == 0 {
+        let failures =
+            lines_with(&sizegate, "control plane is down") + lines_with(&sizegate, "cannot log in");
+        if issued[..3].iter().all(is_sent) && failures == 0 {
             Ok(())
         } else {
             Err(format!("{sent:?}\n{}", sizegate.log()))
@@ -114,7 +116,7 @@ fn a_rotated_secret_is_reloaded_and_the_current_token_is_kept_meanwhile() {
     sizegate.log_line(&["the control plane's token was renewed"]);
 
     assert_eq!(client.issued_tokens().len(), 2);
-    for (text, count) in [("cannot renew", 1), ("is down", 0), ("s3cret", 0)] {
+    for (text, count) in [("cannot renew", 1), ("cannot log in", 0), ("s3cret", 0)] {
         assert_eq!(lines_with(&sizegate, text), count, "{}", sizegate.log());
     }
 }

@@ -343,6 +343,8 @@ fn correcting_a_rejected_password_turns_the_features_on() {
         .cluster(&login)
         .start();
     assert_eq!(degraded(&sizegate)["cause"], "login_failed");
+    sizegate.log_line(&["cannot log in", "authentication", "learned_limits"]);
+    assert!(!sizegate.log().contains("control plane is down"));
     assert_eq!(
         features_off(&sizegate),
         ["learned_limits", "families", "config_lookups"]
