@@ -7,8 +7,8 @@
 //! * This process writes a record once, however many consumers reach it, for as long as it remembers the record. A
 //!   record that the previous process wrote recently is not written again (`written`).
 //! * Records of a compacted topic are never written (`compacted`), unless their value was erased.
-//! * An erased record never blocks its partition. Its marker in the store is durable, so consumers advance after
-//!   [`ERASED_WAIT`] even if the write has not been acknowledged.
+//! * An erased record blocks only share groups, whose acknowledgement is final. Its marker in the store is durable, so
+//!   other consumers advance after [`ERASED_WAIT`] even if the write has not been acknowledged.
 //! * A write continues after the response that started it has been sent.
 
 mod compacted;
@@ -43,7 +43,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// A pending write is abandoned once no consumer has waited for it for this long.
 const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
-/// The maximum time for which consumers wait for the write of an erased record.
+/// The maximum time for which consumers outside share groups wait for the write of an erased record.
 const ERASED_WAIT: Duration = Duration::from_secs(3);
 
 /// The identity of a record. A Fetch names no consumer group, so the identity is the same for all consumers.
@@ -68,6 +68,8 @@ pub struct FallbackWrite {
     pub failure: Failure,
     /// The record to write: the original key, ticket and headers, followed by sizegate's headers.
     pub record: NewRecord,
+    /// Whether a share consumer is waiting for the write.
+    pub is_for_share_group: bool,
 }
 
 /// The state of a write.
@@ -144,12 +146,14 @@ impl FallbackWriter {
         }
     }
 
-    /// Writes a record and waits for its acknowledgement. Only the wait for an erased record has a timeout.
+    /// Writes a record and waits for its acknowledgement. The wait has a timeout only if the value was erased and the
+    /// consumer is not in a share group.
     ///
     /// # Errors
     /// Returns the reason why the record must not be skipped, regardless of the rule.
     pub async fn write(self: &Arc<Self>, write: FallbackWrite) -> Result<(), Failure> {
         let (id, is_erased) = (write.id.clone(), write.failure.is_erased());
+        let is_for_share_group = write.is_for_share_group;
         let fallback_topic = Arc::clone(&write.record.topic);
         let task = self.begin(write);
         let (progress, now) = (task.progress.subscribe(), Instant::now());
@@ -162,7 +166,8 @@ impl FallbackWriter {
                 })
         });
         drop(task);
-        let Some(until) = until else {
+        // A share consumer also sets the deadline, because other consumers may join its write.
+        let Some(until) = until.filter(|_| !is_for_share_group) else {
             return completion(progress).await;
         };
         let written = tokio::time::timeout_at(until.into(), completion(progress)).await;

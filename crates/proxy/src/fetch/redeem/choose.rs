@@ -293,7 +293,9 @@ fn may_block(opened: &OpenedPartition, wanted: &WantedValue, waiting: &PendingVa
         (ReadProgress::Begun | ReadProgress::Here(_), _) => false,
         (ReadProgress::Lost(_), _) if wanted.unverified.is_some() => false,
         (ReadProgress::Lost(failure), Some(topic)) => {
-            topic.rules.on_loss(failure.class) != UnredeemedAction::Pass
+            // A share group waits for the fallback copy of an erased record, even with `pass`.
+            (failure.is_erased() && !opened.requested.is_ordered())
+                || topic.rules.on_loss(failure.class) != UnredeemedAction::Pass
         }
         (ReadProgress::Lost(_) | ReadProgress::Again(_), _) => true,
     }

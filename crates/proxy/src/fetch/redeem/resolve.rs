@@ -150,6 +150,7 @@ fn resolve_ticket(
         batch: batch.batch.clone(),
         record: ticket.record,
         id: ticket.id.clone(),
+        is_for_share_group: !partition.opened.requested.is_ordered(),
     };
     Some(async move {
         let outcome = match waiting {
@@ -168,6 +169,7 @@ struct PendingTicket {
     batch: OpenBatch,
     record: u32,
     id: RecordId,
+    is_for_share_group: bool,
 }
 
 impl PendingTicket {
@@ -209,6 +211,7 @@ impl PendingTicket {
             id: self.id.clone(),
             wanted: self.wanted.clone(),
             record: self.record(&failure),
+            is_for_share_group: self.is_for_share_group,
             failure,
         };
         fallback_resolution(claims.fallbacks().write(write).await)

@@ -276,6 +276,28 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
 }
 
 #[test]
+fn an_erased_record_pauses_its_partition_until_it_is_in_the_fallback_topic() {
+    let kafka = broker_with_short_locks();
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let proxy = Replica::start(&kafka, &offloading(&store.yaml()));
+    let sent = [values(1, 100_000), vec![b"after".to_vec()]].concat();
+    let mut expected = produce_batch(&proxy, &topic, Codec::Lz4, &sent);
+    erase_object(&store, &sent[0]);
+    expected.remove(&0);
+    let consumer = share_consumer(&proxy, &[&topic]).spawn();
+    wait_for_record(&consumer, &topic, "after");
+    expected.extend(produce(&proxy, &topic, 0, &["later".into()]));
+    std::thread::sleep(FIVE_DELIVERIES);
+    assert!(!received(&[&consumer], &topic).contains_key(&2));
+    assert_eq!(proxy.count("claim_held_partitions", &topic), 1.0);
+
+    kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
+    wait_for_all(&[&consumer], &topic, &expected);
+    assert!(fallback_records(&kafka, &topic).contains(&(0, "erased".to_owned())));
+}
+
+#[test]
 fn a_ticket_that_uses_up_deliveries_across_restarts_is_copied_to_the_fallback_topic() {
     let kafka = broker_with_short_locks();
     let store = Store::folder();
