@@ -5,6 +5,7 @@
 //! once, before any of it is allocated. A holder of that memory waits only for the store and never for the budget, so
 //! the two cannot deadlock.
 
+mod compaction;
 mod fallback;
 mod status;
 mod ticket_free;
@@ -22,6 +23,8 @@ use sizegate_telemetry::log::RedeemLog;
 use sizegate_ticket::{Namespace, StoreKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub(crate) use self::compaction::Compaction;
+use self::compaction::CompactionCache;
 pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
 pub(crate) use self::status::TicketStatus;
 pub(crate) use self::ticket_free::{BatchId, TicketFreeBatches};
@@ -49,6 +52,7 @@ pub struct Claims {
     /// Limits concurrent decodes for consumers. Producers have their own limit, so they cannot delay consumers.
     decoding: Arc<Semaphore>,
     ticket_free: TicketFreeBatches,
+    compaction: Arc<CompactionCache>,
 }
 
 /// The reason why the object store cannot be opened.
@@ -106,6 +110,7 @@ impl Claims {
             fallbacks: Arc::new(fallbacks),
             decoding: Arc::new(Semaphore::new(decoders)),
             ticket_free: TicketFreeBatches::default(),
+            compaction: Arc::default(),
         })
     }
 
@@ -168,6 +173,20 @@ impl Claims {
             store.reconnect_as(&reopened);
         }
         Ok(())
+    }
+
+    /// Returns whether a topic is compacted, without waiting for the cluster. The result is [`Compaction::Unknown`] only
+    /// for a topic of the reference store: objects that expire by age do not suit a compacted topic.
+    pub(crate) fn compaction(&self, cluster: &Cluster, topic: &ClaimTopic) -> Compaction {
+        let is_by_reference = || {
+            let topics = self.handle.topics_by_store().get(StoreKind::Reference).ok();
+            let found = topics.zip(self.namespace(cluster));
+            found.is_some_and(|(topics, namespace)| topics.contains(&namespace, &topic.name))
+        };
+        match self.compaction.get(cluster, topic) {
+            Compaction::Unknown if !is_by_reference() => Compaction::Disabled,
+            compaction => compaction,
+        }
     }
 
     /// Returns the compressed batches that are known to contain no ticket.

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::backlog::SharedBacklog;
 use super::response::TrackedShareFetch;
-use crate::claims::ClaimTopic;
+use crate::claims::{ClaimTopic, Compaction};
 use crate::fetch::redeem::{LOW_MEMORY_REQUESTED_BYTES, MAX_REQUESTED_BYTES};
 use crate::pipeline::Context;
 use crate::shared::Shared;
@@ -34,6 +34,18 @@ const HOLDS_LOST_VALUES: ShareRefusal<'static> = ShareRefusal {
     error_code: TOPIC_AUTHORIZATION_FAILED,
     text: "sizegate: this topic keeps large values in an object store, and share groups cannot wait for a lost value: \
            set claim_check.fallback.on_missing and on_corrupt to fallback or pass, or read it with a consumer group",
+};
+/// The refusal for a compacted topic, whose unreadable values are never skipped.
+const COMPACTED: ShareRefusal<'static> = ShareRefusal {
+    error_code: TOPIC_AUTHORIZATION_FAILED,
+    text: "sizegate: this compacted topic keeps large values in an object store. A lost value must not be skipped, \
+           and share groups cannot wait for it: set claim_check.fallback.on_missing and on_corrupt to pass, or read \
+           the topic with a consumer group",
+};
+const MAY_BE_COMPACTED: ShareRefusal<'static> = ShareRefusal {
+    error_code: TOPIC_AUTHORIZATION_FAILED,
+    text: "sizegate: this topic keeps large values in an object store and may be compacted, and share groups cannot \
+           wait for a lost value: allow cluster.admin to describe the topic's configs, or read it with a consumer group",
 };
 const UNKNOWN_ID: ShareRefusal<'static> = ShareRefusal {
     error_code: UNKNOWN_TOPIC_ID,
@@ -200,11 +212,16 @@ impl ShareSession {
         for (&id, topic) in self.topics.iter().filter(|(_, it)| it.refusal.is_none()) {
             let claim_topic = claim_topic(id, ctx).ok().flatten();
             let expects_tickets = claim_topic.as_ref().is_some_and(|it| it.expects_tickets);
+            // The topic may yet be refused.
+            let is_undecided = claim_topic
+                .as_ref()
+                .is_some_and(|it| compaction(it, &ctx.shared) != Compaction::Disabled);
             for partition in topic.partitions.iter().map(|index| (id, *index)) {
                 let is_paused_for_group = claim_topic.as_ref().is_some_and(|topic| {
                     (ctx.shared.share_pauses).is_paused(&(Arc::clone(group), partition), topic)
                 });
                 if is_paused_for_group
+                    || is_undecided
                     || backlog.contains(&partition)
                     || (expects_tickets && are_tickets_paused)
                 {
@@ -321,5 +338,22 @@ fn refusal(id: TopicId, ctx: &mut Context) -> Option<ShareRefusal<'static>> {
         Err(unknown) => return Some(unknown),
     };
     let actions = [topic.rules.on_missing, topic.rules.on_corrupt];
-    (actions.contains(&UnredeemedAction::Hold)).then_some(HOLDS_LOST_VALUES)
+    if actions.contains(&UnredeemedAction::Hold) {
+        return Some(HOLDS_LOST_VALUES);
+    }
+    match compaction(&topic, &ctx.shared) {
+        Compaction::Enabled => Some(COMPACTED),
+        Compaction::Unknown => Some(MAY_BE_COMPACTED),
+        Compaction::Pending | Compaction::Disabled => None,
+    }
+}
+
+/// Returns a topic's compaction, or `Disabled` if that does not matter because none of its values could be skipped.
+fn compaction(topic: &ClaimTopic, shared: &Shared) -> Compaction {
+    let actions = [topic.rules.on_missing, topic.rules.on_corrupt];
+    let may_skip = topic.expects_tickets && actions != [UnredeemedAction::Pass; 2];
+    let claims = shared.claims.as_ref().filter(|_| may_skip);
+    claims.map_or(Compaction::Disabled, |claims| {
+        claims.compaction(&shared.cluster, topic)
+    })
 }

@@ -354,6 +354,27 @@ fn hold_refuses_the_topic_and_pass_delivers_the_ticket_of_a_missing_value() {
 }
 
 #[test]
+fn a_compacted_topic_is_refused_unless_both_actions_are_pass() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
+    let ordinary = kafka.topic("plain", 1, &[]);
+    let yaml = |fallback: &str| claim_check(&store.yaml()) + fallback + &rule("claims*", "offload");
+    let mut proxy = Replica::start(kafka, &yaml(&on_missing("pass")));
+    let expected = produce_batch(&proxy, &topic, Codec::None, &values(1, 100_000));
+    produce(&proxy, &ordinary, 0, &["first".into()]);
+    let consumer = share_consumer(&proxy, &[&topic, &ordinary]).spawn();
+    consumer.line("the refusal", |line| line["unauthorized"] == *topic.name);
+    wait_for_record(&consumer, &ordinary, "first");
+    assert_eq!(received(&[&consumer], &topic), Digests::new());
+
+    proxy.reload(&yaml("  fallback: {on_missing: pass, on_corrupt: pass}\n"));
+    wait_for_all(&[&consumer], &topic, &expected);
+    // Nothing was acquired before the refusal.
+    assert_eq!(records(&[&consumer], &topic)[0]["deliveries"], 1);
+}
+
+#[test]
 fn a_rule_that_redeems_for_nobody_opens_a_former_ticket_topic_to_share_groups_despite_hold() {
     let kafka = Kafka::shared("4.4.0");
     let store = Store::folder();
