@@ -25,6 +25,8 @@ done
 # The last broker that takes Produce before version 3, and the last client of its kind.
 step ./kafka-libs.sh 3.9.1 broker
 step ./kafka-libs.sh 3.9.1 client
+# This client uses version 1 of ShareFetch.
+step ./kafka-libs.sh 4.1.1 client
 step ./kafka-libs.sh 4.3.0 streams
 step ./kafka-libs.sh 4.3.0 connect
 step ./kafka-libs.sh 4.3.0 mirror

@@ -89,6 +89,15 @@ impl RedeemLog {
         }
     }
 
+    /// Logs a batch that a share consumer receives as it is stored, because it is too large to be opened.
+    pub fn log_unopened(&self, (topic, partition, offset): Position<'_>) {
+        let (class, code) = ("config", "BatchTooLarge");
+        if self.passed.is_first(key(topic, code), |()| ()) {
+            error!(target: "sizegate::redeem", topic, partition, offset, class, code, "a share consumer receives a batch with its tickets instead of their values, because the broker may otherwise archive it: \
+             raise memory.budget to four times the batch's uncompressed size");
+        }
+    }
+
     /// Logs that a held partition was released.
     pub fn log_released(&self, (topic, partition, offset): Position<'_>) {
         info!(target: "sizegate::redeem", topic, partition, offset, "consumers of the partition have resumed");

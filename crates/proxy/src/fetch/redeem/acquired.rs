@@ -17,15 +17,11 @@ use sizegate_ticket::{Delivery, FailureClass, RewriteError, deliver};
 use super::build::{delivery, off_thread};
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState, record_id};
 use super::job::{CandidatePartition, INTERNAL_ERROR, Job};
-use super::offsets::{AcquiredOffsets, Requested};
+use super::offsets::{AcquiredOffsets, MIN_DELIVERY_COUNT_LIMIT, Requested};
 use super::scan::{ScannedBatch, TicketBatch};
 use super::{candidates, encode, report, resolve, run};
 use crate::claims::{ClaimTopic, Claims};
 use crate::topics::OwnedKey;
-
-/// The lowest `group.share.delivery.count.limit` that a broker accepts. sizegate does not know a group's actual limit,
-/// so any delivery from this one on may be the last.
-const MIN_DELIVERY_COUNT_LIMIT: i16 = 2;
 
 /// Records of one partition that a share consumer has acquired.
 #[derive(Debug, Clone)]

@@ -4,6 +4,10 @@ use std::sync::Arc;
 
 use sizegate_protocol::wire::share_fetch::AcquiredRange;
 
+/// The lowest `group.share.delivery.count.limit` that a broker accepts. sizegate does not know a group's actual limit,
+/// so any delivery from this one on may be the last.
+pub(super) const MIN_DELIVERY_COUNT_LIMIT: i16 = 2;
+
 /// The records of a partition that the consumer reads. It ignores the others in the same batches.
 #[derive(Debug, Clone)]
 pub(super) enum Requested {
@@ -24,6 +28,18 @@ impl Requested {
             Self::From(offset) => last >= *offset,
             Self::Acquired(offsets) => offsets.find(first, last).is_some(),
         }
+    }
+
+    /// Returns whether the broker may archive a record at or after `offset` unless this delivery succeeds.
+    pub(super) fn may_be_last_delivery(&self, offset: i64) -> bool {
+        let Self::Acquired(offsets) = self else {
+            return false;
+        };
+        let mut later = offsets
+            .ranges()
+            .iter()
+            .filter(|range| range.last_offset >= offset);
+        later.any(|range| range.delivery_count >= MIN_DELIVERY_COUNT_LIMIT)
     }
 
     /// Returns whether a record that cannot be delivered holds back the later ones.

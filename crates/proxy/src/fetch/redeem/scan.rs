@@ -200,8 +200,16 @@ impl Opener<'_> {
             let with_tickets = match decoded {
                 Decoded::Deferred => return Some(opened),
                 Decoded::TooLarge if opened.topic.as_ref().is_none_or(|it| it.expects_tickets) => {
-                    opened.too_large_at = stored.header.map(|header| header.base_offset);
-                    return Some(opened);
+                    let offset = stored.header.map(|header| header.base_offset);
+                    // Its records cannot be copied to the fallback topic, so only a delivery keeps them from being archived.
+                    let at_risk =
+                        offset.filter(|offset| opened.requested.may_be_last_delivery(*offset));
+                    let (Some(topic), Some(offset)) = (&opened.topic, at_risk) else {
+                        opened.too_large_at = offset;
+                        return Some(opened);
+                    };
+                    (self.shared.redeem_log).log_unopened((&topic.name, opened.key.1, offset));
+                    None
                 }
                 Decoded::Ordinary | Decoded::TooLarge => None,
                 Decoded::Open(batch) => self.with_tickets(batch, stored, &opened),

@@ -323,6 +323,38 @@ fn a_ticket_that_uses_up_deliveries_across_restarts_is_copied_to_the_fallback_to
 }
 
 #[test]
+fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_archived() {
+    let kafka = broker_with_short_locks();
+    let store = Store::folder();
+    let topic = with_fallback(&kafka, &[]);
+    let yaml = offloading(&store.yaml());
+    let mut proxy = Replica::start(&kafka, &yaml);
+    let sent = [values(1, 100_000), vec![vec![b'a'; 50_000]; 60]].concat();
+    let expected = produce_batch(&proxy, &topic, Codec::Zstd, &sent);
+    let small_budget = format!("memory: {{budget: 8MiB}}\nlistener: {{frame_bytes: 1MiB}}\n{yaml}");
+    proxy.replace(&small_budget);
+    let consumer = share_consumer(&proxy, &[&topic]).spawn();
+    proxy.log_line(&[&topic.name, "BatchTooLarge"]);
+    assert_eq!(received(&[&consumer], &topic), Digests::new());
+
+    proxy.replace(&small_budget);
+    proxy.log_line(&[&topic.name, "raise memory.budget to four times"]);
+    wait_for_acknowledgement(&consumer, &topic, 60);
+    let delivered = received(&[&consumer], &topic);
+    assert!(delivered.keys().eq(expected.keys()), "{delivered:?}");
+    assert!(delivered.range(1..).eq(expected.range(1..)));
+    assert_ne!(delivered[&0], expected[&0]);
+
+    // With the advised budget, another group receives the value.
+    proxy.replace(&small_budget.replace("8MiB", "12MiB"));
+    wait_for_all(
+        &[&share_consumer(&proxy, &[&topic]).spawn()],
+        &topic,
+        &expected,
+    );
+}
+
+#[test]
 fn hold_refuses_the_topic_and_pass_delivers_the_ticket_of_a_missing_value() {
     let kafka = Kafka::shared("4.4.0");
     let store = Store::folder();
