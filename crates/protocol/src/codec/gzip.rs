@@ -23,6 +23,9 @@ const MAX_RATIO: u64 = 1032;
 /// maximum ratio.
 const DAMAGE_MARGIN_BYTES: u64 = 512 * MAX_RATIO;
 
+/// The largest distance of a match (RFC 1951, section 2).
+const WINDOW_BYTES: usize = 32 * 1024;
+
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 const DEFLATE: u8 = 8;
 const FLAG_HEADER_CRC: u8 = 0x02;
@@ -59,6 +62,7 @@ impl Inflater {
         }
         let stream = self.stream.get_or_insert_with(|| Decompress::new(false));
         loop {
+            stream.reset(false);
             let (crc, size) = inflate(stream, input, output.space(CHUNK_BYTES), sink)?;
             if (input.u32_le()?, input.u32_le()?) != (crc, size) {
                 return Err(DecodeError::ChecksumMismatch.into());
@@ -99,14 +103,14 @@ fn only_member_bytes(body: &[u8]) -> Option<usize> {
     is_only.then_some(bytes as usize)
 }
 
-/// Streams one member's compressed blocks into `sink`. Returns the checksum and size that its trailer must have.
+/// Streams one member's compressed blocks into `sink`, with a `stream` that was just reset. Returns the checksum and size
+/// that its trailer must have.
 fn inflate<O: DecodeSink>(
     stream: &mut Decompress,
     input: &mut Input<'_>,
     buffer: &mut [u8],
     sink: &mut LimitedOutput<'_, O>,
 ) -> Result<(u32, u32), Interrupt> {
-    stream.reset(false);
     let mut crc = Crc::new();
     loop {
         let (in_before, out_before) = (stream.total_in(), stream.total_out());
@@ -129,7 +133,7 @@ fn inflate<O: DecodeSink>(
     }
 }
 
-/// Bounds the decompressed size by inflating up to `max_bytes`, without verifying checksums. Input that cannot be read
+/// Bounds the decompressed size by inflating up to `max_bytes`, without verifying checksums or distances. Input that cannot be read
 /// counts at the maximum ratio. Returns `None` if the output or the declared size exceeds `max_bytes`.
 pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
     if declared_bytes(payload) > max_bytes {
@@ -142,6 +146,9 @@ pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
     let sink = &mut LimitedOutput::new(&mut discard, max_bytes);
     let mut is_first = true;
     loop {
+        stream.reset(false);
+        // With a full window, every distance is valid. An invalid one does not affect the size.
+        stream.set_dictionary(&[0; WINDOW_BYTES]).ok()?;
         let inflated = inflate(&mut stream, input, &mut buffer, sink);
         let unread = input.rest;
         let is_complete = match inflated {

@@ -4,6 +4,9 @@
 //! Linked blocks and dictionaries are rejected.
 
 use std::hash::Hasher;
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
 
 use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, OutputBuffer};
 
@@ -15,6 +18,8 @@ const STORED: u32 = 0x8000_0000;
 pub(super) const MAX_RATIO: u64 = 255;
 /// The largest block size that a frame can declare.
 pub(crate) const MAX_BLOCK_BYTES: usize = 4 * 1024 * 1024;
+
+static FOUR_ZEROS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(&[0; 4]));
 
 /// The frame descriptor.
 pub(super) struct FrameHeader {
@@ -125,13 +130,36 @@ pub(super) fn decode<O: DecodeSink>(
     Ok(())
 }
 
-/// Decodes a block with liblz4, which brokers use too and which is twice as fast as `lz4_flex`. liblz4 also rejects some
-/// blocks whose last match is too close to their end. Their size is well defined, so that verdict is left to the broker.
+/// Decodes a block with liblz4, which is twice as fast as `lz4_flex` but differs in the blocks that it accepts. The verdict
+/// is that of `lz4_flex`: a match may end close to the end of its block, and its offset may not be 0.
 fn decode_block(block: &[u8], space: &mut [u8]) -> Result<usize, DecodeError> {
     let space_bytes = i32::try_from(space.len()).unwrap_or(i32::MAX);
-    lz4::block::decompress_to_buffer(block, Some(space_bytes), space)
-        .or_else(|_| lz4_flex::block::decompress_into(block, space))
-        .map_err(|_| DecodeError::Corrupt)
+    let Ok(produced) = lz4::block::decompress_to_buffer(block, Some(space_bytes), space) else {
+        return lz4_flex::block::decompress_into(block, space).map_err(|_| DecodeError::Corrupt);
+    };
+    // liblz4 decodes a match with offset 0 as at least four zero bytes, and searching for them is cheaper than a scan.
+    let decoded = space.get(..produced).unwrap_or_default();
+    if FOUR_ZEROS.find(decoded).is_some() {
+        validate_offsets(block)?;
+    }
+    Ok(produced)
+}
+
+/// Fails if a match of the block has the invalid offset 0.
+fn validate_offsets(block: &[u8]) -> Result<(), DecodeError> {
+    let input = &mut Input::new(block);
+    loop {
+        let token = input.byte()?;
+        let literals = read_length(input, token >> 4)?;
+        input.take(literals)?;
+        if input.rest.is_empty() {
+            return Ok(());
+        }
+        if input.array()? == [0, 0] {
+            return Err(DecodeError::Corrupt);
+        }
+        read_length(input, token & 0x0f)?;
+    }
 }
 
 /// Returns the decoded size of a compressed block by adding up its tokens, assuming that the block decodes. Stops early
@@ -171,4 +199,30 @@ fn xxh32(bytes: &[u8]) -> u32 {
     let mut hasher = twox_hash::XxHash32::with_seed(0);
     hasher.write(bytes);
     hasher.finish_32()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_zeroed_byte_of_a_block_gives_the_result_of_lz4_flex() {
+        let lines = (0..200).map(|n| format!("{{\"id\":{},\"kind\":\"order\"}}", n * n));
+        let text = lines.collect::<String>().into_bytes();
+        let (mut space, mut expected) = (vec![0xff; 16 * 1024], vec![0; 16 * 1024]);
+        let mut rejected = 0;
+        for content in [text.clone(), [&[0; 9], text.as_slice()].concat()] {
+            let valid = lz4_flex::block::compress(&content);
+            for at in 0..valid.len() {
+                let mut block = valid.clone();
+                block[at] = 0;
+                let bytes = lz4_flex::block::decompress_into(&block, &mut expected).ok();
+                space.fill(0xff);
+                assert_eq!(decode_block(&block, &mut space).ok(), bytes, "byte {at}");
+                assert_eq!(space[..bytes.unwrap_or(0)], expected[..bytes.unwrap_or(0)]);
+                rejected += usize::from(bytes.is_none());
+            }
+        }
+        assert!(rejected > 200, "{rejected}");
+    }
 }
