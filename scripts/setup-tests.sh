@@ -36,6 +36,7 @@ step ./kafka-libs.sh 4.3.0 debezium
 for version in 3.9.1 4.3.0 4.4.0; do step ./java-classes.sh client "$version"; done
 for set_name in kafka4 streams spring debezium connect host reference; do step ./java-classes.sh "$set_name"; done
 step ./python-env.sh
+step ./python-env.sh examples
 step ./node-env.sh
 step ./go-clients.sh
 step ./go-clients.sh tests/brokers/go

@@ -65,7 +65,7 @@ const ROUTES: [&str; 13] = [
 ];
 
 /// Commands that take `--output json` and `--config`. Later ones change what earlier ones look at.
-const COMMANDS: [&str; 24] = [
+const COMMANDS: [&str; 25] = [
     "check",
     "check --cluster",
     "explain orders --value-bytes 2000 --key-bytes 10",
