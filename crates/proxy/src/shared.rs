@@ -81,7 +81,7 @@ pub struct Shared {
     pub redeem_log: Arc<RedeemLog>,
     /// The counter from which refusal ids are made.
     pub refusal_ids: AtomicU64,
-    /// The limit on concurrent long decodes, so that decompression bombs cannot occupy every core.
+    /// The limit on concurrent offload plans, rewrites and ticket checks, which run at normal priority.
     pub decoding: Arc<Semaphore>,
     /// The limit on concurrent cluster lookups for config requests.
     pub governing: Semaphore,

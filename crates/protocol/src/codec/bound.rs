@@ -55,7 +55,8 @@ pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
 /// amount if a gzip payload is not exactly one valid member.
 pub fn expected_bytes(codec: Codec, payload: &[u8]) -> u64 {
     let expected = match codec {
-        Codec::Gzip => Some(gzip::declared_bytes(payload)),
+        // Empty deflate blocks take time without producing output, so the input counts too.
+        Codec::Gzip => Some(gzip::declared_bytes(payload).max(payload.len() as u64)),
         Codec::Lz4 => expected_lz4_bytes(payload).ok(),
         Codec::None | Codec::Snappy | Codec::Zstd => {
             upper_bound(codec, payload).map(|bound| bound.at_most)

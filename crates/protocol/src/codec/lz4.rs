@@ -121,7 +121,11 @@ pub(super) fn decode<O: DecodeSink>(
             sink.piece(block.bytes)?;
             continue;
         }
-        let produced = decode_block(block.bytes, space)?;
+        let produced = decode_block(block.bytes, space).inspect_err(|_| {
+            // Neither library reports how much it wrote before the error.
+            let max_bytes = block.bytes.len().saturating_mul(MAX_RATIO as usize);
+            sink.count(max_bytes.min(frame.max_block_bytes));
+        })?;
         if produced == 0 {
             sink.false_end()?;
         }

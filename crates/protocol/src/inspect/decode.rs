@@ -131,7 +131,9 @@ impl CompressedBatch<'_> {
             .saturating_sub(BATCH_HEADER_BYTES as u64);
         let mut budget_bytes = effort.decode_at_most_bytes();
         if effort.is_all_or_nothing() {
-            if expected_bytes(self.codec, self.payload).min(wanted_bytes) > budget_bytes {
+            // A low limit ends a decode early only if the input produces output.
+            let max_bytes = wanted_bytes.max(self.payload.len() as u64);
+            if expected_bytes(self.codec, self.payload).min(max_bytes) > budget_bytes {
                 return Inspection::DECLINED;
             }
             if self.codec == Codec::Lz4 {

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
-    ContentLimits, InspectOptions, InspectVerdict, Inspection, Scratch, SizeViolation, Sizes,
-    inspect, inspect_message_set, inspect_with_observer,
+    ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch, SizeViolation,
+    Sizes, inspect, inspect_message_set, inspect_with_observer,
 };
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_ticket::Searcher;
 
-/// The bytes of one request that may be decompressed on the connection's thread: at most half a millisecond of work.
+/// The bytes of one request that may be decompressed on the connection's thread: about half a millisecond of work. The
+/// last lz4 block may exceed this by up to 4 MiB.
 pub(super) const MAX_INLINE_DECODE_BYTES: u64 = 400 * 1024;
 
 /// The bytes of one request that one background decode may decompress: about two seconds of gzip.
@@ -174,7 +175,13 @@ pub(super) fn inspect_batch(
         } else {
             inspect_in_two_passes(header, records, limits, (scope, effort), scratch)
         };
-        let decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
+        let mut decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
+        let was_decoded =
+            decoded_bytes > 0 || (contents.inspection.proof == Proof::Decode && !contents.is_cut());
+        if was_decoded && header.codec() == Some(Codec::Gzip) {
+            // Empty deflate blocks take time without producing output.
+            decoded_bytes = decoded_bytes.max(records.len() as u64);
+        }
         let spent_bytes = decoded_bytes.saturating_add(contents.inspection.scanned_bytes);
         *budget_bytes = budget_bytes.saturating_sub(spent_bytes);
         contents

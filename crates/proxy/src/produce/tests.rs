@@ -6,15 +6,20 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use sizegate_policy::RequestArrival;
+use sizegate_protocol::inspect::ContentLimits;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::fixtures::tickets::SECRET;
-use sizegate_test_support::inspect::make::{COMPRESSED, Record, batch, records, text, value};
+use sizegate_test_support::inspect::make::{
+    COMPRESSED, Record, batch, judge, records, text, value,
+};
 use sizegate_test_support::{Part, Topic};
 
 use super::evaluator::Evaluator;
-use super::inspect::{inspect_deferred, with_scratch};
-use super::state::{ClusterQuery, Confirmation, EvaluationInputs, Outcome, Step, Work};
+use super::inspect::{Contents, Decoded, inspect_deferred, with_scratch};
+use super::state::{
+    ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step, Work,
+};
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
 use crate::testing::shared;
@@ -170,6 +175,40 @@ fn a_batch_over_a_limit_is_decoded_once_whether_it_is_refused_or_observed() {
             assert_eq!(found, (1, bytes_of(&content)), "{settings} {codec}");
         }
     }
+}
+
+#[test]
+fn an_offload_keeps_only_the_decodes_of_unchanged_batches_that_passed() {
+    let record_limits = ContentLimits {
+        record_bytes: Some(64 << 10),
+        ..ContentLimits::NONE
+    };
+    let codec_limits = ContentLimits {
+        uncompressed_bytes: Some(64 << 10),
+        ..ContentLimits::NONE
+    };
+    let decoded = |key: usize, limits: ContentLimits, bytes: usize| {
+        let batch = batch(Codec::Gzip, &[value(text(1, bytes))]);
+        let contents = Contents::of(judge(&batch, &limits));
+        Decoded {
+            key,
+            limits,
+            contents,
+        }
+    };
+    let mut inputs = EvaluationInputs::default();
+    inputs.remember(vec![
+        decoded(0, record_limits, 1_000),
+        decoded(1, record_limits, 1_000),
+        decoded(2, record_limits, 70_000),
+        decoded(4, codec_limits, 1_000),
+    ]);
+    let mut offload = RequestOffload::default();
+    offload.states.insert(1, OffloadState::Abandoned);
+    inputs.offload = Some(Box::new(offload));
+    inputs.forget_inspected();
+    let kept = [0, 1, 2, 4].map(|key| inputs.decoded(key).is_some());
+    assert_eq!(kept, [true, false, false, false]);
 }
 
 #[test]

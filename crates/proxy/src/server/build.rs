@@ -112,7 +112,8 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     Ok(shared)
 }
 
-/// Returns the number of long decodes that may run at once: half of the cores, so that the other half serves clients.
+/// Returns the number of long claim-check decodes that may run at once: half of the cores, so that the other half serves
+/// clients.
 fn max_concurrent_decodes() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
 }

@@ -93,6 +93,35 @@ fn an_lz4_block_that_exceeds_its_estimate_is_finished() {
 }
 
 #[test]
+fn empty_deflate_blocks_count_against_the_budget() {
+    let member = gzip(&content(100));
+    let (header, rest) = member.split_at(10);
+    let empty_blocks = [0, 0, 0, 0xff, 0xff].repeat(100_000);
+    let batch = batch_of(
+        Codec::Gzip,
+        &[header, &empty_blocks[..], rest].concat(),
+        100,
+    );
+    let effort = InspectOptions::VERDICT
+        .decode_at_most(400 << 10)
+        .all_or_nothing();
+    let (found, produced) = counted(&batch, effort);
+    assert_eq!((found.finding, produced), (InspectVerdict::Unfinished, 0));
+    let found = judge(&batch, &README_LIMITS);
+    assert_eq!(found.finding, InspectVerdict::Within);
+}
+
+#[test]
+fn an_lz4_block_that_breaks_at_its_end_counts_as_decoded() {
+    let zeros = vec![0; 2_000_000];
+    let mut payload = lz4_with(&zeros, FrameInfo::new().block_size(BlockSize::Max4MB));
+    let end_mark = payload.len() - 4;
+    payload[end_mark - 16..end_mark].fill(0xff);
+    let (_, produced) = counted(&batch_of(Codec::Lz4, &payload, 1), InspectOptions::VERDICT);
+    assert!(produced > 1 << 20, "{produced}");
+}
+
+#[test]
 fn a_gzip_member_behind_one_with_the_same_size_is_read() {
     let mut values = vec![value(text(1, 100)); 800];
     values.push(value(text(2, 70_000)));

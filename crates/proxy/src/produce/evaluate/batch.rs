@@ -337,6 +337,16 @@ impl<'a> BatchEvaluator<'a> {
             return (contents.clone(), true);
         }
         let policy = &measured.topic.policy;
+        if self.inspector.inputs.is_offload_decided() {
+            // A batch that passed the stricter limits before the offload also passes these.
+            let stricter = ContentLimits {
+                is_rewritten: limits.is_rewritten,
+                ..policy.inside_before_offload()
+            };
+            if let Some(contents) = self.inspector.earlier_result(partition_entry, &stricter) {
+                return (contents.clone(), true);
+            }
+        }
         let scope = InspectScope {
             near_share: Some(policy.near_limit),
             all_gates: policy.action == Action::Observe,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_policy::LearnedBatchLimit;
+use sizegate_protocol::inspect::InspectVerdict;
 
 use super::offload::RequestOffload;
 use crate::claims::{Verified, VerifyError};
@@ -85,10 +86,21 @@ impl EvaluationInputs {
         self.offload.is_some()
     }
 
-    /// Discards the results of decodes, because the frame has been rewritten.
+    /// Discards the results of decodes after the frame has been rewritten, except for batches that passed their record
+    /// limits and are not part of the offload.
     pub(crate) fn forget_inspected(&mut self) {
         self.decodes = 0;
-        self.findings = None;
+        let (Some(findings), Some(offload)) = (&mut self.findings, &self.offload) else {
+            self.findings = None;
+            return;
+        };
+        findings.ticket_free.clear();
+        // The `codec` gate's results have no record limits, so the key of every other result is a partition entry.
+        findings.decoded.retain(|decoded| {
+            decoded.limits.limits_records()
+                && decoded.contents.inspection.finding == InspectVerdict::Within
+                && !offload.states.contains_key(&decoded.key)
+        });
     }
 
     /// Returns whether the topic could not be confirmed.
