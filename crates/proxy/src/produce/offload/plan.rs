@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sizegate_config::StoreFailureAction;
-use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use sizegate_protocol::codec::{Decoders, upper_bound};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_store::Failure;
@@ -26,6 +26,9 @@ use crate::shared::Shared;
 
 /// Tickets are signed for the cluster id only if a broker has confirmed it this recently.
 const MAX_CLUSTER_ID_AGE: Duration = Duration::from_secs(1);
+
+/// The largest compression ratio at which an inexact bound is reserved. A looser bound would waste the pool.
+const MAX_BOUND_RATIO: u64 = 16;
 
 /// Plans the offload, and replaces the request's frame with one that has placeholders for the tickets.
 pub(crate) async fn plan(
@@ -175,10 +178,21 @@ fn estimate_memory(frame: &[u8], batches: &[Range<usize>], max_bytes: u64) -> u6
     let frames = frame.len() as u64;
     batches.iter().fold(frames, |sum, range| {
         let batch = frame.get(range.clone()).unwrap_or_default();
-        let decoded_bytes =
-            OpenBatch::allocation_bytes(batch, max_bytes, &mut decoders).unwrap_or(0);
+        let decoded_bytes = close_bound(batch, max_bytes)
+            .or_else(|| OpenBatch::allocation_bytes(batch, max_bytes, &mut decoders))
+            .unwrap_or(0);
         sum.saturating_add(decoded_bytes.saturating_mul(2))
     })
+}
+
+/// Returns a compressed batch's decompressed size or a close upper bound, if its headers give one. This saves a decode.
+fn close_bound(batch: &[u8], max_bytes: u64) -> Option<u64> {
+    let codec = BatchHeader::read(batch).ok()?.codec()?;
+    let payload = batch.get(BATCH_HEADER_BYTES..)?;
+    let bound = upper_bound(codec, payload).filter(|_| codec != Codec::None)?;
+    let is_close =
+        bound.is_exact || bound.at_most <= (payload.len() as u64).saturating_mul(MAX_BOUND_RATIO);
+    (is_close && bound.at_most <= max_bytes).then_some(bound.at_most)
 }
 
 /// Plans one batch, which may have up to `max_bytes` after decompression.
@@ -231,5 +245,32 @@ pub(crate) fn plan_batch(
             placeholders,
         })),
         Err(_) => OffloadState::Unchanged,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sizegate_test_support::inspect::make::{COMPRESSED, batch, records, text, value};
+
+    use super::*;
+
+    #[test]
+    fn memory_is_estimated_from_the_headers_except_for_gzip() {
+        let content = [value(text(1, 500_000))];
+        let decoded_bytes = records(&content).len() as u64;
+        for codec in COMPRESSED {
+            let batch = batch(codec, &content);
+            assert_eq!(
+                close_bound(&batch, u64::MAX).is_some(),
+                codec != Codec::Gzip,
+                "{codec}"
+            );
+            let whole = 0..batch.len();
+            let estimate = estimate_memory(&batch, &[whole], u64::MAX) - batch.len() as u64;
+            assert!(
+                (2 * decoded_bytes..3 * decoded_bytes).contains(&estimate),
+                "{codec}: {estimate}"
+            );
+        }
     }
 }
