@@ -81,8 +81,10 @@ pub struct Shared {
     pub redeem_log: Arc<RedeemLog>,
     /// The counter from which refusal ids are made.
     pub refusal_ids: AtomicU64,
-    /// The limit on concurrent offload plans, rewrites and ticket checks, which run at normal priority.
+    /// The limit on concurrent long decodes for verdicts, which run at low priority.
     pub decoding: Arc<Semaphore>,
+    /// The limit on concurrent offload plans, rewrites and ticket checks, which run at normal priority.
+    pub(crate) offloading: Arc<Semaphore>,
     /// The limit on concurrent cluster lookups for config requests.
     pub governing: Semaphore,
     /// The lock that serialises changes to families.
@@ -90,7 +92,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Runs CPU-heavy work on a blocking thread once a decode permit is free. Returns `None` if the work panicked or the
+    /// Runs CPU-heavy work on a blocking thread once an `offloading` permit is free. Returns `None` if the work panicked or the
     /// process is ending.
     ///
     /// Work that has started cannot be cancelled. It therefore owns its permit, and releases it when it finishes, even if its
@@ -99,7 +101,7 @@ impl Shared {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let permit = Arc::clone(&self.decoding).acquire_owned().await.ok()?;
+        let permit = Arc::clone(&self.offloading).acquire_owned().await.ok()?;
         let task = tokio::task::spawn_blocking(move || {
             let result = work();
             drop(permit);

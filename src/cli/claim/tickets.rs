@@ -58,7 +58,7 @@ Example:
 
 Exit codes:
   0   The ticket is valid and its object exists
-  1   The record has no valid ticket, or its object is missing, corrupt or erased
+  1   There is no valid ticket, or its object is missing, corrupt or erased
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct InspectArgs {

@@ -9,7 +9,7 @@ use sizegate_protocol::inspect::{
     ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch, SizeViolation,
     Sizes, inspect, inspect_message_set, inspect_with_observer,
 };
-use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_ticket::Searcher;
 
 /// The bytes of one request that may be decompressed on the connection's thread: about half a millisecond of work. The
@@ -204,10 +204,17 @@ fn inspect_compressed(
     }
     let started = scope.samples.then(Instant::now);
     let mut searcher = scope.searches.then(Searcher::default);
-    let inspection = match &mut searcher {
+    let mut inspection = match &mut searcher {
         Some(searcher) => inspect_with_observer(header, records, limits, effort, scratch, searcher),
         None => inspect(header, records, limits, effort, scratch),
     };
+    // An observed violation is reported as its refusal would be, although the check of all gates reads further.
+    if let InspectVerdict::Over(over) = inspection.finding
+        && scope.all_gates
+        && matches!(over.gate, Gate::Uncompressed | Gate::Ratio)
+    {
+        inspection.uncompressed = Some(over.size);
+    }
     let is_whole = inspection.records.is_some();
     Contents {
         inspection,

@@ -88,7 +88,7 @@ async fn run_work(shared: &Shared, work: Work, pending: &mut PendingProduce) {
     match work {
         Work::Decode(decodes) => {
             let (frame, lease) = (pending.frame.clone(), std::mem::take(&mut pending.lease));
-            let (inspected, lease) = decode(frame, decodes, lease).await;
+            let (inspected, lease) = decode(shared, frame, decodes, lease).await;
             pending.inputs.add_inspected(inspected);
             pending.lease = lease;
         }
@@ -98,9 +98,20 @@ async fn run_work(shared: &Shared, work: Work, pending: &mut PendingProduce) {
     }
 }
 
-/// Decodes on another thread. A decode that has started cannot be cancelled, so the task owns the frame's memory lease.
-async fn decode(frame: Bytes, decodes: Vec<DeferredDecode>, lease: Lease) -> (Vec<Decoded>, Lease) {
-    let decoding = decode_pool::run(move || (inspect_deferred(&frame, &decodes), lease));
+/// Decodes on another thread. A decode that has started cannot be cancelled, so the task owns its permit and the frame's
+/// memory lease.
+async fn decode(
+    shared: &Shared,
+    frame: Bytes,
+    decodes: Vec<DeferredDecode>,
+    lease: Lease,
+) -> (Vec<Decoded>, Lease) {
+    let permit = Arc::clone(&shared.decoding).acquire_owned().await;
+    let decoding = decode_pool::run(move || {
+        let inspected = inspect_deferred(&frame, &decodes);
+        drop(permit);
+        (inspected, lease)
+    });
     decoding.await.unwrap_or_default()
 }
 

@@ -102,7 +102,9 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         is_grouped: AtomicBool::new(false),
         commands: Commands::new(config),
         is_control_plane_lost: AtomicBool::new(false),
-        decoding: Arc::new(Semaphore::new(max_concurrent_decodes())),
+        decoding: Arc::new(Semaphore::new(cores())),
+        // The other half of the cores serves clients.
+        offloading: Arc::new(Semaphore::new(cores().div_ceil(2))),
         governing: Semaphore::new(MAX_CONFIG_LOOKUPS),
         family_turns: FamilyLock::default(),
         refusal_ids: AtomicU64::new(u64::from(uuid::Uuid::new_v4().as_fields().0)),
@@ -112,10 +114,8 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     Ok(shared)
 }
 
-/// Returns the number of long claim-check decodes that may run at once: half of the cores, so that the other half serves
-/// clients.
-fn max_concurrent_decodes() -> usize {
-    std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Returns the name that tells this replica from others: the host name (in Kubernetes, the pod name) and the admin port.

@@ -290,7 +290,9 @@ fn an_erased_record_pauses_its_partition_until_it_is_in_the_fallback_topic() {
     expected.extend(produce(&proxy, &topic, 0, &["later".into()]));
     std::thread::sleep(FIVE_DELIVERIES);
     assert!(!received(&[&consumer], &topic).contains_key(&2));
-    assert_eq!(proxy.count("claim_held_partitions", &topic), 1.0);
+    eventually(PATIENCE, "the partition counts as held", || {
+        (proxy.count("claim_held_partitions", &topic) == 1.0).then_some(())
+    });
 
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
     wait_for_all(&[&consumer], &topic, &expected);
@@ -335,6 +337,8 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     proxy.replace(&small_budget);
     let consumer = share_consumer(&proxy, &[&topic]).spawn();
     proxy.log_line(&[&topic.name, "BatchTooLarge"]);
+    // The broker records the delivery when its lock expires.
+    std::thread::sleep(LOCK.saturating_mul(2));
     assert_eq!(received(&[&consumer], &topic), Digests::new());
 
     proxy.replace(&small_budget);
