@@ -332,7 +332,7 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     let yaml = offloading(&store.yaml());
     let mut proxy = Replica::start(&kafka, &yaml);
     let sent = [values(1, 100_000), vec![vec![b'a'; 50_000]; 60]].concat();
-    let expected = produce_batch(&proxy, &topic, Codec::Zstd, &sent);
+    let mut expected = produce_batch(&proxy, &topic, Codec::Zstd, &sent);
     let small_budget = format!("memory: {{budget: 8MiB}}\nlistener: {{frame_bytes: 1MiB}}\n{yaml}");
     proxy.replace(&small_budget);
     let consumer = share_consumer(&proxy, &[&topic]).spawn();
@@ -343,19 +343,16 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
 
     proxy.replace(&small_budget);
     proxy.log_line(&[&topic.name, "raise memory.budget to four times"]);
-    wait_for_acknowledgement(&consumer, &topic, 60);
-    let delivered = received(&[&consumer], &topic);
-    assert!(delivered.keys().eq(expected.keys()), "{delivered:?}");
-    assert!(delivered.range(1..).eq(expected.range(1..)));
-    assert_ne!(delivered[&0], expected[&0]);
+    wait_for_acknowledgement(&consumer, &topic, 0);
+    let ticket = received(&[&consumer], &topic).remove(&0).unwrap();
+    assert_ne!(ticket, expected[&0]);
 
-    // With the advised budget, another group receives the value.
+    // With the advised budget, the group receives the other records, and another group receives the value.
     proxy.replace(&small_budget.replace("8MiB", "12MiB"));
-    wait_for_all(
-        &[&share_consumer(&proxy, &[&topic]).spawn()],
-        &topic,
-        &expected,
-    );
+    let other_group = share_consumer(&proxy, &[&topic]).spawn();
+    wait_for_all(&[&other_group], &topic, &expected);
+    expected.insert(0, ticket);
+    wait_for_all(&[&consumer], &topic, &expected);
 }
 
 #[test]
