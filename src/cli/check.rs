@@ -274,7 +274,7 @@ fn claim_check_rows(claim: &ClaimCheck) -> Vec<Vec<String>> {
         claim.fallback.on_missing.label(),
         claim.fallback.on_corrupt.label()
     );
-    vec![
+    let mut rows = vec![
         row(["claim_check.store", &claim.store.to_string()]),
         row(["claim_check.store_options", &options]),
         row(["claim_check.keys", &keys.join(", ")]),
@@ -282,7 +282,41 @@ fn claim_check_rows(claim: &ClaimCheck) -> Vec<Vec<String>> {
         row(["claim_check.retention", &duration_text(claim.retention)]),
         row(["claim_check.grace", &duration_text(claim.grace)]),
         row(["claim_check.fallback", &fallback]),
-    ]
+    ];
+    rows.extend(location_rows(claim));
+    rows
+}
+
+/// Lists the optional stores, origins and mirrors that are configured, one per row.
+fn location_rows(claim: &ClaimCheck) -> Vec<Vec<String>> {
+    let mut rows = Vec::new();
+    let mut add =
+        |key: &str, value: String| rows.push(row([&format!("claim_check.{key}"), &value]));
+    for uri in &claim.earlier_stores {
+        add("earlier_stores", uri.to_string());
+    }
+    if let Some(store) = &claim.reference_store {
+        add("reference_store", store.uri.to_string());
+        for uri in &store.earlier {
+            add("earlier_reference_stores", uri.to_string());
+        }
+    }
+    for origin in &claim.trusted_origins {
+        let topics: Vec<String> = origin.topics().iter().map(TopicPattern::text).collect();
+        let cluster = origin.cluster_id().unwrap_or("this cluster");
+        add(
+            "trusted_origins",
+            format!(
+                "{} of {cluster}, copied to {}",
+                topics.join(", "),
+                origin.copied_to()
+            ),
+        );
+    }
+    for mirror in &claim.mirrors {
+        add("mirrors", mirror.cluster_id.clone());
+    }
+    rows
 }
 
 /// Returns the claim-check settings of a rule that offloads or redeems.

@@ -31,6 +31,36 @@ library.events  library.events-retry-*  library.events-dlt  enforce    64KiB
 }
 
 #[test]
+fn check_lists_every_store_origin_and_mirror() {
+    let (_dir, path) = file(
+        "cluster: {bootstrap_servers: [b:9092]}
+claim_check:
+  store: s3://a
+  earlier_stores: ['s3://b']
+  reference_store: s3://c
+  earlier_reference_stores: ['s3://d']
+  keys: [{id: k1, secret: a-secret-of-at-least-thirty-two-bytes}]
+  trusted_origins: [{cluster_id: east, topics: [scans], copied_to: 'east.{topic}'}]
+  mirrors: [{cluster_id: west}]
+",
+    );
+    let output = sizegate(&["check", "--config", path.to_str().unwrap()], &[]);
+    let expected = "\
+claim_check.earlier_stores            s3://b
+claim_check.reference_store           s3://c
+claim_check.earlier_reference_stores  s3://d
+claim_check.trusted_origins           scans of east, copied to east.{topic}
+claim_check.mirrors                   west
+";
+    assert!(
+        out(&output).contains(expected),
+        "{}{}",
+        out(&output),
+        err(&output)
+    );
+}
+
+#[test]
 fn check_shows_what_a_rule_takes_from_limits_and_gives_advice() {
     let (_dir, path) = file(
         "cluster: {bootstrap_servers: [b:9092]}\nlistener: {bind: '0.0.0.0:9092'}\nlimits: {record_bytes: 1MiB, ratio: 100}\n\
