@@ -35,7 +35,7 @@ claim_check.mirrors. It also lists the copies that it cannot erase. The record's
 
 Exit codes:
   0   The value is erased
-  1   The value is not erased yet: --apply is missing, or the object was written again meanwhile
+  1   Not erased yet: --apply is missing, or the object was written again
   2   The record has no valid ticket, or the command could not be completed
   64  Invalid configuration or usage")]
 pub struct EraseArgs {

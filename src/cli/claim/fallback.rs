@@ -32,7 +32,7 @@ Examples:
   sizegate claim fallback scans invoices --output json -c sizegate.yaml
 
 Exit codes:
-  0   The fallback topics hold no records of these topics, except for erased ones
+  0   The fallback topics hold no records of these topics, except erased ones
   1   Records with missing or corrupt values were found
   2   The command could not be completed
   64  Invalid configuration or usage")]

@@ -82,7 +82,7 @@ ticket, its own value is written.
 
 Exit codes:
   0   The value was written
-  1   The value is null or erased, or the ticket or its object is invalid or missing
+  1   The value is null or erased, or the ticket or object is invalid or missing
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct RedeemArgs {
