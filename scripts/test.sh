@@ -14,10 +14,10 @@ cd "$(dirname "$0")/.."
 need_rust
 
 if [ -e .cache/node ] && [ -e target/debug/sizegate ]; then
-  echo "On two cores this takes five to eight minutes; .cache and target are filled and may grow a little." >&2
+  echo "On two cores this takes about ten minutes; .cache and target are filled and may grow a little." >&2
 else
-  echo "The first time, on two cores, this takes 20 to 30 minutes and 5 GB of disk: 2 GB of downloads and clients in" >&2
-  echo ".cache, 3 GB of build in target. After that five to eight minutes." >&2
+  echo "The first time, on two cores, this takes about 30 minutes and 5 GB of disk: 2 GB of downloads and clients in" >&2
+  echo ".cache, 3 GB of build in target. After that about ten minutes." >&2
 fi
 
 scripts/setup-tests.sh &
