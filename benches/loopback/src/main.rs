@@ -2,7 +2,7 @@
 //!
 //! [`frames`] makes what clients send, [`load`] sends it, [`sink`] answers it; [`peers`] are what lies between.
 //! [`cases`] lists the loads, [`rounds`] measures, [`idle`] evaluates silent connections, [`report`] writes; [`count`], [`bombs`], [`inside`],
-//! [`decode`], [`consume`] and [`claims`] stand beside them. README.md in `benches` says how to read the figures.
+//! [`decode`], [`consume`] and [`claims`] are separate benchmarks. README.md in `benches` explains the figures.
 
 mod bombs;
 mod cases;

@@ -6,7 +6,7 @@ use sizegate_test_support::{Sizegate, command};
 
 use super::wait_until_logged_in;
 
-/// Runs the commands with this value of `cluster.admin`, beside a proxy whose clients use `bootstrap`.
+/// Runs the commands with this value of `cluster.admin`, for a proxy whose clients use `bootstrap`.
 fn assert_commands_work(bootstrap: &str, admin: impl Fn(&Client) -> String) {
     let topic = oauth::kafka().topic("commands", 1, &[("max.message.bytes", "20000")]);
     let topic = topic.name.as_str();
