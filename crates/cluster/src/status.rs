@@ -100,7 +100,7 @@ struct LastLogged {
     cause: Option<DegradationCause>,
     /// Whether the features that are off have been logged since the last successful refresh.
     has_listed_features: bool,
-    /// The reasons for failed logins that have been logged since then.
+    /// The reasons for failed logins that have been logged during the current outage.
     login_failures: Vec<String>,
     /// The message about a missing DescribeConfigs permission.
     forbidden: Option<String>,
