@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use super::estimate::{ESTIMATE_OVERHEAD_BYTES, nullable_bytes};
 use super::record::{RecordError, RecordSizes};
 use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
-use super::walk::read_fields;
+use super::walk::{read_fields, varint};
 
 /// The next field of the current record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,14 +106,12 @@ impl RecordStream {
             if self.is_complete() {
                 return Err(RecordError::TrailingBytes);
             }
-            let is_whole = self.field == RecordField::Length
-                && self.varint_bytes == 0
-                && self.read_whole(&mut piece)?;
-            if !is_whole && self.read_part(&mut piece)?.is_continue() {
-                continue;
-            }
+            let sizes = match self.read_whole(&mut piece)? {
+                Some(sizes) => sizes,
+                None if self.read_part(&mut piece)?.is_continue() => continue,
+                None => std::mem::replace(&mut self.current, EMPTY_RECORD),
+            };
             self.complete = self.complete.saturating_add(1);
-            let sizes = std::mem::replace(&mut self.current, EMPTY_RECORD);
             if visit(&sizes).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
@@ -142,24 +140,22 @@ impl RecordStream {
         }
     }
 
-    /// Reads a record that is entirely within `piece` (the fast path). Otherwise consumes nothing and returns false.
-    #[inline]
-    fn read_whole(&mut self, piece: &mut &[u8]) -> Result<bool, RecordError> {
+    /// Reads a record that is entirely within `piece` (the fast path). Otherwise consumes nothing and returns `None`.
+    #[inline(always)]
+    fn read_whole(&self, piece: &mut &[u8]) -> Result<Option<RecordSizes>, RecordError> {
         let mut rest = *piece;
-        let length_bytes = rest.iter().take(5).position(|byte| *byte < 0x80);
-        let Some(last) = length_bytes else {
-            // The length is overlong or truncated. The slow path determines which.
-            return Ok(false);
-        };
-        rest = rest.get(last.saturating_add(1)..).unwrap_or_default();
+        let is_at_start = self.field == RecordField::Length && self.varint_bytes == 0;
+        // The slow path determines whether a length is overlong or truncated.
+        if !is_at_start || varint(&mut rest).is_err() {
+            return Ok(None);
+        }
         match read_fields(&mut rest) {
-            Ok((sizes, _)) => {
-                self.current = sizes;
-                self.current.record_bytes = piece.len().saturating_sub(rest.len()) as u64;
+            Ok((mut sizes, _)) => {
+                sizes.record_bytes = piece.len().saturating_sub(rest.len()) as u64;
                 *piece = rest;
-                Ok(true)
+                Ok(Some(sizes))
             }
-            Err(RecordError::Truncated) => Ok(false),
+            Err(RecordError::Truncated) => Ok(None),
             Err(error) => Err(error),
         }
     }
