@@ -25,10 +25,11 @@ mod near;
 mod record_at;
 mod sizes;
 mod tally;
+mod whole;
 
 use std::ops::ControlFlow;
 
-use decode::CompressedBatch;
+use decode::{CompressedBatch, Source};
 pub use effort::InspectOptions;
 pub use key::key_of;
 use limits::ResolvedLimits;
@@ -39,6 +40,7 @@ pub use near::{NearGates, is_near};
 pub use record_at::RecordSummary;
 pub use sizes::{LargestParts, SizeBuckets, Sizes};
 use tally::Tally;
+pub use whole::CompressedRecords;
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, is_crc_valid, walk_records};
 use crate::codec::{DecodeError, DecodeSink, Decoders, Discard};
@@ -171,7 +173,7 @@ impl Inspection {
     }
 
     /// The result of an inspection that did not start a decode for lack of budget.
-    const DECLINED: Self = Self {
+    pub const DECLINED: Self = Self {
         is_cut: true,
         ..Self::new(InspectVerdict::Unfinished, Proof::Decode)
     };
@@ -252,7 +254,22 @@ pub fn inspect_with_observer(
     observer: &mut dyn DecodeSink,
 ) -> Inspection {
     scratch.overs.clear();
-    inspect_keeping_violations(header, batch, limits, effort, scratch, observer)
+    let source = Source::Payload(observer);
+    inspect_keeping_violations(header, batch, limits, effort, scratch, source)
+}
+
+/// Like [`inspect`], for a batch whose `records` came from [`CompressedRecords::decompress`]. Nothing is decoded, so the
+/// budget of `effort` does not apply.
+pub fn inspect_decompressed(
+    header: &BatchHeader,
+    (batch, records): (&[u8], &[u8]),
+    limits: &ContentLimits,
+    effort: InspectOptions,
+    scratch: &mut Scratch,
+) -> Inspection {
+    scratch.overs.clear();
+    let (effort, source) = (effort.decode_at_most(u64::MAX), Source::Records(records));
+    inspect_keeping_violations(header, batch, limits, effort, scratch, source)
 }
 
 /// Returns the result of [`inspect`] if the header alone proves that the batch is within all limits.
@@ -285,10 +302,10 @@ fn inspect_keeping_violations(
     limits: &ContentLimits,
     effort: InspectOptions,
     scratch: &mut Scratch,
-    observer: &mut dyn DecodeSink,
+    source: Source<'_>,
 ) -> Inspection {
     scratch.sizes.clear();
-    let inspection = inspect_batch(header, batch, limits, effort, scratch, observer);
+    let inspection = inspect_batch(header, batch, limits, effort, scratch, source);
     if inspection.records.is_none() {
         scratch.sizes.clear();
     }
@@ -310,7 +327,7 @@ fn inspect_batch(
     limits: &ContentLimits,
     effort: InspectOptions,
     scratch: &mut Scratch,
-    observer: &mut dyn DecodeSink,
+    source: Source<'_>,
 ) -> Inspection {
     let wire_bytes = header.wire_bytes();
     let is_unlimited = limits.is_none();
@@ -350,7 +367,7 @@ fn inspect_batch(
                 records_count: header.records_count,
                 resolved: &resolved,
             };
-            batch.inspect(effort, scratch, observer)
+            batch.inspect(effort, scratch, source)
         }
     }
 }

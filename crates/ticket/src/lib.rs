@@ -71,7 +71,7 @@ pub use plan::{
 };
 pub use retention::{RetentionCoverage, RetentionRequirement};
 pub use rewrite::{RewriteError, offload, redeem};
-pub use search::{MAX_SEARCHED_BYTES, SearchResult, Searcher, search};
+pub use search::{MAX_SEARCHED_BYTES, SearchResult, Searcher, has_header_name, search};
 pub use store_uri::{Scheme, StoreError, StoreUri};
 pub use ticket::{ContentType, Digest, ObjectForm, Ticket, TicketError};
 pub use verifier::{OriginTrust, Rejection, RejectionCause, VerifiedTicket, Verifier};

@@ -80,6 +80,28 @@ impl OpenBatch {
         max_records_bytes: u64,
         decoders: &mut Decoders,
     ) -> Result<Self, OpenBatchError> {
+        Self::validate(batch, |codec, payload, count| match codec {
+            Codec::None if payload.len() as u64 > max_records_bytes => {
+                Err(OpenBatchError::TooLarge)
+            }
+            Codec::None => Ok(payload.clone()),
+            _ => decode(codec, payload, count, max_records_bytes, decoders),
+        })
+    }
+
+    /// Opens a batch whose `records` came from [`CompressedRecords::decompress`](sizegate_protocol::inspect::CompressedRecords::decompress).
+    ///
+    /// # Errors
+    /// See [`OpenBatchError`].
+    pub fn from_decompressed(batch: &Bytes, records: Bytes) -> Result<Self, OpenBatchError> {
+        Self::validate(batch, |_, _, _| Ok(records))
+    }
+
+    /// Validates the header, and then the records that `records_of` returns for the codec, payload and record count.
+    fn validate(
+        batch: &Bytes,
+        records_of: impl FnOnce(Codec, &Bytes, u32) -> Result<Bytes, OpenBatchError>,
+    ) -> Result<Self, OpenBatchError> {
         let header = BatchHeader::read(batch).map_err(|_| OpenBatchError::NotOneBatch)?;
         if header.magic != 2 || header.wire_bytes() != batch.len() as u64 {
             return Err(OpenBatchError::NotOneBatch);
@@ -95,13 +117,7 @@ impl OpenBatch {
             return Err(OpenBatchError::BadCrc);
         }
         let payload = batch.slice(BATCH_HEADER_BYTES.min(batch.len())..);
-        let records = match codec {
-            Codec::None if payload.len() as u64 > max_records_bytes => {
-                return Err(OpenBatchError::TooLarge);
-            }
-            Codec::None => payload.clone(),
-            _ => decode(codec, &payload, count, max_records_bytes, decoders)?,
-        };
+        let records = records_of(codec, &payload, count)?;
         // Validate the records once, so that later passes cannot fail.
         for record in RecordCursor::new(&records, count) {
             record.map_err(OpenBatchError::Records)?;

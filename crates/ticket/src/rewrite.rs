@@ -110,7 +110,7 @@ fn rewrite(
     let payload = match batch.encoding() {
         Encoding::None => records,
         encoding => {
-            let mut encoder = Encoder::new(encoding)?;
+            let mut encoder = Encoder::sized(encoding, records.iter().map(Bytes::len).sum())?;
             for piece in &records {
                 encoder.write(piece)?;
             }

@@ -1,8 +1,9 @@
 //! Searches a batch for the name of the ticket header without keeping its decompressed records.
 
 use std::ops::ControlFlow;
+use std::sync::LazyLock;
 
-use memchr::memmem;
+use memchr::memmem::Finder;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders};
 use sizegate_protocol::vocabulary::Codec;
@@ -37,7 +38,7 @@ pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> 
         return SearchResult::Absent;
     };
     if codec == Codec::None {
-        return match has_name(payload) {
+        return match has_header_name(payload) {
             true => SearchResult::Found { decoded_bytes: 0 },
             false => SearchResult::Absent,
         };
@@ -57,8 +58,10 @@ pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> 
     }
 }
 
-fn has_name(bytes: &[u8]) -> bool {
-    memmem::find(bytes, TICKET_HEADER.as_bytes()).is_some()
+/// Returns whether the name of the ticket header occurs in uncompressed bytes.
+pub fn has_header_name(bytes: &[u8]) -> bool {
+    static NAME: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(TICKET_HEADER));
+    NAME.find(bytes).is_some()
 }
 
 /// A decoder sink that looks for the name of the ticket header.
@@ -83,7 +86,7 @@ impl DecodeSink for Searcher {
         if !self.is_found {
             let name_bytes = TICKET_HEADER.len();
             self.overlap.extend(bytes.iter().take(name_bytes));
-            self.is_found = has_name(&self.overlap) || has_name(bytes);
+            self.is_found = has_header_name(&self.overlap) || has_header_name(bytes);
             if let Some(end) = bytes.last_chunk::<{ TICKET_HEADER.len() }>() {
                 self.overlap.extend(end);
             }

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::addresses::{self, AddressMap};
-use super::produce::{FIRST_FLEXIBLE_VERSION, FIRST_TOPIC_ID_VERSION};
+use super::produce::{FIRST_FLEXIBLE_VERSION, FIRST_TOPIC_ID_VERSION, TopicKey, encoded_key};
 use super::{Malformed, Reader, Writer};
 
 /// The first version with `record_errors` and `error_message` (KIP-467).
@@ -88,6 +88,31 @@ pub struct ProduceResponse {
 /// Returns `throttle_time_ms` if the response has no errors and no addresses, and can therefore be forwarded unchanged.
 /// Returns `None` otherwise. This does not allocate.
 pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malformed> {
+    read_plain(frame, version, |_, _, _| {})
+}
+
+/// Passes the topic, partition and base offset of each result to `visit`, up to the first result with an error. This does
+/// not allocate.
+pub fn visit_base_offsets(
+    frame: &[u8],
+    version: i16,
+    mut visit: impl FnMut(TopicKey<'_>, i32, i64),
+) -> Result<(), Malformed> {
+    let visit_encoded = |key: &[u8], partition: i32, offsets: &[u8]| {
+        if let (Ok(key), Some(offset)) = (encoded_key(key, version), offsets.first_chunk()) {
+            visit(key, partition, i64::from_be_bytes(*offset));
+        }
+    };
+    read_plain(frame, version, visit_encoded).map(drop)
+}
+
+/// Implements [`plain_throttle_ms`]. `visit` receives each result's encoded topic, its partition and its encoded offsets.
+#[inline(always)]
+fn read_plain(
+    frame: &[u8],
+    version: i16,
+    mut visit: impl FnMut(&[u8], i32, &[u8]),
+) -> Result<Option<i32>, Malformed> {
     let flexible = version >= FIRST_FLEXIBLE_VERSION;
     let r = &mut Reader::new(frame);
     r.take(8, "response_header")?;
@@ -95,13 +120,15 @@ pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malf
         r.skip_tags("response_header_tags")?;
     }
     for _ in 0..r.count(flexible, "responses")?.unwrap_or(0) {
+        let key_at = r.position();
         skip_key(r, version)?;
+        let key = frame.get(key_at..r.position()).unwrap_or_default();
         for _ in 0..r.count(flexible, "partition_responses")?.unwrap_or(0) {
-            r.int32("index")?;
+            let partition = r.int32("index")?;
             if r.int16("error_code")? != 0 {
                 return Ok(None);
             }
-            r.take(offsets_bytes(version), "offsets")?;
+            visit(key, partition, r.take(offsets_bytes(version), "offsets")?);
             if version >= FIRST_MESSAGE_VERSION {
                 if r.count(flexible, "record_errors")?.unwrap_or(0) > 0 {
                     return Ok(None);

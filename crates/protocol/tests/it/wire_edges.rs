@@ -340,6 +340,48 @@ fn a_refusal_joins_a_produce_response_without_offsets_and_its_new_leader_is_the_
 }
 
 #[test]
+fn base_offsets_are_visited_with_their_topics_up_to_the_first_error() {
+    use m::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+    let result = |index: i32, offset: i64| {
+        PartitionProduceResponse::default()
+            .with_index(index)
+            .with_base_offset(offset)
+    };
+    let topic = |name: &str, id: u8, results| {
+        TopicProduceResponse::default()
+            .with_name(text(name).into())
+            .with_topic_id(uuid::Uuid::from_bytes([id; 16]))
+            .with_partition_responses(results)
+    };
+    let written = m::ProduceResponse::default().with_responses(vec![
+        topic("a", 1, vec![result(3, 30), result(1, 1 << 40)]),
+        topic(
+            "b",
+            2,
+            vec![result(3, 7), result(4, 8).with_error_code(10), result(5, 9)],
+        ),
+    ]);
+    for version in 3..=13 {
+        let mut visited = Vec::new();
+        let frame = response(&written, version);
+        produce_response::visit_base_offsets(&frame, version, |topic, partition, offset| {
+            let topic = match topic {
+                produce::TopicKey::Name(name) => name[0],
+                produce::TopicKey::Id(id) => id[0],
+            };
+            visited.push((topic, partition, offset));
+        })
+        .unwrap();
+        let (a, b) = if version < 13 { (b'a', b'b') } else { (1, 2) };
+        assert_eq!(
+            visited,
+            [(a, 3, 30), (a, 1, 1 << 40), (b, 3, 7)],
+            "{version}"
+        );
+    }
+}
+
+#[test]
 fn a_produce_response_is_plain_without_errors_and_tags_and_tells_its_throttle() {
     use m::produce_response::{PartitionProduceResponse, TopicProduceResponse};
     for version in 3..=13 {
