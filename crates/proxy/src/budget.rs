@@ -35,6 +35,9 @@ const SMALL_FRAME_DIVISOR: usize = 64;
 /// The share of the budget that unread responses may take: a half.
 const RESPONSE_DIVISOR: usize = 2;
 
+/// Optional allocations are made only while less than this share of the budget is used: a quarter.
+const SPARE_DIVISOR: usize = 4;
+
 /// The process-wide memory budget.
 #[derive(Debug)]
 pub struct Budget {
@@ -84,7 +87,7 @@ struct Waiter {
 /// The purpose of a lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Purpose {
-    /// Bytes that are already in memory.
+    /// Bytes that did not wait for admission.
     #[default]
     Backlog,
     /// Bytes of a response that the client has not read.
@@ -141,6 +144,18 @@ impl Budget {
     /// Charges bytes that are already in memory, even if that exceeds the budget.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Lease {
         self.charge_for(bytes, Purpose::Backlog)
+    }
+
+    /// Reserves memory for an allocation that only saves work, if the budget stays mostly unused. This never waits.
+    pub(crate) fn try_reserve_spare(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
+        let mut state = self.lock();
+        let used = state.used.checked_add(bytes)?;
+        if used > self.limit / SPARE_DIVISOR {
+            return None;
+        }
+        state.used = used;
+        self.publish(&state);
+        Some(Lease::new(self, bytes, Purpose::Backlog))
     }
 
     /// Charges the bytes of a response that the client has not read.

@@ -17,6 +17,7 @@ use std::time::Instant;
 
 use sizegate_cluster::Cluster;
 use sizegate_config::ClaimCheck;
+use sizegate_protocol::codec::Decoders;
 use sizegate_store::{Store, StoreHandle, StoreService, Stores, TicketTopics};
 use sizegate_telemetry::Metrics;
 use sizegate_telemetry::log::RedeemLog;
@@ -27,9 +28,10 @@ pub(crate) use self::compaction::Compaction;
 use self::compaction::CompactionCache;
 pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
 pub(crate) use self::status::TicketStatus;
-pub(crate) use self::ticket_free::{BatchId, TicketFreeBatches};
+pub(crate) use self::ticket_free::{BatchId, StoredBatch, TicketFreeBatches};
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
+use crate::cores;
 
 /// The offload pool is `memory.budget` divided by this.
 const OFFLOAD_BUDGET_DIVISOR: usize = 2;
@@ -51,6 +53,9 @@ pub struct Claims {
     fallbacks: Arc<FallbackWriter>,
     /// Limits concurrent decodes for consumers. Producers have their own limit, so they cannot delay consumers.
     decoding: Arc<Semaphore>,
+    /// The decoders that no such decode is using. Creating them for each response would cost more than a small decode.
+    idle_decoders: Mutex<Vec<Decoders>>,
+    max_idle_decoders: usize,
     ticket_free: TicketFreeBatches,
     compaction: Arc<CompactionCache>,
 }
@@ -98,8 +103,7 @@ impl Claims {
             .unwrap_or(u32::MAX / 8);
         let offload_units = offload_units.clamp(1, u32::MAX / 8);
         let fallbacks = FallbackWriter::new(service.handle(), cluster, Arc::clone(log));
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let decoders = cores.div_ceil(2).max(2);
+        let decoders = cores().div_ceil(2).max(2);
         Ok(Self {
             handle: service.handle(),
             service: Mutex::new(Some(service)),
@@ -109,6 +113,8 @@ impl Claims {
             offload_units,
             fallbacks: Arc::new(fallbacks),
             decoding: Arc::new(Semaphore::new(decoders)),
+            idle_decoders: Mutex::default(),
+            max_idle_decoders: decoders,
             ticket_free: TicketFreeBatches::default(),
             compaction: Arc::default(),
         })
@@ -212,6 +218,18 @@ impl Claims {
             running.await.ok()
         };
         tokio::time::timeout_at(deadline, decoding).await.ok()?
+    }
+
+    /// Runs `work` with decoders that are reused for other consumers.
+    pub(crate) fn with_decoders<T>(&self, work: impl FnOnce(&mut Decoders) -> T) -> T {
+        let lock = || (self.idle_decoders.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut decoders = lock().pop().unwrap_or_default();
+        let result = work(&mut decoders);
+        let mut idle = lock();
+        if idle.len() < self.max_idle_decoders {
+            idle.push(decoders);
+        }
+        result
     }
 
     /// Returns the size of the offload pool.

@@ -37,6 +37,7 @@ mod connection;
 mod family_lock;
 mod fetch;
 mod handshake;
+mod large_buffers;
 mod pipeline;
 mod produce;
 mod refusal_topic;
@@ -59,3 +60,8 @@ pub use server::{
     Server, StartError, StartOptions, build, instance_name, track_cluster,
 };
 pub use shared::Shared;
+
+/// Returns the number of cores that this process may use.
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}

@@ -15,6 +15,7 @@
 
 mod commit;
 mod decode_pool;
+mod decompressed;
 mod dry_run;
 mod evaluate;
 mod evaluator;

@@ -100,9 +100,7 @@ impl Server {
     /// Fails if the configuration refers to something unusable, an address cannot be bound or a thread cannot be started.
     pub async fn bind(config: &Config, workers: Option<usize>) -> Result<Self, StartError> {
         let threads = Threads::default();
-        let worker_count = workers
-            .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
-            .max(1);
+        let worker_count = workers.unwrap_or_else(crate::cores).max(1);
         let workers = (0..worker_count)
             .map(|n| threads.spawn(format!("worker-{n}"), std::future::pending()))
             .collect::<io::Result<_>>()?;

@@ -17,6 +17,19 @@ fn poll(admission: &mut Admission) -> Poll<Lease> {
 }
 
 #[test]
+fn spare_memory_ends_at_a_quarter_of_the_budget() {
+    let budget = budget();
+    let frame = budget.try_admit(1_000).unwrap();
+    assert!(budget.try_reserve_spare(LIMIT / 4 - 999).is_none());
+    assert!(budget.try_reserve_spare(usize::MAX).is_none());
+    let spare = budget.try_reserve_spare(LIMIT / 4 - 1_000).unwrap();
+    assert_eq!(budget.held_bytes(), LIMIT / 4);
+    assert!(budget.try_reserve_spare(1).is_none());
+    drop((frame, spare));
+    assert_eq!(budget.held_bytes(), 0);
+}
+
+#[test]
 fn a_large_frame_waits_for_another_and_a_small_one_passes_both() {
     let budget = budget();
     let first = budget.try_admit(LIMIT * 3 / 4).unwrap();

@@ -1,6 +1,7 @@
-//! Remembers compressed batches that contain no ticket, so that they are decoded once rather than once per consumer.
+//! Remembers compressed batches that contain no ticket, so that a replica decodes them once: for their producer, or else
+//! for their first consumer.
 
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,6 +12,17 @@ const SLOTS: usize = 65_536;
 pub(crate) struct TicketFreeBatches {
     hasher: RandomState,
     slots: Box<[AtomicU64]>,
+}
+
+/// The identity of a stored batch. It includes the batch's position, because a producer can choose the CRC.
+#[derive(Debug, Clone, Copy, Hash)]
+pub(crate) struct StoredBatch<'a> {
+    /// The topic's name, or its id if the name is unknown.
+    pub topic: &'a [u8],
+    pub partition: i32,
+    pub base_offset: i64,
+    pub crc: u32,
+    pub wire_bytes: u64,
 }
 
 /// The hash of a stored batch's identity. It is never 0, the value of an empty slot.
@@ -27,10 +39,8 @@ impl Default for TicketFreeBatches {
 }
 
 impl TicketFreeBatches {
-    /// Hashes a batch's `identity`, which must include its topic, partition and offset, because a producer can choose
-    /// the CRC.
-    pub(crate) fn id(&self, identity: impl Hash) -> BatchId {
-        BatchId(self.hasher.hash_one(identity).max(1))
+    pub(crate) fn id(&self, batch: StoredBatch<'_>) -> BatchId {
+        BatchId(self.hasher.hash_one(batch).max(1))
     }
 
     pub(crate) fn contains(&self, id: BatchId) -> bool {

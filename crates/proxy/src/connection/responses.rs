@@ -15,7 +15,7 @@ use sizegate_protocol::wire::{Malformed, MalformedReason, Reader, produce_respon
 
 use self::state::{PartialResponse, State};
 use super::dispatch::{self, Handler, Processed, ResponsePlan};
-use super::in_flight::{Expected, InFlight};
+use super::in_flight::{Awaited, Expected, InFlight};
 use super::link::Link;
 use super::splice::PEEK_BYTES;
 use super::{buffers, splice};
@@ -26,9 +26,6 @@ use crate::produce::StoredTally;
 
 /// The largest response that is buffered. A Produce response for 100,000 partitions has 4 MB.
 const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
-
-/// The maximum that is allocated for a buffered Fetch response before its bytes arrive.
-const MAX_PREALLOCATED_BYTES: usize = 9 * 1024 * 1024;
 
 /// The response side of a session.
 #[derive(Default)]
@@ -119,13 +116,7 @@ impl Responses {
     ) -> Poll<io::Result<usize>> {
         let read =
             if let State::Buffering(partial) | State::BufferingBrokers(partial) = &mut self.state {
-                let missing_bytes = partial.missing_bytes();
-                ready!(buffers::poll_read(
-                    upstream,
-                    cx,
-                    &mut partial.frame,
-                    missing_bytes
-                ))?
+                ready!(partial.poll_read(upstream, cx))?
             } else {
                 let max_bytes = match self.should_peek {
                     true => PEEK_BYTES,
@@ -308,6 +299,11 @@ impl Responses {
         {
             count.increment();
             bytes.increase_by(frame.len());
+            if let (Some(claims), Awaited::Produce(forwarded)) =
+                (&link.ctx.shared.claims, &next.awaited)
+            {
+                forwarded.remember_ticket_free(frame, next.api_version, claims.ticket_free());
+            }
             in_flight.pop_stored(&mut stored);
             (link.handlers.produce).on_acknowledged(since, throttle_ms, &link.ctx);
         }
@@ -408,11 +404,8 @@ impl Responses {
                     return Err(Malformed::new("response_length", MalformedReason::TooLong));
                 }
                 let mut partial = PartialResponse::new(expected, frame_bytes);
-                // Growing the buffer would copy the records a second time.
                 if is_fetch && !link.ctx.shared.budget.is_short_for_responses() {
-                    partial
-                        .frame
-                        .reserve(frame_bytes.min(MAX_PREALLOCATED_BYTES));
+                    partial.preallocate();
                 }
                 State::Buffering(partial)
             }

@@ -4,16 +4,14 @@
 //! take jobs in arrival order, keep their decoders between jobs, and end after ten idle seconds.
 
 use std::io;
-use std::num::NonZero;
 use std::sync::LazyLock;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
 static POOL: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     Builder::new_current_thread()
-        .max_blocking_threads(cores)
+        .max_blocking_threads(crate::cores())
         .thread_name("decode")
         .on_thread_start(lower_priority)
         .build()

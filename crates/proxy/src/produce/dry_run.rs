@@ -153,9 +153,11 @@ impl DryRun {
                 &mut self.ctx,
             );
             match evaluated {
-                Ok(Step::Run(Work::Decode(deferred))) => {
-                    inputs.add_inspected(inspect_deferred(&frame, &deferred))
-                }
+                Ok(Step::Run(Work::Decode(deferred))) => inputs.add_inspected(inspect_deferred(
+                    &frame,
+                    &deferred,
+                    &self.ctx.shared.budget,
+                )),
                 Ok(Step::Query(ClusterQuery::Topics(to_confirm))) => {
                     for wanted in to_confirm {
                         let confirmed = match self.confirmed.get(&wanted.topic) {

@@ -2,15 +2,20 @@
 
 use std::cell::RefCell;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
-    ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch, SizeViolation,
-    Sizes, inspect, inspect_message_set, inspect_with_observer,
+    CompressedRecords, ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch,
+    SizeViolation, Sizes, inspect, inspect_decompressed, inspect_message_set,
+    inspect_with_observer,
 };
 use sizegate_protocol::vocabulary::{Codec, Gate};
-use sizegate_ticket::Searcher;
+use sizegate_ticket::{Searcher, has_header_name};
+
+use super::decompressed::Decompressed;
+use crate::budget::Budget;
 
 /// The bytes of one request that may be decompressed on the connection's thread: about half a millisecond of work. The
 /// last lz4 block may exceed this by up to 4 MiB.
@@ -56,6 +61,8 @@ pub(super) struct InspectScope {
     pub(super) samples: bool,
     /// If the batch is decoded, also search it for the ticket header.
     pub(super) searches: bool,
+    /// The batch may be offloaded, so keep its decompressed records if a later step needs them.
+    pub(super) keeps: bool,
     /// Do not start a decode that is expected to exceed the budget, because the caller can defer it.
     pub(super) can_defer: bool,
 }
@@ -68,6 +75,7 @@ impl InspectScope {
         is_over: false,
         samples: false,
         searches: false,
+        keeps: false,
         can_defer: false,
     };
 
@@ -75,6 +83,14 @@ impl InspectScope {
         self.near_share.map_or(InspectOptions::VERDICT, |share| {
             InspectOptions::VERDICT.with_near_share(share)
         })
+    }
+
+    fn effort_within(self, budget_bytes: u64) -> InspectOptions {
+        let effort = self.effort().decode_at_most(budget_bytes);
+        match self.can_defer {
+            true => effort.all_or_nothing(),
+            false => effort,
+        }
     }
 }
 
@@ -88,6 +104,8 @@ pub(crate) struct Contents {
     pub(super) sample: Option<Box<Sample>>,
     /// All records were decoded and searched, and the name of the ticket header does not occur.
     pub(super) is_ticket_free: bool,
+    /// The records, if they were kept because the batch exceeds a limit or may contain tickets.
+    pub(super) decompressed: Option<Decompressed>,
 }
 
 impl Contents {
@@ -97,6 +115,7 @@ impl Contents {
             overs: Vec::new(),
             sample: None,
             is_ticket_free: false,
+            decompressed: None,
         }
     }
 
@@ -135,7 +154,11 @@ pub(crate) struct Decoded {
 }
 
 /// Inspects the batches that take too long for the connection's thread. Call it from a blocking thread.
-pub(crate) fn inspect_deferred(frame: &[u8], decodes: &[DeferredDecode]) -> Vec<Decoded> {
+pub(crate) fn inspect_deferred(
+    frame: &[u8],
+    decodes: &[DeferredDecode],
+    memory: &Arc<Budget>,
+) -> Vec<Decoded> {
     let mut budget_bytes = MAX_DEFERRED_DECODE_BYTES;
     let inspect_one = |decode: &DeferredDecode| {
         let records = frame.get(decode.records.clone())?;
@@ -144,7 +167,7 @@ pub(crate) fn inspect_deferred(frame: &[u8], decodes: &[DeferredDecode]) -> Vec<
             records,
             &decode.limits,
             decode.scope,
-            &mut budget_bytes,
+            (&mut budget_bytes, memory),
         );
         Some(Decoded {
             key: decode.key,
@@ -162,17 +185,15 @@ pub(super) fn inspect_batch(
     records: &[u8],
     limits: &ContentLimits,
     scope: InspectScope,
-    budget_bytes: &mut u64,
+    (budget_bytes, memory): (&mut u64, &Arc<Budget>),
 ) -> Contents {
-    let mut effort = scope.effort().decode_at_most(*budget_bytes);
-    if scope.can_defer {
-        effort = effort.all_or_nothing();
-    }
     with_scratch(|scratch| {
         let before = scratch.decoders().produced_bytes();
+        let spendable = (*budget_bytes, memory);
         let contents = if header.magic == 2 && header.codec() != Some(Codec::None) {
-            inspect_compressed(header, records, limits, (scope, effort), scratch)
+            inspect_compressed(header, records, limits, (scope, spendable), scratch)
         } else {
+            let effort = scope.effort_within(*budget_bytes);
             inspect_in_two_passes(header, records, limits, (scope, effort), scratch)
         };
         let mut decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
@@ -193,20 +214,37 @@ fn inspect_compressed(
     header: &BatchHeader,
     records: &[u8],
     limits: &ContentLimits,
-    (scope, mut effort): (InspectScope, InspectOptions),
+    (scope, (budget_bytes, memory)): (InspectScope, (u64, &Arc<Budget>)),
     scratch: &mut Scratch,
 ) -> Contents {
+    let started = scope.samples.then(Instant::now);
+    let before = scratch.decoders().produced_bytes();
+    let decompressed = match to_keep(header, records, limits, scope, scratch) {
+        Some(compressed) if compressed.expected_bytes() <= budget_bytes => {
+            Decompressed::new(&compressed, memory, scratch.decoders())
+        }
+        Some(_) if scope.can_defer => return Contents::of(Inspection::DECLINED),
+        Some(_) | None => None,
+    };
+    let spent_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
+    let mut effort = scope.effort_within(budget_bytes.saturating_sub(spent_bytes));
     if scope.all_gates {
         effort = effort.with_all_gates();
     }
     if scope.samples {
         effort = effort.with_sizes_if_decoded();
     }
-    let started = scope.samples.then(Instant::now);
-    let mut searcher = scope.searches.then(Searcher::default);
-    let mut inspection = match &mut searcher {
-        Some(searcher) => inspect_with_observer(header, records, limits, effort, scratch, searcher),
-        None => inspect(header, records, limits, effort, scratch),
+    let (mut inspection, is_ticket_free) = match &decompressed {
+        Some(kept) => (
+            inspect_decompressed(header, (records, &kept.records), limits, effort, scratch),
+            scope.searches && !has_header_name(&kept.records),
+        ),
+        None if scope.searches => {
+            let searcher = &mut Searcher::default();
+            let found = inspect_with_observer(header, records, limits, effort, scratch, searcher);
+            (found, found.records.is_some() && !searcher.is_found())
+        }
+        None => (inspect(header, records, limits, effort, scratch), false),
     };
     // An observed violation is reported as its refusal would be, although the check of all gates reads further.
     if let InspectVerdict::Over(over) = inspection.finding
@@ -215,15 +253,32 @@ fn inspect_compressed(
     {
         inspection.uncompressed = Some(over.size);
     }
-    let is_whole = inspection.records.is_some();
+    let is_over = scope.is_over || matches!(inspection.finding, InspectVerdict::Over(_));
     Contents {
         inspection,
         overs: scratch.violations().to_vec(),
         sample: started
-            .filter(|_| is_whole)
+            .filter(|_| inspection.records.is_some())
             .map(|started| Sample::new(scratch, started)),
-        is_ticket_free: is_whole && searcher.is_some_and(|searcher| !searcher.is_found()),
+        is_ticket_free,
+        decompressed: decompressed.filter(|_| is_over || (scope.searches && !is_ticket_free)),
     }
+}
+
+/// Returns the records of a batch that may be offloaded, if any step has to decode them.
+fn to_keep<'a>(
+    header: &BatchHeader,
+    records: &'a [u8],
+    limits: &ContentLimits,
+    scope: InspectScope,
+    scratch: &mut Scratch,
+) -> Option<CompressedRecords<'a>> {
+    let mut verdict_needs_decode = || {
+        let effort = scope.effort().decode_at_most(0).all_or_nothing();
+        inspect(header, records, limits, effort, scratch).is_cut
+    };
+    let is_decoded = scope.keeps && (scope.searches || scope.is_over || verdict_needs_decode());
+    is_decoded.then(|| CompressedRecords::of(header, records))?
 }
 
 /// Inspects an uncompressed batch or a legacy message set, and checks all gates only if it exceeds a limit.

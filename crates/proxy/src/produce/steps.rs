@@ -107,8 +107,9 @@ async fn decode(
     lease: Lease,
 ) -> (Vec<Decoded>, Lease) {
     let permit = Arc::clone(&shared.decoding).acquire_owned().await;
+    let memory = Arc::clone(&shared.budget);
     let decoding = decode_pool::run(move || {
-        let inspected = inspect_deferred(&frame, &decodes);
+        let inspected = inspect_deferred(&frame, &decodes, &memory);
         drop(permit);
         (inspected, lease)
     });

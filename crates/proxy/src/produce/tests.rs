@@ -5,7 +5,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::{ProduceResponse, TopicName};
+use kafka_protocol::protocol::Encodable as _;
 use sizegate_policy::RequestArrival;
+use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::ContentLimits;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
@@ -14,14 +19,19 @@ use sizegate_test_support::inspect::make::{
     COMPRESSED, Record, batch, judge, records, text, value,
 };
 use sizegate_test_support::{Part, Topic};
+use sizegate_ticket::Namespace;
 
 use super::evaluator::Evaluator;
 use super::inspect::{Contents, Decoded, inspect_deferred, with_scratch};
+use super::offload::plan_batch;
+use super::response::ForwardedProduce;
 use super::state::{
     ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step, Work,
 };
+use crate::claims::StoredBatch;
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
+use crate::shared::Shared;
 use crate::testing::shared;
 
 const VERSION: i16 = 9;
@@ -38,6 +48,12 @@ struct Cost {
     deferred_bytes: u64,
     /// The partitions that were sent for a background search for tickets.
     verified: usize,
+    /// The bytes decompressed to plan an offload.
+    planning_bytes: u64,
+    /// The values that the plan offloads.
+    offloaded: usize,
+    /// The partitions whose verification needs no decode.
+    verified_without_decode: usize,
     /// The batches that exceed a limit.
     over: usize,
     /// The records in the size histogram after the commit.
@@ -48,17 +64,21 @@ fn decoded_bytes() -> u64 {
     with_scratch(|scratch| scratch.decoders().produced_bytes())
 }
 
-/// Takes a request with one partition per batch through its steps and commits it. The final evaluation is repeated, as
-/// it is for a request that waits behind another.
 fn produce(yaml: &str, batches: &[Vec<u8>]) -> Cost {
+    produce_through(&shared(yaml), batches)
+}
+
+/// Takes a request with one partition per batch through its steps and commits it, or stops once its offload is planned.
+/// The final evaluation is repeated, as it is for a request that waits behind another.
+fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
     let topic = Topic {
         name: "orders".to_owned(),
         id: uuid::Uuid::nil(),
     };
     let part = |(index, batch): (i32, &Vec<u8>)| Part::at(&topic, index, batch.clone().into());
     let parts: Vec<Part> = (0..).zip(batches).map(part).collect();
-    let frame = frame(&produce_request(None, -1, &parts), VERSION, 1, None);
-    let shared = shared(yaml);
+    let frame =
+        Bytes::copy_from_slice(&frame(&produce_request(None, -1, &parts), VERSION, 1, None));
     let client = ClientInfo {
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
         client_id: None,
@@ -66,8 +86,8 @@ fn produce(yaml: &str, batches: &[Vec<u8>]) -> Cost {
         principal: None,
         revision: 0,
     };
-    let mut ctx = Context::new(Arc::clone(&shared), client, None);
-    let mut evaluator = Evaluator::new(Arc::clone(&shared), None);
+    let mut ctx = Context::new(Arc::clone(shared), client, None);
+    let mut evaluator = Evaluator::new(Arc::clone(shared), None);
     let (policy, mut inputs) = (shared.policy.load_full(), EvaluationInputs::default());
     let (before, mut cost, mut done) = (decoded_bytes(), Cost::default(), 0);
     while done < 2 {
@@ -76,12 +96,27 @@ fn produce(yaml: &str, batches: &[Vec<u8>]) -> Cost {
             Step::Done => done += 1,
             Step::Run(Work::Decode(decodes)) => {
                 let before = decoded_bytes();
-                inputs.add_inspected(inspect_deferred(&frame, &decodes));
+                inputs.add_inspected(inspect_deferred(&frame, &decodes, &shared.budget));
                 cost.deferred_bytes += decoded_bytes() - before;
             }
             Step::Run(Work::Verify(batches)) => {
                 cost.verified += batches.len();
+                let kept = batches.iter().filter(|batch| batch.decompressed.is_some());
+                cost.verified_without_decode += kept.count();
                 inputs.verified = Some(Box::default());
+            }
+            Step::Run(Work::Plan(batches)) => {
+                let (mut decoders, namespace) =
+                    (Decoders::new(), Arc::new(Namespace::new("", "c")));
+                for batch in batches {
+                    let state = plan_batch(&frame, batch, &namespace, u64::MAX, &mut decoders);
+                    if let OffloadState::Planned(planned) = state {
+                        cost.offloaded += planned.plan.claims.len();
+                    }
+                }
+                cost.planning_bytes = decoders.produced_bytes();
+                cost.inline_bytes = decoded_bytes() - before - cost.deferred_bytes;
+                return cost;
             }
             Step::Query(ClusterQuery::Topics(_)) => {
                 inputs.confirm("orders".into(), Confirmation::Unavailable);
@@ -100,12 +135,47 @@ fn produce(yaml: &str, batches: &[Vec<u8>]) -> Cost {
         ended: ctx.now,
         in_flight: 0,
     };
-    drop(evaluator.commit(&frame, &inputs, &mut ctx, &arrival));
+    let verdict = evaluator.commit(&frame, &inputs, &mut ctx, &arrival);
+    let forwarded = ForwardedProduce::whole(verdict.sent);
+    if let Some(claims) = &shared.claims {
+        forwarded.remember_ticket_free(
+            &acknowledgement(batches.len()),
+            VERSION,
+            claims.ticket_free(),
+        );
+    }
+    drop(forwarded);
     cost.inline_bytes = decoded_bytes() - before - cost.deferred_bytes;
     let metrics = shared.metrics.render().unwrap();
     let metrics = sizegate_test_support::sizegate::Metrics::parse(&metrics);
     cost.sampled_records = metrics.sum("record_bytes_count", &[]);
     cost
+}
+
+/// Returns a response that lists the partitions in descending order, each with the base offset 100 + its index.
+fn acknowledgement(partitions: usize) -> Vec<u8> {
+    let results = (0..partitions as i32).rev().map(|index| {
+        PartitionProduceResponse::default()
+            .with_index(index)
+            .with_base_offset(100 + i64::from(index))
+    });
+    let topic = TopicProduceResponse::default()
+        .with_name(TopicName("orders".into()))
+        .with_partition_responses(results.collect());
+    // The length, the correlation id and the header's tags.
+    let mut frame = vec![0; 9];
+    let response = ProduceResponse::default().with_responses(vec![topic]);
+    response.encode(&mut frame, VERSION).unwrap();
+    frame
+}
+
+/// Returns a configuration in which `orders` is offloaded to `store`.
+fn offloading(store: &tempfile::TempDir, settings: &str) -> String {
+    format!(
+        "{}claim_check: {{store: 'file://{}', keys: [{{id: k1, secret: '{SECRET}'}}]}}\ninspection: {{decode: when_needed}}",
+        rule(&format!("{settings}, action: offload")),
+        store.path().display()
+    )
 }
 
 fn rule(settings: &str) -> String {
@@ -214,19 +284,89 @@ fn an_offload_keeps_only_the_decodes_of_unchanged_batches_that_passed() {
 #[test]
 fn the_search_for_tickets_shares_the_decode() {
     let store = tempfile::tempdir().unwrap();
-    let yaml = format!(
-        "{}claim_check: {{store: 'file://{}', keys: [{{id: k1, secret: '{SECRET}'}}]}}\ninspection: {{decode: when_needed}}",
-        rule(&format!("{LIMITS}, action: offload")),
-        store.path().display()
-    );
-    for count in [100, 900] {
+    let yaml = offloading(&store, LIMITS);
+    for count in [10, 100, 900] {
         let mut content = content(count);
         for codec in COMPRESSED {
             let cost = produce(&yaml, &[batch(codec, &content)]);
             let found = (cost.verified, cost.inline_bytes + cost.deferred_bytes);
             assert_eq!(found, (0, bytes_of(&content)), "{codec} {count}");
         }
-        content[50].headers = vec![(b"x-claim-check".to_vec(), Some(b"forged".to_vec()))];
-        assert_eq!(produce(&yaml, &[batch(Codec::Lz4, &content)]).verified, 1);
+        content[5].headers = vec![(b"x-claim-check".to_vec(), Some(b"forged".to_vec()))];
+        let cost = produce(&yaml, &[batch(Codec::Lz4, &content)]);
+        let found = (
+            cost.verified_without_decode,
+            cost.inline_bytes + cost.deferred_bytes,
+        );
+        assert_eq!(found, (1, bytes_of(&content)), "{count}");
     }
+}
+
+#[test]
+fn an_offloaded_batch_is_decoded_once_whichever_limit_it_exceeds() {
+    let store = tempfile::tempdir().unwrap();
+    for settings in [LIMITS, "limits: {batch_bytes: 8KiB}"] {
+        let yaml = offloading(&store, settings);
+        for value_bytes in [200_000, 5_000_000] {
+            let content = [
+                value(text(1, 100)),
+                value(text(2, value_bytes)),
+                value(text(3, 100)),
+            ];
+            for codec in COMPRESSED {
+                let cost = produce(&yaml, &[batch(codec, &content)]);
+                let case = format!("{settings} {codec} {value_bytes}: {cost:?}");
+                assert_eq!((cost.offloaded, cost.verified), (1, 0), "{case}");
+                let decoded_bytes = cost.inline_bytes + cost.deferred_bytes + cost.planning_bytes;
+                assert_eq!(decoded_bytes, bytes_of(&content), "{case}");
+                assert!(cost.inline_bytes <= 400 << 10, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn without_spare_memory_an_offload_decodes_its_batch_again() {
+    let store = tempfile::tempdir().unwrap();
+    let shared = shared(&offloading(&store, LIMITS));
+    let held = shared.budget.charge(128 << 20);
+    let content = [value(text(1, 200_000))];
+    for codec in COMPRESSED {
+        let cost = produce_through(&shared, &[batch(codec, &content)]);
+        assert_eq!(
+            (cost.offloaded, cost.planning_bytes),
+            (1, bytes_of(&content)),
+            "{codec}"
+        );
+    }
+    drop(held);
+    produce_through(&shared, &[batch(Codec::Zstd, &content)]);
+    assert_eq!(shared.budget.held_bytes(), 0);
+}
+
+#[test]
+fn produced_batches_without_the_ticket_header_are_remembered_at_their_offsets() {
+    let store = tempfile::tempdir().unwrap();
+    let shared = shared(&offloading(&store, LIMITS));
+    let mut marked = content(3);
+    marked[1].headers = vec![(b"x-claim-check".to_vec(), None)];
+    let batches = [
+        batch(Codec::Zstd, &content(3)),
+        batch(Codec::Zstd, &marked),
+        batch(Codec::Gzip, &content(900)),
+    ];
+    produce_through(&shared, &batches);
+    let known = shared.claims.as_ref().unwrap().ticket_free();
+    let is_known = |index: usize, topic: &str, base_offset: i64| {
+        known.contains(known.id(StoredBatch {
+            topic: topic.as_bytes(),
+            partition: index as i32,
+            base_offset,
+            crc: u32::from_be_bytes(batches[index][17..21].try_into().unwrap()),
+            wire_bytes: batches[index].len() as u64,
+        }))
+    };
+    assert!(!is_known(1, "orders", 101));
+    assert!(!is_known(0, "orders", 102) && !is_known(0, "other", 100));
+    assert!(is_known(0, "orders", 100) && is_known(2, "orders", 102));
 }

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
+use crate::cores;
 use crate::family_lock::FamilyLock;
 use crate::refusal_topic::RefusalTopic;
 use crate::shared::{SharePauses, Shared};
@@ -102,6 +103,8 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         is_grouped: AtomicBool::new(false),
         commands: Commands::new(config),
         is_control_plane_lost: AtomicBool::new(false),
+        // With one permit per thread, a decode thread sleeps between jobs. A queue would save a few percent of CPU, but
+        // triples the p99 latency of small requests.
         decoding: Arc::new(Semaphore::new(cores())),
         // The other half of the cores serves clients.
         offloading: Arc::new(Semaphore::new(cores().div_ceil(2))),
@@ -112,10 +115,6 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let live_state: Arc<dyn LiveState> = shared.clone();
     shared.metrics.set_live_state(Arc::downgrade(&live_state));
     Ok(shared)
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Returns the name that tells this replica from others: the host name (in Kubernetes, the pod name) and the admin port.

@@ -1,5 +1,5 @@
 //! Runs the claim check's background tasks: listing the topics that hold tickets, renewing their markers, evicting
-//! expired values, and warning about missing keys and fallback topics.
+//! expired values and buffers, and warning about missing keys and fallback topics.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,6 +12,7 @@ use sizegate_protocol::text::rfc3339;
 use sizegate_store::{TicketTopics, TopicListing};
 use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
+use crate::large_buffers::LARGE_BUFFERS;
 use crate::shared::Shared;
 
 /// The interval of the tasks that are not urgent.
@@ -51,6 +52,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
             tokio::time::sleep(INTERVAL).await;
             values.evict_expired();
             values.revalidate_pinned();
+            LARGE_BUFFERS.evict_expired(Instant::now());
         }
     });
 }

@@ -9,7 +9,7 @@ use sizegate_store::TicketTopics;
 use sizegate_ticket::{OpenBatch, Verifier};
 
 use super::Shared;
-use crate::claims::{Verified, VerifyError, marked_batches};
+use crate::claims::{Verified, VerifyError, marked_batches, whole_batches};
 
 impl Shared {
     /// Returns whether a store shows, or has shown, that a topic holds tickets.
@@ -52,21 +52,29 @@ impl Shared {
     }
 
     /// Verifies the records with the ticket header in one partition's batches, on a blocking thread. Subtracts the bytes
-    /// that it searches from `budget_bytes`.
+    /// that it searches from `budget_bytes`. `decompressed` has the records of a single batch in which the header's name
+    /// occurs, if the caller has decoded it.
     pub(crate) async fn verify_tickets(
         &self,
-        records: Bytes,
+        (records, mut decompressed): (Bytes, Option<Bytes>),
         (topic, verifier): (&Arc<str>, &Arc<Verifier>),
         budget_bytes: &mut u64,
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {
         let claims = self.claims.as_ref().ok_or(VerifyError::Unavailable)?;
-        let mut budget = *budget_bytes;
-        let searching = self.run_blocking(move || (marked_batches(&records, &mut budget), budget));
-        let (marked_batches, budget) = searching.await.ok_or(VerifyError::Unavailable)?;
-        *budget_bytes = budget;
+        let marked_batches = match decompressed.as_ref().zip(whole_batches(&records).next()) {
+            Some((kept, batch)) => vec![(records.slice_ref(batch), kept.len() as u64)],
+            None => {
+                let (records, mut budget) = (records.clone(), *budget_bytes);
+                let search = move || (marked_batches(&records, &mut budget), budget);
+                let searched = self.run_blocking(search).await;
+                let (marked_batches, budget) = searched.ok_or(VerifyError::Unavailable)?;
+                *budget_bytes = budget;
+                marked_batches?
+            }
+        };
         let mut verified = Verified::default();
-        for (batch, decoded_bytes) in marked_batches? {
+        for (batch, decoded_bytes) in marked_batches {
             if decoded_bytes > claims.max_opened_bytes() {
                 return Err(VerifyError::TooLarge);
             }
@@ -75,9 +83,14 @@ impl Shared {
             let room = claims.reserve_offload_memory(decoded_bytes, deadline).await;
             let room = room.ok_or(VerifyError::Unavailable)?;
             let (topic, verifier) = (Arc::clone(topic), Arc::clone(verifier));
+            let decompressed = decompressed.take();
             let checking = self.run_blocking(move || {
+                let opened = match decompressed {
+                    Some(records) => OpenBatch::from_decompressed(&batch, records),
+                    None => OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()),
+                };
                 // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
-                if let Ok(batch) = OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()) {
+                if let Ok(batch) = opened {
                     for (record, ticket) in verifier.tickets(namespace.cluster(), &topic, &batch, 0)
                     {
                         verified.has_valid |= ticket.is_ok();

@@ -37,19 +37,22 @@ impl Acquired {
         &self,
         entry: usize,
         ((topic_id, index), topic): (([u8; 16], i32), Option<Arc<ClaimTopic>>),
-        had_tickets: bool,
         claims: &Claims,
     ) -> Option<CandidatePartition> {
         let key = (OwnedKey::Id(topic_id), index);
         let candidate = CandidatePartition {
             entry,
             // The broker does not acquire the records of aborted transactions for a `read_committed` group.
-            batches: candidates::batches(&self.records, &[], (&key, claims.ticket_free())),
+            batches: candidates::batches(
+                &self.records,
+                &[],
+                (&key, topic.as_deref()),
+                claims.ticket_free(),
+            ),
             key,
             topic,
             requested: Requested::Acquired(self.offsets.clone()),
             max_bytes: i32::MAX,
-            had_tickets,
             records: self.records.clone(),
         };
         candidate.may_have_tickets().then_some(candidate)

@@ -15,7 +15,7 @@ use super::job::{CandidateBatch, CandidatePartition, TicketSign};
 use super::offsets::Requested;
 use super::request::TrackedFetch;
 use super::transactions::Transactions;
-use crate::claims::TicketFreeBatches;
+use crate::claims::{ClaimTopic, StoredBatch, TicketFreeBatches};
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 
@@ -65,8 +65,12 @@ pub(super) fn candidates(
             let records = frame.slice(records);
             let candidate = CandidatePartition {
                 entry,
-                batches: batches(&records, aborted, (&key, claims.ticket_free())),
-                had_tickets: queue.delivered_bytes(&key).is_some(),
+                batches: batches(
+                    &records,
+                    aborted,
+                    (&key, topic.as_deref()),
+                    claims.ticket_free(),
+                ),
                 key,
                 topic: topic.clone(),
                 requested: Requested::From(requested.map_or(i64::MIN, |state| state.offset)),
@@ -84,8 +88,14 @@ pub(super) fn candidates(
 pub(super) fn batches(
     records: &[u8],
     aborted: &[AbortedTransaction],
-    (partition, ticket_free): (&(OwnedKey, i32), &TicketFreeBatches),
+    ((key, partition), topic): (&(OwnedKey, i32), Option<&ClaimTopic>),
+    ticket_free: &TicketFreeBatches,
 ) -> Vec<CandidateBatch> {
+    let topic: &[u8] = match (topic, key) {
+        (Some(topic), _) => topic.name.as_bytes(),
+        (None, OwnedKey::Name(name)) => name,
+        (None, OwnedKey::Id(id)) => id,
+    };
     let mut transactions = Transactions::new(aborted);
     let mut decoders = Decoders::new();
     let mut batches = Vec::new();
@@ -105,7 +115,13 @@ pub(super) fn batches(
                 search(batch, &mut 0, &mut decoders).into()
             }
             Some(header) => {
-                let id = ticket_free.id((partition, header.base_offset, header.crc, bytes));
+                let id = ticket_free.id(StoredBatch {
+                    topic,
+                    partition: *partition,
+                    base_offset: header.base_offset,
+                    crc: header.crc,
+                    wire_bytes: header.wire_bytes(),
+                });
                 match ticket_free.contains(id) {
                     true => TicketSign::Absent,
                     false => TicketSign::Unsearched(id),

@@ -1,20 +1,21 @@
 //! Decompresses the batches of a response that may contain tickets, within the memory for values.
 //!
-//! A compressed batch is decoded once. While tickets are arriving it is opened directly. Otherwise it is only searched,
-//! which keeps no output, so only a batch that ends a run of ordinary ones is decoded again. Batches without tickets are
-//! remembered for all consumers.
+//! A compressed batch is decompressed once, searched, and opened if the header's name occurs. Only a batch above
+//! [`MAX_DIRECT_BYTES`] is first searched without keeping the output, because its memory must be reserved. Batches without
+//! tickets are remembered for all consumers.
 
 use bytes::Bytes;
-use memchr::memmem;
 use sizegate_protocol::batch::is_crc_valid;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
-use sizegate_ticket::{MAX_SEARCHED_BYTES, OpenBatch, OpenBatchError, TICKET_HEADER, search};
+use sizegate_protocol::inspect::CompressedRecords;
+use sizegate_ticket::{MAX_SEARCHED_BYTES, OpenBatch, has_header_name, search};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::job::{CandidateBatch, TicketSign};
 use crate::claims::{BatchId, Claims};
+use crate::large_buffers::LARGE_BUFFERS;
 
 /// The maximum number of bytes of a response that are kept decompressed without a reservation, so that small batches
 /// never wait behind large values.
@@ -37,7 +38,6 @@ pub(super) enum Decoded {
 /// The decoder for the batches of one response.
 pub(super) struct BatchDecoder<'a> {
     claims: &'a Claims,
-    decoders: Decoders,
     /// The time after which only the first compressed batch is searched.
     stop_at: Instant,
     has_searched: bool,
@@ -58,7 +58,6 @@ impl<'a> BatchDecoder<'a> {
     ) -> Self {
         Self {
             claims,
-            decoders: Decoders::new(),
             stop_at,
             has_searched: false,
             has_needed_memory: false,
@@ -69,12 +68,7 @@ impl<'a> BatchDecoder<'a> {
     }
 
     /// Looks into one of the batches in `records`, and updates its `kind`.
-    pub(super) fn decode(
-        &mut self,
-        records: &Bytes,
-        batch: &mut CandidateBatch,
-        are_tickets_arriving: bool,
-    ) -> Decoded {
+    pub(super) fn decode(&mut self, records: &Bytes, batch: &mut CandidateBatch) -> Decoded {
         if matches!(batch.kind, TicketSign::Absent) {
             return Decoded::Ordinary;
         }
@@ -88,38 +82,23 @@ impl<'a> BatchDecoder<'a> {
             if std::mem::replace(&mut self.has_searched, true) && Instant::now() >= self.stop_at {
                 return Decoded::Deferred;
             }
-            (batch.kind, opened) = match are_tickets_arriving {
-                true => self.open_directly(&bytes),
-                false => (self.search(&bytes), None),
-            };
+            let max_bytes = MAX_DIRECT_BYTES.min(self.claims.max_opened_bytes());
+            (batch.kind, opened) = (self.claims)
+                .with_decoders(|decoders| search_and_open(batch, &bytes, max_bytes, decoders));
             self.remember(id, batch, &bytes);
         }
         let TicketSign::Marked { decoded_bytes } = batch.kind else {
             return Decoded::Ordinary;
         };
+        let claims = self.claims;
+        let open = || claims.with_decoders(|decoders| OpenBatch::open(&bytes, u64::MAX, decoders));
         match self.reserve(decoded_bytes) {
             Err(decoded) => decoded,
             Ok(permit) => opened
-                .or_else(|| OpenBatch::open(&bytes, u64::MAX, &mut self.decoders).ok())
+                .or_else(|| open().ok())
                 .map_or(Decoded::Ordinary, |batch| {
                     Decoded::Open(batch.with_permit(permit))
                 }),
-        }
-    }
-
-    fn search(&mut self, bytes: &[u8]) -> TicketSign {
-        search(bytes, &mut { MAX_SEARCHED_BYTES }, &mut self.decoders).into()
-    }
-
-    fn open_directly(&mut self, bytes: &Bytes) -> (TicketSign, Option<OpenBatch>) {
-        let max_bytes = MAX_DIRECT_BYTES.min(self.claims.max_opened_bytes());
-        match OpenBatch::open(bytes, max_bytes, &mut self.decoders) {
-            Ok(batch) if memmem::find(batch.records(), TICKET_HEADER.as_bytes()).is_some() => {
-                let decoded_bytes = batch.records().len() as u64;
-                (TicketSign::Marked { decoded_bytes }, Some(batch))
-            }
-            Err(OpenBatchError::TooLarge) => (self.search(bytes), None),
-            Ok(_) | Err(_) => (TicketSign::Absent, None),
         }
     }
 
@@ -150,5 +129,29 @@ impl<'a> BatchDecoder<'a> {
             self.missing_bytes = Some(bytes);
         }
         permit.map(Some).ok_or(Decoded::Deferred)
+    }
+}
+
+/// Searches a compressed batch for the header's name. Also opens it if the name occurs and it has at most `max_bytes`.
+fn search_and_open(
+    batch: &CandidateBatch,
+    bytes: &Bytes,
+    max_bytes: u64,
+    decoders: &mut Decoders,
+) -> (TicketSign, Option<OpenBatch>) {
+    let records = (batch.header.as_ref())
+        .and_then(|header| CompressedRecords::of(header, bytes))
+        .filter(|compressed| compressed.max_bytes() <= max_bytes)
+        .and_then(|compressed| LARGE_BUFFERS.decompress(&compressed, decoders));
+    let Some(records) = records else {
+        let found = search(bytes, &mut { MAX_SEARCHED_BYTES }, decoders);
+        return (found.into(), None);
+    };
+    let decoded_bytes = records.len() as u64;
+    let opened =
+        has_header_name(&records).then(|| OpenBatch::from_decompressed(bytes, records.freeze()));
+    match opened {
+        Some(Ok(opened)) => (TicketSign::Marked { decoded_bytes }, Some(opened)),
+        Some(Err(_)) | None => (TicketSign::Absent, None),
     }
 }

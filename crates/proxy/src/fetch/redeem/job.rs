@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_policy::{ClientRules, Policy};
-use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use sizegate_protocol::codec::upper_bound;
 use sizegate_protocol::wire::{Malformed, MalformedReason};
 use sizegate_ticket::SearchResult;
 use tokio::time::Instant;
@@ -107,8 +108,6 @@ pub(crate) struct CandidatePartition {
     pub(super) requested: Requested,
     /// The client's limit for the partition.
     pub(super) max_bytes: i32,
-    /// Whether the partition had tickets in the previous response.
-    pub(super) had_tickets: bool,
     /// The partition's records as the broker sent them.
     pub(super) records: Bytes,
     pub(super) batches: Vec<CandidateBatch>,
@@ -121,6 +120,21 @@ pub(super) struct CandidateBatch {
     pub range: Range<usize>,
     pub header: Option<BatchHeader>,
     pub kind: TicketSign,
+}
+
+impl CandidateBatch {
+    /// Returns the most bytes that opening the batch processes, if its headers bound them. `records` are its partition's.
+    pub(super) fn max_work_bytes(&self, records: &[u8]) -> Option<u64> {
+        let decoded_bytes = match self.kind {
+            TicketSign::Absent => return Some(0),
+            TicketSign::Marked { decoded_bytes } => decoded_bytes,
+            TicketSign::Unsearched(_) => {
+                let payload = records.get(self.range.clone())?.get(BATCH_HEADER_BYTES..)?;
+                upper_bound(self.header?.codec()?, payload)?.at_most
+            }
+        };
+        Some(decoded_bytes.max(self.range.len() as u64))
+    }
 }
 
 /// The evidence of tickets in a batch.

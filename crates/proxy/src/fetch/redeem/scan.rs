@@ -4,17 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use memchr::memmem;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::Failure;
-use sizegate_ticket::{FailureClass, Namespace, OpenBatch, TICKET_HEADER};
+use sizegate_ticket::{FailureClass, Namespace, OpenBatch, has_header_name};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::decode::{BatchDecoder, Decoded};
-use super::job::{
-    CandidateBatch, CandidatePartition, Deadlines, Job, MAX_RESPONSE_BYTES, TicketSign,
-};
+use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, MAX_RESPONSE_BYTES};
 use super::offsets::Requested;
 use crate::claims::ClaimTopic;
 pub(super) use crate::claims::TicketStatus;
@@ -125,17 +122,8 @@ async fn open_once(
     let Some(claims) = &job.shared.claims else {
         return Scan::default();
     };
-    let batches = job
-        .candidates
-        .iter()
-        .flat_map(|partition| &partition.batches);
-    let work_bytes = batches.map(|batch| match batch.kind {
-        TicketSign::Absent => 0,
-        TicketSign::Marked { decoded_bytes } => decoded_bytes.max(batch.range.len() as u64),
-        TicketSign::Unsearched(_) => u64::MAX,
-    });
     let stop_at = deadlines.all_values;
-    if work_bytes.fold(0, u64::saturating_add) <= MAX_INLINE_BYTES {
+    if is_quick_to_open(&job.candidates) {
         return open_all(&job.shared, &mut job.candidates, stop_at, reserved);
     }
     let (shared, mut candidates) = (Arc::clone(&job.shared), job.candidates.clone());
@@ -149,6 +137,16 @@ async fn open_once(
     };
     job.candidates = searched;
     scan
+}
+
+/// Returns whether opening these partitions is certain to take at most [`MAX_INLINE_BYTES`] of work.
+fn is_quick_to_open(candidates: &[CandidatePartition]) -> bool {
+    let mut work = candidates.iter().flat_map(|partition| {
+        let batches = partition.batches.iter();
+        batches.map(|batch| batch.max_work_bytes(&partition.records))
+    });
+    work.try_fold(MAX_INLINE_BYTES, |left, bytes| left.checked_sub(bytes?))
+        .is_some()
 }
 
 fn open_all(
@@ -192,9 +190,8 @@ impl Opener<'_> {
                 return Some(opened);
             }
             let is_requested = is_requested(stored, &opened.requested);
-            let are_tickets_arriving = candidate.had_tickets || tickets > 0;
             let decoded = match is_requested {
-                true => (self.decoder).decode(&opened.records, stored, are_tickets_arriving),
+                true => self.decoder.decode(&opened.records, stored),
                 false => Decoded::Ordinary,
             };
             let with_tickets = match decoded {
@@ -316,7 +313,7 @@ fn unverifiable_tickets(
     let requested = batch.parts().skip(first as usize);
     let marked = requested.filter(|(_, parts)| {
         let record = batch.records().get(parts.headers.clone());
-        record.is_some_and(|headers| memmem::find(headers, TICKET_HEADER.as_bytes()).is_some())
+        record.is_some_and(has_header_name)
     });
     marked.map(move |(record, _)| (record, TicketStatus::Unverifiable(unknown.clone())))
 }

@@ -47,7 +47,7 @@ pub(super) async fn protect(
     let mut copied = BTreeSet::new();
     loop {
         let (topic, idle_time) = pause.latest();
-        let candidate = acquired.candidate(0, (partition, Some(Arc::clone(&topic))), true, claims);
+        let candidate = acquired.candidate(0, (partition, Some(Arc::clone(&topic))), claims);
         let prospect = check_acquired(Job {
             shared: Arc::clone(&shared),
             max_bytes: i32::MAX,

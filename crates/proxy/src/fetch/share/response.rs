@@ -178,7 +178,7 @@ impl TrackedShareFetch {
             let claims = job.shared.claims.as_ref().filter(|_| is_inspected);
             let candidate = claims.and_then(|claims| {
                 let partition = (records.partition, topic.clone());
-                (records.acquired).candidate(entry, partition, records.is_from_backlog, claims)
+                (records.acquired).candidate(entry, partition, claims)
             });
             if candidate.is_some() && !records.is_from_backlog {
                 let key = (Arc::clone(&self.group), records.partition);

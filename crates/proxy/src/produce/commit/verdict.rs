@@ -105,7 +105,10 @@ impl Evaluator {
                             created = state.map_or(0, OffloadState::created);
                         }
                     }
+                    let is_ticket_free = inputs.is_ticket_free(partition_entry);
+                    let ticket_free_crc = is_ticket_free.then_some(measured.header.crc);
                     let mut sent = measured.sent(partition);
+                    sent.ticket_free_crc = ticket_free_crc;
                     sent.objects = created;
                     verdict.sent.push(sent);
                     None

@@ -20,6 +20,7 @@ use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 
 use super::codec::{evaluate_codec, observe_codec};
 use super::inspector::{Decodes, Inspector};
+use crate::budget::Budget;
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
 use crate::produce::state::{EvaluationInputs, Measured, Outcome};
@@ -54,11 +55,12 @@ impl<'a> BatchEvaluator<'a> {
         layout: &'a ProduceLayout,
         decode: Decode,
         inputs: &'a EvaluationInputs,
+        memory: &'a Arc<Budget>,
     ) -> Self {
         Self {
             frame,
             layout,
-            inspector: Inspector::new(decode, inputs),
+            inspector: Inspector::new(decode, inputs, memory),
             learned: None,
             by_rules_only: false,
             measures: None,
@@ -239,7 +241,8 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Handles a batch that exceeds the `batch` gate. An observed batch is inspected anyway: an operator who enforces
-    /// the rule later needs to know every gate that would refuse it.
+    /// the rule later needs to know every gate that would refuse it. A batch that may be offloaded is decompressed for
+    /// the steps that follow.
     fn over_batch(
         &mut self,
         mut measured: Measured,
@@ -261,6 +264,8 @@ impl<'a> BatchEvaluator<'a> {
                 (measured.proof, measured.near) = (proof, near);
                 measured.sample = contents.sample;
             }
+        } else if self.keeps_records(&measured) {
+            self.inspect_contents(&measured, partition_entry, records.clone(), bytes, true);
         }
         let key = self.codec_key(partition_entry);
         observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
@@ -318,6 +323,16 @@ impl<'a> BatchEvaluator<'a> {
         }
     }
 
+    /// Returns whether a batch is compressed and may still be offloaded.
+    fn keeps_records(&self, measured: &Measured) -> bool {
+        let (policy, header) = (&measured.topic.policy, &measured.header);
+        policy.offload.is_some()
+            && policy.action != Action::Observe
+            && !self.inspector.inputs.is_offload_decided()
+            && header.magic == 2
+            && header.codec() != Some(Codec::None)
+    }
+
     /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
     /// whether the result is final.
     fn inspect_contents(
@@ -353,6 +368,7 @@ impl<'a> BatchEvaluator<'a> {
             is_over,
             samples: header.codec() != Some(Codec::None) && wants_sample(self.inspector.decode),
             searches: measured.topic.verifies_tickets,
+            keeps: self.keeps_records(measured),
             can_defer: false,
         };
         let by_measures =

@@ -3,10 +3,13 @@
 //! The place is chosen from a batch's headers before its decode starts, and the result is kept for later evaluations of
 //! the request. A valid batch is therefore decoded at most once.
 
+use std::sync::Arc;
+
 use sizegate_config::Decode;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::ContentLimits;
 
+use crate::budget::Budget;
 use crate::produce::inspect::{
     Contents, Decoded, DeferredDecode, InspectScope, MAX_INLINE_DECODE_BYTES, inspect_batch,
 };
@@ -37,6 +40,7 @@ impl Decodes {
 pub(super) struct Inspector<'a> {
     pub inputs: &'a EvaluationInputs,
     pub decode: Decode,
+    memory: &'a Arc<Budget>,
     /// The bytes that may still be decompressed on the connection's thread.
     decode_left: u64,
     /// `None` costs nothing to drop in the usual case, where nothing is decoded.
@@ -44,10 +48,15 @@ pub(super) struct Inspector<'a> {
 }
 
 impl<'a> Inspector<'a> {
-    pub(super) const fn new(decode: Decode, inputs: &'a EvaluationInputs) -> Self {
+    pub(super) const fn new(
+        decode: Decode,
+        inputs: &'a EvaluationInputs,
+        memory: &'a Arc<Budget>,
+    ) -> Self {
         Self {
             inputs,
             decode,
+            memory,
             decode_left: MAX_INLINE_DECODE_BYTES,
             decodes: None,
         }
@@ -89,14 +98,15 @@ impl<'a> Inspector<'a> {
     ) -> Contents {
         // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.
         if self.decode == Decode::Never {
-            return inspect_batch(header, bytes, limits, scope, &mut 0);
+            return inspect_batch(header, bytes, limits, scope, (&mut 0, self.memory));
         }
         let scope = InspectScope {
             can_defer: !self.is_decode_exhausted(),
             ..scope
         };
         let left_before = self.decode_left;
-        let contents = inspect_batch(header, bytes, limits, scope, &mut self.decode_left);
+        let spendable = (&mut self.decode_left, self.memory);
+        let contents = inspect_batch(header, bytes, limits, scope, spendable);
         if self.decode_left < left_before && !contents.is_cut() {
             let finished = &mut self.decodes.get_or_insert_default().finished;
             finished.push(Decoded {

@@ -35,13 +35,16 @@ impl Evaluator {
             }
             let records = records_of(&self.layout, partition_entry)?;
             let budget_before = budget_bytes;
-            let is_clean = is_clean(frame.get(records.clone())?, &mut budget_bytes);
+            let decompressed = inputs.decompressed(partition_entry);
+            let is_clean =
+                decompressed.is_none() && is_clean(frame.get(records.clone())?, &mut budget_bytes);
             if is_clean && budget_bytes < budget_before {
                 inputs.note_ticket_free(partition_entry);
             }
             (!is_clean).then(|| ToVerify {
                 partition_entry,
                 records,
+                decompressed,
                 topic: Arc::clone(topic),
             })
         });

@@ -13,7 +13,8 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_store::Failure;
 use sizegate_ticket::{
-    FailureClass, Issuer, Namespace, OpenBatch, PlanOutcome, offload, plan_offload_with,
+    FailureClass, Issuer, Namespace, OpenBatch, OpenBatchError, PlanOutcome, offload,
+    plan_offload_with,
 };
 
 use super::deadline::deadline;
@@ -118,12 +119,18 @@ async fn reserve_and_plan(
     let max_bytes = claims.offload_pool_bytes() / 2;
     let frame = pending.frame.clone();
     let lease = std::mem::take(&mut pending.lease);
-    let ranges: Vec<Range<usize>> = candidates
+    let batches: Vec<(Range<usize>, Option<u64>)> = candidates
         .iter()
-        .map(|batch| batch.records.clone())
+        .map(|batch| {
+            let kept = batch.decompressed.as_ref();
+            (
+                batch.records.clone(),
+                kept.map(|kept| kept.records.len() as u64),
+            )
+        })
         .collect();
     let sized = shared.run_blocking(move || {
-        let bytes = estimate_memory(&frame, &ranges, max_bytes);
+        let bytes = estimate_memory(&frame, &batches, max_bytes);
         drop(frame);
         (bytes, lease)
     });
@@ -172,13 +179,14 @@ async fn reserve_and_plan(
 }
 
 /// Estimates the memory for offloading these batches: each decompressed, compressed again as objects, and the rewritten
-/// frame.
-fn estimate_memory(frame: &[u8], batches: &[Range<usize>], max_bytes: u64) -> u64 {
+/// frame. A batch that has been decoded comes with its decompressed size.
+fn estimate_memory(frame: &[u8], batches: &[(Range<usize>, Option<u64>)], max_bytes: u64) -> u64 {
     let mut decoders = Decoders::new();
     let frames = frame.len() as u64;
-    batches.iter().fold(frames, |sum, range| {
+    batches.iter().fold(frames, |sum, (range, known_bytes)| {
         let batch = frame.get(range.clone()).unwrap_or_default();
-        let decoded_bytes = close_bound(batch, max_bytes)
+        let decoded_bytes = known_bytes
+            .or_else(|| close_bound(batch, max_bytes))
             .or_else(|| OpenBatch::allocation_bytes(batch, max_bytes, &mut decoders))
             .unwrap_or(0);
         sum.saturating_add(decoded_bytes.saturating_mul(2))
@@ -205,6 +213,7 @@ pub(crate) fn plan_batch(
 ) -> OffloadState {
     let ToOffload {
         records,
+        decompressed,
         topic,
         fit,
         ..
@@ -215,7 +224,13 @@ pub(crate) fn plan_batch(
     // An uncompressed batch needs no extra memory, because its records are slices of the frame.
     let is_plain = BatchHeader::read(batch).is_ok_and(|header| header.codec() == Some(Codec::None));
     let max_bytes = if is_plain { u64::MAX } else { max_bytes };
-    let Ok(batch) = OpenBatch::open(&frame.slice_ref(batch), max_bytes, decoders) else {
+    let batch = frame.slice_ref(batch);
+    let opened = match decompressed {
+        Some(kept) if kept.records.len() as u64 > max_bytes => Err(OpenBatchError::TooLarge),
+        Some(kept) => OpenBatch::from_decompressed(&batch, kept.records),
+        None => OpenBatch::open(&batch, max_bytes, decoders),
+    };
+    let Ok(batch) = opened else {
         return OffloadState::Unchanged;
     };
     let verifier = &offloading.claims.verifier;
@@ -266,7 +281,7 @@ mod tests {
                 "{codec}"
             );
             let whole = 0..batch.len();
-            let estimate = estimate_memory(&batch, &[whole], u64::MAX) - batch.len() as u64;
+            let estimate = estimate_memory(&batch, &[(whole, None)], u64::MAX) - batch.len() as u64;
             assert!(
                 (2 * decoded_bytes..3 * decoded_bytes).contains(&estimate),
                 "{codec}: {estimate}"

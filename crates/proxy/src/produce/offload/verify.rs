@@ -17,7 +17,13 @@ pub(crate) async fn verify(shared: &Shared, pending: &mut PendingProduce, batche
         };
         let records = pending.frame.slice(batch.records);
         let verifier = (&batch.topic.name, &tickets.claims.verifier);
-        let verifying = shared.verify_tickets(records, verifier, &mut budget_bytes, deadline);
+        let decompressed = batch.decompressed.as_ref().map(|kept| kept.records.clone());
+        let verifying = shared.verify_tickets(
+            (records, decompressed),
+            verifier,
+            &mut budget_bytes,
+            deadline,
+        );
         verifications.insert(batch.partition_entry, verifying.await);
     }
     pending.inputs.verified = Some(Box::new(verifications));

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use sizegate_protocol::count::total;
+use sizegate_protocol::wire::produce_response::visit_base_offsets;
+use smallvec::SmallVec;
 
 use super::refused::RefusedPartition;
-use super::sent::SentBatches;
+use super::sent::{SentBatch, SentBatches};
+use crate::claims::{StoredBatch, TicketFreeBatches};
 
 /// The partitions of a forwarded request.
 #[derive(Debug, Default)]
@@ -29,6 +32,41 @@ impl ForwardedProduce {
     pub(crate) fn remembered_bytes(&self) -> usize {
         let refused = self.refused.iter().map(RefusedPartition::remembered_bytes);
         total([self.sent.remembered_bytes(), refused.sum()])
+    }
+
+    /// Remembers where the broker has stored the batches that contain no ticket, so that they are not decoded for
+    /// consumers. `response` is the whole frame.
+    #[inline]
+    pub(crate) fn remember_ticket_free(
+        &self,
+        response: &[u8],
+        version: i16,
+        ticket_free: &TicketFreeBatches,
+    ) {
+        let sent = self.sent.all().iter();
+        let mut batches: SmallVec<[(&SentBatch, u32); 4]> = sent
+            .filter_map(|sent| Some((sent, sent.ticket_free_crc?)))
+            .collect();
+        if batches.is_empty() {
+            return;
+        }
+        batches.sort_unstable_by_key(|(sent, _)| sent.partition);
+        // An unreadable response only leaves the batches to their first consumer.
+        let _ = visit_base_offsets(response, version, |topic, partition, base_offset| {
+            let first = batches.partition_point(|(sent, _)| sent.partition < partition);
+            let stored = (batches.iter().skip(first))
+                .take_while(|(sent, _)| sent.partition == partition)
+                .find(|(sent, _)| sent.topic.is(topic));
+            if let Some((sent, crc)) = stored {
+                ticket_free.insert(ticket_free.id(StoredBatch {
+                    topic: sent.topic.name.as_bytes(),
+                    partition,
+                    base_offset,
+                    crc: *crc,
+                    wire_bytes: sent.wire_bytes,
+                }));
+            }
+        });
     }
 
     /// Lists the topic and the number of new objects for each batch that has any.

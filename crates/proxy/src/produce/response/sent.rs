@@ -34,6 +34,8 @@ pub(crate) struct SentBatch {
     pub uncompressed: Option<Size>,
     /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
+    /// The batch's CRC, if it is compressed and known to contain no ticket.
+    pub ticket_free_crc: Option<u32>,
     /// The sizes of the records, if they were sampled.
     sample: Option<Box<Sample>>,
     /// The uncompressed size for the histogram, if it was sampled.
@@ -84,6 +86,7 @@ impl Measured {
             records,
             uncompressed,
             objects: 0,
+            ticket_free_crc: None,
             sample,
             uncompressed_bytes,
             largest_record_bytes: largest.map(|record| record.record_bytes),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sizegate_ticket::OffloadLimits;
 use uuid::Uuid;
 
+use crate::produce::decompressed::Decompressed;
 use crate::produce::inspect::DeferredDecode;
 use crate::topics::TopicHandle;
 
@@ -65,6 +66,8 @@ pub(crate) struct ToVerify {
     pub partition_entry: usize,
     /// The records' position in the frame.
     pub records: Range<usize>,
+    /// The decompressed records, if they are one batch whose decode has kept them.
+    pub decompressed: Option<Decompressed>,
     /// Their topic.
     pub topic: Arc<TopicHandle>,
 }
@@ -76,6 +79,8 @@ pub(crate) struct ToOffload {
     pub partition_entry: usize,
     /// The batch's position in the frame.
     pub records: Range<usize>,
+    /// The decompressed records, if the batch's decode has kept them.
+    pub decompressed: Option<Decompressed>,
     /// The batch's topic.
     pub topic: Arc<TopicHandle>,
     /// The limits that the batch must meet after offloading.
