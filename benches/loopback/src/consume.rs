@@ -47,6 +47,9 @@ pub struct ConsumeArgs {
     /// The ordinary batches that are read per round.
     #[arg(long, default_value_t = 4000)]
     batches: usize,
+    /// Measure only the topics whose names contain this text, such as `lz4` or `one record`.
+    #[arg(long, default_value = "")]
+    only: String,
     /// The directory for configurations, logs and objects.
     #[arg(long)]
     directory: PathBuf,
@@ -67,6 +70,8 @@ type Round = (Reading, Reading, f64);
 struct Rig {
     broker: Broker,
     peers: [Peer; 2],
+    /// The limit of each Fetch request.
+    fetch_bytes: i32,
 }
 
 /// Measures, and prints a table.
@@ -89,23 +94,47 @@ pub fn run(args: &ConsumeArgs) -> io::Result<()> {
         "| Topic | Fetch requests | Ratio | MB | Ratio | Proxy CPU, ms | Ratio | Ratio to without + one decode |"
     );
     println!("|---|---|---|---|---|---|---|---|");
-    for (name, codec, tickets, programs) in [
-        ("uncompressed", Codec::None, 0, &programs),
-        ("uncompressed, after one ticket", Codec::None, 1, &programs),
-        ("uncompressed, TLS", Codec::None, 0, &with_tls),
-        ("lz4", Codec::Lz4, 0, &programs),
-        ("zstd", Codec::Zstd, 0, &programs),
+    // The last number is the size of a response, in partition limits.
+    for (name, codec, tickets, programs, partitions) in [
+        ("uncompressed", Codec::None, 0, &programs, 1),
+        (
+            "uncompressed, after one ticket",
+            Codec::None,
+            1,
+            &programs,
+            1,
+        ),
+        (
+            "uncompressed, 6 MiB responses",
+            Codec::None,
+            0,
+            &programs,
+            6,
+        ),
+        ("uncompressed, TLS", Codec::None, 0, &with_tls, 1),
+        ("lz4", Codec::Lz4, 0, &programs, 1),
+        ("lz4, TLS", Codec::Lz4, 0, &with_tls, 1),
+        ("zstd", Codec::Zstd, 0, &programs, 1),
     ] {
-        let [first, again] = Rig::start(programs)?.ordinary(args, codec, tickets)?;
+        if !name.contains(&args.only) {
+            continue;
+        }
+        let rig = Rig::start(programs, partitions * PARTITION_MAX_BYTES)?;
+        let [first, again] = rig.ordinary(args, codec, tickets)?;
         if codec == Codec::None {
             print_row(&format!("Ordinary, {name}"), &first);
-        } else {
-            print_row(&format!("Ordinary, {name}, first consumer"), &first);
-            print_row(&format!("Ordinary, {name}, later consumers"), &again);
+            continue;
         }
+        print_row(&format!("Ordinary, {name}, first consumer"), &first);
+        print_row(&format!("Ordinary, {name}, later consumers"), &again);
+        let produced = rig.produced_here(args, codec)?;
+        print_row(&format!("Ordinary, {name}, produced here"), &produced);
     }
-    let mixed = Rig::start(&programs)?.mixed(args)?;
-    print_row("zstd, one record in 200 offloaded / stored inline", &mixed);
+    let name = "zstd, one record in 200 offloaded / stored inline";
+    if name.contains(&args.only) {
+        let rig = Rig::start(&programs, PARTITION_MAX_BYTES)?;
+        print_row(name, &rig.mixed(args)?);
+    }
     Ok(())
 }
 
@@ -130,7 +159,7 @@ fn print_row(name: &str, rounds: &[Round]) {
 }
 
 impl Rig {
-    fn start(programs: &Programs) -> io::Result<Self> {
+    fn start(programs: &Programs, fetch_bytes: i32) -> io::Result<Self> {
         let broker = Broker::start()?;
         let start = |topic: &str| {
             let store = fs::canonicalize(&programs.directory)?.join(format!("consume-{topic}"));
@@ -155,7 +184,11 @@ impl Rig {
         let peers = [start(CLAIMS_TOPIC)?, start("elsewhere")?];
         // A proxy inspects all topics until it has listed the store.
         thread::sleep(Duration::from_millis(500));
-        Ok(Self { broker, peers })
+        Ok(Self {
+            broker,
+            peers,
+            fetch_bytes,
+        })
     }
 
     /// Returns the rounds of a partition's first consumer and of its second. The partition starts with `tickets`
@@ -166,9 +199,7 @@ impl Rig {
         codec: Codec,
         tickets: u64,
     ) -> io::Result<[Vec<Round>; 2]> {
-        let distinct: Vec<_> = (0..DISTINCT_BATCHES)
-            .map(|seed| frames::compressed_batch(BATCH_BYTES, codec, Content::Json, seed << 32))
-            .collect();
+        let distinct = distinct_batches(codec);
         let mut libraries = Libraries::new(BATCH_BYTES)?;
         let (mut first, mut again) = (Vec::new(), Vec::new());
         for partition in 0..=args.rounds {
@@ -189,6 +220,25 @@ impl Rig {
             again.push((with, without, 0.0));
         }
         Ok([first.split_off(1), again.split_off(1)])
+    }
+
+    /// Returns the rounds of the first consumer of batches that were produced through the rule. Round 0 is a warm-up.
+    fn produced_here(&self, args: &ConsumeArgs, codec: Codec) -> io::Result<Vec<Round>> {
+        let distinct = distinct_batches(codec);
+        let mut client = Client::connect(self.peers[0].address)?;
+        client.hello()?;
+        let mut rounds = Vec::new();
+        // The proxy already knows the batches of the partitions that `ordinary` has used.
+        for partition in args.rounds + 1..=2 * args.rounds + 1 {
+            self.broker.clear();
+            for batch in distinct.iter().cycle().take(args.batches) {
+                let response = client.ask(&produce_request(partition, batch.clone()))?;
+                check_produce(&response, 0, Version::V13)?;
+            }
+            let (with, without) = self.read_both([partition; 2], partition)?;
+            rounds.push((with, without, 0.0));
+        }
+        Ok(rounds.split_off(1))
     }
 
     /// Produces the same batches through the rule and past it, and reads both partitions.
@@ -212,8 +262,7 @@ impl Rig {
 
     /// Produces a batch through the rule, and retries while the proxy is not ready.
     fn offload(&self, partition: i32, batch: Vec<u8>) -> io::Result<()> {
-        let topic = (CLAIMS_TOPIC, CLAIMS_TOPIC_ID);
-        let frame = frames::produce_to(topic, 0, Version::V13, &[(partition, batch)]);
+        let frame = produce_request(partition, batch);
         let start = Instant::now();
         loop {
             let mut client = Client::connect(self.peers[0].address)?;
@@ -247,7 +296,7 @@ impl Rig {
                     "stuck at offset {offset} of {end}"
                 )));
             }
-            let request = frames::fetch_large(0, partition, offset, PARTITION_MAX_BYTES);
+            let request = frames::fetch_large(0, partition, offset, self.fetch_bytes);
             let response = client.ask(&request)?;
             reading.requests += 1.0;
             reading.bytes += response.len() as f64;
@@ -256,6 +305,17 @@ impl Rig {
         reading.cpu_seconds = clock.elapsed()?.as_secs_f64();
         Ok(reading)
     }
+}
+
+fn distinct_batches(codec: Codec) -> Vec<Vec<u8>> {
+    (0..DISTINCT_BATCHES)
+        .map(|seed| frames::compressed_batch(BATCH_BYTES, codec, Content::Json, seed << 32))
+        .collect()
+}
+
+fn produce_request(partition: i32, batch: Vec<u8>) -> Vec<u8> {
+    let topic = (CLAIMS_TOPIC, CLAIMS_TOPIC_ID);
+    frames::produce_to(topic, 0, Version::V13, &[(partition, batch)])
 }
 
 /// Returns the offset after the last whole batch in a response for one partition.
