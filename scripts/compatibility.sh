@@ -2,6 +2,8 @@
 # compatibility.sh [CLIENT...]   runs real clients through sizegate and writes the table in docs/compatibility.md
 #
 # Each client sends a valid record, an oversized one and another valid one, and must read back exactly the valid ones.
+# It then reads compressed batches that mix ordinary and offloaded values, in every codec, and must return every byte.
+# A codec counts as unsupported only if the client also fails on a control topic that bypasses sizegate.
 # The run takes a few minutes and downloads additional clients. With CLIENT arguments, only those clients run and the
 # table is not rewritten. Set SIZEGATE_BIN to test an existing binary instead of building one.
 set -euo pipefail
@@ -11,10 +13,36 @@ broker=4.4.0
 dir=$(mktemp -d)
 python=$(scripts/python-env.sh)
 
+# reads BOOTSTRAP TOPIC COMMAND...   succeeds if the client reads exactly the values that mixed.py wrote
+reads() {
+  rm -f "$dir/values"
+  timeout 90 "${@:3}" "bootstrap=$1" "topic=$2" "values=$dir/values" >"$dir/error" 2>&1 </dev/null &&
+    cmp "$dir/expected" "$dir/values" >>"$dir/error" 2>&1 && return
+  echo "reading $2 from $1 failed:" >&2
+  tail -20 "$dir/error" >&2
+  return 1
+}
+
+# read_codecs COMMAND...   prints CODEC=yes, CODEC=failed or CODEC=unsupported for each codec
+read_codecs() {
+  local codec result
+  for codec in $codecs; do
+    if reads "$bootstrap" "mixed-$codec" "$@"; then
+      result=yes
+    elif reads "127.0.0.1:$port" "control-$codec" "$@"; then
+      result=failed
+    else
+      result=unsupported
+    fi
+    printf '%s=%s ' "$codec" "$result"
+  done
+}
+
 # one NAME VERSION COMMAND...   runs a client and records its result
+# If `consumer_jars` names a folder, the Java consumer in it reads the compressed batches instead of COMMAND.
 wanted=("$@")
 one() {
-  local name=$1 version=$2 topic out code=0
+  local name=$1 version=$2 topic out decoded through='' code=0
   shift 2
   if [ ${#wanted[@]} -gt 0 ] && [[ " ${wanted[*]} " != *" $name "* ]]; then return; fi
   topic=compatibility-$(tr 'A-Z' 'a-z' <<<"$name-$version" | tr -c 'a-z0-9\n' -)
@@ -25,22 +53,29 @@ admin = AdminClient({"bootstrap.servers": sys.argv[1]})
 admin.create_topics([NewTopic(sys.argv[2], 1, 1)])[sys.argv[2]].result(60)
 PYTHON
   out=$(timeout 300 "$@" "bootstrap=$bootstrap" "topic=$topic" 2>"$dir/error" </dev/null) || code=$?
-  printf '%s\t%s\t%s\t%s\n' "$name" "$version" "$code" "$(tail -1 <<<"$out")" >>"$dir/results"
   echo "$name $version: $code $out" >&2
   [ $code = 0 ] || tail -40 "$dir/error" >&2
+  if [ -n "${consumer_jars:-}" ]; then
+    set -- "${java_quiet[@]}" -cp "$dir/java-client:$consumer_jars/*" CompatibilityValues
+    [ "$name" = kafka-clients ] || through="tested only through its kafka-clients"
+  fi
+  decoded=$(read_codecs "$@")
+  echo "$name $version: $decoded" >&2
+  printf '%s\t%s\t%s\t%s\t%s\t%s\n' "$name" "$version" "$code" "$decoded" "$through" "$(tail -1 <<<"$out")" >>"$dir/results"
 }
 
 # framework SET   compiles tests/compatibility/java/SET against the jars of that set; prints its class path
 framework() {
   local jars
   jars=$(scripts/kafka-libs.sh 4.3.0 "$1")
-  javac --release 17 -proc:none -cp "$jars/*" -d "$dir/java-$1" tests/clients/java/Cli.java "tests/compatibility/java/$1"/*.java
+  javac --release 17 -proc:none -cp "$jars/*" -sourcepath tests/compatibility/java/client -d "$dir/java-$1" \
+    tests/clients/java/Cli.java "tests/compatibility/java/$1"/*.java
   echo "$dir/java-$1:$jars/*"
 }
 java_quiet=(java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off)
 
 java_client() {
-  one kafka-clients "$1" "${java_quiet[@]}" \
+  consumer_jars=$(scripts/kafka-libs.sh "$1" client) one kafka-clients "$1" "${java_quiet[@]}" \
     -cp "$(scripts/java-classes.sh):$(scripts/kafka-libs.sh "$1" client)/*" Compatibility
 }
 
@@ -58,6 +93,7 @@ modules=$(npm_modules compatibility-node tests/compatibility/node)
 # @platformatic/kafka needs a newer Node.js, which the install script of the package `node` provides.
 [ -x "$modules/node/bin/node" ] || (cd "$modules/.." && npm rebuild node --loglevel error) >&2 </dev/null
 go=$(go_programs tests/compatibility/go)/compatibility
+framework client >/dev/null
 cargo build --locked --quiet --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir target/compatibility </dev/null
 
 port=$(free_ports 6)
@@ -67,15 +103,21 @@ scripts/kafka-node.sh "$broker" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
 kafka=$!
 wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka"
 bootstrap=127.0.0.1:$((port + 2))
+mkdir "$dir/store"
+head -c 32 /dev/urandom | base64 >"$dir/key"
 cat >"$dir/sizegate.yaml" <<YAML
 cluster: {bootstrap_servers: ["127.0.0.1:$port"]}
 listener: {bind: "$bootstrap", advertised_host: 127.0.0.1, node_ports: {first: $((port + 3)), node_ids: 1-1}}
 admin: {bind: "127.0.0.1:$((port + 4))"}
-rules: [{name: small, topics: ["compatibility-*", "a.compatibility-*"], limits: {record_bytes: 64KiB}}]
+claim_check: {store: "file://$dir/store", keys: [{id: k1, secret_file: "$dir/key"}]}
+rules:
+  - {name: small, topics: ["compatibility-*", "a.compatibility-*"], limits: {record_bytes: 64KiB}}
+  - {name: mixed, topics: ["mixed-*"], limits: {record_bytes: 64KiB}, action: offload, offload: {above: 64KiB}}
 YAML
 "$SIZEGATE_BIN" run --config "$dir/sizegate.yaml" >"$dir/sizegate.log" 2>&1 </dev/null &
 sizegate=$!
 wait_for_line "$dir/sizegate.log" "$bootstrap" "$sizegate"
+codecs=$("$python" tests/compatibility/python/mixed.py "$bootstrap" "127.0.0.1:$port" "$dir/expected")
 
 for version in 3.9.1 4.1.1 4.3.0 4.4.0; do java_client "$version"; done
 one librdkafka "$(version_of confluent-kafka tests/clients/python/requirements.txt)" \
@@ -98,9 +140,11 @@ one rskafka "$(sed -n 's/^rskafka = "=\(.*\)"/\1/p' tests/compatibility/rskafka/
 one "Spring Kafka" "$(sed -n 's|.*<spring-kafka.version>\(.*\)</.*|\1|p' scripts/kafka/pom.xml)" \
   "${java_quiet[@]}" -cp "$(framework spring)" CompatibilitySpring
 one "Kafka Streams" 4.3.0 "${java_quiet[@]}" -cp "$(framework streams)" CompatibilityStreams
-one "Kafka Connect" 4.3.0 "$python" tests/compatibility/python/connect.py client=connect \
+consumer_jars=$(scripts/kafka-libs.sh 4.3.0 connect) \
+  one "Kafka Connect" 4.3.0 "$python" tests/compatibility/python/connect.py client=connect \
   "jars=$(scripts/kafka-libs.sh 4.3.0 connect)" "direct=127.0.0.1:$port" "port=$((port + 5))"
-one "MirrorMaker 2" 4.3.0 "$python" tests/compatibility/python/connect.py client=mirrormaker2 \
+consumer_jars=$(scripts/kafka-libs.sh 4.3.0 mirror) \
+  one "MirrorMaker 2" 4.3.0 "$python" tests/compatibility/python/connect.py client=mirrormaker2 \
   "jars=$(scripts/kafka-libs.sh 4.3.0 mirror)" "direct=127.0.0.1:$port" "port=$((port + 5))"
 
 python3 tests/compatibility/table.py "$dir/results" "$broker" $([ ${#wanted[@]} -gt 0 ] || echo docs/compatibility.md)

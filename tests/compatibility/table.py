@@ -1,7 +1,8 @@
 """Builds the client table of docs/compatibility.md. Arguments: RESULTS BROKER [DOCUMENT].
 
-Each line of RESULTS has a client, its version, its exit code and its output, separated by tabs. Exits with an error if a
-client did not produce, consume or report the refusal.
+Each line of RESULTS has a client, its version, its exit code, its CODEC=RESULT pairs, how it read the codecs and its
+output, separated by tabs. Exits with an error if a client did not produce, consume, report the refusal or read a codec
+that it supports.
 """
 
 import json
@@ -17,7 +18,12 @@ def yes(is_so):
 
 rows, failed = [], []
 for line in open(results, encoding="utf-8"):
-    client, version, code, said = line.rstrip("\n").split("\t", 3)
+    client, version, code, codecs, through, said = line.rstrip("\n").split("\t", 5)
+    codecs = dict(pair.split("=") for pair in codecs.split())
+    # Every client has gzip, so a failed control for gzip means that the test program is broken.
+    decoded = codecs["gzip"] == "yes" and "failed" not in codecs.values()
+    exceptions = [f"{codec} {result}" for codec, result in codecs.items() if result != "yes"]
+    compressed = ", ".join(filter(None, [yes(decoded), through, *exceptions]))
     try:
         said = json.loads(said)
     except ValueError:
@@ -31,13 +37,13 @@ for line in open(results, encoding="utf-8"):
     else:
         shown = "**none**"
     after = said.get("after") or ("with a new producer" if said.get("is_dead") else yes("last" in read))
-    rows.append(f"| {client} | {version} | {yes(produced)} | {yes(consumed)} | {shown} | {after} |")
-    if not (produced and consumed and refusal):
+    rows.append(f"| {client} | {version} | {yes(produced)} | {yes(consumed)} | {shown} | {after} | {compressed} |")
+    if not (produced and consumed and refusal and decoded):
         failed.append(f"{client} {version}")
 table = "\n".join([
     f"Results with Kafka {broker}:", "",
-    "| Client | Version | Produces | Consumes | Reports | Continues after a refusal |",
-    "|---|---|---|---|---|---|", *rows,
+    "| Client | Version | Produces | Consumes | Reports | Continues after a refusal | Reads redeemed batches |",
+    "|---|---|---|---|---|---|---|", *rows,
 ])
 print(table)
 if document:

@@ -1,6 +1,7 @@
 // What a client does through the proxy: it sends a record, has one refused, sends another, and reads what is there.
 //
 // client=franz|sarama|kafka-go bootstrap= topic=. One JSON line: the refusal's text, the values read.
+// With values=FILE, the client only reads, and writes each value and a newline to FILE.
 package main
 
 import (
@@ -23,16 +24,22 @@ type client struct {
 	topic   string
 	ctx     context.Context
 	read    []string
+	file    string
+	values  []byte
 }
 
 // took notes a value; true: it was the last.
 func (c *client) took(value []byte) bool {
 	c.read = append(c.read, string(value[:min(9, len(value))]))
+	c.values = append(append(c.values, value...), '\n')
 	return string(value) == "last"
 }
 
 // sent sends three records; the second may be refused.
-func sent(send func(value []byte) error) string {
+func (c *client) sent(send func(value []byte) error) string {
+	if c.file != "" {
+		return ""
+	}
 	must(send([]byte("first")))
 	refusal := ""
 	if err := send(tooLarge); err != nil {
@@ -52,7 +59,7 @@ func must(err error) {
 func (c *client) franz() string {
 	producer, err := kgo.NewClient(kgo.SeedBrokers(c.brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	must(err)
-	refusal := sent(func(value []byte) error {
+	refusal := c.sent(func(value []byte) error {
 		return producer.ProduceSync(c.ctx, &kgo.Record{Topic: c.topic, Value: value}).FirstErr()
 	})
 	producer.Close()
@@ -74,7 +81,7 @@ func (c *client) sarama() string {
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	producer, err := sarama.NewSyncProducer(c.brokers, config)
 	must(err)
-	refusal := sent(func(value []byte) error {
+	refusal := c.sent(func(value []byte) error {
 		_, _, err := producer.SendMessage(&sarama.ProducerMessage{Topic: c.topic, Value: sarama.ByteEncoder(value)})
 		return err
 	})
@@ -100,7 +107,7 @@ func (c *client) kafkaGo() string {
 	writer := &kafka.Writer{
 		Addr: kafka.TCP(c.brokers...), Topic: c.topic, RequiredAcks: kafka.RequireAll, BatchTimeout: time.Millisecond,
 	}
-	refusal := sent(func(value []byte) error {
+	refusal := c.sent(func(value []byte) error {
 		return writer.WriteMessages(c.ctx, kafka.Message{Value: value})
 	})
 	must(writer.Close())
@@ -123,9 +130,13 @@ func main() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	c := &client{brokers: strings.Split(options["bootstrap"], ","), topic: options["topic"], ctx: ctx}
+	c := &client{brokers: strings.Split(options["bootstrap"], ","), topic: options["topic"], ctx: ctx, file: options["values"]}
 	clients := map[string]func() string{"franz": c.franz, "sarama": c.sarama, "kafka-go": c.kafkaGo}
 	refusal := clients[options["client"]]()
+	if c.file != "" {
+		must(os.WriteFile(c.file, c.values, 0o600))
+		return
+	}
 	text, err := json.Marshal(map[string]string{"refusal": refusal, "read": strings.Join(c.read, " ")})
 	must(err)
 	fmt.Println(string(text))

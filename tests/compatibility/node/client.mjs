@@ -1,6 +1,8 @@
 // What a client does through the proxy: it sends a record, has one refused, sends another, and reads what is there.
 //
 // client=kafkajs|platformatic bootstrap= topic=. One JSON line: the refusal's text, the values read.
+// With values=FILE, the client only reads, and writes each value and a newline to FILE.
+import { writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 
 const options = Object.fromEntries(process.argv.slice(2).map((arg) => {
@@ -14,6 +16,10 @@ const require = createRequire(import.meta.url);
 const PATIENCE_MS = 30_000;
 
 function say(refusal, read) {
+  if (options.values) {
+    writeFileSync(options.values, Buffer.concat(read.flatMap((value) => [value, Buffer.from('\n')])));
+    return;
+  }
   console.log(JSON.stringify({ refusal, read: read.map((value) => value.toString().slice(0, 9)).join(' ') }));
 }
 
@@ -30,13 +36,16 @@ async function refusalOf(sending) {
 async function kafkajs() {
   const { Kafka, logLevel } = require('kafkajs');
   const kafka = new Kafka({ brokers, logLevel: logLevel.NOTHING, retry: { retries: 2 } });
-  const producer = kafka.producer();
-  const send = (value) => producer.send({ topic, messages: [{ partition: 0, value }] });
-  await producer.connect();
-  await send('first');
-  const refusal = await refusalOf(send(Buffer.alloc(100_000)));
-  await send('last');
-  await producer.disconnect();
+  let refusal = '';
+  if (!options.values) {
+    const producer = kafka.producer();
+    const send = (value) => producer.send({ topic, messages: [{ partition: 0, value }] });
+    await producer.connect();
+    await send('first');
+    refusal = await refusalOf(send(Buffer.alloc(100_000)));
+    await send('last');
+    await producer.disconnect();
+  }
   const consumer = kafka.consumer({ groupId: `compatibility-${Date.now()}` });
   await consumer.connect();
   await consumer.subscribe({ topics: [topic], fromBeginning: true });
@@ -56,12 +65,15 @@ async function kafkajs() {
 
 async function platformatic() {
   const { Producer, Consumer } = require('@platformatic/kafka');
-  const producer = new Producer({ clientId: 'platformatic', bootstrapBrokers: brokers, retries: 2 });
-  const send = (value) => producer.send({ messages: [{ topic, partition: 0, value: Buffer.from(value) }], acks: -1 });
-  await send('first');
-  const refusal = await refusalOf(send('x'.repeat(100_000)));
-  await send('last');
-  await producer.close();
+  let refusal = '';
+  if (!options.values) {
+    const producer = new Producer({ clientId: 'platformatic', bootstrapBrokers: brokers, retries: 2 });
+    const send = (value) => producer.send({ messages: [{ topic, partition: 0, value: Buffer.from(value) }], acks: -1 });
+    await send('first');
+    refusal = await refusalOf(send('x'.repeat(100_000)));
+    await send('last');
+    await producer.close();
+  }
   const consumer = new Consumer({ clientId: 'platformatic', groupId: `compatibility-${Date.now()}`, bootstrapBrokers: brokers });
   const stream = await consumer.consume({ topics: [topic], mode: 'earliest', autocommit: true });
   const read = [];

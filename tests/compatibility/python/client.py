@@ -1,7 +1,7 @@
 """What a client does through the proxy: it sends a record, has one refused, sends another, and reads what is there.
 
 client=confluent|kafka-python|aiokafka bootstrap= topic=. One JSON line: the refusal's text, the values read, whether the
-last record took a new producer.
+last record took a new producer. With values=FILE, the client only reads, and writes each value and a newline to FILE.
 """
 
 import asyncio
@@ -11,22 +11,30 @@ import time
 
 OPTIONS = dict(arg.split("=", 1) for arg in sys.argv[1:])
 BOOTSTRAP, TOPIC = OPTIONS["bootstrap"], OPTIONS["topic"]
+VALUES = OPTIONS.get("values")
 TOO_LARGE = b"x" * 100_000
 SECONDS = 30
 
 
 def say(refusal, read, is_dead=False):
+    if VALUES:
+        with open(VALUES, "wb") as out:
+            out.writelines(value + b"\n" for value in read)
+        return
     print(json.dumps({"refusal": refusal, "read": " ".join(value[:9].decode() for value in read), "is_dead": is_dead}))
 
 
 def confluent():
     from confluent_kafka import Consumer, Producer, TopicPartition
 
-    producer, errors = Producer({"bootstrap.servers": BOOTSTRAP, "message.timeout.ms": SECONDS * 1000}), []
-    for value in (b"first", TOO_LARGE, b"last"):
-        producer.produce(TOPIC, value, partition=0, on_delivery=lambda error, _: errors.append(error))
-        producer.flush(SECONDS)
-    assert errors[0] is None and errors[2] is None, errors
+    refusal = ""
+    if not VALUES:
+        producer, errors = Producer({"bootstrap.servers": BOOTSTRAP, "message.timeout.ms": SECONDS * 1000}), []
+        for value in (b"first", TOO_LARGE, b"last"):
+            producer.produce(TOPIC, value, partition=0, on_delivery=lambda error, _: errors.append(error))
+            producer.flush(SECONDS)
+        assert errors[0] is None and errors[2] is None, errors
+        refusal = str(errors[1] or "")
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "compatibility", "enable.auto.commit": False})
     consumer.assign([TopicPartition(TOPIC, 0, 0)])
     read, end = [], time.monotonic() + SECONDS
@@ -35,25 +43,27 @@ def confluent():
         if record is not None and record.error() is None:
             read.append(record.value())
     consumer.close()
-    say(str(errors[1] or ""), read)
+    say(refusal, read)
 
 
 def kafka_python():
     from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
-    producer, refusal, is_dead = KafkaProducer(bootstrap_servers=BOOTSTRAP), "", False
-    producer.send(TOPIC, b"first", partition=0).get(SECONDS)
-    try:
-        producer.send(TOPIC, TOO_LARGE, partition=0).get(SECONDS)
-    except Exception as error:
-        refusal = repr(error)
-    try:
-        producer.send(TOPIC, b"last", partition=0).get(SECONDS)
-    except Exception:
-        is_dead = True
+    refusal, is_dead = "", False
+    if not VALUES:
         producer = KafkaProducer(bootstrap_servers=BOOTSTRAP)
-        producer.send(TOPIC, b"last", partition=0).get(SECONDS)
-    producer.close()
+        producer.send(TOPIC, b"first", partition=0).get(SECONDS)
+        try:
+            producer.send(TOPIC, TOO_LARGE, partition=0).get(SECONDS)
+        except Exception as error:
+            refusal = repr(error)
+        try:
+            producer.send(TOPIC, b"last", partition=0).get(SECONDS)
+        except Exception:
+            is_dead = True
+            producer = KafkaProducer(bootstrap_servers=BOOTSTRAP)
+            producer.send(TOPIC, b"last", partition=0).get(SECONDS)
+        producer.close()
     consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP)
     partition = TopicPartition(TOPIC, 0)
     consumer.assign([partition])
@@ -69,15 +79,17 @@ def kafka_python():
 async def aiokafka():
     from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
-    producer, refusal = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP), ""
-    await producer.start()
-    await producer.send_and_wait(TOPIC, b"first", partition=0)
-    try:
-        await producer.send_and_wait(TOPIC, TOO_LARGE, partition=0)
-    except Exception as error:
-        refusal = repr(error)
-    await producer.send_and_wait(TOPIC, b"last", partition=0)
-    await producer.stop()
+    refusal = ""
+    if not VALUES:
+        producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP)
+        await producer.start()
+        await producer.send_and_wait(TOPIC, b"first", partition=0)
+        try:
+            await producer.send_and_wait(TOPIC, TOO_LARGE, partition=0)
+        except Exception as error:
+            refusal = repr(error)
+        await producer.send_and_wait(TOPIC, b"last", partition=0)
+        await producer.stop()
     consumer = AIOKafkaConsumer(bootstrap_servers=BOOTSTRAP)
     await consumer.start()
     partition = TopicPartition(TOPIC, 0)

@@ -5,6 +5,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
@@ -27,6 +28,7 @@ import org.apache.kafka.streams.kstream.Produced;
 /**
  * What an application of Kafka Streams does through the proxy: of three records it makes three, of which the second is refused.
  * Runs with the default handler, then with one that skips the record. {@code bootstrap= topic=}. One line.
+ * With {@code values=FILE}, it only saves the topic's values, like CompatibilityValues.
  */
 public final class CompatibilityStreams {
     /** Goes on without what was refused. */
@@ -47,6 +49,10 @@ public final class CompatibilityStreams {
     public static void main(String[] args) throws Exception {
         cli = new Cli(args);
         String topic = cli.get("topic");
+        if (cli.get("values", null) != null) {
+            saveValues(topic, cli.get("values"));
+            return;
+        }
         String given = topic + "-in";
         try (Admin admin = Admin.create(cli.client())) {
             admin.createTopics(List.of(new NewTopic(given, 1, (short) 1))).all().get();
@@ -76,6 +82,17 @@ public final class CompatibilityStreams {
             send(given, "last");
             Cli.line("refusal", stopped.get().contains("sizegate refused") ? refusal : stopped.get(), "read", read(topic), "after",
                 "only with a `ProductionExceptionHandler` that skips the record");
+        }
+    }
+
+    private static void saveValues(String topic, String file) throws Exception {
+        var values = new LinkedBlockingQueue<byte[]>();
+        StreamsBuilder builder = new StreamsBuilder();
+        builder.stream(topic, Consumed.with(Serdes.ByteArray(), Serdes.ByteArray())).foreach((key, value) -> values.add(value));
+        var properties = cli.client("application.id", "streams-" + topic, "state.dir", file + ".state");
+        try (var streams = new KafkaStreams(builder.build(), properties)) {
+            streams.start();
+            CompatibilityValues.save(values, file);
         }
     }
 

@@ -1,6 +1,7 @@
 //! What a client does through the proxy: it sends a record, has one refused, sends another, and reads what is there.
 //!
 //! `bootstrap= topic=`. One JSON line: the refusal's text, the values read.
+//! With `values=FILE`, the client only reads, and writes each value and a newline to `FILE`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
@@ -27,21 +28,30 @@ async fn main() -> Result<(), Box<dyn Error>> {
         };
         partition.produce(vec![record], Compression::NoCompression).await
     };
-    send(b"first".to_vec()).await?;
-    let refusal = match send(vec![b'x'; 100_000]).await {
-        Ok(_) => String::new(),
-        Err(error) => error.to_string(),
-    };
-    send(b"last".to_vec()).await?;
+    let file = options.get("values");
+    let mut refusal = String::new();
+    if file.is_none() {
+        send(b"first".to_vec()).await?;
+        if let Err(error) = send(vec![b'x'; 100_000]).await {
+            refusal = error.to_string();
+        }
+        send(b"last".to_vec()).await?;
+    }
     let mut offset = partition.get_offset(OffsetAt::Earliest).await?;
     let mut read = Vec::new();
+    let mut values = Vec::new();
     while read.last().is_none_or(|value| value != "last") {
         let (records, _) = partition.fetch_records(offset, 1..1_000_000, 1_000).await?;
         for record in records {
             offset = record.offset + 1;
             let value = record.record.value.unwrap_or_default();
             read.push(String::from_utf8_lossy(&value[..value.len().min(9)]).into_owned());
+            values.extend(value);
+            values.push(b'\n');
         }
+    }
+    if let Some(file) = file {
+        return Ok(std::fs::write(file, values)?);
     }
     println!("{{\"refusal\": {refusal:?}, \"read\": {:?}}}", read.join(" "));
     Ok(())
