@@ -89,6 +89,7 @@ if [ -z "${SIZEGATE_BIN:-}" ]; then
   SIZEGATE_BIN=target/release/sizegate
 fi
 python2=$(python_venv kafka-python-2 tests/compatibility/python/kafka-python-2.txt)
+python3=$(python_venv kafka-python-3 tests/compatibility/python/kafka-python-3.txt)
 modules=$(npm_modules compatibility-node tests/compatibility/node)
 # @platformatic/kafka needs a newer Node.js, which the install script of the package `node` provides.
 [ -x "$modules/node/bin/node" ] || (cd "$modules/.." && npm rebuild node --loglevel error) >&2 </dev/null
@@ -122,8 +123,8 @@ codecs=$("$python" tests/compatibility/python/mixed.py "$bootstrap" "127.0.0.1:$
 for version in 3.9.1 4.1.1 4.3.0 4.4.0; do java_client "$version"; done
 one librdkafka "$(version_of confluent-kafka tests/clients/python/requirements.txt)" \
   "$python" tests/compatibility/python/client.py client=confluent
-one kafka-python "$(version_of kafka-python tests/clients/python/requirements.txt)" \
-  "$python" tests/compatibility/python/client.py client=kafka-python
+one kafka-python "$(version_of kafka-python tests/compatibility/python/kafka-python-3.txt)" \
+  "$python3" tests/compatibility/python/client.py client=kafka-python
 one kafka-python "$(version_of kafka-python tests/compatibility/python/kafka-python-2.txt)" \
   "$python2" tests/compatibility/python/client.py client=kafka-python
 one aiokafka "$(version_of aiokafka tests/clients/python/requirements.txt)" \

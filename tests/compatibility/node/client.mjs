@@ -34,7 +34,12 @@ async function refusalOf(sending) {
 }
 
 async function kafkajs() {
-  const { Kafka, logLevel } = require('kafkajs');
+  const { CompressionCodecs, CompressionTypes, Kafka, logLevel } = require('kafkajs');
+  // kafkajs includes only gzip. Its usual lz4 and zstd packages need a native build, so JavaScript decoders replace them.
+  const codecOf = (name) => () => ({ decompress: async (buffer) => Buffer.from(require(name).decompress(buffer)) });
+  CompressionCodecs[CompressionTypes.Snappy] = require('kafkajs-snappy');
+  CompressionCodecs[CompressionTypes.LZ4] = codecOf('lz4js');
+  CompressionCodecs[CompressionTypes.ZSTD] = codecOf('fzstd');
   const kafka = new Kafka({ brokers, logLevel: logLevel.NOTHING, retry: { retries: 2 } });
   let refusal = '';
   if (!options.values) {

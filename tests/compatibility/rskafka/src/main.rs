@@ -14,11 +14,21 @@ use rskafka::record::Record;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let options: HashMap<&str, &str> = arguments.iter().filter_map(|argument| argument.split_once('=')).collect();
-    let option = |name: &str| options.get(name).copied().ok_or_else(|| format!("{name}= is missing"));
+    let options: HashMap<&str, &str> = arguments
+        .iter()
+        .filter_map(|argument| argument.split_once('='))
+        .collect();
+    let option = |name: &str| {
+        options
+            .get(name)
+            .copied()
+            .ok_or_else(|| format!("{name}= is missing"))
+    };
     let bootstrap = option("bootstrap")?.split(',').map(str::to_owned).collect();
     let client = ClientBuilder::new(bootstrap).build().await?;
-    let partition = client.partition_client(option("topic")?, 0, UnknownTopicHandling::Error).await?;
+    let partition = client
+        .partition_client(option("topic")?, 0, UnknownTopicHandling::Error)
+        .await?;
     let send = async |value: Vec<u8>| {
         let record = Record {
             key: None,
@@ -26,7 +36,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
             headers: BTreeMap::new(),
             timestamp: DateTime::UNIX_EPOCH,
         };
-        partition.produce(vec![record], Compression::NoCompression).await
+        partition
+            .produce(vec![record], Compression::NoCompression)
+            .await
     };
     let file = options.get("values");
     let mut refusal = String::new();
@@ -53,6 +65,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(file) = file {
         return Ok(std::fs::write(file, values)?);
     }
-    println!("{{\"refusal\": {refusal:?}, \"read\": {:?}}}", read.join(" "));
+    println!(
+        "{{\"refusal\": {refusal:?}, \"read\": {:?}}}",
+        read.join(" ")
+    );
     Ok(())
 }
