@@ -28,7 +28,7 @@ pub(crate) use self::compaction::Compaction;
 use self::compaction::CompactionCache;
 pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
 pub(crate) use self::status::TicketStatus;
-pub(crate) use self::ticket_free::{BatchId, StoredBatch, TicketFreeBatches};
+pub(crate) use self::ticket_free::{BatchId, Fingerprint, StoredBatch, TicketFreeBatches};
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
 use crate::cores;

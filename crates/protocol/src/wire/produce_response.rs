@@ -11,6 +11,9 @@ use super::{Malformed, Reader, Writer};
 /// The first version with `record_errors` and `error_message` (KIP-467).
 pub const FIRST_MESSAGE_VERSION: i16 = 8;
 
+/// The value of a timestamp that is not set (`RecordBatch.NO_TIMESTAMP`).
+pub const NO_TIMESTAMP: i64 = -1;
+
 /// `batch_index` and `batch_index_error_message`.
 pub type BatchIndexAndErrorMessage = (i32, Option<Vec<u8>>);
 
@@ -91,15 +94,21 @@ pub fn plain_throttle_ms(frame: &[u8], version: i16) -> Result<Option<i32>, Malf
     read_plain(frame, version, |_, _, _| {})
 }
 
-/// Passes the topic, partition and base offset of each result to `visit`, up to the first result with an error. This does
-/// not allocate.
-pub fn visit_base_offsets(
+/// Passes the topic, partition and base offset of each batch that the broker has appended with its own timestamps to
+/// `visit`, up to the first result with an error. This does not allocate.
+///
+/// Results with a log append time are skipped. Kafka also sets that time for a duplicate sequence, to the maximum
+/// timestamp of the earlier batch whose offset it returns (`UnifiedLog.append`).
+pub fn visit_appended(
     frame: &[u8],
     version: i16,
     mut visit: impl FnMut(TopicKey<'_>, i32, i64),
 ) -> Result<(), Malformed> {
     let visit_encoded = |key: &[u8], partition: i32, offsets: &[u8]| {
-        if let (Ok(key), Some(offset)) = (encoded_key(key, version), offsets.first_chunk()) {
+        if let Some((offset, rest)) = offsets.split_first_chunk()
+            && rest.starts_with(&NO_TIMESTAMP.to_be_bytes())
+            && let Ok(key) = encoded_key(key, version)
+        {
             visit(key, partition, i64::from_be_bytes(*offset));
         }
     };

@@ -340,12 +340,13 @@ fn a_refusal_joins_a_produce_response_without_offsets_and_its_new_leader_is_the_
 }
 
 #[test]
-fn base_offsets_are_visited_with_their_topics_up_to_the_first_error() {
+fn results_without_an_append_time_are_visited_up_to_the_first_error() {
     use m::produce_response::{PartitionProduceResponse, TopicProduceResponse};
     let result = |index: i32, offset: i64| {
         PartitionProduceResponse::default()
             .with_index(index)
             .with_base_offset(offset)
+            .with_log_append_time_ms(-1)
     };
     let topic = |name: &str, id: u8, results| {
         TopicProduceResponse::default()
@@ -354,7 +355,15 @@ fn base_offsets_are_visited_with_their_topics_up_to_the_first_error() {
             .with_partition_responses(results)
     };
     let written = m::ProduceResponse::default().with_responses(vec![
-        topic("a", 1, vec![result(3, 30), result(1, 1 << 40)]),
+        topic(
+            "a",
+            1,
+            vec![
+                result(3, 30),
+                result(2, 20).with_log_append_time_ms(0),
+                result(1, 1 << 40),
+            ],
+        ),
         topic(
             "b",
             2,
@@ -364,7 +373,7 @@ fn base_offsets_are_visited_with_their_topics_up_to_the_first_error() {
     for version in 3..=13 {
         let mut visited = Vec::new();
         let frame = response(&written, version);
-        produce_response::visit_base_offsets(&frame, version, |topic, partition, offset| {
+        produce_response::visit_appended(&frame, version, |topic, partition, offset| {
             let topic = match topic {
                 produce::TopicKey::Name(name) => name[0],
                 produce::TopicKey::Id(id) => id[0],

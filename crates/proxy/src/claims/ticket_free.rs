@@ -5,6 +5,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::wire::produce_response::NO_TIMESTAMP;
+
 /// The number of slots, 512 KiB in total. A new entry replaces the one in its slot.
 const SLOTS: usize = 65_536;
 
@@ -14,15 +17,38 @@ pub(crate) struct TicketFreeBatches {
     slots: Box<[AtomicU64]>,
 }
 
-/// The identity of a stored batch. It includes the batch's position, because a producer can choose the CRC.
+/// The identity of a stored batch. It includes the batch's position, because a producer can choose its fingerprint.
 #[derive(Debug, Clone, Copy, Hash)]
 pub(crate) struct StoredBatch<'a> {
     /// The topic's name, or its id if the name is unknown.
     pub topic: &'a [u8],
     pub partition: i32,
     pub base_offset: i64,
-    pub crc: u32,
-    pub wire_bytes: u64,
+    pub fingerprint: Fingerprint,
+}
+
+/// The header fields that distinguish batches, and that the broker keeps unless it rewrites the batch.
+#[derive(Debug, Clone, Copy, Hash)]
+pub(crate) struct Fingerprint {
+    crc: u32,
+    batch_length: i32,
+    max_timestamp_ms: i64,
+}
+
+impl Fingerprint {
+    pub(crate) const fn of(header: &BatchHeader) -> Self {
+        Self {
+            crc: header.crc,
+            batch_length: header.batch_length,
+            max_timestamp_ms: header.max_timestamp_ms,
+        }
+    }
+
+    /// Returns the fingerprint of a produced batch, if it has a timestamp. Otherwise it could match an earlier batch
+    /// without one, and the broker's response would not reveal that it was dropped as that batch's duplicate.
+    pub(crate) fn of_produced(header: &BatchHeader) -> Option<Self> {
+        (header.max_timestamp_ms != NO_TIMESTAMP).then(|| Self::of(header))
+    }
 }
 
 /// The hash of a stored batch's identity. It is never 0, the value of an empty slot.

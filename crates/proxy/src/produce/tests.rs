@@ -10,13 +10,14 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::Encodable as _;
 use sizegate_policy::RequestArrival;
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::ContentLimits;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::fixtures::tickets::SECRET;
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, judge, records, text, value,
+    COMPRESSED, Record, batch, judge, records, seal, text, value,
 };
 use sizegate_test_support::{Part, Topic};
 use sizegate_ticket::Namespace;
@@ -28,7 +29,7 @@ use super::response::ForwardedProduce;
 use super::state::{
     ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step, Work,
 };
-use crate::claims::StoredBatch;
+use crate::claims::{Fingerprint, StoredBatch};
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
 use crate::shared::Shared;
@@ -350,10 +351,14 @@ fn produced_batches_without_the_ticket_header_are_remembered_at_their_offsets() 
     let shared = shared(&offloading(&store, LIMITS));
     let mut marked = content(3);
     marked[1].headers = vec![(b"x-claim-check".to_vec(), None)];
+    let mut without_timestamp = batch(Codec::Zstd, &content(3));
+    without_timestamp[27..43].fill(0xff);
+    seal(&mut without_timestamp);
     let batches = [
         batch(Codec::Zstd, &content(3)),
         batch(Codec::Zstd, &marked),
         batch(Codec::Gzip, &content(900)),
+        without_timestamp,
     ];
     produce_through(&shared, &batches);
     let known = shared.claims.as_ref().unwrap().ticket_free();
@@ -362,11 +367,10 @@ fn produced_batches_without_the_ticket_header_are_remembered_at_their_offsets() 
             topic: topic.as_bytes(),
             partition: index as i32,
             base_offset,
-            crc: u32::from_be_bytes(batches[index][17..21].try_into().unwrap()),
-            wire_bytes: batches[index].len() as u64,
+            fingerprint: Fingerprint::of(&BatchHeader::read(&batches[index]).unwrap()),
         }))
     };
-    assert!(!is_known(1, "orders", 101));
+    assert!(!is_known(1, "orders", 101) && !is_known(3, "orders", 103));
     assert!(!is_known(0, "orders", 102) && !is_known(0, "other", 100));
     assert!(is_known(0, "orders", 100) && is_known(2, "orders", 102));
 }

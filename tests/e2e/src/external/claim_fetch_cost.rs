@@ -5,7 +5,7 @@ use kafka_protocol::messages::FetchRequest;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::admin::{fetch_stored, init_producer_id};
-use sizegate_test_support::batch::random;
+use sizegate_test_support::batch::{compress, random};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Kafka, Part, Program, Record, Topic, batch, eventually};
@@ -199,6 +199,55 @@ fn a_redeemed_batch_keeps_its_header_and_a_codec_that_the_consumer_reads() {
             assert_eq!((header.producer_id, header.base_sequence), (producer_id, 0));
         }
     }
+}
+
+/// Returns a gzip batch without tickets that has the header of `stored`, including its length and CRC.
+fn imitation(stored: &[u8]) -> Bytes {
+    let member = compress(Codec::Gzip, &Record::value("small").encode(0));
+    let mut forged = [&stored[..61], &member].concat();
+    // Readers ignore the padding after a gzip member.
+    forged.resize(stored.len(), 0);
+    // The CRC is linear in the bits of the gzip header's modification time, so Gaussian elimination finds them.
+    let mut crc_with = |time: u32| {
+        forged[65..69].copy_from_slice(&time.to_be_bytes());
+        crc32c::crc32c(&forged[21..])
+    };
+    let (zero, mut basis) = (crc_with(0), Vec::new());
+    let reduce = |basis: &[(u32, u32)], start: (u32, u32)| {
+        (basis.iter()).fold(start, |it, by| it.min((it.0 ^ by.0, it.1 ^ by.1)))
+    };
+    for bit in (0..32).map(|shift| 1 << shift) {
+        basis.push(reduce(&basis, (crc_with(bit) ^ zero, bit)));
+    }
+    let crc = BatchHeader::read(stored).unwrap().crc;
+    assert_eq!(crc_with(reduce(&basis, (crc ^ zero, 0)).1), crc);
+    forged.into()
+}
+
+#[test]
+fn a_duplicate_that_imitates_a_batch_with_a_ticket_does_not_hide_the_ticket() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    let mut connection = Connection::open(proxy.bootstrap());
+    let (producer_id, epoch) = init_producer_id(&kafka.bootstrap());
+    let (topic, value) = (kafka.topic("claims", 1, &[]), json(200_000, 1));
+    let sent = batch([Record::value(value.clone())]).codec(Codec::Gzip);
+    send(
+        &mut connection,
+        &topic,
+        0,
+        &sent.producer(producer_id, epoch, 0).build(),
+    );
+    let stored = || fetch_stored(&kafka.bootstrap(), &topic.name, 0, MIB as i32);
+    let with_ticket = stored();
+    send(&mut connection, &topic, 0, &imitation(&with_ticket));
+    assert_eq!(stored(), with_ticket);
+
+    let (_, responses) = read(&proxy, &topic, vec![0], 1);
+    let received = responses.into_iter().flat_map(|it| decode(it, 0).0);
+    let received: Vec<_> = received.map(|it| it.sha256).collect();
+    assert_eq!(received, [sha256(&value)]);
 }
 
 #[test]

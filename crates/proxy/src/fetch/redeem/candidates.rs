@@ -15,7 +15,7 @@ use super::job::{CandidateBatch, CandidatePartition, TicketSign};
 use super::offsets::Requested;
 use super::request::TrackedFetch;
 use super::transactions::Transactions;
-use crate::claims::{ClaimTopic, StoredBatch, TicketFreeBatches};
+use crate::claims::{ClaimTopic, Fingerprint, StoredBatch, TicketFreeBatches};
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 
@@ -119,8 +119,7 @@ pub(super) fn batches(
                     topic,
                     partition: *partition,
                     base_offset: header.base_offset,
-                    crc: header.crc,
-                    wire_bytes: header.wire_bytes(),
+                    fingerprint: Fingerprint::of(&header),
                 });
                 match ticket_free.contains(id) {
                     true => TicketSign::Absent,

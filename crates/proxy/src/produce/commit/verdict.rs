@@ -10,6 +10,7 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 
 use super::counting::may_linger;
 use super::refuse::measure_for_message;
+use crate::claims::Fingerprint;
 use crate::pipeline::Context;
 use crate::produce::evaluate::FIRST_BATCH_VERSION;
 use crate::produce::evaluator::{Evaluator, request_bytes};
@@ -105,10 +106,10 @@ impl Evaluator {
                             created = state.map_or(0, OffloadState::created);
                         }
                     }
-                    let is_ticket_free = inputs.is_ticket_free(partition_entry);
-                    let ticket_free_crc = is_ticket_free.then_some(measured.header.crc);
+                    let ticket_free = (inputs.is_ticket_free(partition_entry))
+                        .then(|| Fingerprint::of_produced(&measured.header));
                     let mut sent = measured.sent(partition);
-                    sent.ticket_free_crc = ticket_free_crc;
+                    sent.ticket_free = ticket_free.flatten();
                     sent.objects = created;
                     verdict.sent.push(sent);
                     None

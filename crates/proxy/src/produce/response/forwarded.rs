@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use sizegate_protocol::count::total;
-use sizegate_protocol::wire::produce_response::visit_base_offsets;
+use sizegate_protocol::wire::produce_response::visit_appended;
 use smallvec::SmallVec;
 
 use super::refused::RefusedPartition;
 use super::sent::{SentBatch, SentBatches};
-use crate::claims::{StoredBatch, TicketFreeBatches};
+use crate::claims::{Fingerprint, StoredBatch, TicketFreeBatches};
 
 /// The partitions of a forwarded request.
 #[derive(Debug, Default)]
@@ -44,26 +44,25 @@ impl ForwardedProduce {
         ticket_free: &TicketFreeBatches,
     ) {
         let sent = self.sent.all().iter();
-        let mut batches: SmallVec<[(&SentBatch, u32); 4]> = sent
-            .filter_map(|sent| Some((sent, sent.ticket_free_crc?)))
+        let mut batches: SmallVec<[(&SentBatch, Fingerprint); 4]> = sent
+            .filter_map(|sent| Some((sent, sent.ticket_free?)))
             .collect();
         if batches.is_empty() {
             return;
         }
         batches.sort_unstable_by_key(|(sent, _)| sent.partition);
         // An unreadable response only leaves the batches to their first consumer.
-        let _ = visit_base_offsets(response, version, |topic, partition, base_offset| {
+        let _ = visit_appended(response, version, |topic, partition, base_offset| {
             let first = batches.partition_point(|(sent, _)| sent.partition < partition);
             let stored = (batches.iter().skip(first))
                 .take_while(|(sent, _)| sent.partition == partition)
                 .find(|(sent, _)| sent.topic.is(topic));
-            if let Some((sent, crc)) = stored {
+            if let Some(&(sent, fingerprint)) = stored {
                 ticket_free.insert(ticket_free.id(StoredBatch {
                     topic: sent.topic.name.as_bytes(),
                     partition,
                     base_offset,
-                    crc: *crc,
-                    wire_bytes: sent.wire_bytes,
+                    fingerprint,
                 }));
             }
         });
