@@ -21,7 +21,9 @@ package_targets() {
 workspace_targets() {
   local manifest test
   manifest=$(git show "$1:Cargo.toml")
-  sed -n '/^\[workspace.package\]/,/^\[profile/p' <<<"$manifest" | sed -e '$d' -e 's|path = "crates/|path = "../../../crates/|'
+  # The version names the release, or Cargo would reuse the support crate of another release with the same version.
+  sed -n '/^\[workspace.package\]/,/^\[profile/p' <<<"$manifest" |
+    sed -e '$d' -e 's|path = "crates/|path = "../../../crates/|' -e "s|^\(version = \".*\)\"|\1+$1\"|"
   echo '[dev-dependencies]'
   echo 'sizegate-test-support = { workspace = true, features = ["metrics", "tickets"] }'
   echo '[dependencies]'
