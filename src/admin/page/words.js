@@ -40,7 +40,7 @@ export function ago(seconds) {
 /** 12:03:04 CET, in the browser's time zone, with the date when it is not today's. */
 export function clock(at) {
   const moment = new Date(at);
-  const time = moment.toLocaleTimeString("en-GB", { timeZoneName: "short" });
+  const time = moment.toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
   const isToday = moment.toDateString() === new Date().toDateString();
   return isToday ? time : `${moment.toLocaleDateString("en-CA")} ${time}`;
 }
