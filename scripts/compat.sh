@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need_rust
 
-releases=(615bc8d 4272d0e e0634f2 732c794)
+releases=(615bc8d 8572810)
 
 # Prints the dependencies and bench targets of a release that is a single package.
 package_targets() {
