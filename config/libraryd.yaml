@@ -34,6 +34,6 @@ families:
   headroom: 64KiB                 # room for stack traces in the headers of dead letters
   members:
     - main: library.events
-      retry: ["library.events-retry-*"]
+      retry: ["library.events-retry*"]
       dead_letter: ["library.events-dlt"]
       writer_max_request_size: none   # dead letters of 64 KiB events are far below the default of 1 MiB

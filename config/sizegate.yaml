@@ -237,8 +237,9 @@ limits:
       # Exempts a batch if the fastest allowed codec shrinks a sample of it by less than 5%.
       #unless_incompressible: true
     # How to handle a violation. `reject` (the default; `refuse` is an alias) refuses the batch. `observe` counts and
-    # logs the violation, and forwards the batch. `offload` moves large values to the store in `claim_check` and forwards
-    # tickets. `redeem` refuses like `reject`, for a topic that still holds tickets.
+    # logs the violation, and forwards the batch. `divert` writes each oversized record to a side topic and forwards the
+    # others. `offload` moves large values to the store in `claim_check` and forwards tickets. `redeem` refuses like
+    # `reject`, for a topic that still holds tickets.
     #action: offload
     # Claim check settings, for the actions `offload` and `redeem` only.
     #offload:
@@ -259,6 +260,10 @@ limits:
           #client_ids: ["reader-*"]
           #principals: ["billing"]
           #software: ["apache-kafka-java/*"]
+    # Settings for the action `divert` only.
+    #divert:
+      # The side topic, which must exist. `{topic}` stands for the record's topic.
+      #topic: "{topic}.oversized"
     # The error code of this rule's refusals. `auto` uses `MESSAGE_TOO_LARGE (10)` for sizes, `POLICY_VIOLATION (44)`
     # for the `codec` gate, and `INVALID_RECORD (87)` when a client would otherwise resend the batch indefinitely.
     #error_code: auto
@@ -279,7 +284,7 @@ families:
       # Required. The main topic. A pattern gives each matching topic its own family.
     #- main: orders
       # The retry topics. `{main}` stands for the main topic's name. Only topics that exist count.
-      #retry: ["orders-retry-*"]
+      #retry: ["{main}-retry*"]
       # The dead-letter topics, written like `retry`.
       #dead_letter: ["{main}-dlt"]
       # `enforce` lowers the main topic's limits to fit its members. `warn` only reports the gaps.

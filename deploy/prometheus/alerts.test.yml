@@ -321,6 +321,23 @@ tests:
               summary: "A client keeps resending a refused batch for orders"
               description: "sizegate ends each retry loop, and the records are not delivered. The likely cause is a Java client older than 4.2 whose batch.size exceeds the limit (KAFKA-8350). Use record_bytes instead of a small batch_bytes."
 
+  - name: diverted records alert
+    interval: 1m
+    input_series:
+      - series: 'sizegate_diverted_records_total{instance="a:9644", topic="logs"}'
+        values: "1x14 4x20"
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: SizegateRecordsDiverted
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: SizegateRecordsDiverted
+        exp_alerts:
+          - exp_labels: {severity: ticket, topic: logs}
+            exp_annotations:
+              summary: "sizegate is diverting oversized records of logs"
+              description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. For the client, size and limit, see /api/v1/refusals?topic=logs"
+
   - name: a misaligned family alerts once for all replicas
     interval: 1m
     input_series:

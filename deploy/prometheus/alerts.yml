@@ -205,6 +205,29 @@ groups:
           summary: "The broker is refusing batches for {{ $labels.topic }} that sizegate forwarded ({{ $labels.code }})"
           description: "The broker may be recompressing the batches, the limit may have just been lowered, or sizegate may lack permission to read it. The error message and the log name the likely cause."
 
+      - alert: SizegateRecordsDiverted
+        expr: |
+          sum by (topic) (
+            increase(sizegate_diverted_records_total[10m])
+              or
+            label_replace(
+              sum_over_time((
+                min_over_time(sizegate_diverted_records_total[1m])
+                  unless sizegate_diverted_records_total offset 1m
+                  unless on (job, instance) (
+                    ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
+                      unless on (job, instance) (up offset 1m == 1)
+                  )
+                  and on () sizegate:watching offset 1m
+              )[10m:1m]),
+              "born", "yes", "", ""
+            )
+          ) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "sizegate is diverting oversized records of {{ $labels.topic }}"
+          description: "About {{ $value | humanize }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. For the client, size and limit, see /api/v1/refusals?topic={{ $labels.topic }}"
+
       - alert: SizegateRefusalLoop
         expr: |
           sum by (topic) (

@@ -30,7 +30,7 @@ Without --apply, this is a dry run. Limits are raised but never lowered.
 
 Exit codes:
   0   All families are aligned, or the changes were applied
-  1   Changes are planned, or some topics cannot be aligned (see --ceiling)
+  1   Changes are planned, or some topics are missing or cannot be aligned
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct AlignArgs {
@@ -246,9 +246,11 @@ impl Applied {
         !self.plan.unread.is_empty()
     }
 
-    /// Returns whether a topic is misaligned although no change is planned for it.
+    /// Returns whether a topic is missing, or is misaligned although no change is planned for it.
     fn is_held_back(&self) -> bool {
-        !self.plan.above_ceiling.is_empty() || !self.plan.inline.is_empty()
+        !self.plan.above_ceiling.is_empty()
+            || !self.plan.inline.is_empty()
+            || !self.plan.missing.is_empty()
     }
 
     fn exit(&self) -> u8 {
@@ -317,6 +319,13 @@ impl Applied {
                 plan.detected.join(", ")
             );
         }
+        if !plan.missing.is_empty() {
+            let _ = writeln!(
+                text,
+                "skipped because these topics of families.members do not exist: {}",
+                plan.missing.join(", ")
+            );
+        }
         if !plan.inline.is_empty() {
             let _ = writeln!(
                 text,
@@ -363,6 +372,7 @@ impl Applied {
                 "detected": self.plan.detected,
                 "unread": self.plan.unread,
                 "inline": self.plan.inline,
+                "missing": self.plan.missing,
             },
             "unseen": self.unseen,
         })

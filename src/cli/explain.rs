@@ -12,6 +12,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::Config;
+use sizegate_policy::Policy;
 use sizegate_policy::explain::{BadQuestion, ExplainInputs, Explanation, Question, explain};
 use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
 use sizegate_protocol::vocabulary::Codec;
@@ -241,7 +242,7 @@ fn validate(question: &Question) -> Result<(), String> {
     })
 }
 
-/// Returns the topic, the main topics of the families that it belongs to, and all their direct and indirect members.
+/// Returns the topic, its side topics, the main topics of its families, and all their direct and indirect members.
 fn relatives(config: &Config, topics: &[Arc<str>], topic: &str) -> Vec<String> {
     let families = config.families.among(topics);
     let mut names = BTreeSet::from([topic.to_owned()]);
@@ -259,6 +260,12 @@ fn relatives(config: &Config, topics: &[Arc<str>], topic: &str) -> Vec<String> {
             }
         }
     }
+    // A configuration that has been loaded always compiles.
+    names.extend(
+        Policy::compile(config)
+            .iter()
+            .flat_map(|policy| policy.side_topics(topic)),
+    );
     names.into_iter().collect()
 }
 

@@ -176,6 +176,7 @@ impl Reloader {
             level.set(reload.config.telemetry.log_level);
         }
         self.shared.cluster.reload_sasl(&reload.config);
+        tokio::runtime::Handle::current().block_on(self.shared.learn_families_of(&policy));
         self.shared.set_policy(policy);
         self.config.store(Arc::new(reload.config));
         tracing::info!(target: "sizegate::run::reload", changed = reload.live.join(","), "configuration reloaded");

@@ -4,14 +4,17 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::DescribeAclsRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{ApiKey, DescribeAclsRequest, MetadataRequest, TopicName};
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
 use sizegate_policy::findings::access::{AccessFacts, HostAcl};
+use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
 
 use crate::call_error::CallError;
 use crate::handle::Cluster;
 use crate::health::connect_anonymously;
+use crate::responses::METADATA_WITH_PERMISSIONS;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
@@ -32,7 +35,42 @@ impl Cluster {
             cluster_ids: ids.into_iter().flatten().collect(),
             host_acls: acls.unwrap_or_default(),
             client_connection_error: None,
+            unwritable: Vec::new(),
         }
+    }
+
+    /// Returns those of `topics` to which the broker says that sizegate's principal may not write.
+    ///
+    /// # Errors
+    /// No broker answered.
+    pub async fn unwritable(&self, topics: &[String]) -> Result<Vec<String>, CallError> {
+        let mut denied = Vec::new();
+        if topics.is_empty() {
+            return Ok(denied);
+        }
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
+        let named = |topic: &String| {
+            MetadataRequestTopic::default().with_name(Some(TopicName(topic.clone().into())))
+        };
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics.iter().map(named).collect()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_topic_authorized_operations(
+                link.supports(ApiKey::Metadata, METADATA_WITH_PERMISSIONS),
+            );
+        let metadata = link
+            .metadata(&request, deadline_in(REQUEST_TIMEOUT))
+            .await?;
+        metadata.for_each_topic(|entry| {
+            if entry.is_write_denied || entry.error_code == TOPIC_AUTHORIZATION_FAILED {
+                denied.extend(entry.name.map(str::to_owned));
+            }
+        });
+        Ok(denied)
     }
 
     /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no broker answers.

@@ -17,12 +17,13 @@ mod topic;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use sizegate_net::deadline_in;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use self::record::DELIVERY_TIMEOUT;
 pub(crate) use self::record::QueuedRecord;
+use self::record::{DELIVERY_TIMEOUT, Placement};
 pub use self::record::{NewRecord, RecordLocation, WriteError};
 use crate::control_plane::ControlPlane;
 
@@ -73,8 +74,33 @@ impl Producer {
         record: NewRecord,
     ) -> Result<RecordLocation, WriteError> {
         let (reply, outcome) = oneshot::channel();
-        self.enqueue(record, Some(partition), |result| drop(reply.send(result)))?;
+        self.enqueue(record, Placement::Partition(partition), |result| {
+            drop(reply.send(result))
+        })?;
         PendingWrite(outcome).wait().await
+    }
+
+    /// Accepts a complete magic 2 batch, which is written as it is, except for its producer id and sequence. Batches with
+    /// the same `lane` go to the same partition, in the order in which they were offered.
+    ///
+    /// # Errors
+    /// As [`Producer::offer`].
+    pub fn offer_batch(
+        &self,
+        topic: &Arc<str>,
+        lane: i32,
+        batch: Bytes,
+    ) -> Result<PendingWrite, WriteError> {
+        let record = NewRecord {
+            topic: Arc::clone(topic),
+            value: Some(batch),
+            ..NewRecord::default()
+        };
+        let (reply, outcome) = oneshot::channel();
+        self.enqueue(record, Placement::Batch { lane }, |result| {
+            drop(reply.send(result))
+        })?;
+        Ok(PendingWrite(outcome))
     }
 
     /// Accepts or refuses a record immediately. Dropping the result does not cancel the write.
@@ -97,13 +123,13 @@ impl Producer {
         record: NewRecord,
         then: impl FnOnce(Result<RecordLocation, WriteError>) + Send + Sync + 'static,
     ) -> Result<(), WriteError> {
-        self.enqueue(record, None, then)
+        self.enqueue(record, Placement::ByKey, then)
     }
 
     fn enqueue(
         &self,
         record: NewRecord,
-        partition: Option<i32>,
+        placement: Placement,
         then: impl FnOnce(Result<RecordLocation, WriteError>) + Send + Sync + 'static,
     ) -> Result<(), WriteError> {
         // A record that is larger than the buffer reserves all of it.
@@ -115,7 +141,7 @@ impl Producer {
             .map_err(|_| WriteError::NoRoom)?;
         let queued = QueuedRecord {
             record,
-            partition,
+            placement,
             deadline: deadline_in(DELIVERY_TIMEOUT),
             then: Some(Box::new(then)),
             _reservation: buffer,

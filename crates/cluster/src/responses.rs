@@ -9,6 +9,7 @@ use sizegate_protocol::error_code::{
     INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
     UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION, error_name,
 };
+use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use uuid::Uuid;
 
@@ -81,6 +82,8 @@ pub(crate) struct MetadataTopic<'a> {
     pub(crate) id: Uuid,
     pub(crate) is_internal: bool,
     pub(crate) partitions: i32,
+    /// The request asked for permissions, and Write is not among them.
+    pub(crate) is_write_denied: bool,
     /// The bytes from the first partition onward.
     partition_bytes: &'a [u8],
     version: i16,
@@ -228,15 +231,15 @@ fn read_topic<'a>(r: &mut Reader<'a>, version: i16) -> Result<MetadataTopic<'a>,
     for _ in 0..partitions {
         read_partition(r, version)?;
     }
-    if version >= METADATA_WITH_PERMISSIONS {
-        r.int32("topic_authorized_operations")?;
-    }
+    let is_write_denied = version >= METADATA_WITH_PERMISSIONS
+        && WriteAccess::of(r.int32("topic_authorized_operations")?) == WriteAccess::Denied;
     skip_tags(r, flexible, "topic")?;
     Ok(MetadataTopic {
         error_code,
         name,
         id,
         is_internal,
+        is_write_denied,
         partitions: i32::try_from(partitions)
             .map_err(|_| Malformed::new("partitions", MalformedReason::ImpossibleCount))?,
         partition_bytes,

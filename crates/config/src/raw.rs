@@ -20,9 +20,9 @@ pub(crate) use self::field::{Field, Key, List, Text};
 pub use self::key_table::{AcceptedValue, KnownKey, key_table, known_keys};
 use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
 use crate::scalars::{
-    AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, FallbackTopic,
-    HostName, HttpUrl, Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio,
-    RefusalTopicName, RuleName, Scalar, Share, Size,
+    AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, HostName, HttpUrl,
+    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar,
+    Share, Size, TopicTemplate,
 };
 use crate::topics::MemberPattern;
 use crate::{
@@ -156,9 +156,13 @@ section! {
         codecs: Field<RawCodecs>,
         action: Key<Action>,
         offload: Field<RawOffload>,
+        divert: Field<RawDivert>,
         error_code: Key<ErrorCode>,
         // A refusal is at most 1,024 bytes, and sizegate's own text needs half of that.
         remedy: Key<OneLine<512>>,
+    }
+    RawDivert {
+        topic: Key<TopicTemplate>,
     }
     RawTopicConfig {
         max_message_bytes: Field<RawBounds>,
@@ -240,7 +244,7 @@ section! {
         secret_file: Key<PathBuf>,
     }
     RawFallback {
-        topic: Key<FallbackTopic>,
+        topic: Key<TopicTemplate>,
         on_missing: Key<UnredeemedAction>,
         on_corrupt: Key<UnredeemedAction>,
     }

@@ -168,6 +168,12 @@ fn rule(rule: &Rule) -> Value {
         ("codecs", rule.codecs.as_ref().map(Codecs::to_json)),
         ("action", Some(json!(rule.action))),
         ("offload", rule.offload.as_ref().map(offload)),
+        (
+            "divert",
+            rule.side_topic
+                .as_ref()
+                .map(|topic| json!({"topic": topic})),
+        ),
         ("error_code", Some(json!(rule.error_code))),
         ("remedy", rule.remedy.as_ref().map(|remedy| json!(remedy))),
     ])

@@ -146,9 +146,9 @@ impl Scalar for KeyId {
 
 /// A topic name in which `{topic}` may stand for the record's topic.
 #[derive(Debug, Clone)]
-pub(crate) struct FallbackTopic(pub(super) String);
+pub(crate) struct TopicTemplate(pub(super) String);
 
-impl Scalar for FallbackTopic {
+impl Scalar for TopicTemplate {
     fn allowed() -> String {
         "a topic name, in which `{topic}` stands for the record's original topic".to_owned()
     }
@@ -177,7 +177,7 @@ impl Scalar for CopyName {
     fn read(text: &str) -> Result<Self, String> {
         match text.matches("{topic}").count() {
             1 if text == "{topic}" => Ok(Self(text.to_owned())),
-            0 | 1 => FallbackTopic::read(text).map(|name| Self(name.0)),
+            0 | 1 => TopicTemplate::read(text).map(|name| Self(name.0)),
             _ => Err(String::new()),
         }
     }
@@ -194,8 +194,8 @@ impl Scalar for RefusalTopicName {
 
     fn read(text: &str) -> Result<Self, String> {
         // Placeholders are not allowed, because all refusals go to one topic.
-        match FallbackTopic::read(text) {
-            Ok(FallbackTopic(name)) if !name.contains('{') => Ok(Self(name)),
+        match TopicTemplate::read(text) {
+            Ok(TopicTemplate(name)) if !name.contains('{') => Ok(Self(name)),
             _ => Err(String::new()),
         }
     }

@@ -22,7 +22,7 @@ pub(crate) struct MemberPattern(pub(super) TopicPattern);
 
 impl Scalar for MemberPattern {
     fn allowed() -> String {
-        "a topic (`orders-dlt`, `{main}-dlt`), a glob (`{main}-retry-*`) or a regular expression (`/{main}-retry-[0-9]+/`)"
+        "a topic (`orders-dlt`, `{main}-dlt`), a glob (`{main}-retry*`) or a regular expression (`/{main}-retry-[0-9]+/`)"
             .to_owned()
     }
 
@@ -65,7 +65,7 @@ mod tests {
         for (pattern, member, expected) in [
             ("{main}-dlt", "orders.v1-dlt", true),
             ("{main}-dlt", "ordersXv1-dlt", false),
-            ("{main}-retry-*", "orders.v1-retry-2", true),
+            ("{main}-retry*", "orders.v1-retry-2", true),
             ("/{main}-retry-[0-9]+/", "orders.v1-retry-2", true),
             ("/{main}-retry-[0-9]+/", "orders.v1-retry-x", false),
         ] {

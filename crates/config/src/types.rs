@@ -147,6 +147,9 @@ pub struct Rule {
     pub action: Action,
     /// The claim-check settings. Present exactly when the action is [`Action::Offload`] or [`Action::Redeem`].
     pub offload: Option<Offload>,
+    /// The name of the side topic, in which `{topic}` stands for the record's topic. Present exactly when the action is
+    /// [`Action::Divert`].
+    pub side_topic: Option<String>,
     /// The Kafka error code of its refusals.
     pub error_code: ErrorCode,
     /// Advice that is appended to every refusal by this rule.

@@ -10,13 +10,14 @@ mod origins;
 mod sasl;
 mod servers;
 
-use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, FindingRule};
+use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, FindingRule};
 
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
-    Field, List, RawClients, RawCluster, RawConfig, RawFamily, RawIgnore, RawLimits, RawRule, Text,
+    Field, List, RawClients, RawCluster, RawConfig, RawDivert, RawFamily, RawIgnore, RawLimits,
+    RawRule, Text,
 };
-use crate::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size};
+use crate::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size, TopicTemplate};
 use crate::topics::MemberPattern;
 use crate::{
     BatchLimit, Clients, Cluster, Config, ConfigOrigin, ConfiguredLimit, ControlPlaneTls,
@@ -198,9 +199,30 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
             .map(|raw| restrictions::codecs(raw, &child_path(path, "codecs"), report)),
         action,
         offload: claim::offload(raw.offload, action, &child_path(path, "offload"), report),
+        side_topic: side_topic(raw.divert, action, &child_path(path, "divert"), report),
         error_code: raw.error_code.or(defaults::ERROR_CODE),
         remedy: raw.remedy.value().map(|line| line.0),
     }
+}
+
+/// Validates a rule's `divert`. Returns `None` unless the action is `divert`.
+fn side_topic(
+    raw: Field<RawDivert>,
+    action: Action,
+    path: &str,
+    report: &mut Report,
+) -> Option<String> {
+    if action == Action::Divert {
+        let default = TopicTemplate(defaults::SIDE_TOPIC.to_owned());
+        return Some(raw.section().topic.or(default).0);
+    }
+    if !raw.is_absent() {
+        report.add(
+            path,
+            format!("has no effect with `action: {action}`: write `action: divert`, or remove it"),
+        );
+    }
+    None
 }
 
 fn ignore(raw: RawIgnore, path: &str, report: &mut Report) -> Ignore {

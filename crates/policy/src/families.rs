@@ -2,15 +2,16 @@
 //!
 //! A dead letter is the original record with more headers, so any record that a main topic accepts must fit each member
 //! of its family with headroom to spare. `limits` derives the limits that guarantee this, `gaps` measures how far a
-//! member falls short, and [`opening`] checks config changes for new gaps. `tickets` covers main topics that offload.
+//! member falls short, and [`opening`] checks config changes for new gaps. `records` determines what a member
+//! receives.
 
 mod gaps;
 mod limits;
 pub mod opening;
+mod records;
 #[cfg(test)]
 mod tests;
-mod tickets;
 
 pub use gaps::{Gap, LimitOwner, gaps};
 pub use limits::ReachableMember;
-pub use tickets::MemberRecords;
+pub use records::MemberRecords;

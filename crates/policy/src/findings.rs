@@ -14,6 +14,7 @@ mod brokers;
 pub mod claims;
 mod commands;
 mod configured;
+mod divert;
 pub mod facts;
 mod families;
 pub mod governed;
@@ -21,6 +22,7 @@ mod internal_topics;
 mod topics;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 pub use acknowledged::{Acknowledged, acknowledge};
 pub use commands::{AclResource, Commands};
@@ -37,7 +39,6 @@ use sizegate_protocol::vocabulary::{
     labelled,
 };
 
-use crate::families::MemberRecords;
 use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
 
 labelled! {
@@ -152,6 +153,17 @@ impl<'a> Comparison<'a> {
         self.by_name.get(name).copied()
     }
 
+    /// Returns the names of all topics, including those that are hidden from sizegate.
+    fn topic_names(&self) -> Vec<Arc<str>> {
+        let visible = self
+            .facts
+            .topics
+            .iter()
+            .map(|topic| Arc::clone(&topic.name));
+        let hidden = self.facts.hidden.iter().map(|topic| Arc::from(&**topic));
+        visible.chain(hidden).collect()
+    }
+
     /// Returns the command builder for this cluster.
     pub const fn commands(&self) -> &Commands {
         &self.commands
@@ -198,10 +210,8 @@ impl<'a> Comparison<'a> {
     /// unknown.
     pub fn needed_of_member(&self, main: &str, member: &str) -> Option<u64> {
         let limit = self.accepted_batch_limit(main)?.value;
-        let sent = match self.policy.member_records(main, member) {
-            MemberRecords::Tickets { batch_bytes } => limit.min(batch_bytes),
-            MemberRecords::AsStored | MemberRecords::Originals => limit,
-        };
+        let largest = self.policy.largest_failed_batch(main, member);
+        let sent = largest.map_or(limit, |largest| largest.min(limit));
         Some(sent.saturating_add(self.policy.families().headroom_bytes()))
     }
 }
@@ -219,6 +229,7 @@ pub fn find_with_access(comparison: &Comparison<'_>, facts: &access::AccessFacts
     topics::find(comparison, &mut found);
     brokers::find(comparison, &mut found);
     configured::find(comparison, &mut found);
+    divert::find(comparison, facts, &mut found);
     internal_topics::find(comparison, &mut found);
     governed::find(comparison, &mut found);
     claims::find(comparison, &mut found);

@@ -62,7 +62,10 @@ pub use framework::Framework;
 pub use library::Library;
 pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
-pub use refusal::{Enforcement, Refusal, TopicPartition, describe_batch};
+pub use refusal::{
+    Enforcement, Refusal, TopicPartition, collateral_records, describe_batch, describe_cost,
+    is_record_at_fault,
+};
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,
 };

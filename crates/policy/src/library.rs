@@ -113,6 +113,25 @@ impl Library {
         }
     }
 
+    /// Returns whether the library splits a batch that was refused as too large, and resends the parts. kafka-python does
+    /// so from version 3, and fails all later sends if it is idempotent.
+    pub fn splits_refused_batches(self, version: &str, is_idempotent: bool) -> bool {
+        let major = version
+            .split('.')
+            .next()
+            .and_then(|major| major.parse::<u32>().ok());
+        match self {
+            Self::Java => true,
+            Self::KafkaPython => !is_idempotent && major.is_some_and(|major| major >= 3),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the library's producer is idempotent by default, in which case its records cannot be diverted.
+    pub(crate) const fn is_idempotent_by_default(self) -> bool {
+        matches!(self, Self::Java | Self::KafkaPython | Self::FranzGo)
+    }
+
     /// Returns advice on disabling compression.
     pub const fn no_compression(self) -> &'static str {
         match self {

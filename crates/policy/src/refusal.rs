@@ -5,12 +5,14 @@
 //! for searching, and is never truncated.
 
 mod cause;
+mod cost;
 mod remedy;
 mod sentence;
 mod tail;
 
 use std::sync::Arc;
 
+pub use cost::{collateral_records, describe_cost, is_record_at_fault};
 pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;
 pub(crate) use tail::field_value;
@@ -50,6 +52,10 @@ pub enum Enforcement {
     WouldOffload,
     /// Like `WouldOffload`, for a batch that already has a reported violation.
     AlsoWouldOffload,
+    /// The oversized records went to a side topic.
+    Diverted,
+    /// The oversized records would go to a side topic, but the violation is only observed.
+    WouldDivert,
 }
 
 impl Enforcement {
@@ -61,6 +67,8 @@ impl Enforcement {
             Self::AlsoObserved => "would also refuse",
             Self::WouldOffload => "would offload",
             Self::AlsoWouldOffload => "would also offload",
+            Self::Diverted => "diverted from",
+            Self::WouldDivert => "would divert from",
         }
     }
 }
@@ -101,16 +109,19 @@ impl Refusal {
         let sentence = sentence(enforcement, &place, &violation, facts.as_ref(), library);
         let remedy = match enforcement {
             Enforcement::WouldOffload | Enforcement::AlsoWouldOffload => WOULD_OFFLOAD.to_owned(),
-            Enforcement::Refused | Enforcement::Observed | Enforcement::AlsoObserved => remedy
-                .map_or_else(
-                    || {
-                        with_framework_hint(
-                            default_remedy(&violation, facts.as_ref(), library),
-                            framework,
-                        )
-                    },
-                    str::to_owned,
-                ),
+            Enforcement::Refused
+            | Enforcement::Observed
+            | Enforcement::AlsoObserved
+            | Enforcement::Diverted
+            | Enforcement::WouldDivert => remedy.map_or_else(
+                || {
+                    with_framework_hint(
+                        default_remedy(&violation, facts.as_ref(), library),
+                        framework,
+                    )
+                },
+                str::to_owned,
+            ),
         };
         let text = with_tail(format!("{sentence} {remedy}"), &tail);
         Self {
@@ -120,6 +131,24 @@ impl Refusal {
             facts,
             text,
         }
+    }
+
+    /// Adds a sentence after the remedy, and a count to the tail unless it is zero.
+    #[must_use]
+    pub fn with_note(mut self, note: &str, (field, count): (&str, u64)) -> Self {
+        let Some((text, tail)) = self
+            .text
+            .rfind(" [gate=")
+            .and_then(|at| self.text.split_at_checked(at))
+        else {
+            return self;
+        };
+        let tail = match tail.trim_start().rsplit_once(" id=") {
+            Some((fields, id)) if count > 0 => format!("{fields} {field}={count} id={id}"),
+            _ => tail.trim_start().to_owned(),
+        };
+        self.text = with_tail(format!("{text} {note}").trim_end().to_owned(), &tail);
+        self
     }
 }
 

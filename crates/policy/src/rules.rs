@@ -6,8 +6,10 @@
 
 mod claims;
 mod matcher;
+mod template;
 mod topic;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
@@ -18,6 +20,7 @@ use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, LimitSource
 pub use topic::{LearnedBatchLimit, MemberBound, TopicPolicy};
 
 use self::matcher::TopicMatcher;
+use self::template::TopicTemplate;
 use self::topic::to_deep_limits;
 use crate::Limit;
 use crate::clients::{Client, ClientMatchers, ClientRules};
@@ -34,6 +37,8 @@ pub struct Policy {
     topics: TopicMatcher,
     clients: ClientMatchers,
     near_limit: f64,
+    /// `listener.frame_bytes`, which bounds the values that are offloaded.
+    pub(crate) frame_bytes: u64,
     /// The configuration's `families` section.
     family_config: sizegate_config::FamiliesConfig,
     /// The families among the most recently seen topics.
@@ -55,6 +60,7 @@ impl Policy {
             topics: TopicMatcher::compile(&config.rules)?,
             clients: ClientMatchers::compile(&config.rules)?,
             near_limit: config.near_limit,
+            frame_bytes: config.listener.frame_bytes.into(),
             family_config: config.families.clone(),
             families: Families::default(),
             claims: ClaimRules::compile(config)?.map(Arc::new),
@@ -171,6 +177,16 @@ impl Policy {
         rules.filter(|rule| rule.clients.is_some())
     }
 
+    /// Returns the side topics of the rules that divert a topic's records, for any client.
+    pub fn side_topics(&self, topic: &str) -> BTreeSet<String> {
+        let rules = self
+            .rules_for_some_clients(topic)
+            .chain(self.rule_for(topic));
+        rules
+            .filter_map(|rule| side_topic(rule.side_topic.as_deref()?, topic))
+            .collect()
+    }
+
     /// Resolves a topic's policy, including its families. Rules that apply only to some clients are ignored.
     pub fn for_topic(&self, topic: &str) -> TopicPolicy {
         self.for_client(topic, &ClientRules::default())
@@ -178,16 +194,25 @@ impl Policy {
 
     /// Resolves a topic's policy for a client, including the topic's families.
     pub fn for_client(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
-        let topic = policy_name(topic);
+        let (name, topic) = (topic, policy_name(topic));
         let mut policy = self.base_policy_for(topic, client);
         self.lower_for_members(topic, &mut policy);
+        // The test records of a scratch topic must not reach a real side topic.
+        let template = policy.side_topic.take().filter(|_| name == topic);
+        policy.side_topic = template
+            .and_then(|template| side_topic(&template, topic))
+            .map(Arc::from);
+        if policy.action == Action::Divert && policy.side_topic.is_none() {
+            policy.action = Action::Reject;
+        }
         // Family members do not inherit `codecs`, because dead letters come from a different producer.
         let rule = self.rule_for_client(topic, client);
         policy.codecs = rule.and_then(CodecRule::of).map(Arc::new);
         policy
     }
 
-    /// Resolves a topic's policy without families: the first matching rule, with defaults from `limits`.
+    /// Resolves a topic's policy without families: the first matching rule, with defaults from `limits`. Its side topic is
+    /// still a template, because family members inherit it.
     pub(crate) fn resolve_rules(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         let rule = self.rule_for_client(topic, client);
         let action = match rule {
@@ -225,8 +250,14 @@ impl Policy {
             }
             _ => None,
         };
+        let totals = batch.iter().chain(&inside_limits);
+        let totals = totals.filter(|limit| matches!(limit.gate, Gate::Batch | Gate::Uncompressed));
         TopicPolicy {
             action,
+            totals: totals.cloned().collect(),
+            side_topic: rule
+                .and_then(|rule| rule.side_topic.as_deref())
+                .map(Arc::from),
             offload: self.offloading(topic, rule),
             redeem: self.redeem_rules(topic, client),
             tickets: self.ticket_policy(topic),
@@ -244,4 +275,10 @@ impl Policy {
             codecs: None,
         }
     }
+}
+
+/// Returns the side topic of `topic`, or `None` if it is internal or a side topic itself.
+fn side_topic(template: &str, topic: &str) -> Option<String> {
+    let template = TopicTemplate::new(template);
+    (!template.is_exempt(topic)).then(|| template.of(topic))
 }

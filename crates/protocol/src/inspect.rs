@@ -15,6 +15,7 @@
 //! * A batch never passes a limit because it could not be parsed.
 //! * A batch with a wrong checksum is never refused. The broker rejects it.
 
+mod alone;
 mod decode;
 mod effort;
 mod key;
@@ -29,6 +30,7 @@ mod whole;
 
 use std::ops::ControlFlow;
 
+pub use alone::{inspect_alone, safe_alone_bytes, size_alone};
 use decode::{CompressedBatch, Source};
 pub use effort::InspectOptions;
 pub use key::key_of;

@@ -163,6 +163,8 @@ labelled! {
         Offload = "offload",
         /// Refuse the batch, but keep redeeming the tickets that the topic already holds.
         Redeem = "redeem",
+        /// Write each oversized record to a side topic and forward the others.
+        Divert = "divert",
     }
 }
 

@@ -32,13 +32,12 @@ pub(crate) use self::ticket_free::{BatchId, Fingerprint, StoredBatch, TicketFree
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
 use crate::cores;
+use crate::pool::Pool;
 
 /// The offload pool is `memory.budget` divided by this.
 const OFFLOAD_BUDGET_DIVISOR: usize = 2;
 /// The memory for values on their way to consumers is `memory.budget` divided by this.
 const VALUES_BUDGET_DIVISOR: usize = 2;
-/// The number of bytes per permit of the offload pool.
-const UNIT_BYTES: usize = 1024;
 
 /// The claim check's object store and the resources that all connections share.
 pub struct Claims {
@@ -48,8 +47,7 @@ pub struct Claims {
     /// The address of each store.
     addresses: Stores<String>,
     namespace: Mutex<Option<Arc<Namespace>>>,
-    offload_pool: Arc<Semaphore>,
-    offload_units: u32,
+    pub(crate) offload_pool: Pool,
     fallbacks: Arc<FallbackWriter>,
     /// Limits concurrent decodes for consumers. Producers have their own limit, so they cannot delay consumers.
     decoding: Arc<Semaphore>,
@@ -99,9 +97,6 @@ impl Claims {
         let values_bytes = budget_bytes / VALUES_BUDGET_DIVISOR;
         let service = StoreService::start_with(&stores, Arc::clone(metrics.claims()), values_bytes)
             .map_err(|error| StoreOpenError(StoreKind::Age, error.to_string()))?;
-        let offload_units = u32::try_from(budget_bytes / OFFLOAD_BUDGET_DIVISOR / UNIT_BYTES)
-            .unwrap_or(u32::MAX / 8);
-        let offload_units = offload_units.clamp(1, u32::MAX / 8);
         let fallbacks = FallbackWriter::new(service.handle(), cluster, Arc::clone(log));
         let decoders = cores().div_ceil(2).max(2);
         Ok(Self {
@@ -109,8 +104,7 @@ impl Claims {
             service: Mutex::new(Some(service)),
             addresses: Stores::new(config.store.to_string(), reference_address),
             namespace: Mutex::default(),
-            offload_pool: Arc::new(Semaphore::new(offload_units as usize)),
-            offload_units,
+            offload_pool: Pool::new((budget_bytes / OFFLOAD_BUDGET_DIVISOR) as u64),
             fallbacks: Arc::new(fallbacks),
             decoding: Arc::new(Semaphore::new(decoders)),
             idle_decoders: Mutex::default(),
@@ -234,7 +228,7 @@ impl Claims {
 
     /// Returns the size of the offload pool.
     pub fn offload_pool_bytes(&self) -> u64 {
-        u64::from(self.offload_units).saturating_mul(UNIT_BYTES as u64)
+        self.offload_pool.capacity_bytes()
     }
 
     /// Reserves offload memory in FIFO order. A request for more than the pool reserves the whole pool. Returns `None`
@@ -244,15 +238,7 @@ impl Claims {
         bytes: u64,
         deadline: Instant,
     ) -> Option<OwnedSemaphorePermit> {
-        let units = bytes.div_ceil(UNIT_BYTES as u64);
-        let units = u32::try_from(units)
-            .unwrap_or(u32::MAX)
-            .min(self.offload_units);
-        let room = Arc::clone(&self.offload_pool).acquire_many_owned(units);
-        tokio::time::timeout_at(deadline.into(), room)
-            .await
-            .ok()?
-            .ok()
+        self.offload_pool.reserve(bytes, deadline).await
     }
 
     /// Stops accepting work and waits for the running store operations.

@@ -48,6 +48,16 @@ impl ClientInfo {
         Library::of(software, self.client_id.as_deref())
     }
 
+    /// Returns whether the client is known to resend the other records of a batch that is refused as too large.
+    pub(crate) fn splits_refused_batches(&self, is_idempotent: bool) -> bool {
+        let version = self
+            .software
+            .as_ref()
+            .map_or("", |software| &software.version);
+        self.library()
+            .is_some_and(|library| library.splits_refused_batches(version, is_idempotent))
+    }
+
     /// Returns the framework that configures the producer, if the client id shows it.
     pub(crate) fn framework(&self) -> Option<Framework> {
         Framework::of(self.client_id_text())

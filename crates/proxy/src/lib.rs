@@ -39,6 +39,7 @@ mod fetch;
 mod handshake;
 mod large_buffers;
 mod pipeline;
+mod pool;
 mod produce;
 mod refusal_topic;
 mod report;

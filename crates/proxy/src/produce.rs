@@ -4,8 +4,8 @@
 //!
 //! 1. `fast_path` accepts the request from its batch headers if it can. The request then skips to stage 5.
 //! 2. `evaluate` compares each batch with its limits, and may ask for a step of stage 3 or 4.
-//! 3. `lookups` asks the cluster about topics and limits.
-//! 4. `offload` moves large values to the object store.
+//! 3. `lookups` asks the cluster about topics and limits, and `permissions` asks the broker about the client.
+//! 4. `divert` moves oversized records to a side topic, and `offload` moves large values to the object store.
 //! 5. `commit` decides what is forwarded and what is refused, and counts and reports it.
 //! 6. `response` merges the refusals into the broker's response.
 //!
@@ -14,8 +14,10 @@
 //! `frame_bytes` bypasses the stages (`oversized`), and `dry_run` evaluates a stored batch without a connection.
 
 mod commit;
+mod deadline;
 mod decode_pool;
 mod decompressed;
+mod divert;
 mod dry_run;
 mod evaluate;
 mod evaluator;
@@ -25,8 +27,10 @@ mod inspect;
 mod lookups;
 mod offload;
 mod oversized;
+mod permissions;
 mod queue;
 mod response;
+mod rewrite;
 mod sampling;
 mod state;
 mod steps;

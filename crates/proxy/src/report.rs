@@ -21,6 +21,19 @@ use crate::client::ClientInfo;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
 
+/// The response to a violation.
+pub(crate) struct Report {
+    pub action: Action,
+    /// The error code that the client received, or 0.
+    pub error_code: i16,
+    /// The error code ends a retry loop.
+    pub is_loop: bool,
+    /// The offending record's key, in the form that `refusals.record_key` allows.
+    pub key: Option<String>,
+    /// The number of other records that the client loses.
+    pub collateral: u64,
+}
+
 impl Shared {
     /// Builds the refusal for a measured batch.
     pub(crate) fn refusal(
@@ -87,12 +100,32 @@ impl Shared {
         record_key: Option<String>,
         client: &ClientInfo,
     ) {
+        let action = if error_code == 0 {
+            Action::Observe
+        } else {
+            Action::Reject
+        };
+        let report = Report {
+            action,
+            error_code,
+            is_loop,
+            key: record_key,
+            collateral: 0,
+        };
+        self.report_batch(refusal, report, client);
+    }
+
+    /// Logs a refused, observed or diverted batch and stores it for the API.
+    pub(crate) fn report_batch(&self, refusal: &Refusal, report: Report, client: &ClientInfo) {
         let record = RefusalRecord {
-            record_key,
-            ..record(refusal, error_code, is_loop, client)
+            action: report.action,
+            error_code: report.error_code,
+            is_loop: report.is_loop,
+            record_key: report.key,
+            ..observation(refusal, client)
         };
         self.refusal_log.log_refusal(&record);
-        self.publish(record);
+        self.publish(record, report.collateral);
     }
 
     /// Like [`Shared::report`], for a further gate that an observed batch violates.
@@ -104,10 +137,10 @@ impl Shared {
     ) {
         let record = RefusalRecord {
             record_key,
-            ..record(refusal, 0, false, client)
+            ..observation(refusal, client)
         };
         self.refusal_log.log_additional(&record);
-        self.publish(record);
+        self.publish(record, 0);
     }
 
     /// Lists a batch that was refused because one of its records has the ticket header and is not a valid ticket. It is
@@ -121,44 +154,49 @@ impl Shared {
         client: &ClientInfo,
     ) {
         let header = BatchHeader::read(batch).ok();
-        self.publish(RefusalRecord {
-            id: self.next_refusal_id(),
-            at: SystemTime::now(),
-            text: text.to_owned(),
-            topic: topic.name.to_string(),
-            partition,
-            gate: Gate::Headers,
-            size_bytes: TICKET_HEADER.len() as u64,
-            at_least: true,
-            limit_bytes: 0,
-            source: LimitSource::Rule,
-            rule: Some("claim_check".to_owned()),
-            member: None,
-            action: Action::Reject,
-            error_code: INVALID_RECORD,
-            is_loop: false,
-            client_id: client.client_id.clone().unwrap_or_default(),
-            software: client.software_text(),
-            address: client.address.to_string(),
-            principal: client.principal.as_deref().map(str::to_owned),
-            batch_bytes: header.map(|header| header.wire_bytes()),
-            uncompressed_bytes: None,
-            codec: header.and_then(|header| header.codec()),
-            records: header.map(|header| header.records_count.max(0).unsigned_abs()),
-            record: Some(index.saturating_add(1)),
-            record_key: None,
-        });
+        self.publish(
+            RefusalRecord {
+                id: self.next_refusal_id(),
+                at: SystemTime::now(),
+                text: text.to_owned(),
+                topic: topic.name.to_string(),
+                partition,
+                gate: Gate::Headers,
+                size_bytes: TICKET_HEADER.len() as u64,
+                at_least: true,
+                limit_bytes: 0,
+                source: LimitSource::Rule,
+                rule: Some("claim_check".to_owned()),
+                member: None,
+                action: Action::Reject,
+                error_code: INVALID_RECORD,
+                is_loop: false,
+                client_id: client.client_id.clone().unwrap_or_default(),
+                software: client.software_text(),
+                address: client.address.to_string(),
+                principal: client.principal.as_deref().map(str::to_owned),
+                batch_bytes: header.map(|header| header.wire_bytes()),
+                uncompressed_bytes: None,
+                codec: header.and_then(|header| header.codec()),
+                records: header.map(|header| header.records_count.max(0).unsigned_abs()),
+                record: Some(index.saturating_add(1)),
+                record_key: None,
+            },
+            0,
+        );
     }
 
-    fn publish(&self, record: RefusalRecord) {
+    fn publish(&self, record: RefusalRecord, collateral_records: u64) {
         if let Some(topic) = &self.refusal_topic {
             topic.write_refusal(&record);
         }
-        self.refusals.record(Arc::new(record));
+        self.refusals
+            .record_with_cost(Arc::new(record), collateral_records);
     }
 }
 
-fn record(refusal: &Refusal, error_code: i16, is_loop: bool, client: &ClientInfo) -> RefusalRecord {
+/// Describes a violation that is only observed.
+fn observation(refusal: &Refusal, client: &ClientInfo) -> RefusalRecord {
     let facts = refusal.facts;
     let limit = &refusal.violation.limit;
     let name = limit.name.as_deref().map(str::to_owned);
@@ -175,13 +213,9 @@ fn record(refusal: &Refusal, error_code: i16, is_loop: bool, client: &ClientInfo
         source: limit.source,
         rule: name.clone().filter(|_| limit.source == LimitSource::Rule),
         member: name.filter(|_| limit.source == LimitSource::Family),
-        action: if error_code == 0 {
-            Action::Observe
-        } else {
-            Action::Reject
-        },
-        error_code,
-        is_loop,
+        action: Action::Observe,
+        error_code: 0,
+        is_loop: false,
         client_id: client.client_id.clone().unwrap_or_default(),
         software: client.software_text(),
         address: client.address.to_string(),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use sizegate_cluster::Cluster;
+use sizegate_cluster::{Cluster, Producer};
 use sizegate_config::HostPort;
 use sizegate_net::{Acceptor, Connector};
 use sizegate_policy::findings::Commands;
@@ -23,6 +23,7 @@ use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
 use crate::family_lock::FamilyLock;
+use crate::pool::Pool;
 use crate::refusal_topic::RefusalTopic;
 
 /// The state that all connections share.
@@ -73,6 +74,10 @@ pub struct Shared {
     pub is_control_plane_lost: AtomicBool,
     /// The claim check, if one is configured.
     pub claims: Option<Claims>,
+    /// The memory for batches that are opened to offload or divert their records.
+    pub(crate) rewriting: Pool,
+    /// The producer of diverted records. Their memory comes from `rewriting`.
+    pub(crate) side_producer: Producer,
     /// The partitions from which share groups must not acquire records.
     pub(crate) share_pauses: SharePauses,
     /// The log of offloaded values, which summarises repeats.

@@ -4,6 +4,8 @@
 //! A cached handle is resolved again when its topic, a member of the topic's family or the broker is retired, or when
 //! its counters have been evicted.
 
+mod learned;
+
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,6 +21,7 @@ use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_telemetry::TopicMetrics;
 use uuid::Uuid;
 
+pub(crate) use self::learned::Learned;
 use crate::claims::{ClaimTopic, Redemption, verifies_produced};
 use crate::client::ClientInfo;
 use crate::shared::Shared;
@@ -91,17 +94,20 @@ impl TopicHandle {
             .map(LearnedBatchLimit::own)
     }
 
-    /// Returns the tightest learned limit: the topic's own, or one derived from a member of its family.
-    pub(crate) fn learned(&self) -> Option<LearnedBatchLimit> {
-        let own = self.own_limit();
-        if self.members.is_empty() {
-            return own;
-        }
-        self.policy.tightest(own, |at| {
+    /// Returns the learned limits, as last read.
+    pub(crate) fn learned(&self) -> Learned {
+        let member_limit = |at: usize| {
             let known = self.members.get(at)?.as_ref()?;
             let (bytes, _) = known.batch_limit_at(self.node.as_deref())?;
             Some(bytes)
-        })
+        };
+        Learned {
+            own: self.own_limit(),
+            family: match self.members.is_empty() {
+                true => None,
+                false => self.policy.tightest(None, member_limit),
+            },
+        }
     }
 
     /// Returns whether the broker rewrites a batch with this codec before storing it, because the topic has its own

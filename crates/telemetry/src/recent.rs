@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
-use sizegate_protocol::vocabulary::Gate;
+use sizegate_protocol::vocabulary::{Action, Gate};
 
 use crate::refusals::RefusalEntry;
 
@@ -30,7 +30,7 @@ struct Key {
     gate: Option<Gate>,
     client_id: String,
     refused_by: &'static str,
-    is_observed: bool,
+    action: Action,
 }
 
 #[derive(Debug)]
@@ -39,6 +39,7 @@ struct Group {
     last_at: SystemTime,
     last_id: String,
     software: String,
+    collateral_records: u64,
     /// Counts indexed by minute since 1970, modulo [`HISTORY_MINUTES`].
     minutes: [u32; HISTORY_MINUTES],
     /// The newest minute in `minutes`.
@@ -60,6 +61,10 @@ pub struct RecentGroup {
     pub refused_by: &'static str,
     /// Whether the batches were only observed, and forwarded anyway.
     pub is_observed: bool,
+    /// Whether the oversized records went to a side topic, and the others were forwarded.
+    pub is_diverted: bool,
+    /// The records since `first_at` that failed, or would have, only because they shared a refused batch.
+    pub collateral_records: u64,
     /// The count in the last ten minutes.
     pub last_ten_minutes: u64,
     /// The count in the last hour.
@@ -95,6 +100,7 @@ impl Group {
             last_at: at,
             last_id: String::new(),
             software: String::new(),
+            collateral_records: 0,
             minutes: [0; HISTORY_MINUTES],
             minute: minute_of(at),
         }
@@ -126,7 +132,7 @@ impl Group {
 }
 
 impl Recent {
-    pub(crate) fn add(&self, refused: &RefusalEntry) {
+    pub(crate) fn add(&self, refused: &RefusalEntry, collateral_records: u64) {
         let (key, at, id, software) = Key::of(refused);
         let minute = minute_of(at);
         let mut groups = self.lock();
@@ -144,6 +150,7 @@ impl Recent {
         if let Some(count) = group.minutes.get_mut(slot_of(minute)) {
             count.increment();
         }
+        group.collateral_records.increase_by(collateral_records);
         group.last_at = group.last_at.max(at);
         first_chars(id, MAX_NAME_CHARS).clone_into(&mut group.last_id);
         first_chars(software, MAX_NAME_CHARS).clone_into(&mut group.software);
@@ -192,7 +199,9 @@ impl Group {
             client_id: key.client_id.clone(),
             software: self.software.clone(),
             refused_by: key.refused_by,
-            is_observed: key.is_observed,
+            is_observed: key.action == Action::Observe,
+            is_diverted: key.action == Action::Divert,
+            collateral_records: self.collateral_records,
             last_ten_minutes: sum(RECENT_MINUTES),
             last_hour: sum(HISTORY_MINUTES as u64),
             first_at: self.first_at,
@@ -213,7 +222,7 @@ impl Key {
                     gate: Some(refusal.gate),
                     client_id: short(&refusal.client_id),
                     refused_by: "sizegate",
-                    is_observed: refusal.error_code == 0,
+                    action: refusal.action,
                 },
                 refusal.at,
                 &refusal.id,
@@ -225,7 +234,7 @@ impl Key {
                     gate: refusal.gate,
                     client_id: short(&refusal.client_id),
                     refused_by: "broker",
-                    is_observed: false,
+                    action: Action::Reject,
                 },
                 refusal.at,
                 &refusal.id,
@@ -248,12 +257,13 @@ mod tests {
     }
 
     fn add(recent: &Recent, client_id: &str, seconds: u64) {
-        recent.add(&RefusalEntry::Sizegate(Arc::new(RefusalRecord {
+        let refusal = RefusalEntry::Sizegate(Arc::new(RefusalRecord {
             at: at(seconds),
             id: seconds.to_string(),
             client_id: client_id.into(),
             ..example()
-        })));
+        }));
+        recent.add(&refusal, 0);
     }
 
     #[test]

@@ -49,9 +49,9 @@ pub struct RefusalRecord {
     pub rule: Option<String>,
     /// The family member that the limit protects.
     pub member: Option<String>,
-    /// `reject`, or `observe` if the batch was forwarded anyway.
+    /// `reject`, `observe` if the batch was forwarded anyway, or `divert` if its oversized records went to a side topic.
     pub action: Action,
-    /// The Kafka error code of the response; 0 when only observed.
+    /// The Kafka error code of the response; 0 when observed or diverted.
     pub error_code: i16,
     /// Whether the client keeps resending this batch and was given an error that ends the loop.
     pub is_loop: bool,
@@ -243,12 +243,17 @@ impl Refusals {
     /// Stores a refusal and evicts the oldest if the history is full. Overlong strings are truncated in the stored
     /// copy.
     pub fn record(&self, refusal: Arc<RefusalRecord>) {
+        self.record_with_cost(refusal, 0);
+    }
+
+    /// Like [`Refusals::record`], for a refusal that also failed this many other records.
+    pub fn record_with_cost(&self, refusal: Arc<RefusalRecord>, collateral_records: u64) {
         let refusal = if refusal.is_bounded() {
             refusal
         } else {
             Arc::new(Arc::unwrap_or_clone(refusal).bounded())
         };
-        self.store(RefusalEntry::Sizegate(refusal));
+        self.store(RefusalEntry::Sizegate(refusal), collateral_records);
     }
 
     /// Like [`Refusals::record`], for a refusal by the broker.
@@ -264,7 +269,7 @@ impl Refusals {
         ]) {
             truncate_in_place(field, MAX_FIELD_BYTES);
         }
-        self.store(RefusalEntry::Broker(Arc::new(refusal)));
+        self.store(RefusalEntry::Broker(Arc::new(refusal)), 0);
     }
 
     /// Returns the last hour's counts by topic, gate and client.
@@ -272,8 +277,8 @@ impl Refusals {
         self.recent.groups(SystemTime::now())
     }
 
-    fn store(&self, refused: RefusalEntry) {
-        self.recent.add(&refused);
+    fn store(&self, refused: RefusalEntry, collateral_records: u64) {
+        self.recent.add(&refused, collateral_records);
         let mut ring = self.lock();
         if ring.len() >= MAX_REFUSALS {
             ring.pop_front();

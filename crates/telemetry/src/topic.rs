@@ -35,6 +35,10 @@ pub struct TopicMetrics {
     pub observed: Counter,
     /// Batches of which at least one value went to the object store.
     pub offloaded: Counter,
+    /// Batches of which at least one record went to a side topic.
+    pub diverted: Counter,
+    /// Records that went to a side topic.
+    pub diverted_records: Counter,
     /// Refused batches that were resent unchanged until `INVALID_RECORD (87)` ended the loop.
     pub loops: Counter,
     /// Wire bytes of each batch.
@@ -81,6 +85,8 @@ pub struct CodecMetrics {
 pub(crate) struct ErrorCounts {
     pub violations: BTreeMap<(Gate, LimitSource, Action), u64>,
     pub broker_refusals: BTreeMap<&'static str, u64>,
+    /// The records of refused batches, and the collateral records among them, by action.
+    pub refused_records: BTreeMap<Action, (u64, u64)>,
 }
 
 /// A topic's batches since the start, by verdict.
@@ -94,6 +100,8 @@ pub struct BatchCounts {
     pub observed: u64,
     /// Offloaded.
     pub offloaded: u64,
+    /// With at least one diverted record.
+    pub diverted: u64,
 }
 
 /// The most recently measured sizes of one topic. `None` means not measured yet.
@@ -179,7 +187,12 @@ impl TopicMetrics {
 
     /// Returns the number of batches that were forwarded to the broker.
     pub(crate) fn passed_batches(&self) -> u64 {
-        let counters = [&self.forwarded, &self.observed, &self.offloaded];
+        let counters = [
+            &self.forwarded,
+            &self.observed,
+            &self.offloaded,
+            &self.diverted,
+        ];
         counters
             .map(Counter::get)
             .into_iter()
@@ -293,6 +306,15 @@ impl TopicMetrics {
         });
     }
 
+    /// Counts the records of a refused batch, and those among them that failed only because they shared it. Takes a lock.
+    pub fn refused_records(&self, action: Action, records: u64, collateral_records: u64) {
+        self.with_errors(|errors| {
+            let (all, collateral) = errors.refused_records.entry(action).or_default();
+            all.increase_by(records);
+            collateral.increase_by(collateral_records);
+        });
+    }
+
     /// Counts a forwarded batch that the broker refused. Takes a lock.
     pub fn broker_refusal(&self, code: i16) {
         self.with_errors(|errors| {
@@ -308,6 +330,7 @@ impl TopicMetrics {
             refused: self.refused.get(),
             observed: self.observed.get(),
             offloaded: self.offloaded.get(),
+            diverted: self.diverted.get(),
         }
     }
 

@@ -106,23 +106,25 @@ fn rewrite(
     batch: &OpenBatch,
     edits: impl Iterator<Item = Edit>,
 ) -> Result<Vec<Bytes>, RewriteError> {
-    let records = splice(batch, edits)?;
-    let payload = match batch.encoding() {
-        Encoding::None => records,
-        encoding => {
-            let mut encoder = Encoder::sized(encoding, records.iter().map(Bytes::len).sum())?;
-            for piece in &records {
-                encoder.write(piece)?;
-            }
-            vec![encoder.finish()?.into()]
-        }
-    };
-    seal(batch, payload)
+    seal_with(
+        *batch.header(),
+        compress(batch.encoding(), splice(batch, edits)?)?,
+    )
 }
 
-/// Prepends the batch's original header, with a new length and checksum.
-fn seal(batch: &OpenBatch, payload: Vec<Bytes>) -> Result<Vec<Bytes>, RewriteError> {
-    seal_with(*batch.header(), payload)
+/// Returns the payload for these uncompressed records.
+pub(crate) fn compress(
+    encoding: Encoding,
+    records: Vec<Bytes>,
+) -> Result<Vec<Bytes>, RewriteError> {
+    if encoding == Encoding::None {
+        return Ok(records);
+    }
+    let mut encoder = Encoder::sized(encoding, records.iter().map(Bytes::len).sum())?;
+    for piece in &records {
+        encoder.write(piece)?;
+    }
+    Ok(vec![encoder.finish()?.into()])
 }
 
 /// Prepends `header`, with the length and checksum for `payload`.
@@ -240,6 +242,6 @@ pub(crate) fn part(records: &Bytes, range: Range<usize>) -> Result<Bytes, Rewrit
     Ok(records.slice_ref(part))
 }
 
-fn int32(n: usize) -> Result<i32, RewriteError> {
+pub(crate) fn int32(n: usize) -> Result<i32, RewriteError> {
     i32::try_from(n).map_err(|_| RewriteError::TooLarge)
 }

@@ -18,7 +18,7 @@ const FIELDS = [
 ];
 
 const WHO = { client: "the client", sizegate: "sizegate", broker: "the broker", consumer: "a consumer" };
-const KINDS = { passes: "good", refuses: "overtext", observes: "neartext", "may refuse": "neartext", "needs memory": "neartext" };
+const KINDS = { passes: "good", refuses: "overtext", observes: "neartext", diverts: "neartext", "may refuse": "neartext", "needs memory": "neartext" };
 const STATES = { change: "overtext", look: "neartext", fine: "good" };
 const STATE_LABELS = { change: "change required", look: "review", fine: "OK" };
 

@@ -9,9 +9,11 @@ export const now = (groups) =>
   groups.filter((group) => group.last_ten_minutes > 0).sort((a, b) => Number(a.is_observed) - Number(b.is_observed) || b.last_ten_minutes - a.last_ten_minutes);
 
 const gateOf = (group) => group.gate ?? "broker";
-const verb = (group) => (group.is_observed ? "would have been refused" : group.refused_by === "broker" ? "refused by the broker" : "refused");
+const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_observed ? "would have been refused" : group.refused_by === "broker" ? "refused by the broker" : "refused");
 const since = (at) => ago((Date.now() - new Date(at)) / 1000);
-const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${group.refused_by} ${group.is_observed}`;
+const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${group.refused_by} ${group.is_observed} ${group.is_diverted}`;
+const severity = (group) => (group.is_observed || group.is_diverted ? "near" : "over");
+const collateral = (group) => (group.collateral_records ? `${count(group.collateral_records, "other record")} ${group.is_observed ? "would have failed" : "failed"} too` : null);
 const client = (group) => el("bdi", {}, group.client_id || "(no client ID)");
 
 /** A link to the last refusal of the group. */
@@ -35,12 +37,13 @@ function sizeAndLimit({ size_bytes: bytes, limit_bytes: limit, at_least: isLower
 /** One line under "Needs attention". `latest` is the group's most recent refusal, if the server still retains it. */
 export function groupLine(group, latest) {
   const units = ["config", "frame"].includes(group.gate) ? ["request"] : ["batch", "batches"];
-  return el("li", { class: group.is_observed ? "near" : "over", "data-key": keyOf(group) },
+  return el("li", { class: severity(group), "data-key": keyOf(group) },
     el("strong", {}, link(`topics/${encodeURIComponent(group.topic)}`, {}, group.topic), `: ${count(group.last_ten_minutes, ...units)} ${verb(group)}`),
     " in the last 10 minutes",
     group.gate ? ` at the ${group.gate} gate` : null,
     latest?.size_bytes ? ` (latest: ${isInvalidTicket(latest) ? "invalid ticket" : sizeAndLimit(latest)})` : null,
     ", client ", client(group),
+    collateral(group) ? `; ${collateral(group)}` : null,
     el("span", { class: "quiet block" }, `${number(group.last_hour)} in the last hour, first at ${clock(group.first_at)}, latest `, lastOne(group), " ",
       minutes(group.by_minute)),
     whose(group));
@@ -52,10 +55,10 @@ export function recentTable(groups, matches) {
     key: keyOf(group),
     cells: [
       [link(`topics/${encodeURIComponent(group.topic)}`, { class: "name" }, group.topic), whose(group)],
-      el("span", { class: `chip ${group.is_observed ? "near" : "over"}`, title: verb(group) }, gateOf(group)),
+      el("span", { class: `chip ${severity(group)}`, title: verb(group) }, gateOf(group)),
       [client(group), el("span", { class: "quiet block" }, group.software || "unknown library")],
       number(group.last_ten_minutes),
-      [number(group.last_hour), " ", minutes(group.by_minute)],
+      [number(group.last_hour), " ", minutes(group.by_minute), collateral(group) ? el("span", { class: "quiet block" }, collateral(group)) : null],
       clock(group.first_at),
       lastOne(group),
     ],

@@ -67,7 +67,7 @@ export function entry(refusal) {
   const here = `refusal/${encodeURIComponent(refusal.id)}`;
   return el("li", { "data-key": `${refusal.id} ${refusal.replica ?? ""}` }, el("article", { "aria-label": `Refusal ${refusal.id}` },
     el("p", { class: "head" },
-      el("span", { class: `chip ${refusal.action === "observe" ? "near" : "over"}` }, refusal.gate ?? "broker"),
+      el("span", { class: `chip ${refusal.error_code === 0 ? "near" : "over"}` }, refusal.gate ?? "broker"),
       link(`topics/${encodeURIComponent(refusal.topic)}`, { class: "name" }, refusal.topic, refusal.partition < 0 ? null : `-${refusal.partition}`),
       el("span", { class: "measure" },
         // A word that a config is set to has no size, and the broker's limit may not be known.
@@ -86,7 +86,7 @@ export function entry(refusal) {
       refusal.principal ? fact("Principal", refusal.principal) : null,
       refusal.record_key ? fact("Record key", refusal.record_key) : null,
       refusal.member ? fact("Limit protects", refusal.member) : null,
-      fact("Response", refusal.action === "observe" ? "forwarded (observe only)" : errorText(refusal.error_code)),
+      fact("Response", refusal.action === "observe" ? "forwarded (observe only)" : refusal.action === "divert" ? "delivered (oversized records diverted)" : errorText(refusal.error_code)),
       refusal.refused_by === "broker" ? fact("Refused by", "the broker") : null,
       refusal.is_loop ? fact("Retry loop", "ended by sizegate") : null),
     whose(refusal),

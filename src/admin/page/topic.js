@@ -47,13 +47,21 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
   ];
 }
 
+const ACTIONS = {
+  reject: "oversized batches are refused",
+  observe: "oversized batches are counted and forwarded",
+  offload: "oversized values are offloaded",
+  divert: "oversized records go to a side topic",
+};
+
 function facts(topic) {
   const { batches } = topic;
   const words = [
     topic.rule ? `Rule “${topic.rule}”` : "No matching rule",
-    topic.action === "reject" ? "oversized batches are refused" : topic.action === "observe" ? "oversized batches are counted and forwarded" : "oversized values are offloaded",
+    ACTIONS[topic.action],
     batches ? `${count(batches.forwarded, "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "no produce traffic since startup",
     batches?.offloaded ? `${number(batches.offloaded)} with offloaded values` : null,
+    batches?.diverted ? `${number(batches.diverted)} with diverted records` : null,
     batches?.observed ? `${number(batches.observed)} would have been refused` : null,
   ].filter(Boolean);
   return el("p", { class: "facts" },

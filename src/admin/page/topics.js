@@ -71,7 +71,7 @@ function cells(topic, nearShare) {
     topic.gates.length
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
       : el("span", { class: "quiet" }, "No limit is known. The broker enforces its own limit."),
-    batches ? number(batches.forwarded + batches.offloaded) : el("span", { class: "quiet" }, "0"),
+    batches ? number(batches.forwarded + batches.offloaded + batches.diverted) : el("span", { class: "quiet" }, "0"),
     [el("span", { class: batches?.refused ? "overtext" : "quiet" }, number(batches?.refused ?? 0)),
       observed ? el("span", { class: "neartext block" }, `${number(observed)} observed`) : null],
   ];

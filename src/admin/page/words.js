@@ -91,5 +91,5 @@ export const measured = (sizes, gate) => sizes?.[`${gate}_bytes`] ?? null;
 /** Whether a refusal is for an invalid ticket. Its size and limit are placeholders. */
 export const isInvalidTicket = (refusal) => refusal.rule === "claim_check" && refusal.gate === "headers" && refusal.limit_bytes === 0;
 
-const ERRORS = { 10: "MESSAGE_TOO_LARGE", 44: "POLICY_VIOLATION", 87: "INVALID_RECORD" };
+const ERRORS = { 10: "MESSAGE_TOO_LARGE", 19: "NOT_ENOUGH_REPLICAS", 44: "POLICY_VIOLATION", 87: "INVALID_RECORD" };
 export const errorText = (code) => (code === 0 ? "forwarded" : ERRORS[code] ? `${ERRORS[code]} (${code})` : `error ${code}`);

@@ -48,6 +48,8 @@ pub(super) enum MergeRule {
     /// A value that is taken only from the local response.
     LocalOnly,
     Optional(&'static MergeRule),
+    /// A flag or count that replicas of an earlier release omit. It then counts as false or 0.
+    Added(&'static MergeRule),
     Object(Fields),
     Rows(&'static Rows),
 }
@@ -159,7 +161,9 @@ impl MergeRule {
                 Some(Value::Object(validate.collect()))
             }
             (Self::LocalOnly, _) | (Self::Optional(_), Value::Null) => Some(Value::Null),
-            (Self::Optional(rule), value) => rule.validate(value),
+            (Self::Added(Self::Flag), Value::Null) => Some(false.into()),
+            (Self::Added(_), Value::Null) => Some(0.into()),
+            (Self::Optional(rule) | Self::Added(rule), value) => rule.validate(value),
             (Self::Object(fields), Value::Object(mut object)) => {
                 let validate = fields.iter().map(|(name, rule)| {
                     let value = object.remove(*name).unwrap_or_default();
@@ -177,7 +181,7 @@ impl MergeRule {
         match (self, value, other) {
             (Self::Optional(_), value @ Value::Null, other) => *value = other,
             (Self::Optional(_), _, Value::Null) => {}
-            (Self::Optional(rule), value, other) => rule.merge(value, other),
+            (Self::Optional(rule) | Self::Added(rule), value, other) => rule.merge(value, other),
             (Self::Flag, Value::Bool(value), Value::Bool(other)) => *value |= other,
             (Self::Sum, value, other) => *value = count(value).saturating_add(count(&other)).into(),
             (Self::Min, value, other) => *value = count(value).min(count(&other)).into(),
@@ -371,7 +375,8 @@ mod tests {
     fn group(client: &str, minutes: [u32; 3], last_at: &str, last_id: &str) -> Value {
         json!({
             "topic": "orders", "gate": "record", "client_id": client, "software": "x", "refused_by": "sizegate",
-            "is_observed": false, "last_ten_minutes": minutes[2], "last_hour": minutes.iter().sum::<u32>(),
+            "is_observed": false, "is_diverted": false, "collateral_records": 0,
+            "last_ten_minutes": minutes[2], "last_hour": minutes.iter().sum::<u32>(),
             "by_minute": minutes, "first_at": last_at, "last_at": last_at, "last_id": last_id,
         })
     }

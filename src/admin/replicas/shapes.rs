@@ -3,8 +3,8 @@
 //! Invariant: a field that is not listed here is never taken from a peer.
 
 use super::merge::MergeRule::{
-    Count, Earliest, Flag, Latest, LocalOnly, Max, Min, Number, Object, Optional, Rows as List,
-    Sum, SumByKey, SumEach, Text, Texts,
+    Added, Count, Earliest, Flag, Latest, LocalOnly, Max, Min, Number, Object, Optional,
+    Rows as List, Sum, SumByKey, SumEach, Text, Texts,
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
 use super::merge::{Fields, MergeRule, MergeStrategy, Rows};
@@ -134,6 +134,7 @@ const TOPICS: Rows = Rows {
                 ("refused", Sum),
                 ("observed", Sum),
                 ("offloaded", Sum),
+                ("diverted", Added(&Sum)),
             ])),
         ),
         (
@@ -228,7 +229,14 @@ const REFUSALS: Rows = concatenated(
 );
 
 const GROUPS: Rows = Rows {
-    key: &["topic", "gate", "client_id", "refused_by", "is_observed"],
+    key: &[
+        "topic",
+        "gate",
+        "client_id",
+        "refused_by",
+        "is_observed",
+        "is_diverted",
+    ],
     newest: Some("last_at"),
     attribute_by: Some("topic"),
     order: Descending("last_ten_minutes"),
@@ -239,6 +247,8 @@ const GROUPS: Rows = Rows {
         ("software", Text),
         ("refused_by", Text),
         ("is_observed", Flag),
+        ("is_diverted", Added(&Flag)),
+        ("collateral_records", Added(&Sum)),
         ("last_ten_minutes", Sum),
         ("last_hour", Sum),
         ("by_minute", SumEach),

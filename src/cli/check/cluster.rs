@@ -37,6 +37,8 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
                 .extend(cluster.client_cluster_ids(&connector).await);
             access.client_connection_error = cluster.client_connection_error(connector).await;
         }
+        let unwritable = cluster.unwritable(&comparison.side_topics()).await;
+        access.unwritable = unwritable.map_err(|error| error.to_string())?;
         let mut findings = find_with_access(&comparison, &access);
         let tickets = audit(&comparison, cluster).await;
         findings.extend(tickets.findings);

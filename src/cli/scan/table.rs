@@ -33,6 +33,7 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
     for (kind, title) in [
         (FindingKind::Refused, "would be refused"),
         (FindingKind::Observed, "over a limit, observed only"),
+        (FindingKind::Diverted, "would have records diverted"),
         (FindingKind::Offloaded, "would be offloaded"),
         (FindingKind::Near, "near a limit"),
     ] {

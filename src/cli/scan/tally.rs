@@ -44,6 +44,7 @@ pub(super) struct ScanFinding {
 pub(super) enum FindingKind {
     Refused,
     Observed,
+    Diverted,
     Offloaded,
     Near,
 }
@@ -53,6 +54,7 @@ impl FindingKind {
         match self {
             Self::Refused => "refused",
             Self::Observed => "observed",
+            Self::Diverted => "diverted",
             Self::Offloaded => "offloaded",
             Self::Near => "near_limit",
         }
@@ -223,6 +225,7 @@ impl TopicTally {
             PredictedVerdict::Refused => ("refused", Some(FindingKind::Refused)),
             PredictedVerdict::Observed => ("observed", Some(FindingKind::Observed)),
             PredictedVerdict::Offloaded => ("offloaded", None),
+            PredictedVerdict::Diverted => ("diverted", Some(FindingKind::Diverted)),
             PredictedVerdict::LeftToBroker => {
                 self.unevaluated_batches.increment();
                 return;

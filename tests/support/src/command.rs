@@ -55,7 +55,7 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> Ran {
     ran
 }
 
-/// Runs a line with `kafka-configs.sh` or `kafka-acls.sh` as a shell does, with the tools of Kafka 4.4.0. The shell parts
+/// Runs a line with `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` as a shell does, with the tools of Kafka 4.4.0. The shell parts
 /// its words; then one JVM runs all of its commands.
 pub fn kafka_tool(line: &str) -> Ran {
     let dir = new_dir("tool");
@@ -64,6 +64,7 @@ pub fn kafka_tool(line: &str) -> Ran {
          note() {{ (IFS=$'\\x1f'; printf '%s\\n' \"$*\" >> commands); }}\n\
          kafka-configs.sh() {{ note org.apache.kafka.tools.ConfigCommand \"$@\"; }}\n\
          kafka-acls.sh() {{ note org.apache.kafka.tools.AclCommand \"$@\"; }}\n\
+         kafka-topics.sh() {{ note org.apache.kafka.tools.TopicCommand \"$@\"; }}\n\
          {line}\n\
          exec {} Mains commands\n",
         programs::java_line("4.4.0", "tools"),

@@ -259,6 +259,11 @@ impl Running {
         })
     }
 
+    /// The directory with its files and its output.
+    pub fn dir(&self) -> &Path {
+        self.process.dir()
+    }
+
     /// Sends a signal by name.
     pub fn signal(&self, name: &str) {
         self.process.signal(name);

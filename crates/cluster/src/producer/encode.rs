@@ -56,7 +56,7 @@ pub(super) fn encode<'a>(
         put_varint(&mut batch, int32(body.len()));
         batch.extend_from_slice(&body);
     }
-    let mut header = BatchHeader {
+    let header = BatchHeader {
         base_offset: 0,
         batch_length: int32(batch.len().saturating_sub(LOG_OVERHEAD_BYTES)),
         partition_leader_epoch: -1,
@@ -66,17 +66,30 @@ pub(super) fn encode<'a>(
         last_offset_delta: count.saturating_sub(1),
         base_timestamp_ms: now_ms,
         max_timestamp_ms: now_ms,
-        producer_id: identity.producer_id,
-        producer_epoch: identity.producer_epoch,
-        base_sequence: identity.sequence,
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
         records_count: count,
     };
-    let mut checksum = Checksum::new();
-    checksum.add(header.write().get(ATTRIBUTES_AT..).unwrap_or_default());
-    checksum.add(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default());
-    header.crc = checksum.value();
     if let Some(front) = batch.first_chunk_mut() {
         *front = header.write();
+    }
+    with_identity(batch, identity)
+}
+
+/// Sets a batch's producer id, epoch and sequence, and computes its checksum.
+pub(super) fn with_identity(mut batch: Vec<u8>, identity: ProducerIdentity) -> Bytes {
+    if let Ok(mut header) = BatchHeader::read(&batch) {
+        header.producer_id = identity.producer_id;
+        header.producer_epoch = identity.producer_epoch;
+        header.base_sequence = identity.sequence;
+        let mut checksum = Checksum::new();
+        checksum.add(header.write().get(ATTRIBUTES_AT..).unwrap_or_default());
+        checksum.add(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default());
+        header.crc = checksum.value();
+        if let Some(front) = batch.first_chunk_mut() {
+            *front = header.write();
+        }
     }
     Bytes::from(batch)
 }

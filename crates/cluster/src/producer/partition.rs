@@ -16,11 +16,12 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use sizegate_net::deadline_in;
 use sizegate_protocol::backoff::Backoff;
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code as code;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::encode::{ProducerIdentity, encode};
+use super::encode::{ProducerIdentity, encode, with_identity};
 use super::leader_cache::{LeaderCache, LeaderError};
 use super::record::{QueuedRecord, RecordLocation, WriteError};
 use crate::link::Link;
@@ -107,7 +108,11 @@ impl PartitionWriter {
             && let Some(next) = waiting.front()
         {
             bytes = bytes.saturating_add(next.record.room_bytes());
-            if bytes > MAX_BATCH_BYTES && !batch.is_empty() {
+            let is_apart = |first: &QueuedRecord| first.batch().or(next.batch()).is_some();
+            if batch
+                .first()
+                .is_some_and(|first| bytes > MAX_BATCH_BYTES || is_apart(first))
+            {
                 break;
             }
             batch.extend(waiting.pop_front());
@@ -163,7 +168,11 @@ impl PartitionWriter {
     }
 
     fn acknowledge(&mut self, batch: Vec<QueuedRecord>, base_offset: Option<i64>) {
-        let records = i32::try_from(batch.len()).unwrap_or(i32::MAX);
+        let encoded = batch.first().and_then(QueuedRecord::batch);
+        let records = match encoded.and_then(|encoded| BatchHeader::read(encoded).ok()) {
+            Some(header) => header.records_count,
+            None => i32::try_from(batch.len()).unwrap_or(i32::MAX),
+        };
         if let Some(identity) = &mut self.identity {
             identity.advance(records);
         }
@@ -180,8 +189,14 @@ impl PartitionWriter {
     async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<i64>, AttemptError> {
         self.connect().await?;
         let identity = self.ensure_producer_id().await?;
-        let records = batch.iter().map(|queued| &queued.record);
-        let request = self.request(encode(records, identity, now_ms()));
+        let request = self.request(match batch.first().and_then(QueuedRecord::batch) {
+            Some(encoded) => with_identity(encoded.to_vec(), identity),
+            None => encode(
+                batch.iter().map(|queued| &queued.record),
+                identity,
+                now_ms(),
+            ),
+        });
         let Some(link) = &mut self.link else {
             return Err(retriable("no connection", false));
         };

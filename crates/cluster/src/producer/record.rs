@@ -81,11 +81,21 @@ impl WriteError {
 /// The callback that receives a record's outcome.
 pub(super) type Callback = Box<dyn FnOnce(Result<RecordLocation, WriteError>) + Send + Sync>;
 
+/// The way in which a record reaches a partition.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Placement {
+    /// The record's key selects the partition.
+    ByKey,
+    /// The record goes to this partition.
+    Partition(i32),
+    /// The record's value is an encoded batch for the partition `lane` modulo the partition count.
+    Batch { lane: i32 },
+}
+
 /// A record that is waiting for its outcome. Dropping it reports [`WriteError::Ended`].
 pub(crate) struct QueuedRecord {
     pub(super) record: NewRecord,
-    /// Overrides the choice of the partition by key.
-    pub(super) partition: Option<i32>,
+    pub(super) placement: Placement,
     pub(super) deadline: Instant,
     pub(super) then: Option<Callback>,
     pub(super) _reservation: OwnedSemaphorePermit,
@@ -96,6 +106,12 @@ impl QueuedRecord {
         if let Some(then) = self.then.take() {
             then(outcome);
         }
+    }
+
+    /// Returns the encoded batch, if this entry is one.
+    pub(super) fn batch(&self) -> Option<&Bytes> {
+        let is_batch = matches!(self.placement, Placement::Batch { .. });
+        self.record.value.as_ref().filter(|_| is_batch)
     }
 
     pub(super) fn is_expired(&self) -> bool {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::leader_cache::{LeaderCache, LeaderError};
 use super::partition::{self, BACKOFF};
 use super::partitioner;
-use super::record::{QueuedRecord, WriteError};
+use super::record::{Placement, QueuedRecord, WriteError};
 use crate::control_plane::ControlPlane;
 
 /// The time after which an idle task ends and closes its partitions' connections.
@@ -54,13 +54,14 @@ pub(super) async fn serve(
         };
         round_robin = round_robin.wrapping_add(1);
         for queued in waiting.drain(..) {
-            let index = match &queued.record.key {
-                Some(key) => partitioner::of_key(key, partitions),
-                None => round_robin.checked_rem(partitions).unwrap_or(0),
+            let modulo = |n: usize| n.checked_rem(partitions).unwrap_or(0);
+            let index = match (queued.placement, &queued.record.key) {
+                (Placement::Partition(index), _) => Ok(index),
+                (Placement::Batch { lane }, _) => modulo(lane.unsigned_abs() as usize).try_into(),
+                (Placement::ByKey, Some(key)) => partitioner::of_key(key, partitions).try_into(),
+                (Placement::ByKey, None) => modulo(round_robin).try_into(),
             };
-            let index = queued
-                .partition
-                .unwrap_or_else(|| i32::try_from(index).unwrap_or(0));
+            let index: i32 = index.unwrap_or(0);
             let sender = senders.entry(index).or_insert_with(|| {
                 let (sender, records) = mpsc::unbounded_channel();
                 tasks.spawn(partition::serve(Arc::clone(&leader_cache), index, records));

@@ -12,7 +12,7 @@ use crate::mistakes::{Report, child_path};
 use crate::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
 };
-use crate::scalars::{FallbackTopic, Interval, Size};
+use crate::scalars::{Interval, Size, TopicTemplate};
 use crate::{Secret, StoreOptionCheck, defaults, trim_secret};
 
 const SECTION: &str = "claim_check";
@@ -103,7 +103,7 @@ fn fallback(raw: RawFallback) -> Fallback {
     Fallback {
         topic: raw
             .topic
-            .or(FallbackTopic(defaults::FALLBACK_TOPIC.to_owned()))
+            .or(TopicTemplate(defaults::FALLBACK_TOPIC.to_owned()))
             .0,
         on_missing: raw.on_missing.or(defaults::ON_MISSING),
         on_corrupt: raw.on_corrupt.or(defaults::ON_CORRUPT),

@@ -11,9 +11,10 @@ use sizegate_protocol::vocabulary::{
 
 use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, client_limit};
 use super::limits::GateLimit;
+use super::text::is_too_many_records;
 use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
-use crate::{Framework, Library, TopicPolicy};
+use crate::{Framework, LearnedBatchLimit, Library, TopicPolicy};
 
 labelled! {
     /// The party that enforces a limit.
@@ -46,6 +47,8 @@ labelled! {
         Unknown = "unknown",
         /// The record is accepted, but the consumer needs enough memory for it.
         Memory = "needs memory",
+        /// The size exceeds the limit, so the record goes to the side topic.
+        Diverts = "diverts",
     }
 }
 
@@ -71,6 +74,9 @@ pub struct Check {
 /// The name of the broker's second check of `max.message.bytes`, which it makes after recompressing a batch.
 pub(super) const MAX_MESSAGE_BYTES_AS_STORED: &str = "max.message.bytes, as stored";
 
+/// The start of the note on a refusal that the rule would otherwise divert.
+pub(super) const NOT_DIVERTED: &str = "not diverted, because ";
+
 /// Returns the name of a gate's check. Names appear in the JSON output and identify the check, so they are stable.
 fn gate_check_name(gate: Gate) -> String {
     format!("gate {gate}")
@@ -95,12 +101,16 @@ pub(super) fn run_all(
     after_offload: Option<(&Question, &EstimatedRecord)>,
 ) -> Vec<Check> {
     let mut checks = check_client(question, record);
+    let own = facts
+        .topic
+        .and_then(TopicFacts::batch_limit)
+        .map(LearnedBatchLimit::own);
     for limit in limits {
-        let original = check_gate(question, limit, policy, record);
+        let original = check_gate(question, limit, (policy, own), record);
         // After offloading, every gate is checked again. Only the frame gate applies to the original request alone.
         let offloaded = after_offload
             .filter(|_| limit.gate != Gate::Frame)
-            .and_then(|(question, record)| check_gate(question, limit, policy, record));
+            .and_then(|(question, record)| check_gate(question, limit, (policy, own), record));
         let is_over = |check: &Check| {
             matches!(
                 check.outcome,
@@ -115,7 +125,14 @@ pub(super) fn run_all(
             None => checks.extend(original),
         }
     }
+    divert(question, facts, policy, record, &mut checks);
     let (stored_question, stored) = after_offload.unwrap_or((question, record));
+    if checks
+        .iter()
+        .any(|check| check.outcome == CheckOutcome::Diverts)
+    {
+        return checks;
+    }
     checks.extend(check_broker(stored_question, facts, stored));
     let is_redeemed = facts
         .policy
@@ -127,6 +144,51 @@ pub(super) fn run_all(
         _ => stored.batch_bytes,
     }));
     checks
+}
+
+/// Turns the refusals of a record that is too large on its own into diversions, or notes why it is not diverted.
+fn divert(
+    question: &Question,
+    facts: &ExplainInputs<'_>,
+    policy: &TopicPolicy,
+    record: &EstimatedRecord,
+    checks: &mut [Check],
+) {
+    let Some(side_topic) = policy.side_topic.as_deref() else {
+        return;
+    };
+    let library = question.library();
+    let obstacle = match (facts.batch_limit_of)(side_topic) {
+        _ if library.is_idempotent_by_default() => {
+            Some(format!("{library} is idempotent by default"))
+        }
+        None => Some(format!(
+            "the side topic {side_topic} does not exist or cannot be read"
+        )),
+        Some(limit) if record.batch_bytes.min(record.single_batch_bytes) > limit => Some(format!(
+            "the side topic {side_topic} accepts only {} bytes",
+            grouped(limit)
+        )),
+        Some(_) => None,
+    };
+    for check in checks {
+        let is_divertible = check
+            .gate()
+            .is_some_and(|gate| !matches!(gate, Gate::Frame | Gate::Codec));
+        if check.outcome != CheckOutcome::Refuses
+            || !is_divertible
+            || is_too_many_records(record, check)
+        {
+            continue;
+        }
+        match &obstacle {
+            Some(obstacle) => check.note = format!("{NOT_DIVERTED}{obstacle}"),
+            None => {
+                (check.outcome, check.note) =
+                    (CheckOutcome::Diverts, format!("written to {side_topic}"))
+            }
+        }
+    }
 }
 
 /// Returns the checks that the producer makes before it sends anything.
@@ -212,15 +274,40 @@ fn compare_request(question: &Question, record: &EstimatedRecord, limit: u64) ->
     }
 }
 
-/// Checks one of sizegate's gates. Returns `None` if there is nothing to compare.
+/// Checks one of sizegate's gates. `own` is the topic's limit at the broker. Returns `None` if there is nothing to
+/// compare.
 fn check_gate(
     question: &Question,
     gate: &GateLimit,
-    policy: &TopicPolicy,
+    (policy, own): (&TopicPolicy, Option<LearnedBatchLimit>),
     record: &EstimatedRecord,
 ) -> Option<Check> {
     if gate.gate == Gate::Codec {
         return check_codec(gate, policy, record);
+    }
+    // A limit that comes from a family applies to each record, and only the operator's own to the total.
+    let total = match gate.gate {
+        Gate::Batch => policy.total_limit(own),
+        gate => policy.total(gate).cloned(),
+    };
+    if record.records > 1
+        && matches!(gate.gate, Gate::Batch | Gate::Uncompressed)
+        && gate
+            .limit_bytes
+            .is_some_and(|bytes| total.as_ref().is_none_or(|total| total.value > bytes))
+    {
+        let alone = EstimatedRecord::of(&Question {
+            records: None,
+            compressed_bytes: question
+                .compressed_bytes
+                .map(|bytes| bytes.div_ceil(record.records.into())),
+            ..question.clone()
+        });
+        let check = check_gate(question, gate, (policy, own), &alone)?;
+        let Some(total) = total.filter(|_| check.outcome == CheckOutcome::Passes) else {
+            return Some(check);
+        };
+        return check_gate(question, &GateLimit::of(&total), (policy, own), record);
     }
     let batch_spread = record.spread_bytes.saturating_mul(record.records.into());
     let wire_spread = if record.is_compressed {

@@ -44,6 +44,21 @@ pub struct GateLimit {
 }
 
 impl GateLimit {
+    /// Describes a limit that has a single candidate.
+    pub(super) fn of(limit: &Limit) -> Self {
+        Self {
+            gate: limit.gate,
+            limit_bytes: Some(limit.value),
+            source: Some(limit.source),
+            name: limit.name.as_deref().map(str::to_owned),
+            chain: vec![Candidate {
+                what: setting_name(limit),
+                bytes: limit.value,
+                role: CandidateRole::InForce,
+            }],
+        }
+    }
+
     /// Returns a short description of the limit's source.
     pub fn source_text(&self) -> String {
         match (&self.source, &self.name) {
@@ -81,17 +96,7 @@ pub(super) fn in_force(
         batch_limit(question, facts, policy, limit.as_ref()),
         frame_limit(facts, socket_limit(facts)),
     ];
-    limits.extend(policy.inside_limits().iter().map(|limit| GateLimit {
-        gate: limit.gate,
-        limit_bytes: Some(limit.value),
-        source: Some(limit.source),
-        name: limit.name.as_deref().map(str::to_owned),
-        chain: vec![Candidate {
-            what: setting_name(limit),
-            bytes: limit.value,
-            role: CandidateRole::InForce,
-        }],
-    }));
+    limits.extend(policy.inside_limits().iter().map(GateLimit::of));
     limits.extend(policy.codecs.iter().map(|rule| codec_limit(rule)));
     limits.extend(config_limit(question, facts));
     let lifted = lifted_limits(question, facts);
@@ -336,7 +341,7 @@ fn batch_limit(
         let bytes = own.saturating_sub(member.headroom_bytes);
         Some(Candidate {
             what: format!(
-                "{}, a member of the family of {}: {} minus {} of headroom",
+                "for each record, {}, a member of the family of {}: {} minus {} of headroom",
                 member.topic,
                 question.topic,
                 grouped(own),

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_protocol::vocabulary::Gate;
 
-use super::checks::{Check, CheckOutcome, Party};
+use super::checks::{Check, CheckOutcome, NOT_DIVERTED, Party};
 use super::consumer::is_unreadable;
 use super::{EstimatedRecord, Explanation, Question};
 
@@ -25,6 +25,21 @@ pub(super) fn verdict(
         .iter()
         .filter(|check| check.outcome == CheckOutcome::Refuses);
     let Some(first) = refusing.next() else {
+        if let Some(check) = checks
+            .iter()
+            .find(|check| check.outcome == CheckOutcome::Diverts)
+        {
+            return format!(
+                "sizegate diverts {what}: it counts as {} bytes for {}, which allows {} ({}), so it is {} instead of {}. The \
+                 producer is told that it was delivered.",
+                grouped(check.size_bytes),
+                check.what,
+                grouped(check.limit_bytes.unwrap_or(0)),
+                check.source,
+                check.note,
+                question.topic
+            );
+        }
         let is_certain = checks
             .iter()
             .all(|check| check.outcome != CheckOutcome::MayRefuse || is_unreadable(check));
@@ -67,6 +82,9 @@ pub(super) fn verdict(
     );
     if first.by == Party::Client {
         text.push_str(" Nothing reaches sizegate or the broker.");
+    }
+    if first.note.starts_with(NOT_DIVERTED) {
+        let _ = write!(text, " It is {}.", first.note);
     }
     if is_too_many_records(record, first) {
         let _ = write!(
@@ -136,7 +154,7 @@ fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
             party_name(check.by),
             check.what
         ),
-        CheckOutcome::Passes | CheckOutcome::Refuses => return None,
+        CheckOutcome::Passes | CheckOutcome::Refuses | CheckOutcome::Diverts => return None,
     })
 }
 

@@ -3,7 +3,6 @@
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
 use sizegate_protocol::vocabulary::{Gate, labelled};
 
-use super::tickets::MemberRecords;
 use crate::{LearnedBatchLimit, Limit, Policy};
 
 /// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset delta.
@@ -26,8 +25,7 @@ pub struct Gap {
     pub gate: Gate,
     /// The owner of the limit that the main topic's limit is compared with.
     pub holder: LimitOwner,
-    /// The main topic's own limit, if it has one. For [`LimitOwner::Writer`], this is the largest estimate that its limits
-    /// allow, assuming no compression if only its batches are limited.
+    /// The largest size of one record at this gate that the main topic's own limits allow, if they bound it.
     pub main_bytes: Option<u64>,
     /// The limit of the member or of its writer.
     pub member_bytes: u64,
@@ -54,12 +52,16 @@ pub fn gaps(
         let deep = own.inside_limits().iter().cloned();
         batch.into_iter().chain(deep).collect::<Vec<_>>()
     };
-    let mut of_main = limits_of(main);
-    if let MemberRecords::Tickets { batch_bytes } = policy.member_records(main, member) {
-        for limit in of_main.iter_mut().filter(|limit| limit.gate == Gate::Batch) {
-            limit.value = limit.value.min(batch_bytes);
-        }
-    }
+    let of_main = limits_of(main);
+    let largest_batch = policy.largest_failed_batch(main, member);
+    let main_bytes = |gate: Gate| {
+        let own = of_main.iter().find(|limit| limit.gate == gate);
+        let implied = largest_batch.map(|batch_bytes| size_at(gate, batch_bytes));
+        own.map(|limit| limit.value)
+            .into_iter()
+            .chain(implied)
+            .min()
+    };
     let gap = |gate: Gate, holder, main_bytes: Option<u64>, member_bytes| {
         let headroom_bytes = if gate.grows() { headroom } else { 0 };
         Gap {
@@ -75,38 +77,36 @@ pub fn gaps(
         }
     };
     let of_member = |limit: Limit| {
-        let main = of_main.iter().find(|main| main.gate == limit.gate);
+        let main_bytes = main_bytes(limit.gate);
         // Every topic has a batch limit, so a missing one is merely unknown.
-        if limit.gate == Gate::Ratio || (limit.gate == Gate::Batch && main.is_none()) {
-            return None;
-        }
-        let main_bytes = main.map(|main| main.value);
-        Some(gap(limit.gate, LimitOwner::Member, main_bytes, limit.value))
+        let is_skipped =
+            limit.gate == Gate::Ratio || (limit.gate == Gate::Batch && main_bytes.is_none());
+        (!is_skipped).then(|| gap(limit.gate, LimitOwner::Member, main_bytes, limit.value))
+    };
+    let written_bytes = if policy.redeems_originals(main) {
+        Some(policy.frame_bytes)
+    } else {
+        // A batch limit does not bound compressed records, so without another limit the record counts as uncompressed.
+        let by_batch = || Some(size_at(Gate::Estimate, main_bytes(Gate::Batch)?));
+        main_bytes(Gate::Estimate).or_else(by_batch)
     };
     let family = policy.families().of_main(main);
     let writer_gap = family
         .and_then(|family| family.writer_max_bytes)
-        .zip(largest_estimate(&of_main))
+        .zip(written_bytes)
         .map(|(writer, main)| gap(Gate::Estimate, LimitOwner::Writer, Some(main), writer));
     let own = limits_of(member).into_iter().filter_map(of_member);
     own.chain(writer_gap).collect()
 }
 
-/// Returns the largest estimate of one record that the limits allow. A batch limit does not bound compressed records,
-/// so if there is no other limit, the record is assumed to be uncompressed.
-fn largest_estimate(limits: &[Limit]) -> Option<u64> {
-    let of = |limit: &Limit| match limit.gate {
-        Gate::Estimate => Some(limit.value),
-        Gate::Record => Some(estimate_of(limit.value)),
-        Gate::Uncompressed => Some(estimate_of(
-            limit.value.saturating_sub(BATCH_HEADER_BYTES as u64),
-        )),
-        _ => None,
-    };
-    let batch = limits.iter().find(|limit| limit.gate == Gate::Batch);
-    let batch =
-        batch.map(|limit| estimate_of(limit.value.saturating_sub(BATCH_HEADER_BYTES as u64)));
-    limits.iter().filter_map(of).min().or(batch)
+/// Returns the largest size at a gate that an uncompressed one-record batch of `batch_bytes` can have.
+fn size_at(gate: Gate, batch_bytes: u64) -> u64 {
+    let record_bytes = batch_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
+    match gate {
+        Gate::Batch | Gate::Uncompressed => batch_bytes,
+        Gate::Estimate => estimate_of(record_bytes),
+        _ => record_bytes,
+    }
 }
 
 /// Returns the largest estimate that a record of this encoded size can have.

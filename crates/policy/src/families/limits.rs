@@ -58,7 +58,26 @@ impl Policy {
             .map(|family| with_headroom(self.resolve_base(&family.main, client, path), headroom))
             .reduce(more_permissive);
         path.pop();
-        widened.unwrap_or(resolve_rules)
+        let Some(mut inherited) = widened else {
+            return resolve_rules;
+        };
+        // The member's batches have a limit on their total only where the operator wrote one for this topic.
+        let larger = |written: &Limit| {
+            let limit = inherited
+                .configured()
+                .find(|limit| limit.gate == written.gate)?;
+            Some(
+                if limit.value < written.value {
+                    written
+                } else {
+                    limit
+                }
+                .clone(),
+            )
+        };
+        inherited.totals = resolve_rules.totals.iter().filter_map(larger).collect();
+        inherited.set_configured(inherited.configured().cloned().collect());
+        inherited
     }
 
     /// Returns whether a member's rule differs from those of its main topics. A shared rule does not count, because its
@@ -90,7 +109,7 @@ impl Policy {
         {
             let own = self.base_policy(&member.topic);
             // A member that only observes or offloads does not refuse, so its rule does not constrain the main topic.
-            if self.observes() || own.action == Action::Reject {
+            if self.observes() || matches!(own.action, Action::Reject | Action::Divert) {
                 for limit in own.configured() {
                     let rule = limit.name.clone().unwrap_or_else(|| LIMITS.into());
                     lower(

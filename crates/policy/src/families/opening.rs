@@ -2,6 +2,8 @@
 //! fit one of its members. The refusal messages say which topic to change first.
 //!
 //! Invariant: a change that keeps or narrows every gap is never refused, so raising a member's limit always passes.
+//! Creating a topic is never refused either: applications create their own retry and dead-letter topics with the broker's
+//! defaults, and the main topic's limit then follows them.
 
 mod message;
 #[cfg(test)]
@@ -207,7 +209,8 @@ impl Simulation<'_> {
         let (missing, main_bytes, member_bytes) =
             self.shortfall(family, member, &|topic| self.after(topic))?;
         let before = self.shortfall(family, member, &|topic| self.before(topic));
-        let missing_before = before.map_or(0, |(missing, ..)| missing);
+        // Without an earlier shortfall, one of the two topics is being created.
+        let (missing_before, ..) = before?;
         if missing <= missing_before {
             return None;
         }
@@ -224,7 +227,7 @@ impl Simulation<'_> {
         Some((index, opened))
     }
 
-    /// Returns the step that opens the gap: the member's if it creates the member or lowers its limit, otherwise the
+    /// Returns the step that opens the gap: the member's if it lowers its limit, otherwise the
     /// main topic's.
     fn responsible_step(&self, family: &Family, member: &Member) -> Option<usize> {
         let of_member = self.step(&member.topic);
@@ -232,7 +235,7 @@ impl Simulation<'_> {
         let lowers_limit = |index: &usize| {
             self.steps.get(*index).is_some_and(|step| {
                 let before = step.before.as_ref().and_then(|before| before.batch_bytes);
-                step.before.is_none() || step.after.batch_bytes < before
+                step.after.batch_bytes < before
             })
         };
         of_member.filter(lowers_limit).or(of_main).or(of_member)
@@ -245,8 +248,9 @@ impl Simulation<'_> {
             Some((main, member))
         };
         let (main, own) = codecs(&|topic| self.after(topic))?;
-        let differed = codecs(&|topic| self.before(topic)).is_some_and(|(main, own)| main != own);
-        if main == own || differed {
+        // Without earlier settings, one of the two topics is being created.
+        let (main_before, own_before) = codecs(&|topic| self.before(topic))?;
+        if main == own || main_before != own_before {
             return None;
         }
         let index = self

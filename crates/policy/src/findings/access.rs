@@ -21,6 +21,8 @@ pub struct AccessFacts {
     pub host_acls: Vec<HostAcl>,
     /// The error with which every broker rejects the TLS settings used for client connections.
     pub client_connection_error: Option<String>,
+    /// The side topics to which sizegate may not write.
+    pub unwritable: Vec<String>,
 }
 
 /// An ACL that applies to one client address.

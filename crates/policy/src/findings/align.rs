@@ -44,12 +44,15 @@ pub struct AlignPlan {
     pub unread: Vec<String>,
     /// The detected members whose limits are too small. They are included only on request.
     pub detected: Vec<String>,
+    /// The topics and patterns of configured families that match no topic.
+    pub missing: Vec<String>,
 }
 
 /// Plans the changes for all configured families and, if `detected` is set, for detected ones. Raising a member that is
 /// itself a main topic affects its own members, so the plan covers those too and a second run has nothing to do.
 pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = plan_round(comparison, ceiling, detected);
+    plan.missing = super::families::missing_topics(comparison);
     let mut facts = comparison.facts.clone();
     // Follow chains of families. The number of rounds is bounded, because a cycle would never converge.
     for _ in 0..comparison.policy.families().all().len() {
@@ -212,7 +215,15 @@ fn member_changes(
                     grouped(headroom)
                 );
             }
-            format!(
+            let record_bytes = needed.saturating_sub(headroom);
+if record_bytes < limit.value {
+return format!(
+"{main} accepts records of up to {} bytes, and they arrive here with {} bytes of additional headers",
+grouped(record_bytes),
+grouped(headroom)
+);
+}
+format!(
                 "{main} accepts {} bytes (source={}), and its failed records arrive here with {} bytes of additional \
                  headers",
                 grouped(limit.value),

@@ -1,7 +1,6 @@
 //! Compares the configuration's rules with the topics that exist.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use sizegate_config::families::TopicIndex;
 use sizegate_config::{BatchLimit, Config, Limits, MAIN, Rule, TopicPattern};
@@ -51,18 +50,7 @@ fn shared_certificate(config: &Config, found: &mut Vec<Finding>) {
 /// Finds patterns that match no topic although another pattern of their rule does. [`unused_rules`] reports the rules
 /// that match nothing.
 fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    let visible = comparison
-        .facts
-        .topics
-        .iter()
-        .map(|topic| Arc::clone(&topic.name));
-    // A topic that is hidden from sizegate may match.
-    let hidden = comparison
-        .facts
-        .hidden
-        .iter()
-        .map(|topic| Arc::from(&**topic));
-    let names: Vec<Arc<str>> = visible.chain(hidden).collect();
+    let names = comparison.topic_names();
     let names = TopicIndex::new(&names);
     for rule in comparison
         .config

@@ -1,6 +1,10 @@
 //! Compares main topics with their retry and dead-letter topics.
 
-use sizegate_config::families::{Alignment, Family, Member, MemberKind, Membership};
+mod merge;
+
+use sizegate_config::families::{Alignment, Family, Member, MemberKind, Membership, TopicIndex};
+use sizegate_config::{MAIN, TopicPattern};
+use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Codec, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, LimitSource};
 
@@ -13,19 +17,22 @@ use crate::families::{Gap, LimitOwner, MemberRecords, gaps};
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     cycles(comparison, found);
-    for family in comparison.policy.families().all() {
+    let families = comparison.policy.families().all();
+    for family in families {
+        let mut of_family = Vec::new();
         for member in &family.members {
-            too_small(comparison, family, member, found);
-            codec_differs(comparison, family, member, found);
-            uncompressed_too_large(comparison, family, member, found);
+            too_small(comparison, family, member, &mut of_family);
+            codec_differs(comparison, family, member, &mut of_family);
+            uncompressed_too_large(comparison, family, member, &mut of_family);
         }
+        found.extend(merge::into_one(of_family, &comparison.config.ignore));
         for absent in &family.absent {
             found.push(Finding {
-                severity: Severity::Warning,
-                rule: FindingRule::FamilyMemberAbsent,
-                topics: vec![family.main.to_string()],
-                values: vec![ComparedValue::new("families.members", "member", absent.as_str(), "config")],
-                why: format!(
+severity: Severity::Warning,
+rule: FindingRule::FamilyMemberAbsent,
+topics: vec![family.main.to_string()],
+values: vec![ComparedValue::new("families.members", "member", absent.as_str(), "config")],
+why: format!(
                     "The configuration lists {absent} in the family of {}, but the topic does not exist. If it is \
                      created automatically, it gets the broker's default limit.",
                     family.main
@@ -35,6 +42,41 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             });
         }
     }
+    let is_reported = |name: &String| families.iter().any(|family| family.absent.contains(name));
+    let missing = missing_topics(comparison).into_iter();
+    found.extend(missing.filter(|name| !is_reported(name)).map(|name| Finding {
+        severity: Severity::Warning,
+        rule: FindingRule::FamilyMemberAbsent,
+        values: vec![ComparedValue::new("families.members", "topic", name.as_str(), "config")],
+        why: format!("The configuration lists {name} in a family, but no such topic exists, so nothing is aligned with it."),
+        fix: format!("Create {name}, or correct its name in families.members"),
+        topics: vec![name],
+        also: None,
+    }));
+}
+
+/// Lists the main and dead-letter topics of the configuration that match no topic.
+pub(super) fn missing_topics(comparison: &Comparison<'_>) -> Vec<String> {
+    let names = comparison.topic_names();
+    let topics = TopicIndex::new(&names);
+    let mut missing = Vec::new();
+    for entry in &comparison.config.families.members {
+        let mains = topics.matching(&entry.main, MAIN);
+        let Some(first) = mains.first() else {
+            missing.push(entry.main.text());
+            continue;
+        };
+        let is_missing = |pattern: &&TopicPattern| {
+            mains
+                .iter()
+                .all(|main| topics.matching(pattern, main).is_empty())
+        };
+        let patterns = entry.dead_letter.iter().filter(is_missing);
+        missing.extend(patterns.map(|pattern| pattern.text().replace(MAIN, first)));
+    }
+    missing.sort();
+    missing.dedup();
+    missing
 }
 
 /// Returns the severity of a finding about a member. Detected members cause only warnings.
@@ -60,18 +102,21 @@ fn too_small(
             found.push(writer_too_small(comparison, family, member, &gap, missing));
             continue;
         }
-        let (Some(main), Some(own)) = (
-            limit(comparison, &family.main, gap.gate),
-            limit(comparison, &member.topic, gap.gate),
-        ) else {
+        let Some(own) = limit(comparison, &member.topic, gap.gate) else {
             continue;
+        };
+        let main = match limit(comparison, &family.main, gap.gate) {
+            Some(main) if Some(main.value) == gap.main_bytes => {
+                ComparedValue::limit(&*family.main, &main)
+            }
+            _ => ComparedValue::new(&*family.main, "largest record", gap.main_bytes, "config"),
         };
         found.push(Finding {
             severity: severity(member),
             rule: FindingRule::FamilyMemberTooSmall,
             topics: vec![member.topic.to_string()],
             values: vec![
-                ComparedValue::limit(&*family.main, &main),
+                main,
                 ComparedValue::limit(&*member.topic, &own),
                 ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
             ],
@@ -92,7 +137,15 @@ fn writer_too_small(
     missing: u64,
 ) -> Finding {
     let (main, topic) = (&family.main, &member.topic);
-    let needed = gap.member_bytes.saturating_add(missing);
+    let is_redeemed = comparison.policy.redeems_originals(main);
+    // No limit of the main topic bounds an original value, so only the operator knows what the producer needs.
+    let (declared, needed) = match gap.member_bytes.saturating_add(missing) {
+        _ if is_redeemed => (
+            "none".to_owned(),
+            "the largest value plus the headroom".to_owned(),
+        ),
+        bytes => (bytes.to_string(), format!("{bytes} or more")),
+    };
     let source = if gap.member_bytes == DEFAULT_MAX_REQUEST_SIZE {
         "the Java producer's default"
     } else {
@@ -111,15 +164,16 @@ fn writer_too_small(
         ),
         ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
     ]);
-    let consequence = if family.enforces(member) {
+    let consequence = if family.enforces(member) && !is_redeemed {
         format!("sizegate therefore lowers the limit for records of {main} to match.")
     } else {
         "Spring then redelivers the record indefinitely, which blocks its partition; Connect drops the record."
             .to_owned()
     };
     let entry = if member.membership == Membership::Configured {
+        let or_none = if is_redeemed { "" } else { " (or none)" };
         format!(
-            "writer_max_request_size: {needed} (or none) in the family of {main} in families.members"
+            "writer_max_request_size: {declared}{or_none} in the family of {main} in families.members"
         )
     } else {
         let key = match member.kind {
@@ -127,8 +181,12 @@ fn writer_too_small(
             MemberKind::DeadLetter => "dead_letter",
         };
         format!(
-            "{{main: {main}, {key}: [{topic}], writer_max_request_size: {needed}}} in families.members of the configuration"
+            "{{main: {main}, {key}: [{topic}], writer_max_request_size: {declared}}} in families.members of the configuration"
         )
+    };
+    let accepts = match is_redeemed {
+        true => "offloads, so its consumers receive records",
+        false => "accepts records",
     };
     Finding {
         severity: Severity::Warning,
@@ -137,16 +195,17 @@ fn writer_too_small(
         values,
         why: format!(
             "Retries and dead letters are written by a separate producer with its own max.request.size of {}. {main} \
-             accepts records of up to {} bytes (estimated, uncompressed). With {} bytes of added headers, that \
+             {accepts} of up to {} bytes (estimated, uncompressed). With {} bytes of added headers, that \
              producer refuses such a record, regardless of the limit of {topic}. {consequence}",
             grouped(gap.member_bytes),
             grouped(gap.main_bytes.unwrap_or(0)),
             grouped(gap.headroom_bytes),
         ),
-        fix: format!("Set {entry}, after raising that producer's max.request.size to {needed} or more"),
+        fix: format!("Set {entry}, after raising that producer's max.request.size to {needed}"),
         also: Some(
-            "In Spring, set max.request.size in the ProducerFactory of the recoverer's KafkaTemplate. In Connect, set \
-             producer.override.max.request.size in the connector's configuration"
+            "In Spring Boot, set spring.kafka.producer.properties.max.request.size (or max.request.size in the ProducerFactory \
+             of the recoverer's KafkaTemplate). In Connect, set producer.override.max.request.size in the connector's \
+             configuration"
                 .to_owned(),
         ),
     }
@@ -186,8 +245,8 @@ fn why_too_small(family: &Family, member: &Member, gap: &Gap, missing: u64) -> S
         && member.membership == Membership::Configured
     {
         format!(
-            "Until this is fixed, sizegate lowers the limit of {} to fit {}, so producers are refused below the main \
-             topic's own limit.",
+            "Until this is fixed, sizegate lowers the limit of {} to fit {}, so larger records are refused below the \
+             main topic's own limit.",
             family.main, member.topic
         )
     } else {
@@ -291,7 +350,7 @@ fn codec_differs(
 }
 
 /// Finds members that are too small for uncompressed records. Dead letters come from a different producer, which rarely
-/// compresses. Only a limit on the main topic's uncompressed size protects against that.
+/// compresses. Only a limit on the main topic's uncompressed records protects against that.
 fn uncompressed_too_large(
     comparison: &Comparison<'_>,
     family: &Family,
@@ -310,12 +369,9 @@ fn uncompressed_too_large(
     let headroom = comparison.policy.families().headroom_bytes();
     let max_bytes = own.value.saturating_sub(headroom);
     let bounds = comparison.policy.for_topic(&family.main);
-    let is_bounded = bounds.inside_limits().iter().any(|limit| {
-        matches!(
-            limit.gate,
-            Gate::Uncompressed | Gate::Record | Gate::Estimate
-        ) && limit.value <= max_bytes
-    });
+    let largest = comparison.policy.largest_batch(&bounds, None);
+    let is_bounded = largest.is_some_and(|bytes| bytes <= max_bytes);
+    let record_bytes = max_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
     // Offloading bounds the stored size, and members that receive originals have their own finding.
     let is_offloaded = comparison
         .policy
@@ -342,7 +398,7 @@ fn uncompressed_too_large(
             member.topic
         ),
         fix: format!(
-            "Set uncompressed_bytes: {max_bytes} for {} in the configuration, or set compression.type in the producer \
+            "Set record_bytes: {record_bytes} for {} in the configuration, or set compression.type in the producer \
              that writes to {}",
             family.main, member.topic
         ),

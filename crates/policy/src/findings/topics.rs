@@ -204,7 +204,7 @@ fn small_limit(
     policy: &TopicPolicy,
     found: &mut Vec<Finding>,
 ) {
-    let Some(limit) = comparison.batch_limit(policy, &topic.name) else {
+    let Some(limit) = policy.total_limit(comparison.learned(&topic.name)) else {
         return;
     };
     let by_broker = matches!(
@@ -242,6 +242,6 @@ pub(super) fn small_batch_warning() -> String {
     "librdkafka, franz-go, kafka-go and sarama collect up to about 1 MiB of small records in a batch and lose all of \
      them if it is refused; Java before 4.2 resends the batch indefinitely. A per-record limit (record_bytes) lets \
      batches of small records pass. A large record still fails its batch, unless the client's own size limit \
-     (librdkafka: message.max.bytes) stops it first or the rule has action: offload."
+     (librdkafka: message.max.bytes) stops it first or the rule has action: divert or offload."
         .to_owned()
 }

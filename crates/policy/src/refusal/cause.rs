@@ -17,8 +17,12 @@ pub(super) enum Cause {
     OnlyRecord,
 }
 
-/// Returns the reason why a batch exceeds `limit`.
-pub(super) fn cause(facts: &BatchFacts, limit: &Limit) -> Cause {
+/// Returns the reason why a batch exceeds a limit.
+pub(super) fn cause(facts: &BatchFacts, violation: &Violation) -> Cause {
+    if let Some(record) = violation.record {
+        return Cause::Record(record);
+    }
+    let limit = &violation.limit;
     // A record that is sent alone still needs a batch header.
     let is_too_large = |record: &RecordSummary| {
         record

@@ -6,9 +6,6 @@ use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::{MAX_NAME_BYTES, truncated};
 use crate::{BatchFacts, Framework, Library, Limit, MemberLimit, Violation};
 
-/// The smallest `message.max.bytes` that librdkafka accepts.
-const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;
-
 /// Returns the remedy to use if the rule has none.
 pub(super) fn default_remedy(
     violation: &Violation,
@@ -42,9 +39,8 @@ pub(super) fn default_remedy(
         Gate::Key => "Send a shorter key.".to_owned(),
         Gate::Headers => "Send fewer or shorter headers.".to_owned(),
         Gate::Record | Gate::Estimate | Gate::Value => format!(
-            "{}, or store the content elsewhere and send a reference.{}",
-            less(),
-            save_small_records(limit, facts, library).unwrap_or_default()
+            "{}, or store the content elsewhere and send a reference.",
+            less()
         ),
         // These gates build their own remedies.
         Gate::Codec | Gate::Config => String::new(),
@@ -79,23 +75,6 @@ fn member_remedy(limit: &Limit) -> Option<String> {
     }
 }
 
-/// Advises how to keep one large record from failing the other records of its batch.
-fn save_small_records(
-    limit: &Limit,
-    facts: Option<&BatchFacts>,
-    library: Option<Library>,
-) -> Option<String> {
-    let library = library.filter(|_| facts.is_some_and(|facts| facts.records > 1))?;
-    let setting = library.record_limit_setting()?;
-    (limit.value >= MIN_CLIENT_LIMIT_BYTES).then(|| {
-        format!(
-            " {library} fails the whole batch: to protect the other records, set {setting}={} in the producer, or use \
-             action: offload.",
-            limit.value
-        )
-    })
-}
-
 fn frame_remedy(source: LimitSource, library: Option<Library>) -> String {
     let smaller = library.map_or(Library::SMALLER_REQUESTS_ANY, Library::smaller_requests);
     let larger = match source {
@@ -126,7 +105,7 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
         (Gate::Batch, Some(Codec::None)) => ", enable compression",
         _ => "",
     };
-    match cause(facts, limit) {
+    match cause(facts, violation) {
         Cause::Batch(_) => format!("{fewer}{compress}, or {larger}."),
         Cause::Unknown if facts.records > 1 => format!(
             "{fewer}, shrink any record that is too large on its own{compress}, or {larger}."

@@ -40,11 +40,18 @@ pub(super) fn sentence(
         return text;
     }
     let size = format_size(violation.size);
+    let is_alone = violation.record.is_some() && facts.is_some_and(|facts| facts.records > 1);
+    let subject = match is_alone {
+        true => format!(
+            "{}, as a batch of its own,",
+            record_phrase(violation, facts)
+        ),
+        false => batch_phrase(facts),
+    };
     let _ = match limit.gate {
         Gate::Frame => write!(text, "the whole request is {size} bytes"),
-        Gate::Batch => write!(text, "{} is {size} bytes on the wire", batch_phrase(facts)),
-        Gate::Uncompressed => write!(text, "{} is {size} bytes uncompressed", batch_phrase(facts)),
-        Gate::Ratio => write!(text, "{} is {size} bytes uncompressed", batch_phrase(facts)),
+        Gate::Batch => write!(text, "{subject} is {size} bytes on the wire"),
+        Gate::Uncompressed | Gate::Ratio => write!(text, "{subject} is {size} bytes uncompressed"),
         Gate::Record => write!(text, "{} is {size} bytes", record_phrase(violation, facts)),
         Gate::Estimate => write!(
             text,
@@ -80,7 +87,7 @@ pub(super) fn sentence(
         format_size(over)
     );
     match facts {
-        Some(facts) if matches!(limit.gate, Gate::Batch | Gate::Uncompressed) => {
+        Some(facts) if !is_alone && matches!(limit.gate, Gate::Batch | Gate::Uncompressed) => {
             text.push_str(&describe_content(facts, violation, library));
         }
         _ => text.push_str(&describe_headers(violation.record, violation)),
@@ -93,7 +100,7 @@ fn describe_content(facts: &BatchFacts, violation: &Violation, library: Option<L
     let limit = &violation.limit;
     let mut text = describe_compression(facts, limit, library);
     let records = grouped(facts.records.max(0).unsigned_abs().into());
-    match cause(facts, limit) {
+    match cause(facts, violation) {
         Cause::Batch(largest) => {
             let _ = write!(
                 text,

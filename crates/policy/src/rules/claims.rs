@@ -1,7 +1,6 @@
 //! Resolves the claim check's settings for a topic: whether its values are offloaded, and for which clients its tickets
 //! are redeemed.
 
-mod fallback_name;
 mod trust;
 
 use std::sync::Arc;
@@ -13,9 +12,9 @@ use sizegate_config::{
 };
 use sizegate_ticket::{FailureClass, KeyLayout, Keys, StoreKind, Verifier};
 
-use self::fallback_name::FallbackName;
 use self::trust::Trust;
 use super::Policy;
+use super::template::TopicTemplate;
 use crate::clients::ClientRules;
 
 /// The claim check settings that all offloading rules share.
@@ -38,7 +37,7 @@ pub struct ClaimRules {
     /// The verifier of tickets in any topic.
     pub verifier: Arc<Verifier>,
     trust: Arc<Trust>,
-    fallback_name: FallbackName,
+    fallback_name: TopicTemplate,
 }
 
 impl ClaimRules {
@@ -61,7 +60,7 @@ impl ClaimRules {
             ));
         }
         let keys = Arc::new(claim.signing_keys().map_err(|error| error.to_string())?);
-        let fallback_name = FallbackName::new(&claim.fallback.topic);
+        let fallback_name = TopicTemplate::new(&claim.fallback.topic);
         let families = &config.families.members;
         let trust = Arc::new(Trust::compile(
             &claim.trusted_origins,

@@ -1,15 +1,22 @@
 //! The resolved policy of one topic, and the checks of a batch against it.
 //!
 //! The proxy calls these checks for every batch. At each gate, the smallest limit wins and keeps its source.
+//!
+//! Invariant: only a limit that the operator wrote or the broker enforces applies to the total size of a batch. A limit
+//! that is derived from a family applies to each record as a one-record batch.
 
 use std::sync::Arc;
 
-use sizegate_protocol::inspect::{ContentLimits, SizeViolation, is_near};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
+use sizegate_protocol::inspect::{
+    ContentLimits, RATIO_THRESHOLD_BYTES, SizeViolation, is_near, ratio_bytes, safe_alone_bytes,
+    size_alone,
+};
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LimitSource};
 
 use super::claims::{ClaimRules, OffloadPolicy, TicketPolicy};
 use crate::codecs::CodecRule;
-use crate::{BatchFacts, Limit, Size, Violation};
+use crate::{BatchFacts, Limit, RecordSummary, Size, Violation};
 
 /// The resolved policy of one topic.
 #[derive(Debug, Clone)]
@@ -29,12 +36,17 @@ pub struct TopicPolicy {
     pub remedy: Option<Arc<str>>,
     /// Whether the topic's own limit at the broker applies to the batch gate.
     pub inherits: bool,
-    /// The configured limit of the batch gate, if there is one.
+    /// The configured limit of the batch gate for a one-record batch, if there is one.
     pub batch: Option<Limit>,
     /// The limits on the batch's content, as plain numbers.
     pub inside: ContentLimits,
     /// The limits on the batch's content, each with its source.
     pub(super) inside_limits: Vec<Limit>,
+    /// The configured limits of the `batch` and `uncompressed` gates that apply to a batch of several records.
+    pub(crate) totals: Vec<Limit>,
+    /// The topic that receives oversized records. Present if, and only if, the rule's action is [`Action::Divert`] and the
+    /// topic is not exempt. If [`TopicPolicy::action`] is `observe`, nothing is diverted.
+    pub side_topic: Option<Arc<str>>,
     /// The fraction of a limit above which a size counts as near it.
     pub near_limit: f64,
     /// The family members whose learned limits constrain this main topic.
@@ -78,10 +90,16 @@ impl LearnedBatchLimit {
 impl TopicPolicy {
     /// Converts an exceeded limit on the batch's content into a violation.
     pub fn violation(&self, over: &SizeViolation) -> Option<Violation> {
-        let set = self
-            .inside_limits
-            .iter()
-            .find(|limit| limit.gate == over.gate)?;
+        let set = match over.gate {
+            Gate::Uncompressed => self.total(Gate::Uncompressed)?,
+            gate => match self.inside_limit(gate) {
+                Some(set) if gate != Gate::Record || set.value == over.limit_bytes => set,
+                _ if gate == Gate::Record => {
+                    return self.uncompressed_alone(over.size, over.record);
+                }
+                _ => return None,
+            },
+        };
         let limit = Limit {
             value: over.limit_bytes,
             ..set.clone()
@@ -92,6 +110,82 @@ impl TopicPolicy {
             record: over.record,
             unreadable: None,
         })
+    }
+
+    /// Checks a record of this size, as a one-record batch, at the `uncompressed` gate.
+    fn uncompressed_alone(&self, size: Size, record: Option<RecordSummary>) -> Option<Violation> {
+        let limit = self.inside_limit(Gate::Uncompressed)?;
+        let bytes = size.bytes().saturating_add(BATCH_HEADER_BYTES as u64);
+        (bytes > limit.value).then(|| Violation {
+            limit: limit.clone(),
+            size: match size {
+                Size::Exact(_) => Size::Exact(bytes),
+                Size::AtLeast(_) => Size::AtLeast(bytes),
+            },
+            record,
+            unreadable: None,
+        })
+    }
+
+    /// Returns the first limit that a record would exceed in a batch of its own. `record` is the encoded record, `batch`
+    /// describes the batch that holds it, and `learned` is the tightest learned limit.
+    pub fn judge_record(
+        &self,
+        (index, sizes): (u32, &RecordSizes),
+        record: &[u8],
+        batch: &BatchFacts,
+        learned: Option<LearnedBatchLimit>,
+    ) -> Option<Violation> {
+        let summary = Some(RecordSummary::of(index, sizes));
+        if let Some(over) = self.inside.record_violation(index, sizes) {
+            return self.violation(&over);
+        }
+        if let Some(violation) = self.uncompressed_alone(Size::Exact(sizes.record_bytes), summary) {
+            return Some(violation);
+        }
+        let codec = batch.codec?;
+        let uncompressed = sizes.record_bytes.saturating_add(BATCH_HEADER_BYTES as u64);
+        let limit_bytes = self.batch_limit_bytes(learned).unwrap_or(u64::MAX);
+        let ratio = self
+            .inside
+            .ratio
+            .filter(|_| uncompressed > RATIO_THRESHOLD_BYTES);
+        let fits = batch.wire_bytes <= limit_bytes
+            || sizes.record_bytes <= safe_alone_bytes(limit_bytes, codec);
+        if fits && ratio.is_none() {
+            return None;
+        }
+        // The producer may compress better than sizegate does.
+        let size = match size_alone(record, codec, limit_bytes.min(batch.wire_bytes)) {
+            size if batch.records > 1 && size.bytes() < batch.wire_bytes => size,
+            _ => Size::Exact(batch.wire_bytes),
+        };
+        if size.bytes() > limit_bytes {
+            return Some(Violation {
+                limit: self.batch_limit(learned)?,
+                size,
+                record: summary,
+                unreadable: None,
+            });
+        }
+        let limit_bytes = ratio_bytes(ratio?, size.bytes());
+        let over = SizeViolation {
+            gate: Gate::Ratio,
+            size: Size::Exact(uncompressed),
+            limit_bytes,
+            record: summary,
+        };
+        (uncompressed > limit_bytes).then(|| self.violation(&over))?
+    }
+
+    /// Returns the tightest limit of a gate on the batch's content.
+    pub(crate) fn inside_limit(&self, gate: Gate) -> Option<&Limit> {
+        self.inside_limits.iter().find(|limit| limit.gate == gate)
+    }
+
+    /// Returns the configured limit of the `batch` or `uncompressed` gate for a batch of several records.
+    pub(crate) fn total(&self, gate: Gate) -> Option<&Limit> {
+        self.totals.iter().find(|limit| limit.gate == gate)
     }
 
     /// Returns the content limits for a batch that has not been offloaded yet, with the offload threshold as a value
@@ -151,7 +245,7 @@ impl TopicPolicy {
         self.batch.iter().chain(&self.inside_limits)
     }
 
-    /// Replaces the configured limits, except for the `ratio` gate's. `limits` must have at most one entry per gate.
+    /// Replaces the configured limits, except for the `ratio` gate's and the totals. `limits` must have at most one entry per gate.
     pub(crate) fn set_configured(&mut self, limits: Vec<Limit>) {
         self.batch = None;
         self.inside_limits.retain(|limit| limit.gate == Gate::Ratio);
@@ -163,9 +257,16 @@ impl TopicPolicy {
             }
         }
         self.inside_limits.sort_by_key(|limit| limit.gate);
+        let tightest = to_deep_limits(&self.inside_limits);
+        let total_bytes = self.total(Gate::Uncompressed).map(|limit| limit.value);
+        let alone_bytes = (tightest.uncompressed_bytes)
+            .filter(|bytes| Some(*bytes) != total_bytes)
+            .map(|bytes| bytes.saturating_sub(BATCH_HEADER_BYTES as u64));
         self.inside = ContentLimits {
             ratio: self.inside.ratio,
-            ..to_deep_limits(&self.inside_limits)
+            uncompressed_bytes: total_bytes,
+            record_bytes: tightest.record_bytes.into_iter().chain(alone_bytes).min(),
+            ..tightest
         };
     }
 
@@ -197,8 +298,23 @@ impl TopicPolicy {
         self.inherits || learned.member.is_some()
     }
 
-    /// Returns the batch gate's limit in force. The smallest limit wins and keeps its source.
+    /// Returns the batch gate's limit for a one-record batch. The smallest limit wins and keeps its source.
     pub fn batch_limit(&self, learned: Option<LearnedBatchLimit>) -> Option<Limit> {
+        self.smaller(self.batch.as_ref(), learned)
+    }
+
+    /// Returns the batch gate's limit for a batch of several records. `own` is the topic's own limit at the broker.
+    pub fn total_limit(&self, own: Option<LearnedBatchLimit>) -> Option<Limit> {
+        self.smaller(self.total(Gate::Batch), own)
+    }
+
+    /// Returns only the value of [`TopicPolicy::total_limit`], without allocating.
+    #[inline]
+    pub fn total_limit_bytes(&self, own: Option<LearnedBatchLimit>) -> Option<u64> {
+        self.smaller_bytes(self.total(Gate::Batch), own)
+    }
+
+    fn smaller(&self, set: Option<&Limit>, learned: Option<LearnedBatchLimit>) -> Option<Limit> {
         let learned = learned
             .filter(|learned| self.applies(learned))
             .map(|learned| {
@@ -212,7 +328,7 @@ impl TopicPolicy {
                     member_limit: None,
                 }
             });
-        match (&self.batch, learned) {
+        match (set, learned) {
             (Some(set), Some(learned)) if learned.value < set.value => Some(learned),
             (Some(set), _) => Some(set.clone()),
             (None, learned) => learned,
@@ -222,10 +338,19 @@ impl TopicPolicy {
     /// Returns only the value of [`TopicPolicy::batch_limit`]. It does not allocate, so it suits the hot path.
     #[inline]
     pub fn batch_limit_bytes(&self, learned: Option<LearnedBatchLimit>) -> Option<u64> {
+        self.smaller_bytes(self.batch.as_ref(), learned)
+    }
+
+    #[inline]
+    fn smaller_bytes(
+        &self,
+        set: Option<&Limit>,
+        learned: Option<LearnedBatchLimit>,
+    ) -> Option<u64> {
         let learned = learned
             .filter(|learned| self.applies(learned))
             .map(|learned| learned.value);
-        let set = self.batch.as_ref().map(|limit| limit.value);
+        let set = set.map(|limit| limit.value);
         set.into_iter().chain(learned).min()
     }
 
@@ -238,7 +363,7 @@ impl TopicPolicy {
         }
     }
 
-    /// Checks the batch gate. As in the broker, only a size strictly above the limit is a violation.
+    /// Checks a one-record batch at the batch gate. As in the broker, only a size strictly above the limit is a violation.
     #[inline]
     pub fn judge_batch(
         &self,
@@ -273,7 +398,8 @@ impl TopicPolicy {
         let members = self.members.iter();
         let members =
             members.map(|bound| size_of::<MemberBound>().saturating_add(bound.topic.len()));
-        let limits = self.inside_limits.len().saturating_mul(size_of::<Limit>());
+        let limits = self.inside_limits.len().saturating_add(self.totals.len());
+        let limits = limits.saturating_mul(size_of::<Limit>());
         limits
             .saturating_add(names.sum())
             .saturating_add(members.sum())

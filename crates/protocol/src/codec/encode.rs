@@ -160,6 +160,17 @@ impl Encoder {
         Ok(())
     }
 
+    /// Returns the size of the output so far. The codec may hold back some more.
+    pub(crate) fn output_bytes(&self) -> usize {
+        match &self.0 {
+            CodecWriter::None(out) => out.len(),
+            CodecWriter::Gzip(encoder) => encoder.get_ref().len(),
+            CodecWriter::Snappy(encoder) => encoder.out.len(),
+            CodecWriter::Lz4(encoder) => encoder.get_ref().len(),
+            CodecWriter::Zstd(encoder) => encoder.get_ref().len(),
+        }
+    }
+
     /// Ends the stream and returns the compressed payload.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use super::effort::InspectOptions;
 use super::limits::ResolvedLimits;
 use super::near::NearGates;
-use super::tally::{Tally, record_at};
+use super::tally::Tally;
 use super::{InspectVerdict, Inspection, Proof, Scratch, Undecodable};
 use crate::batch::{BATCH_HEADER_BYTES, RecordError, RecordSizes, RecordStream};
 use crate::codec::{
@@ -272,8 +272,12 @@ impl RecordSink<'_> {
     fn seen(&self) -> Option<RecordSummary> {
         let largest = self.tally.largest;
         let stream = self.stream.as_ref().ok();
-        let begun =
-            stream.and_then(|stream| Some(record_at(stream.complete_records(), &stream.begun()?)));
+        let begun = stream.and_then(|stream| {
+            Some(RecordSummary::of(
+                stream.complete_records(),
+                &stream.begun()?,
+            ))
+        });
         let is_larger = |begun: &RecordSummary| {
             largest.is_none_or(|largest| begun.record_bytes > largest.record_bytes)
         };

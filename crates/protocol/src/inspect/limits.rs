@@ -1,7 +1,7 @@
 //! The limits on a batch's content, and their resolved form for one batch.
 
 use super::near::{NearGates, far_bytes, is_near};
-use super::{InspectOptions, SizeViolation};
+use super::{InspectOptions, RecordSummary, SizeViolation};
 use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES, RecordSizes, RewrittenBatch};
 use crate::vocabulary::{Gate, Size};
 
@@ -61,6 +61,18 @@ impl ContentLimits {
             || self.key_bytes.is_some()
             || self.value_bytes.is_some()
             || self.headers_bytes.is_some()
+    }
+
+    /// Returns the first per-record limit that the record at `index` exceeds.
+    pub fn record_violation(&self, index: u32, sizes: &RecordSizes) -> Option<SizeViolation> {
+        let resolved = ResolvedLimits::new(self, 0, None);
+        let (gate, bytes, limit_bytes) = resolved.record_violation(sizes)?;
+        Some(SizeViolation {
+            gate,
+            size: Size::Exact(bytes),
+            limit_bytes,
+            record: Some(RecordSummary::of(index, sizes)),
+        })
     }
 }
 

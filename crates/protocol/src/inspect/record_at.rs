@@ -1,5 +1,7 @@
 //! Identifies a record in a batch without revealing its content.
 
+use crate::batch::RecordSizes;
+
 /// The index and sizes of one record of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordSummary {
@@ -11,4 +13,16 @@ pub struct RecordSummary {
     pub key_bytes: u64,
     /// The total size of the header names and values.
     pub headers_bytes: u64,
+}
+
+impl RecordSummary {
+    /// Summarises the record at `index`.
+    pub const fn of(index: u32, sizes: &RecordSizes) -> Self {
+        Self {
+            index,
+            record_bytes: sizes.record_bytes,
+            key_bytes: sizes.key_bytes,
+            headers_bytes: sizes.headers_bytes,
+        }
+    }
 }

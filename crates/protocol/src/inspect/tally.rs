@@ -107,7 +107,7 @@ impl<'a> Tally<'a> {
             .largest
             .is_none_or(|largest| sizes.record_bytes > largest.record_bytes)
         {
-            self.largest = Some(record_at(index, sizes));
+            self.largest = Some(RecordSummary::of(index, sizes));
         }
         if sizes.record_bytes > self.resolved.far_record_bytes {
             self.near = self.near.and(self.resolved.record_near(sizes));
@@ -179,7 +179,7 @@ impl<'a> Tally<'a> {
                 gate,
                 size: size(bytes),
                 limit_bytes,
-                record: Some(record_at(index, sizes)),
+                record: Some(RecordSummary::of(index, sizes)),
             };
             match violations.iter_mut().find(|noted| noted.gate == gate) {
                 Some(noted) if noted.is_partial(index) => *noted = violation,
@@ -200,7 +200,7 @@ impl<'a> Tally<'a> {
             gate,
             size: size(bytes),
             limit_bytes,
-            record: Some(record_at(index, sizes)),
+            record: Some(RecordSummary::of(index, sizes)),
         })
     }
 
@@ -222,14 +222,5 @@ impl SizeViolation {
     fn is_partial(&self, index: u32) -> bool {
         matches!(self.size, Size::AtLeast(_))
             && self.record.is_some_and(|record| record.index == index)
-    }
-}
-
-pub(super) const fn record_at(index: u32, sizes: &RecordSizes) -> RecordSummary {
-    RecordSummary {
-        index,
-        record_bytes: sizes.record_bytes,
-        key_bytes: sizes.key_bytes,
-        headers_bytes: sizes.headers_bytes,
     }
 }

@@ -9,7 +9,7 @@ labelled! {
         FamilyWriterTooSmall = "family_writer_too_small",
         /// Families contain each other as members.
         FamilyCircle = "family_circle",
-        /// A family member named in the configuration does not exist.
+        /// A main topic or member named in the configuration does not exist.
         FamilyMemberAbsent = "family_member_absent",
         /// A family member is stored with a different codec than its main topic.
         FamilyCodec = "family_codec",
@@ -76,5 +76,9 @@ labelled! {
         ClientsCannotConnect = "clients_cannot_connect",
         /// Two live brokers map to the same port of `listener.node_ports.count`.
         BrokerPortConflict = "broker_port_conflict",
+        /// The side topic of a topic that diverts is missing, too small or not writable.
+        DivertTopicUnusable = "divert_topic_unusable",
+        /// A topic that diverts, or its side topic, is compacted.
+        DivertCompacted = "divert_compacted",
     }
 }

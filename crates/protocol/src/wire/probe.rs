@@ -35,6 +35,18 @@ pub enum WriteAccess {
     Unknown,
 }
 
+impl WriteAccess {
+    /// Reads a topic's `topic_authorized_operations`.
+    pub const fn of(operations: i32) -> Self {
+        match operations {
+            // A topic that is listed has at least Describe, so an empty set was not filled in.
+            NOT_REPORTED | 0 => Self::Unknown,
+            _ if operations & WRITE == 0 => Self::Denied,
+            _ => Self::Allowed,
+        }
+    }
+}
+
 /// The response to a probe.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProbeResult<'a> {
@@ -160,12 +172,9 @@ fn read_topic<'a>(
         true => r.int32("topic_authorized_operations")?,
         false => NOT_REPORTED,
     };
-    let access = match (error_code, operations) {
-        (TOPIC_AUTHORIZATION_FAILED, _) => WriteAccess::Denied,
-        // A topic that is listed has at least Describe, so an empty set was not filled in.
-        (_, NOT_REPORTED | 0) => WriteAccess::Unknown,
-        (_, operations) if operations & WRITE == 0 => WriteAccess::Denied,
-        _ => WriteAccess::Allowed,
+    let access = match error_code {
+        TOPIC_AUTHORIZATION_FAILED => WriteAccess::Denied,
+        _ => WriteAccess::of(operations),
     };
     Ok((name, access))
 }

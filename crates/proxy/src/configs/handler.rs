@@ -17,6 +17,7 @@ use sizegate_protocol::wire::{Malformed, api, config_response};
 use super::decide::{DecideStep, Decision, decide};
 use super::lookup::{LookupResult, look_up};
 use crate::family_lock::{FamilyGuard, ForwardedGuard};
+use crate::fetch::Rewrite;
 use crate::pipeline::{Close, Context, Flow, Outbox, READ_BUFFER_BYTES, Request};
 
 /// Handles one connection's config requests, one at a time.
@@ -36,6 +37,8 @@ struct WaitingRequest {
 pub(crate) struct ForwardedConfigs {
     /// The entries that were removed from the request.
     refused: Vec<RefusedResource>,
+    /// The topics of families that the request creates.
+    created: Vec<Arc<str>>,
     /// Blocks other changes to families until the response arrives.
     _guard: Option<ForwardedGuard>,
 }
@@ -106,7 +109,10 @@ impl ConfigsHandler {
                 if head.api_key == api::STREAMS_GROUP_HEARTBEAT {
                     apply_to_heartbeat(&request, &decision, guard, ctx, out);
                 } else {
-                    apply(&request, &layout, decision, guard, ctx, out);
+                    let created = facts.map_or_else(Vec::new, |facts| {
+                        facts.new_family_topics(&layout, &decision.kept, frame)
+                    });
+                    apply(&request, &layout, decision, (created, guard), ctx, out);
                 }
                 out.hold(request.lease);
                 Flow::Continue
@@ -133,7 +139,11 @@ fn apply_to_heartbeat(
         );
         out.reply(head, ctx.now, response.into());
     } else {
-        out.expect(head, ctx.now, ForwardedConfigs::new(Vec::new(), guard));
+        out.expect(
+            head,
+            ctx.now,
+            ForwardedConfigs::new(Vec::new(), Vec::new(), guard),
+        );
         out.send(frame.clone());
     }
 }
@@ -143,7 +153,7 @@ fn apply(
     Request { head, frame, .. }: &Request,
     layout: &ConfigRequestLayout,
     Decision { kept, refused }: Decision,
-    guard: Option<FamilyGuard>,
+    (created, guard): (Vec<Arc<str>>, Option<FamilyGuard>),
     ctx: &Context,
     out: &mut impl Outbox<ForwardedConfigs>,
 ) {
@@ -156,31 +166,50 @@ fn apply(
     } else {
         out.send_pieces(frame, layout.splice(&kept));
     }
-    out.expect(head, ctx.now, ForwardedConfigs::new(refused, guard));
+    out.expect(
+        head,
+        ctx.now,
+        ForwardedConfigs::new(refused, created, guard),
+    );
 }
 
 impl ForwardedConfigs {
     /// Returns `None` if the response needs no processing.
-    fn new(refused: Vec<RefusedResource>, guard: Option<FamilyGuard>) -> Option<Self> {
-        (!refused.is_empty() || guard.is_some()).then(|| Self {
+    fn new(
+        refused: Vec<RefusedResource>,
+        created: Vec<Arc<str>>,
+        guard: Option<FamilyGuard>,
+    ) -> Option<Self> {
+        (!refused.is_empty() || !created.is_empty() || guard.is_some()).then(|| Self {
             refused,
+            created,
             _guard: guard.map(FamilyGuard::until_answered),
         })
     }
 
-    /// Adds the refused entries to the broker's response.
+    /// Adds the refused entries to the broker's response. If the request has created topics of a family, the response waits
+    /// until they count.
     pub(crate) fn on_response(
         self,
         frame: Bytes,
         api_key: i16,
         version: i16,
-    ) -> Result<Bytes, Malformed> {
-        match ConfigApi::of(api_key, version) {
+        ctx: &Context,
+    ) -> Result<Rewrite, Malformed> {
+        let frame = match ConfigApi::of(api_key, version) {
             Some(kind) if !self.refused.is_empty() => {
-                config_response::merge(&frame, kind, version, &self.refused).map(Bytes::from)
+                config_response::merge(&frame, kind, version, &self.refused)?.into()
             }
-            Some(_) | None => Ok(frame),
+            Some(_) | None => frame,
+        };
+        if self.created.is_empty() {
+            return Ok(Rewrite::Ready(vec![frame]));
         }
+        let shared = Arc::clone(&ctx.shared);
+        Ok(Rewrite::Pending(Box::pin(async move {
+            shared.adopt_new_topics(&self.created).await;
+            Ok(vec![frame])
+        })))
     }
 
     /// Estimates the memory that the refused entries use.

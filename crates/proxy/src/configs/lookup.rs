@@ -11,6 +11,8 @@ use sizegate_cluster::TopicSelection;
 use sizegate_policy::Policy;
 use sizegate_policy::findings::{ClusterFacts, Commands};
 
+use sizegate_protocol::wire::config_requests::{ConfigApi, ConfigRequestLayout};
+
 use crate::family_lock::FamilyGuard;
 use crate::shared::Shared;
 
@@ -36,6 +38,26 @@ impl LookupResult {
     /// Returns the request's hold on the family lock, which it keeps until the broker has answered.
     pub(crate) fn guard(&self) -> Option<FamilyGuard> {
         self.guard.clone()
+    }
+
+    /// Returns the topics of configured families that a request creates.
+    pub(super) fn new_family_topics(
+        &self,
+        layout: &ConfigRequestLayout,
+        kept: &[usize],
+        frame: &[u8],
+    ) -> Vec<Arc<str>> {
+        if layout.kind != ConfigApi::Create || !self.policy.names_families() {
+            return Vec::new();
+        }
+        let names = kept
+            .iter()
+            .filter_map(|index| frame.get(layout.resources.get(*index)?.name.clone()));
+        let names = names.filter_map(|name| std::str::from_utf8(name).ok());
+        names
+            .filter(|name| self.is_in_family(name))
+            .map(Arc::from)
+            .collect()
     }
 
     pub(super) fn is_in_family(&self, topic: &str) -> bool {

@@ -339,7 +339,7 @@ impl<'a> Review<'a> {
 const fn enforcement(action: Action) -> Enforcement {
     match action {
         Action::Observe => Enforcement::Observed,
-        Action::Reject | Action::Offload | Action::Redeem => Enforcement::Refused,
+        Action::Reject | Action::Offload | Action::Redeem | Action::Divert => Enforcement::Refused,
     }
 }
 

@@ -113,8 +113,8 @@ pub(super) enum ResponsePlan {
 pub(super) enum Processed {
     /// Send this frame to the client.
     Frame(Bytes),
-    /// Send this Fetch or ShareFetch response when it is ready.
-    Fetch(Rewrite),
+    /// Send this response when it is ready.
+    Rewritten(Rewrite),
     /// Send nothing, because the request was a probe.
     Consumed,
 }
@@ -250,9 +250,15 @@ impl Handlers {
         let frame = match std::mem::replace(&mut expected.awaited, Awaited::Stateless) {
             Awaited::Produce(state) => self.produce.on_response(frame, version, state, ctx)?,
             Awaited::Fetch(state) => {
-                return state.on_response(frame, version, ctx).map(Processed::Fetch);
+                return state
+                    .on_response(frame, version, ctx)
+                    .map(Processed::Rewritten);
             }
-            Awaited::Configs(state) => state.on_response(frame, api_key, version)?,
+            Awaited::Configs(state) => {
+                return state
+                    .on_response(frame, api_key, version, ctx)
+                    .map(Processed::Rewritten);
+            }
             Awaited::Sasl(identity) => {
                 sasl::on_response(&frame, version, identity, ctx);
                 frame

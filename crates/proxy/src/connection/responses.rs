@@ -470,10 +470,10 @@ impl Responses {
             .on_response(frame, &mut expected, &mut link.ctx)?
         {
             Processed::Frame(frame) => link.to_client.push(frame),
-            Processed::Fetch(Rewrite::Ready(pieces)) => {
+            Processed::Rewritten(Rewrite::Ready(pieces)) => {
                 send_rewritten(pieces, frame_bytes, &expected, link);
             }
-            Processed::Fetch(Rewrite::Pending(redeeming)) => {
+            Processed::Rewritten(Rewrite::Pending(redeeming)) => {
                 self.state = State::Redeeming {
                     expected,
                     frame_bytes,

@@ -2,6 +2,7 @@
 //!
 //! A request may be evaluated several times, but it is committed exactly once, in arrival order.
 
+mod cost;
 mod counting;
 mod ordering;
 mod refuse;

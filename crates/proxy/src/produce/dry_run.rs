@@ -11,17 +11,19 @@ use bytes::Bytes;
 use sizegate_policy::Violation;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::BatchMaxima;
-use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::vocabulary::{Action, Gate, RecordKey};
 use sizegate_protocol::wire::Writer;
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
 
+use super::divert::{destination, split};
 use super::evaluator::Evaluator;
 use super::inspect::inspect_deferred;
 use super::lookups::confirm;
-use super::offload::{plan_batch, replace_records};
+use super::offload::plan_batch;
+use super::rewrite::replace_records;
 use super::state::{
-    ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step,
-    ToOffload, Work,
+    Access, ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload,
+    Step, ToDivert, ToOffload, Work,
 };
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
@@ -51,6 +53,8 @@ pub enum PredictedVerdict {
     Offloaded,
     /// The batch is not evaluated by size, so the broker would decide.
     LeftToBroker,
+    /// Some of the batch's records would go to a side topic.
+    Diverted,
 }
 
 /// The result of a dry run for one batch.
@@ -171,6 +175,14 @@ impl DryRun {
                     }
                     inputs.has_confirmed = true;
                 }
+                Ok(Step::Authorize(topics)) => {
+                    for topic in topics {
+                        inputs.set_access(topic, Access::Granted);
+                    }
+                }
+                Ok(Step::Run(Work::Divert(batches))) => {
+                    return self.divert(&frame, &batches, &inputs).await;
+                }
                 // Stored records were verified when they were produced.
                 Ok(Step::Run(Work::Verify(_))) => inputs.verified = Some(Box::default()),
                 Ok(Step::Run(Work::Plan(to_offload))) => {
@@ -183,6 +195,31 @@ impl DryRun {
             }
         }
         DryRunResult::of(PredictedVerdict::LeftToBroker)
+    }
+
+    /// Splits the batch without writing its copies.
+    async fn divert(
+        &mut self,
+        frame: &Bytes,
+        batches: &[ToDivert],
+        inputs: &EvaluationInputs,
+    ) -> DryRunResult {
+        let mut tried = self.tried(inputs);
+        if let Some(batch) = batches.first()
+            && let Ok(to) = destination(&self.ctx.shared, batch).await
+            && split(
+                frame,
+                batch,
+                &to,
+                ("", RecordKey::None),
+                MAX_PLANNED_BYTES,
+                &mut self.decoders,
+            )
+            .is_ok()
+        {
+            tried.fate = PredictedVerdict::Diverted;
+        }
+        tried
     }
 
     /// Plans the offload, and returns the frame with placeholders for any tickets.
@@ -261,6 +298,7 @@ impl DryRun {
             | Outcome::InvalidPartition
             | Outcome::InvalidRequest
             | Outcome::NoRecords(_)
+            | Outcome::Diverted(_)
             | Outcome::Error(..) => DryRunResult::of(PredictedVerdict::LeftToBroker),
         }
     }

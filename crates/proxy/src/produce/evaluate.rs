@@ -3,9 +3,12 @@
 //! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode or an offload, it
 //! returns that as a step, and runs again once the step is done.
 
+mod access;
+mod alone;
 mod batch;
 mod codec;
 mod confirm;
+mod divert;
 mod frame;
 mod inspector;
 mod offload;
@@ -13,3 +16,4 @@ mod request;
 mod ticket_header;
 
 pub(crate) use self::batch::{FIRST_BATCH_VERSION, is_checked_for_size};
+pub(crate) use self::divert::divert_obstacle;

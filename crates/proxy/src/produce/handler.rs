@@ -18,8 +18,8 @@ use sizegate_protocol::wire::{Malformed, MalformedReason, api};
 use super::commit::{Forward, Verdict};
 use super::evaluator::Evaluator;
 use super::fast_path::{AcceptedRequest, HeaderVerdict};
-use super::offload::{Permissions, confirm_stored};
 use super::oversized::{OversizedFrame, refuse_oversized};
+use super::permissions::{Permissions, confirm_stored};
 use super::queue::Queue;
 use super::response::{Explainer, ForwardedProduce, RefusedPartition, by_topic};
 use super::state::{EvaluationInputs, PendingProduce, Step};
@@ -142,7 +142,7 @@ impl ProduceHandler {
             inputs: EvaluationInputs::default(),
             original: None,
         };
-        match self.evaluate(&mut pending, ctx) {
+        match self.evaluate(&mut pending, ctx, out.in_flight()) {
             Err(malformed) => Flow::Stop(Close::MalformedRequest(malformed)),
             Ok(Step::Done) if self.queue.is_empty() => self.commit(pending, ctx, out),
             Ok(step) => {
@@ -192,7 +192,7 @@ impl ProduceHandler {
                 continue;
             };
             // A request that stops the connection also drops those behind it, so it is the last in this loop.
-            flow = Poll::Ready(match self.evaluate(&mut pending, ctx) {
+            flow = Poll::Ready(match self.evaluate(&mut pending, ctx, out.in_flight()) {
                 Err(malformed) => {
                     self.queue.truncate(index);
                     Flow::Stop(Close::MalformedRequest(malformed))
@@ -229,13 +229,27 @@ impl ProduceHandler {
         &mut self,
         pending: &mut PendingProduce,
         ctx: &mut Context,
+        in_flight: usize,
     ) -> Result<Step, Malformed> {
         let current = ctx.shared.policy.load();
         let policy = pending.policy.as_ref().unwrap_or(&current);
         let (frame, version) = (&pending.frame, pending.head.api_version);
-        let step = self
-            .evaluator
-            .evaluate(frame, version, policy, &mut pending.inputs, ctx)?;
+        let step = loop {
+            let inputs = &mut pending.inputs;
+            match self
+                .evaluator
+                .evaluate(frame, version, policy, inputs, ctx)?
+            {
+                Step::Authorize(mut topics) => {
+                    self.permissions
+                        .grant_unchecked(&mut topics, inputs, ctx.login, in_flight);
+                    if !topics.is_empty() {
+                        break Step::Authorize(topics);
+                    }
+                }
+                step => break step,
+            }
+        };
         let waits = !matches!(step, Step::Done) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));
@@ -253,7 +267,7 @@ impl ProduceHandler {
     ) {
         match step {
             Step::Done => self.queue.insert_ready(index, pending),
-            Step::Query(_) | Step::Run(_) => {
+            Step::Authorize(_) | Step::Query(_) | Step::Run(_) => {
                 let running = start_step(&mut self.permissions, step, pending, ctx, out);
                 self.queue.insert_running(index, running);
             }
@@ -324,7 +338,7 @@ impl ProduceHandler {
         }
         if self.is_unacknowledged {
             // The broker also stores the valid partitions of an `acks=0` request and then closes the connection.
-            if !refused.is_empty() {
+            if refused.iter().any(|refused| refused.result.error_code != 0) {
                 return Some(Close::RefusedWithoutResponse);
             }
             confirm_stored(&ForwardedProduce::whole(sent), ctx, out);

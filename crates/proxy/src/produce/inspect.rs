@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
     CompressedRecords, ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch,
-    SizeViolation, Sizes, inspect, inspect_decompressed, inspect_message_set,
+    SizeViolation, Sizes, inspect, inspect_alone, inspect_decompressed, inspect_message_set,
     inspect_with_observer,
 };
 use sizegate_protocol::vocabulary::{Codec, Gate};
@@ -40,7 +40,7 @@ pub(super) fn with_scratch<T>(action: impl FnOnce(&mut Scratch) -> T) -> T {
 /// A batch that takes too long to decode on the connection's thread.
 #[derive(Debug)]
 pub(crate) struct DeferredDecode {
-    /// The key of the result: the partition entry, plus the number of partition entries if the `codec` gate asks.
+    /// The key of the result: the partition entry, plus the number of partition entries for each further pass.
     pub(super) key: usize,
     pub(super) records: Range<usize>,
     pub(super) header: BatchHeader,
@@ -65,6 +65,8 @@ pub(super) struct InspectScope {
     pub(super) keeps: bool,
     /// Do not start a decode that is expected to exceed the budget, because the caller can defer it.
     pub(super) can_defer: bool,
+    /// Instead of checking the content limits, compare each record as a one-record batch with this size.
+    pub(super) alone_bytes: Option<u64>,
 }
 
 impl InspectScope {
@@ -77,6 +79,7 @@ impl InspectScope {
         searches: false,
         keeps: false,
         can_defer: false,
+        alone_bytes: None,
     };
 
     pub(super) fn effort(self) -> InspectOptions {
@@ -190,7 +193,15 @@ pub(super) fn inspect_batch(
     with_scratch(|scratch| {
         let before = scratch.decoders().produced_bytes();
         let spendable = (*budget_bytes, memory);
-        let contents = if header.magic == 2 && header.codec() != Some(Codec::None) {
+        let contents = if let Some(limit_bytes) = scope.alone_bytes {
+            Contents::of(inspect_alone(
+                header,
+                records,
+                limit_bytes,
+                *budget_bytes,
+                scratch.decoders(),
+            ))
+        } else if header.magic == 2 && header.codec() != Some(Codec::None) {
             inspect_compressed(header, records, limits, (scope, spendable), scratch)
         } else {
             let effort = scope.effort_within(*budget_bytes);

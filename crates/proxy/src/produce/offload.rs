@@ -5,15 +5,12 @@
 //! Invariants: the store has acknowledged an object before its ticket is put into a frame. A task that computes or
 //! uploads owns both the bytes and their memory reservation, so both are freed together even if the connection closes.
 
-mod deadline;
-mod permissions;
 mod plan;
-mod rewrite;
+
 mod upload;
 mod verify;
 
-pub(crate) use self::permissions::{Permissions, confirm_stored};
-pub(crate) use self::plan::{plan, plan_batch};
-pub(crate) use self::rewrite::replace_records;
+pub(crate) use self::plan::{estimate_memory, plan, plan_batch};
+
 pub(crate) use self::upload::upload;
 pub(crate) use self::verify::verify;

@@ -1,5 +1,6 @@
 //! The data that passes between the stages of the Produce pipeline. Nothing here does I/O.
 
+mod diversion;
 mod duplicates;
 mod failed_batches;
 mod inputs;
@@ -8,10 +9,13 @@ mod outcome;
 mod pending;
 mod step;
 
+pub(crate) use self::diversion::{Diversion, Diversions, DivertError, Diverted};
 pub(crate) use self::duplicates::Duplicates;
 pub(crate) use self::failed_batches::{FailedBatches, Key};
-pub(crate) use self::inputs::{Confirmation, EvaluationInputs, MAX_LIMIT_AGE, Verifications};
+pub(crate) use self::inputs::{
+    Access, Confirmation, EvaluationInputs, MAX_LIMIT_AGE, Verifications,
+};
 pub(crate) use self::offload::{OffloadError, OffloadState, PlannedBatch, RequestOffload};
 pub(crate) use self::outcome::{Evaluated, Measured, Outcome};
 pub(crate) use self::pending::{FrameMemory, Original, PendingProduce};
-pub(crate) use self::step::{ClusterQuery, Step, ToConfirm, ToOffload, ToVerify, Work};
+pub(crate) use self::step::{ClusterQuery, Step, ToConfirm, ToDivert, ToOffload, ToVerify, Work};

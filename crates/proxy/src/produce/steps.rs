@@ -6,29 +6,24 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use sizegate_store::Failure;
-use sizegate_ticket::FailureClass;
-use tokio::sync::oneshot;
 
 use super::decode_pool;
+use super::divert::divert;
 use super::inspect::{Decoded, DeferredDecode, inspect_deferred};
 use super::lookups::ask;
-use super::offload::{Permissions, plan, upload, verify};
+use super::offload::{plan, upload, verify};
+use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
-use super::state::{ClusterQuery, OffloadState, PendingProduce, Step, ToOffload, Work};
+use super::state::{ClusterQuery, PendingProduce, Step, Work};
 use crate::budget::Lease;
 use crate::handshake::topic_lookup;
-use crate::pipeline::{Context, Denials, Outbox};
+use crate::pipeline::{Context, Outbox};
 use crate::shared::Shared;
 
 /// A running step, which yields its request when it is done.
 pub(crate) type RunningStep = Pin<Box<dyn Future<Output = PendingProduce> + Send>>;
-
-/// The timeout for a check. It is below the 30 s request timeout of most clients.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts a request's next step, without the uploads that the client has no permission for.
 pub(crate) fn start_step(
@@ -41,50 +36,36 @@ pub(crate) fn start_step(
     if let Step::Run(Work::Upload(entries)) = &mut step {
         permissions.withhold_denied(entries, &mut pending);
     }
-    let Step::Run(Work::Plan(wanted)) = step else {
-        let lookup = match &step {
-            Step::Query(ClusterQuery::Ids(ids)) => topic_lookup::by_id(ids, ctx, out),
-            Step::Query(ClusterQuery::Names(names)) => topic_lookup::by_name(names, ctx, out),
-            _ => None,
-        };
-        return topic_lookup::after(lookup, run_step(&ctx.shared, ctx.node_id, step, pending));
+    let lookup = match step {
+        Step::Authorize(topics) => return authorize(topics, pending, ctx, out),
+        Step::Query(ClusterQuery::Ids(ref ids)) => topic_lookup::by_id(ids, ctx, out),
+        Step::Query(ClusterQuery::Names(ref names)) => topic_lookup::by_name(names, ctx, out),
+        _ => None,
     };
-    match permissions.check_write_access(&wanted, ctx, out) {
-        None => run_step(
-            &ctx.shared,
-            ctx.node_id,
-            Step::Run(Work::Plan(wanted)),
-            pending,
-        ),
-        Some(check) => Box::pin(plan_after(
-            check,
-            Arc::clone(&ctx.shared),
-            ctx.node_id,
-            wanted,
-            pending,
-        )),
-    }
+    topic_lookup::after(lookup, run_step(ctx, step, pending))
 }
 
-/// Starts the next step of a request to the broker `node_id`.
-fn run_step(
-    shared: &Arc<Shared>,
-    node_id: Option<i32>,
-    step: Step,
-    mut pending: PendingProduce,
-) -> RunningStep {
-    let shared = Arc::clone(shared);
+/// Starts a step that needs nothing from the connection.
+fn run_step(ctx: &Context, step: Step, mut pending: PendingProduce) -> RunningStep {
+    let (shared, node_id) = (Arc::clone(&ctx.shared), ctx.node_id);
+    let client_id =
+        matches!(step, Step::Run(Work::Divert(_))).then(|| ctx.client.client_id_text().to_owned());
     Box::pin(async move {
         match step {
             Step::Query(query) => ask(&shared, node_id, query, &mut pending.inputs).await,
-            Step::Run(work) => run_work(&shared, work, &mut pending).await,
-            Step::Done => {}
+            Step::Run(work) => run_work(&shared, work, client_id, &mut pending).await,
+            Step::Authorize(_) | Step::Done => {}
         }
         pending
     })
 }
 
-async fn run_work(shared: &Shared, work: Work, pending: &mut PendingProduce) {
+async fn run_work(
+    shared: &Shared,
+    work: Work,
+    client_id: Option<String>,
+    pending: &mut PendingProduce,
+) {
     match work {
         Work::Decode(decodes) => {
             let (frame, lease) = (pending.frame.clone(), std::mem::take(&mut pending.lease));
@@ -93,6 +74,9 @@ async fn run_work(shared: &Shared, work: Work, pending: &mut PendingProduce) {
             pending.lease = lease;
         }
         Work::Verify(to_verify) => verify(shared, pending, to_verify).await,
+        Work::Divert(to_divert) => {
+            divert(shared, pending, to_divert, client_id.unwrap_or_default()).await
+        }
         Work::Plan(to_offload) => plan(shared, pending, to_offload).await,
         Work::Upload(entries) => upload(shared, pending, entries).await,
     }
@@ -114,37 +98,4 @@ async fn decode(
         (inspected, lease)
     });
     decoding.await.unwrap_or_default()
-}
-
-/// Waits for a check, then plans the batches that it permits.
-async fn plan_after(
-    check: oneshot::Receiver<Denials>,
-    shared: Arc<Shared>,
-    node_id: Option<i32>,
-    mut wanted: Vec<ToOffload>,
-    mut pending: PendingProduce,
-) -> PendingProduce {
-    let denials = tokio::time::timeout(CHECK_TIMEOUT, check).await;
-    let mut withheld = Vec::new();
-    wanted.retain(|batch| {
-        let state = match &denials {
-            Ok(Ok(denials)) => match denials.get(&batch.topic.name) {
-                Some(error_code) => OffloadState::Unauthorized(*error_code),
-                None => return true,
-            },
-            Ok(Err(_)) | Err(_) => OffloadState::Failed(Failure::new(
-                FailureClass::Transient,
-                "PermissionUnknown",
-                "the broker did not report the client's permissions in time",
-            )),
-        };
-        withheld.push((batch.partition_entry, state));
-        false
-    });
-    if !wanted.is_empty() {
-        pending = run_step(&shared, node_id, Step::Run(Work::Plan(wanted)), pending).await;
-    }
-    let offload = pending.inputs.offload.get_or_insert_default();
-    offload.states.extend(withheld);
-    pending
 }

@@ -123,6 +123,7 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
                 inputs.confirm("orders".into(), Confirmation::Unavailable);
                 inputs.has_confirmed = true;
             }
+            Step::Authorize(_) => inputs.set_access("orders".into(), super::state::Access::Granted),
             Step::Query(ClusterQuery::FrameLimit) => inputs.has_read_frame_limit = true,
             step => panic!("unexpected step: {step:?}"),
         }

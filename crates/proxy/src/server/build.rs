@@ -18,6 +18,7 @@ use crate::budget::Budget;
 use crate::claims::Claims;
 use crate::cores;
 use crate::family_lock::FamilyLock;
+use crate::pool::Pool;
 use crate::refusal_topic::RefusalTopic;
 use crate::shared::{SharePauses, Shared};
 
@@ -79,6 +80,11 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let shared = Arc::new(Shared {
         policy: ArcSwap::from_pointee(policy),
         advertised: Advertised::for_listener(&config.listener, cluster.clone()),
+        rewriting: claims.as_ref().map_or_else(
+            || Pool::new(config.memory_budget_bytes / 2),
+            |claims| claims.offload_pool.clone(),
+        ),
+        side_producer: cluster.producer(u32::MAX),
         cluster,
         bootstrap_servers: config.cluster.bootstrap_servers.clone(),
         connector,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use sizegate_cluster::Topic;
+use sizegate_cluster::{Lookup, Topic, TopicName};
 use sizegate_config::families::Family;
 use sizegate_policy::Policy;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +23,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_LOG_LINES: usize = 20;
 /// The maximum age of a new member's cached limits.
 const MAX_LIMITS_AGE: Duration = Duration::from_secs(1);
+
+/// The maximum time for learning new topics. A topic whose creation failed takes all of it.
+const LEARN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The delay between lookups of a topic that has just been created.
+const PROPAGATION_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Tracks the cluster's topics until shutdown. Uses at most a tenth of a core: with very many topics, checks become
 /// less frequent.
@@ -79,6 +84,58 @@ impl Shared {
                     None => Arc::clone(policy),
                 });
         }
+    }
+
+    /// Makes new topics count for their families. Waits briefly for brokers that do not report them yet.
+    pub(crate) async fn adopt_new_topics(self: &Arc<Self>, names: &[Arc<str>]) {
+        self.learn_topics(names).await;
+        run_blocking(self, Shared::regroup).await;
+    }
+
+    /// Reads the topics of a policy's families that were created since the last refresh. Call it before
+    /// [`Shared::set_policy`], so that a family holds from its first request.
+    pub async fn learn_families_of(&self, policy: &Policy) {
+        if !policy.names_families() {
+            return;
+        }
+        let Ok(Ok(topics)) = tokio::time::timeout(LEARN_TIMEOUT, self.cluster.list_topics()).await
+        else {
+            return;
+        };
+        let grouped = policy.with_families_among(&topics);
+        let families = grouped.as_ref().unwrap_or(policy).families().all().iter();
+        let names = families.flat_map(|family| {
+            family
+                .enforced()
+                .flat_map(|member| [&family.main, &member.topic])
+        });
+        self.learn_topics(&names.cloned().collect::<Vec<_>>()).await;
+    }
+
+    /// Looks up those of these topics whose limits have never been read.
+    async fn learn_topics(&self, names: &[Arc<str>]) {
+        let cluster = &self.cluster;
+        let is_unread = |name: &&Arc<str>| {
+            cluster
+                .topic(name)
+                .is_none_or(|known| known.limits_age().is_none())
+        };
+        let lookups = names.iter().filter(is_unread).map(async |name| {
+            loop {
+                match cluster
+                    .recheck_topic(TopicName::Name(name), None, Duration::ZERO)
+                    .await
+                {
+                    // If this fails, the next refresh reads the limits.
+                    Lookup::Found(topic) => {
+                        return cluster.read_limits(&topic, None, MAX_LIMITS_AGE).await.ok();
+                    }
+                    Lookup::Absent => tokio::time::sleep(PROPAGATION_INTERVAL).await,
+                    Lookup::Hidden | Lookup::Unreachable => return None,
+                }
+            }
+        });
+        let _ = tokio::time::timeout(LEARN_TIMEOUT, futures_util::future::join_all(lookups)).await;
     }
 
     /// Activates a policy, after resolving its families against the current topics.

@@ -110,6 +110,12 @@ impl Shared {
             text,
             command: None,
         };
+        if gap.holder == LimitOwner::Writer && gap.main_bytes == Some(self.frame_bytes.into()) {
+            return Some(without_command(format!(
+                "its main topic offloads, so raise max.request.size above the largest value in the producer that writes \
+                 {topic}, and set families.members[].writer_max_request_size to `none`"
+            )));
+        }
         if gap.holder == LimitOwner::Writer {
             return Some(without_command(format!(
                 "raise max.request.size to {needed} in the producer that writes {topic}, and set \

@@ -148,7 +148,7 @@ macro_rules! at_level_of {
     ($action:expr, $($rest:tt)+) => {
         match $action {
             Action::Observe => info!(target: "sizegate::refusal", $($rest)+),
-            Action::Reject | Action::Offload | Action::Redeem => warn!(target: "sizegate::refusal", $($rest)+),
+            Action::Reject | Action::Offload | Action::Redeem | Action::Divert => warn!(target: "sizegate::refusal", $($rest)+),
         }
     };
 }

@@ -87,6 +87,9 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
     let mut near_limit = MetricFamily::counters(specs::NEAR_LIMIT);
     let mut broker_refusals = MetricFamily::counters(specs::BROKER_REFUSALS);
     let mut loops = MetricFamily::counters(specs::REFUSAL_LOOPS);
+    let mut refused_records = MetricFamily::counters(specs::REFUSED_RECORDS);
+    let mut collateral = MetricFamily::counters(specs::COLLATERAL_RECORDS);
+    let mut diverted = MetricFamily::counters(specs::DIVERTED_RECORDS);
     for topic in topics {
         let name = topic.label();
         // Export these from zero, so that the first refusal is an increase rather than a new series.
@@ -94,6 +97,8 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
         batches.counter(&[name, "refused"], topic.refused.get());
         batches.counter_if_used(&[name, "observed"], topic.observed.get());
         batches.counter_if_used(&[name, "offloaded"], topic.offloaded.get());
+        batches.counter_if_used(&[name, "diverted"], topic.diverted.get());
+        diverted.counter_if_used(&[name], topic.diverted_records.get());
         loops.counter_if_used(&[name], topic.loops.get());
         for &gate in Gate::ALL {
             near_limit.counter_if_used(&[name, gate.label()], topic.near_limit_count(gate));
@@ -102,11 +107,25 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
         for ((gate, source, action), count) in errors.violations {
             violations.counter(&[name, gate.label(), source.label(), action.label()], count);
         }
+        for (action, (records, collateral_records)) in errors.refused_records {
+            refused_records.counter(&[name, action.label()], records);
+            collateral.counter(&[name, action.label()], collateral_records);
+        }
         for (code, count) in errors.broker_refusals {
             broker_refusals.counter(&[name, code], count);
         }
     }
-    [batches, violations, near_limit, broker_refusals, loops].into()
+    [
+        batches,
+        violations,
+        near_limit,
+        broker_refusals,
+        loops,
+        refused_records,
+        collateral,
+        diverted,
+    ]
+    .into()
 }
 
 fn topic_sizes(topics: &[Arc<TopicMetrics>], histograms: Histograms) -> Vec<MetricFamily> {

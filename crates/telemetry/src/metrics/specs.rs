@@ -5,8 +5,24 @@ use crate::prometheus_text::MetricSpec;
 pub(super) const PRODUCE_BATCHES: MetricSpec = (
     "produce_batches_total",
     "Record batches sent by producers, by verdict: forwarded, refused, observed (forwarded, but enforce mode would \
-     have refused them), offloaded (values moved to the object store).",
+     have refused them), offloaded (values moved to the object store), diverted (records moved to a side topic).",
     &["topic", "verdict"],
+);
+pub(super) const REFUSED_RECORDS: MetricSpec = (
+    "refused_records_total",
+    "Records in batches that were refused (action reject) or would have been (action observe).",
+    &["topic", "action"],
+);
+pub(super) const COLLATERAL_RECORDS: MetricSpec = (
+    "collateral_records_total",
+    "Refused records other than the one that exceeded a limit, from clients that do not resend them. With action \
+     observe, the records that enforcing would cost.",
+    &["topic", "action"],
+);
+pub(super) const DIVERTED_RECORDS: MetricSpec = (
+    "diverted_records_total",
+    "Oversized records that were written to a side topic instead of their own topic.",
+    &["topic"],
 );
 pub(super) const VIOLATIONS: MetricSpec = (
     "violations_total",

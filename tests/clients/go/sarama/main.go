@@ -1,6 +1,6 @@
 // Sends records of given value sizes with sarama and says what became of each.
 //
-// bootstrap= topic= values=100,1000,100 [partition=0] [together=true] [codec=none|gzip|snappy|lz4|zstd] [then=100] [max=16777216]
+// bootstrap= topic= values=100,1000,100 [partition=0] [together=true] [codec=none|gzip|snappy|lz4|zstd] [then=100] [max=16777216] [acks=0]
 //
 // together puts all into one batch. then sends more with the same producer afterwards, one by one.
 package main
@@ -35,6 +35,9 @@ func main() {
 	config := sarama.NewConfig()
 	config.Version = sarama.V3_6_0_0
 	config.Producer.RequiredAcks = sarama.WaitForAll
+	if options["acks"] == "0" {
+		config.Producer.RequiredAcks = sarama.NoResponse
+	}
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	config.Producer.Return.Successes = true
 	config.Producer.Compression = codecs[options["codec"]]

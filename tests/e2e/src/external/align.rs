@@ -530,7 +530,7 @@ fn missing_rights_are_named_with_the_acl_that_is_then_enough() {
         "cluster:\n  bootstrap_servers: ['{}']\n  admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {username}, password: \
          {password}}}, refresh_interval: 300ms}}\n\
          families: {{members: [{{main: orders, dead_letter: [orders-dlt]}}]}}\n\
-         rules: [{{name: small, topics: [orders], limits: {{value_bytes: 2000}}}}]\n",
+         rules: [{{name: small, topics: [orders], limits: {{value_bytes: 2000, key_bytes: 3MB, headers_bytes: 1KB}}}}]\n",
         kafka.sasl_bootstrap()
     );
     let run = |arguments: &[&str]| command::sizegate(arguments, &config);
@@ -625,6 +625,6 @@ fn missing_rights_are_named_with_the_acl_that_is_then_enough() {
             .contains("orders-dlt  max.message.bytes  1,048,588  3,065,536  3,065,536"),
         "{applied:?}"
     );
-    // The value gate needs 2,061 bytes of batch, no more.
+
     assert!(proxy.process().is_running());
 }

@@ -111,7 +111,11 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
                   writer_max_request_size: none}]}";
     // What the writer of dead letters takes bounds what enters, however it is compressed: that is the warning then.
     let of_writers = config.replace(", writer_max_request_size: none", "");
-    let found = findings(&check(&kafka, &of_writers, &["--output", "json"]));
+    let found = findings(&check(
+        &kafka,
+        &of_writers,
+        &["--output=json", "--ignore=family_member_too_small"],
+    ));
     let writer = only(&found, "family_writer_too_small", "orders-dlt");
     assert_eq!(writer["severity"], "warning");
     assert_eq!(
@@ -119,8 +123,8 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
         1_048_576
     );
     assert!(
-        of(&found, "family_uncompressed", "orders-dlt").is_empty(),
-        "{found:#?}"
+        !writer.to_string().contains("uncompressed dead letter"),
+        "{writer}"
     );
     let ran = check(&kafka, config, &["--output", "json"]);
     assert_eq!(ran.code, EXIT_FINDINGS, "{ran:?}");
@@ -185,17 +189,36 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
     assert_eq!(value(dead_letter, "families", "headroom")["value"], 65_536);
     assert!(
         fix(dead_letter)
-            .ends_with("--entity-name orders-dlt --add-config max.message.bytes=10065536"),
+            .contains("--entity-name orders-dlt --add-config max.message.bytes=10065536"),
         "{dead_letter}"
     );
-    only(&found, "family_member_too_small", "orders-retry-0");
-    let codec = only(&found, "family_codec", "orders-retry-0");
+    assert_eq!(
+        only(&found, "family_member_too_small", "orders-retry-0"),
+        dead_letter
+    );
+    let also = dead_letter["also"].as_str().unwrap();
+    assert!(
+        also.contains("compression.type=producer") && also.contains("record_bytes: 982991"),
+        "{also}"
+    );
+    let remaining = |ignored: &str| {
+        findings(&check(
+            &kafka,
+            config,
+            &["--output=json", "--ignore=family_member_too_small", ignored],
+        ))
+    };
+    let (codecs, sizes) = (
+        remaining("--ignore=family_uncompressed"),
+        remaining("--ignore=family_codec"),
+    );
+    let codec = only(&codecs, "family_codec", "orders-retry-0");
     assert_eq!(
         value(codec, "orders-retry-0", "compression.type")["value"],
         "zstd"
     );
     // Case 14: warned of beforehand.
-    let uncompressed = only(&found, "family_uncompressed", "orders-dlt");
+    let uncompressed = only(&sizes, "family_uncompressed", "orders-dlt");
     assert!(
         uncompressed["why"]
             .as_str()
@@ -221,6 +244,11 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
     assert!(table.out.contains("\nerror   segment_below_limit  segment\n  value  segment: segment.bytes = 1,048,576 (topic)\n"), "{}", table.out);
     assert!(table.out.trim_end().ends_with("warnings."), "{}", table.out);
 
+    let table = check(
+        &kafka,
+        "families: {members: [{main: orders, dead_letter: [orders-dlt]}], detect: false}",
+        &[],
+    );
     let shown = table
         .out
         .split("\n\n")
@@ -228,6 +256,7 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
     command::docs_show(&shown.unwrap().replace(&kafka.bootstrap(), "localhost:9092"));
 
     // What is said to mend it is pasted into a shell.
+    let found = [found.clone(), vec![codec.clone()]].concat();
     let commands: Vec<String> = [
         ("segment_below_limit", "segment"),
         ("recompressed", "packed"),

@@ -2,7 +2,7 @@
 
 mod debezium;
 mod offloaded;
-mod small_records;
+pub mod small_records;
 
 use serde_json::Value;
 use sizegate_test_support::{Kafka, command};

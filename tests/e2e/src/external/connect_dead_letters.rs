@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use sizegate_test_support::programs::{properties, worker_properties};
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, command, eventually};
+use kafka_protocol::messages::MetadataRequest;
+use sizegate_test_support::programs::{Running, properties, worker_properties};
+use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, command, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(300);
 const VERSION: &str = "4.3.0";
@@ -42,7 +43,32 @@ fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> 
     output.lines.into_iter().take(count).collect()
 }
 
-/// Issue 10, F1, with topics that `align` has aligned. Three connectors in one worker: one whose topic nobody keeps down,
+/// Starts a Connect worker with one file sink for each topic, dead-letter topic and list of further settings.
+fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
+    let mut worker = Program::connect_worker(VERSION);
+    let dir = worker.dir().to_path_buf();
+    let json = "org.apache.kafka.connect.json.JsonConverter";
+    worker = worker.raw_arg(worker_properties(&dir, bootstrap, json, 0));
+    for (main, dead, more) in sinks {
+        let mut lines = vec![
+            format!("name={main}"),
+            "connector.class=org.apache.kafka.connect.file.FileStreamSinkConnector".into(),
+            "tasks.max=1".into(),
+            format!("file={}", dir.join(main).display()),
+            format!("topics={main}"),
+            "errors.tolerance=all".into(),
+            format!("errors.deadletterqueue.topic.name={dead}"),
+            "errors.deadletterqueue.topic.replication.factor=1".into(),
+            "errors.deadletterqueue.context.headers.enable=true".into(),
+            "consumer.override.auto.offset.reset=earliest".into(),
+        ];
+        lines.extend(more.iter().map(|line| (*line).to_owned()));
+        worker = worker.raw_arg(properties(&dir, main, &lines));
+    }
+    worker.spawn()
+}
+
+/// The topics have been aligned by `align`. Three connectors in one worker: one whose topic nobody keeps down,
 /// one whose family is enforced as it is by default, one whose producer was given what `check` says it needs.
 #[test]
 fn connect_drops_no_dead_letter_that_its_own_producer_would_refuse() {
@@ -71,35 +97,15 @@ fn connect_drops_no_dead_letter_that_its_own_producer_would_refuse() {
             .then_some(())
     });
 
-    let worker = Program::connect_worker(VERSION);
-    let dir = worker.dir().to_path_buf();
-    let json = "org.apache.kafka.connect.json.JsonConverter";
-    let config = worker_properties(&dir, &sizegate.bootstrap(), json, 0);
-    let sink = |pair: &Pair, more: &[&str]| {
-        let mut lines = vec![
-            format!("name={}", pair.main.name),
-            "connector.class=org.apache.kafka.connect.file.FileStreamSinkConnector".into(),
-            "tasks.max=1".into(),
-            format!("file={}", dir.join(&pair.main.name).display()),
-            format!("topics={}", pair.main.name),
-            "errors.tolerance=all".into(),
-            format!("errors.deadletterqueue.topic.name={}", pair.dead.name),
-            "errors.deadletterqueue.topic.replication.factor=1".into(),
-            "errors.deadletterqueue.context.headers.enable=true".into(),
-            "consumer.override.auto.offset.reset=earliest".into(),
-        ];
-        lines.extend(more.iter().map(|line| (*line).to_owned()));
-        properties(&dir, &pair.main.name, &lines)
-    };
-    let running = worker
-        .raw_arg(config)
-        .raw_arg(sink(&watched, &[]))
-        .raw_arg(sink(&kept, &[]))
-        .raw_arg(sink(
-            &raised,
-            &["producer.override.max.request.size=1114139"],
-        ))
-        .spawn();
+    let raised_producer = ["producer.override.max.request.size=1114139"];
+    let running = start_sinks(
+        &sizegate.bootstrap(),
+        &[
+            (&watched.main.name, &watched.dead.name, &[]),
+            (&kept.main.name, &kept.dead.name, &[]),
+            (&raised.main.name, &raised.dead.name, &raised_producer),
+        ],
+    );
     let arrived = |pair: &Pair| {
         assert!(running.is_running(), "{}", running.last_words());
         kafka.latest_offset(&pair.dead.name, 0)
@@ -144,10 +150,45 @@ fn connect_drops_no_dead_letter_that_its_own_producer_would_refuse() {
         "Connect says so in its log, and nowhere else",
         || {
             let said = running.last_words();
-            let log = std::fs::read_to_string(dir.join("stderr")).unwrap_or_default();
+            let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default();
             (said.contains("RecordTooLargeException") || log.contains("RecordTooLargeException"))
                 .then_some(())
         },
     );
     assert_eq!(arrived(&watched), 1);
+}
+
+/// The dead-letter topic does not exist yet: Connect creates it through sizegate, with the broker's default limit.
+#[test]
+fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
+    let kafka = Kafka::shared(VERSION);
+    let main = kafka.topic("first-start", 1, &[]);
+    let dead = format!("{}-dlq", main.name);
+    let sizegate = Sizegate::start(
+        kafka,
+        &format!(
+            "families: {{members: [{{main: {}, dead_letter: [{dead}]}}]}}\n",
+            main.name
+        ),
+    );
+    let through = sizegate.bootstrap();
+    let running = start_sinks(&through, &[(&main.name, &dead, &[])]);
+    assert_eq!(send(&through, &main, "100")[0]["ok"], true);
+    let arrived = |count| {
+        eventually(PATIENCE, "the dead letters arrive", || {
+            assert!(running.is_running(), "{}", running.last_words());
+            let lookup = MetadataRequest::default().with_topics(None);
+            let topics = Connection::open(kafka.bootstrap()).ask(&lookup, 12).topics;
+            let exists = topics
+                .iter()
+                .any(|t| t.name.as_deref().is_some_and(|n| **n == *dead));
+            (exists && kafka.latest_offset(&dead, 0) == count).then_some(())
+        });
+    };
+    arrived(1);
+
+    // The first record fits the main topic, but its dead letter would not fit the new topic.
+    let sent = send(&through, &main, "1048300,900000");
+    assert!(sent[0]["ok"] == false && sent[1]["ok"] == true, "{sent:?}");
+    arrived(2);
 }

@@ -380,7 +380,8 @@ fn a_members_own_rule_is_named_at_its_main_topic() {
         "{said}"
     );
     let many = batch((0..100).map(|n| Record::of_random(3_000, n))).base_timestamp(time());
-    let refused = send(&mut connection, 13, &main, many.build());
+    assert_eq!(send(&mut connection, 13, &main, many.build()).code, 0);
+    let refused = produce(&mut connection, 13, &main, 250_000);
     let said = text(&refused);
     assert!(
         said.contains("raise batch_bytes in rule \"dead\"") && !said.contains("align"),

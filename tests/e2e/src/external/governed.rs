@@ -529,23 +529,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         );
         assert_eq!((told[0].0, told[1].0), (0, 0), "{told:?}");
         becomes(kafka, &main, MAX, "900000");
-        // A new member is judged by its name: beside its main topic, and with it.
+        // A new member is recognised by its name.
         let retry = format!("{main}-retry-1");
-        let told = create(
-            c,
-            7,
-            &[(
-                &retry,
-                &[(MAX, Some("965535")), ("compression.type", Some("gzip"))],
-            )],
-        )
-        .remove(0);
-        is_refused(
-            &told,
-            &[&format!(
-                "sizegate refused to create {retry}: max.message.bytes=965,535 is too small for its main topic {main}, which requires 900,000 plus 65,536 of headroom. Create the topic with max.message.bytes=965536."
-            )],
-        );
         let told = create(
             c,
             7,
@@ -567,7 +552,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
 }
 
 #[test]
-fn a_whole_family_is_created_at_once_and_only_what_does_not_fit_is_left_out() {
+fn a_whole_family_is_created_even_if_a_member_is_too_small() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let stem = unique("whole");
     let sizegate = Sizegate::start(kafka, &families(&format!("{stem}-?"), "enforce"));
@@ -586,14 +571,9 @@ fn a_whole_family_is_created_at_once_and_only_what_does_not_fit_is_left_out() {
             (&retry, &[(MAX, Some("2065536"))]),
         ],
     );
-    is_refused(
-        &told[0],
-        &[
-            &format!("sizegate refused to create {dlt}: max.message.bytes=1,048,588"),
-            "Create the topic with max.message.bytes=2065536.",
-        ],
-    );
-    assert_eq!((told[1].0, told[2].0), (0, 0), "{told:?}");
+    assert_eq!((told[0].0, told[1].0, told[2].0), (0, 0, 0), "{told:?}");
+    let limit = &sizegate.json(&format!("/api/v1/topics?topic={main}"))["topics"][0]["limits"][0];
+    assert_eq!(limit["name"], dlt, "{limit}");
 }
 
 #[test]

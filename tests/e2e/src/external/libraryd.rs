@@ -58,7 +58,7 @@ fn the_worked_example_holds_producers_to_what_was_agreed() {
     eventually(PATIENCE, "the family is known", || {
         let families = sizegate.json("/api/v1/families");
         let member = &families["families"][0]["members"][0];
-        (member["aligned"] == false).then_some(())
+        (member["aligned"] == true).then_some(())
     });
     let (direct, guarded) = (kafka.bootstrap(), sizegate.bootstrap());
     let stored = || kafka.latest_offset(EVENTS, 0);

@@ -2,6 +2,7 @@
 
 mod config_changes;
 mod logins;
+mod refusals;
 mod uploads;
 
 use std::sync::OnceLock;

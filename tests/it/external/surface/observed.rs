@@ -45,6 +45,7 @@ rules:
   - {name: zipped, topics: [zipped], limits: {uncompressed_bytes: 2000}}
   - {name: coded, topics: [coded], codecs: {allow: [zstd], above: 1000, unless_incompressible: false}}
   - {name: free, topics: [free], limits: {batch_bytes: none}}
+  - {name: logs, topics: [logs], limits: {record_bytes: 1000}, action: divert}
 ";
 
 /// Every `GET` route with JSON, and every query parameter.
@@ -65,11 +66,12 @@ const ROUTES: [&str; 13] = [
 ];
 
 /// Commands that take `--output json` and `--config`. Later ones change what earlier ones look at.
-const COMMANDS: [&str; 25] = [
+const COMMANDS: [&str; 26] = [
     "check",
     "check --cluster",
     "explain orders --value-bytes 2000 --key-bytes 10",
     "explain loans --value-bytes 100000",
+    "explain logs --value-bytes 2000 --client librdkafka",
     "explain orders --set max.message.bytes=1",
     "explain no-such-topic",
     "scan orders loans main",
@@ -190,6 +192,23 @@ fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
     }
 }
 
+/// Sends one small and one oversized record to `topic`, as a client that never splits a batch. Returns the message
+/// that the admin server shows for it.
+fn send_mixed_batch(kafka: &Kafka, sizegate: &Sizegate, topic: &str) -> Option<String> {
+    let known = admin::metadata(&mut Connection::open(kafka.bootstrap()), &[topic]);
+    let topic = sizegate_test_support::Topic {
+        name: topic.to_owned(),
+        id: known.topics[0].topic_id,
+    };
+    let records = batch([Record::of_a(10), Record::of_a(2_000)]).base_timestamp(-1);
+    let mut connection = Connection::open(sizegate.node(1).as_str());
+    connection.api_versions("librdkafka", "2.12.0");
+    let parts = [Part::new(&topic, records.build())];
+    connection.produce(9, 1, &parts);
+    let refusals = sizegate.json(&format!("/api/v1/refusals?topic={}&limit=1", topic.name));
+    refusals["refusals"][0]["text"].as_str().map(str::to_owned)
+}
+
 /// Makes a refusal of every form for a request that sets a config.
 fn refuse_configs(sizegate: &Sizegate, entries: &mut Entries) {
     const TOPIC: i8 = 2;
@@ -278,7 +297,7 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
             &mut entries,
         );
     }
-    for topic in ["orders", "loans"] {
+    for topic in ["orders", "loans", "logs"] {
         let question = json!({
             "topic": topic, "value_bytes": 100_000, "key_bytes": 1, "headers_bytes": 10, "headers": 1, "compressed_bytes": 90_000,
             "max_request_size": 1_000_000, "buffer_memory": 1_000_000, "client": "java", "client_id": "app", "records": 1,
@@ -470,7 +489,15 @@ fn json_fields_exit_codes_and_refusal_fields() {
     let kafka = Kafka::start("4.4.0", KafkaOptions::default());
     let claims = Claims::new(&kafka);
     kafka.alter_topic_config(LOANS, &[("retention.ms", Some("86400000"))]);
-    for name in ["zipped", "coded", "main", "main-dlt", "refusals"] {
+    for name in [
+        "zipped",
+        "coded",
+        "main",
+        "main-dlt",
+        "refusals",
+        "logs",
+        "logs.oversized",
+    ] {
         kafka.create_topic(name, 1, 1, &[]);
     }
     for (name, bytes) in [("narrow", "2000"), ("free", "2000"), ("wide", "5000000")] {
@@ -495,6 +522,10 @@ fn json_fields_exit_codes_and_refusal_fields() {
 
     let mut refusals = Entries::new();
     refuse_batches(&kafka, &sizegate, &mut refusals);
+    for (case, topic) in [("record", "orders"), ("diverted", "logs")] {
+        let message = send_mixed_batch(&kafka, &sizegate, topic);
+        list_refusal(case, message.as_deref(), &mut refusals);
+    }
     refuse_configs(&sizegate, &mut refusals);
 
     sizegate.process().signal("HUP");

@@ -71,7 +71,7 @@ fn values_of_the_wrong_kind_say_what_is_allowed() {
             "F:7: families.members[0]: is a single value, not a section with nested keys (main, retry, dead_letter, \
              alignment, writer_max_request_size, trust_tickets)",
             "F:7: families.members[1].retry[0]: is a list, not a topic (`orders-dlt`, `{main}-dlt`), a glob \
-             (`{main}-retry-*`) or a regular expression (`/{main}-retry-[0-9]+/`)",
+             (`{main}-retry*`) or a regular expression (`/{main}-retry-[0-9]+/`)",
         ],
     );
     refused(
@@ -146,7 +146,7 @@ fn impossible_values_say_what_is_allowed() {
         ("rules: [{name: a, topics: []}]", "rules[0].topics", "is an empty list: the rule would match no topic".into()),
         ("rules: [{name: a, topics: [/(/]}]", "rules[0].topics[0]", format!("`/(/` is not {topic}: unclosed group")),
         ("rules: [{name: a, topics: ['a[bc]*']}]", "rules[0].topics[0]", format!("`a[bc]*` is not {topic}: a topic name cannot contain `[`")),
-        ("rules: [{name: a, topics: [t], action: drop}]", "rules[0].action", "`drop` is not `reject`, `observe`, `offload` or `redeem`".into()),
+        ("rules: [{name: a, topics: [t], action: drop}]", "rules[0].action", "`drop` is not `reject`, `observe`, `offload`, `redeem` or `divert`".into()),
         ("rules: [{name: a, topics: [t], error_code: 10}]", "rules[0].error_code", "`10` is not `auto`, `MESSAGE_TOO_LARGE`, `POLICY_VIOLATION` or `INVALID_RECORD`".into()),
         ("rules: [{name: a, topics: [t], remedy: \"two\\nlines\"}]", "rules[0].remedy", "`two\\nlines` is not a single line of text of 1 to 512 bytes".into()),
     ];

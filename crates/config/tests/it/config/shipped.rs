@@ -97,11 +97,12 @@ fn what_is_off_in_the_reference_can_be_switched_on() {
         let expected = mistake.contains(": cannot read `/etc/sizegate/")
             || mistake.contains("password_file: cannot be combined with `password`")
             || mistake.contains("secret_file: cannot be combined with `secret`")
+            || mistake.contains("divert: has no effect with `action: offload`")
             || mistake.contains("listener.sni: cannot be combined with `node_ports`")
             || mistake.contains("has no effect with `mechanism: SCRAM-SHA-512`");
         assert!(expected, "{mistake}");
     }
-    assert_eq!(mistakes.len(), 17, "{}", mistakes.join("\n"));
+    assert_eq!(mistakes.len(), 18, "{}", mistakes.join("\n"));
 }
 
 #[test]

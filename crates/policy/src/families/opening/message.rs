@@ -8,7 +8,7 @@ use sizegate_protocol::vocabulary::LimitSource;
 
 use super::{GapKind, OpenedGap, TopicChange};
 use crate::topic_config::{TailFields, finish_refusal, key_name, message_prefix};
-use crate::{ConfigChange, ConfigRequestKind, ConfigValue, Enforcement, GovernedKey, Refusal};
+use crate::{ConfigChange, ConfigValue, Enforcement, GovernedKey, Refusal};
 
 /// Builds the refusal for a change that would open gaps. Returns `None` if `opened` is empty.
 pub fn refusal(
@@ -43,9 +43,10 @@ pub fn refusal(
             } else {
                 GovernedKey::MaxMessageBytes
             };
+            let requested = step.after.batch_bytes.filter(|_| is_main);
+            let main_bytes = &requested.unwrap_or(*main_bytes);
             let numbers = (*main_bytes, *member_bytes, *needed_bytes);
             let sentence = Sentence {
-                change,
                 key: key.label(),
                 headroom_bytes,
             };
@@ -97,13 +98,12 @@ fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &s
     };
 }
 
-struct Sentence<'a> {
-    change: &'a ConfigChange,
+struct Sentence {
     key: &'static str,
     headroom_bytes: u64,
 }
 
-impl Sentence<'_> {
+impl Sentence {
     fn of_main(
         &self,
         text: &mut String,
@@ -113,7 +113,6 @@ impl Sentence<'_> {
         let Self {
             key,
             headroom_bytes,
-            ..
         } = self;
         let Some(first) = opened.first() else { return };
         let _ = write!(
@@ -143,7 +142,6 @@ impl Sentence<'_> {
         (main_bytes, member_bytes, needed): (u64, u64, u64),
     ) {
         let Self {
-            change,
             key,
             headroom_bytes,
         } = self;
@@ -156,9 +154,8 @@ impl Sentence<'_> {
             grouped(*headroom_bytes),
         );
         let max_main_bytes = member_bytes.saturating_sub(*headroom_bytes);
-        let _ = match change.manner {
-            ConfigRequestKind::Create => write!(text, " Create the topic with {key}={needed}."),
-            _ if max_main_bytes == 0 => write!(text, " Set {key} to at least {needed}."),
+        let _ = match max_main_bytes {
+            0 => write!(text, " Set {key} to at least {needed}."),
             _ => write!(
                 text,
                 " Set {key} to at least {needed}; or first lower max.message.bytes of {main} to {max_main_bytes}, \

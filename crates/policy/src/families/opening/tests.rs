@@ -134,11 +134,14 @@ fn a_gap_that_is_there_may_stay_or_shrink_and_may_not_grow() {
 }
 
 #[test]
-fn a_created_member_is_held_to_its_main_topic() {
-    let [refused, _] = judged("enforce", &[created("orders-dlt", with_limit(NEEDED))]);
-    assert_eq!(refused, []);
-    let [refused, _] = judged("enforce", &[created("orders-dlt", with_limit(NEEDED - 1))]);
-    assert_eq!(refused, [(0, names(&["orders-dlt"]))]);
+fn creating_a_topic_is_never_refused_or_reported() {
+    for step in [
+        created("orders-dlt", with_limit(1)),
+        created("orders-dlt", with_codec("gzip")),
+        created("orders", with_limit(10 * MAIN)),
+    ] {
+        assert_eq!(judged("enforce", &[step]), [vec![], vec![]]);
+    }
 }
 
 #[test]
@@ -159,7 +162,7 @@ fn what_one_step_opens_another_of_the_same_request_closes() {
 fn a_step_that_rested_on_a_refused_one_is_judged_again_without_it() {
     // The member's limit is too small even for the lowered main topic, so only the member's step is refused.
     let steps = [
-        created("orders-dlt", with_limit(10)),
+        changed("orders-dlt", with_limit(NEEDED), with_limit(10)),
         changed("orders", with_limit(MAIN), with_limit(MAIN - 1)),
     ];
     let [refused, _] = judged("enforce", &steps);
@@ -236,19 +239,6 @@ fn the_text_has_every_number_and_the_order_that_works() {
         "{text}"
     );
     assert!(!text.contains("or first lower"), "{text}");
-    let new = created("orders-dlt", with_limit(1000));
-    let text = refusal_text(&new, ConfigRequestKind::Create).unwrap();
-    assert!(
-        text.contains("Create the topic with max.message.bytes=1065536."),
-        "{text}"
-    );
-    assert_eq!(
-        refusal_text(
-            &created("orders-dlt", with_limit(NEEDED)),
-            ConfigRequestKind::Create
-        ),
-        None
-    );
 }
 
 #[test]

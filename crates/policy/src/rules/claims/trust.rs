@@ -10,7 +10,7 @@ use regex::{Regex, RegexSet};
 use sizegate_config::{FamilyConfig, MAIN, TopicPattern, TrustedOrigin};
 use sizegate_ticket::{Origin, OriginTrust};
 
-use super::fallback_name::FallbackName;
+use crate::rules::template::TopicTemplate;
 
 /// The maximum number of member patterns that are kept compiled for a particular main topic.
 const MAX_CACHED_PATTERNS: usize = 1_024;
@@ -24,14 +24,14 @@ pub(super) struct Trust {
     pub(super) origins: Vec<TrustedOrigin>,
     /// `None` unless a family has `trust_tickets: true`.
     families: Option<FamilyTrust>,
-    fallback: FallbackName,
+    fallback: TopicTemplate,
 }
 
 impl Trust {
     pub(super) fn compile(
         origins: &[TrustedOrigin],
         families: &[FamilyConfig],
-        fallback: FallbackName,
+        fallback: TopicTemplate,
     ) -> Result<Self, String> {
         let is_used = families.iter().any(|family| family.trusts_tickets);
         let families = is_used.then(|| FamilyTrust::compile(families)).transpose();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     fn trust(families: &[FamilyConfig]) -> Trust {
-        Trust::compile(&[], families, FallbackName::new("{topic}.claim.missing")).unwrap()
+        Trust::compile(&[], families, TopicTemplate::new("{topic}.claim.missing")).unwrap()
     }
 
     fn allows(trust: &Trust, topic: &str, (cluster, origin): (&str, &str)) -> bool {

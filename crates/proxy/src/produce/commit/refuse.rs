@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use sizegate_policy::{
     CodecRule, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size, TopicPartition,
-    Violation, producer_codec_setting,
+    Violation, is_record_at_fault, producer_codec_setting,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -15,11 +15,14 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
+use super::cost::NO_FIELD;
 use crate::client::ClientInfo;
+use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, with_scratch};
-use crate::produce::state::{Measured, OffloadError};
+use crate::produce::state::{DivertError, Measured, OffloadError};
 use crate::refusal_topic::format_key;
+use crate::report::Report;
 use crate::topics::TopicHandle;
 
 /// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
@@ -30,26 +33,27 @@ const MAX_FLAGGED_RECORDS: i32 = 65_536;
 const MAX_REFUSAL_DECODED_BYTES: u64 = 4 * 1024 * 1024;
 
 impl Evaluator {
+    /// Refuses a batch. `obstacle` is the reason why diverting failed, if it was tried.
     pub(super) fn refuse(
         &mut self,
         measured: &Measured,
-        violation: Violation,
+        (violation, obstacle): (Violation, Option<&DivertError>),
         (partition, batch): (i32, &[u8]),
         client: &ClientInfo,
         now: Instant,
     ) -> PartitionResult {
         let Measured { topic, header, .. } = measured;
+        let is_transient = matches!(obstacle, Some(DivertError::Transient(_)));
         // No client resends a batch after POLICY_VIOLATION.
         let is_policy = violation.limit.gate == Gate::Codec;
         let is_loop = topic.policy.error_code == ErrorCode::Auto
             && !is_policy
+            && !is_transient
             && self.is_loop(topic, header, partition, client, now);
-        let error_code = sizegate_policy::error_code(
-            topic.policy.error_code,
-            violation.limit.gate,
-            violation.unreadable.is_some(),
-            is_loop,
-        );
+        let error_code = match is_transient {
+            true => NOT_ENOUGH_REPLICAS,
+            false => error_code_of(measured, &violation, is_loop),
+        };
         let flagged = flagged_records(error_code, is_loop, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.refused.inc();
@@ -59,8 +63,27 @@ impl Evaluator {
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
         let key = self.key_of_record(measured, &violation, batch);
         let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
-        self.shared
-            .report(&refusal, error_code, is_loop, key, client);
+        let refusal = match obstacle.cloned().or_else(|| untried(measured)) {
+            Some(reason) => refusal.with_note(
+                &format!("Nothing was diverted, because {reason}."),
+                NO_FIELD,
+            ),
+            None => refusal,
+        };
+        let (refusal, collateral) = self.add_cost(
+            refusal,
+            measured,
+            (Enforcement::Refused, error_code),
+            client,
+        );
+        let report = Report {
+            action: Action::Reject,
+            error_code,
+            is_loop,
+            key,
+            collateral,
+        };
+        self.shared.report_batch(&refusal, report, client);
         PartitionResult::refused(partition, error_code, refusal.text, flagged)
     }
 
@@ -80,9 +103,15 @@ impl Evaluator {
                 violation.unreadable.is_none() && violation.limit.gate.is_reduced_by_offloading();
             topic.policy.offload.is_some() && is_fixable
         };
+        let would_divert = topic.policy.side_topic.is_some()
+            && divert_obstacle(measured).is_none()
+            && is_record_at_fault(&violation, &measured.facts);
         let also = also.into_iter().map(|violation| (violation, true));
         for (violation, is_additional) in std::iter::once((violation, false)).chain(also) {
             let enforcement = match (would_offload(&violation), is_additional) {
+                _ if would_divert && is_record_at_fault(&violation, &measured.facts) => {
+                    Enforcement::WouldDivert
+                }
                 (false, false) => Enforcement::Observed,
                 (false, true) => Enforcement::AlsoObserved,
                 (true, false) => Enforcement::WouldOffload,
@@ -91,12 +120,26 @@ impl Evaluator {
             let limit = &violation.limit;
             metrics.violation(limit.gate, limit.source, Action::Observe);
             let key = self.key_of_record(measured, &violation, batch);
+            let error_code = error_code_of(measured, &violation, false);
             let refusal = self.refusal(measured, violation, partition, enforcement, client);
             if is_additional {
                 self.shared.report_additional(&refusal, key, client);
-            } else {
-                self.shared.report(&refusal, 0, false, key, client);
+                continue;
             }
+            let (refusal, collateral) = match enforcement {
+                Enforcement::Observed => {
+                    self.add_cost(refusal, measured, (enforcement, error_code), client)
+                }
+                _ => (refusal, 0),
+            };
+            let report = Report {
+                action: Action::Observe,
+                error_code: 0,
+                is_loop: false,
+                key,
+                collateral,
+            };
+            self.shared.report_batch(&refusal, report, client);
         }
     }
 
@@ -264,6 +307,17 @@ impl Evaluator {
                 .is_some_and(|s| LoopDetector::is_old_java(&s.name, &s.version));
         self.loops.is_loop(key, now, is_old_java)
     }
+}
+
+fn error_code_of(measured: &Measured, violation: &Violation, is_loop: bool) -> i16 {
+    let (setting, gate) = (measured.topic.policy.error_code, violation.limit.gate);
+    sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
+}
+
+/// Returns the reason why a rule that diverts did not try to.
+fn untried(measured: &Measured) -> Option<DivertError> {
+    measured.topic.policy.side_topic.as_ref()?;
+    divert_obstacle(measured)
 }
 
 /// Measures the contents of a refused batch for the error message, as far as that is cheap.

@@ -92,13 +92,28 @@ impl Evaluator {
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
                 self.watch_linger(measured, client);
             }
+            let diversion = inputs.diversion(partition_entry);
+            if let Some(Ok(diverted)) = diversion {
+                let topic = match &outcome {
+                    Outcome::Diverted(topic) => Some(topic),
+                    outcome => outcome.measured().map(|measured| &measured.topic),
+                };
+                if let Some(topic) = topic {
+                    self.report_diverted(topic, diverted, partition, client);
+                }
+            }
             let result = match outcome {
+                Outcome::Diverted(_) => Some(PartitionResult {
+                    error_message: None,
+                    ..PartitionResult::refused(partition, 0, String::new(), Vec::new())
+                }),
                 Outcome::Pass | Outcome::InvalidPartition | Outcome::InvalidRequest => None,
                 Outcome::Within(mut measured) => {
                     self.count(&mut measured, batch, now);
                     self.count_near(&measured, request_bytes(frame));
                     let mut created = 0;
                     match &inputs.offload {
+                        _ if matches!(diversion, Some(Ok(_))) => {}
                         None => forwarded.add(&measured.topic),
                         Some(offload) => {
                             let state = offload.states.get(&partition_entry);
@@ -123,9 +138,16 @@ impl Evaluator {
                         verdict.sent.push(measured.sent(partition));
                         None
                     }
-                    Action::Reject | Action::Offload | Action::Redeem => {
+                    Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
                         measure_for_message(&mut measured, batch);
-                        Some(self.refuse(&measured, violation, (partition, batch), client, now))
+                        let obstacle = diversion.and_then(|diversion| diversion.as_ref().err());
+                        Some(self.refuse(
+                            &measured,
+                            (violation, obstacle),
+                            (partition, batch),
+                            client,
+                            now,
+                        ))
                     }
                 },
                 Outcome::OffloadError(topic, offload_error) => {

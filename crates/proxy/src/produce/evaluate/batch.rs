@@ -1,15 +1,15 @@
 //! Evaluates one partition's batch: first the `batch` gate, from the header alone, and then the limits inside the
-//! batch.
+//! batch, its family's limit on each record, and the codec.
 //!
 //! A batch is refused for its size only if the broker would get as far as checking its size. A batch that fails one of
 //! the broker's earlier checks is forwarded, so that the client gets the broker's own error. A transactional batch over
-//! a learned limit is forwarded too, because the broker first checks whether its transaction has begun.
+//! its topic's own limit is forwarded too, because the broker first checks whether its transaction has begun.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use sizegate_config::Decode;
-use sizegate_policy::{LearnedBatchLimit, Violation};
+use sizegate_policy::{BatchFacts, Violation};
 use sizegate_protocol::batch::{
     BATCH_HEADER_BYTES, BatchHeader, BatchPrefix, as_one_batch, largest_message, prefix,
 };
@@ -18,13 +18,14 @@ use sizegate_protocol::vocabulary::{Action, Codec};
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 
+use super::alone::evaluate_alone;
 use super::codec::{evaluate_codec, observe_codec};
 use super::inspector::{Decodes, Inspector};
 use crate::budget::Budget;
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
 use crate::produce::state::{EvaluationInputs, Measured, Outcome};
-use crate::topics::TopicHandle;
+use crate::topics::{Learned, TopicHandle};
 
 /// Before this version, the broker checks the codec before it checks sizes.
 const FIRST_ZSTD_VERSION: i16 = 7;
@@ -35,14 +36,18 @@ const TRANSACTIONAL: u8 = 0x10;
 /// From this version on, Produce carries exactly one magic-2 batch per partition.
 pub(crate) const FIRST_BATCH_VERSION: i16 = 3;
 
+/// The passes over a batch that follow the one for its content limits.
+const CODEC_PASS: usize = 1;
+const ALONE_PASS: usize = 2;
+
 /// Evaluates the batches of one request.
 pub(super) struct BatchEvaluator<'a> {
     frame: &'a [u8],
     layout: &'a ProduceLayout,
     inspector: Inspector<'a>,
     /// The learned limit of the current topic, whose partitions are consecutive.
-    learned: Option<(Arc<TopicHandle>, Option<LearnedBatchLimit>)>,
-    /// Learned limits are ignored.
+    learned: Option<(Arc<TopicHandle>, Learned)>,
+    /// The topics' own limits are ignored.
     by_rules_only: bool,
     /// The sizes of the request's only batch, if the caller has measured it.
     measures: Option<&'a BatchMaxima>,
@@ -73,7 +78,7 @@ impl<'a> BatchEvaluator<'a> {
         self
     }
 
-    /// Ignores learned limits from here on, because the broker will apply them itself or refuse the whole request.
+    /// Ignores the topics' own limits from here on, because the broker will apply them itself or refuse the whole request.
     pub(super) fn use_rules_only(&mut self) {
         self.by_rules_only = true;
     }
@@ -83,9 +88,9 @@ impl<'a> BatchEvaluator<'a> {
         self.inspector.into_decodes()
     }
 
-    /// Returns the key under which the `codec` gate's decode of a partition entry is stored.
-    const fn codec_key(&self, partition_entry: usize) -> usize {
-        partition_entry.saturating_add(self.layout.partitions.len())
+    /// Returns the key under which a further decode of a partition entry is stored; see [`DeferredDecode::key`].
+    const fn decode_key(&self, partition_entry: usize, pass: usize) -> usize {
+        partition_entry.saturating_add(self.layout.partitions.len().saturating_mul(pass))
     }
 
     /// Evaluates the batch of one partition entry.
@@ -109,26 +114,38 @@ impl<'a> BatchEvaluator<'a> {
         }
         let topic_limit = self.learned(topic);
         // The broker checks that the transaction has begun before it checks sizes, and only the broker knows that.
-        let learned = topic_limit.filter(|_| !self.by_rules_only && !header.is_transactional());
+        let learned =
+            topic_limit.leaving_own_to_broker(self.by_rules_only || header.is_transactional());
         let policy = &topic.policy;
-        let limit = policy.batch_limit_bytes(learned);
+        let fits_alone =
+            (learned.alone_bytes(policy)).is_none_or(|limit| header.wire_bytes() <= limit);
         // The usual case. Build the result in place, because `Measured` has hundreds of bytes.
-        if limit.is_none_or(|limit| header.wire_bytes() <= limit)
-            && policy.codecs.is_none()
-            && self.limits_inside(topic).is_none()
-        {
+        if fits_alone && policy.codecs.is_none() && self.limits_inside(topic).is_none() {
             return Outcome::Within(Measured::new(topic, header, topic_limit));
         }
         let measured = Measured::new(topic, header, topic_limit);
-        match topic.policy.judge_batch(&measured.facts, learned) {
-            Some(violation) => {
-                self.over_batch(measured, violation, partition_entry, records, bytes)
+        if fits_alone {
+            return self.evaluate_contents(measured, partition_entry, records, bytes);
+        }
+        if let Some(violation) = learned.judge(policy, &measured.facts) {
+            return self.over_batch(measured, violation, partition_entry, records, bytes);
+        }
+        match self.evaluate_contents(measured, partition_entry, records.clone(), bytes) {
+            Outcome::Within(measured) => {
+                let key = self.decode_key(partition_entry, ALONE_PASS);
+                evaluate_alone(
+                    &mut self.inspector,
+                    measured,
+                    learned,
+                    (key, records),
+                    bytes,
+                )
             }
-            None => self.evaluate_contents(measured, partition_entry, records, bytes),
+            outcome => outcome,
         }
     }
 
-    fn learned(&mut self, topic: &Arc<TopicHandle>) -> Option<LearnedBatchLimit> {
+    fn learned(&mut self, topic: &Arc<TopicHandle>) -> Learned {
         match &self.learned {
             Some((cached, learned)) if Arc::ptr_eq(cached, topic) => *learned,
             _ => {
@@ -153,11 +170,11 @@ impl<'a> BatchEvaluator<'a> {
         }
         match self.evaluate_inside(measured, partition_entry, records.clone(), bytes) {
             Outcome::Within(measured) => {
-                let key = self.codec_key(partition_entry);
+                let key = self.decode_key(partition_entry, CODEC_PASS);
                 evaluate_codec(&mut self.inspector, measured, key, records, bytes)
             }
             Outcome::Over(mut measured, violation) => {
-                let key = self.codec_key(partition_entry);
+                let key = self.decode_key(partition_entry, CODEC_PASS);
                 observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
                 Outcome::Over(measured, violation)
             }
@@ -166,6 +183,7 @@ impl<'a> BatchEvaluator<'a> {
             | Outcome::InvalidRequest
             | Outcome::NoRecords(_)
             | Outcome::OffloadError(..)
+            | Outcome::Diverted(_)
             | Outcome::Error(..)) => outcome,
         }
     }
@@ -221,18 +239,26 @@ impl<'a> BatchEvaluator<'a> {
         let mut header =
             BatchHeader::of_message(largest.wire_bytes(), largest.crc, largest.attributes, count);
         let is_over = |bytes: u64| {
-            let limit = topic.policy.batch_limit_bytes(None);
+            let limit = topic.policy.total_limit_bytes(None);
             limit.is_some_and(|limit| bytes > limit)
         };
         if is_over(stored_bytes) && stored_bytes > largest.wire_bytes() {
             header = BatchHeader::of_message(stored_bytes, largest.crc, largest.attributes, count);
         }
-        let mut measured = Measured::new(topic, header, self.learned(topic));
-        if measured.facts.codec != Some(Codec::None) {
-            // A wrapper message does not state how many records it holds.
+        let learned = self.learned(topic);
+        let mut measured = Measured::new(topic, header, learned);
+        let learned = learned.leaving_own_to_broker(true);
+        // A wrapper message does not state how many records it holds, but any other message is one record.
+        let alone = (measured.facts.codec == Some(Codec::None)).then_some(BatchFacts {
+            wire_bytes: largest.wire_bytes(),
+            records: 1,
+            ..measured.facts
+        });
+        if alone.is_none() {
             measured.facts.records = 0;
         }
-        match topic.policy.judge_batch(&measured.facts, None) {
+        let judge = |facts: &BatchFacts| learned.judge(&topic.policy, facts);
+        match judge(&measured.facts).or_else(|| judge(&alone?)) {
             Some(violation) => {
                 self.over_batch(measured, violation, partition_entry, records, bytes)
             }
@@ -267,7 +293,7 @@ impl<'a> BatchEvaluator<'a> {
         } else if self.keeps_records(&measured) {
             self.inspect_contents(&measured, partition_entry, records.clone(), bytes, true);
         }
-        let key = self.codec_key(partition_entry);
+        let key = self.decode_key(partition_entry, CODEC_PASS);
         observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
         Outcome::Over(measured, violation)
     }
@@ -370,6 +396,7 @@ impl<'a> BatchEvaluator<'a> {
             searches: measured.topic.verifies_tickets,
             keeps: self.keeps_records(measured),
             can_defer: false,
+            alone_bytes: None,
         };
         let by_measures =
             |measures: &BatchMaxima| measures.within(&header, &limits, scope.effort());

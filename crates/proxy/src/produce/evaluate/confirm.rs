@@ -159,7 +159,12 @@ impl Evaluator {
                         topic_to_confirm.id = topic_to_confirm.id.filter(|_| is_by_id);
                     }
                 }
-                ViolationStatus::NoSuchPartition if learned.is_some() => inapplicable.push(index),
+                // The broker does not know a family's limit, so that limit holds like a rule.
+                ViolationStatus::NoSuchPartition
+                    if learned.is_some_and(|limit| limit.source != LimitSource::Family) =>
+                {
+                    inapplicable.push(index)
+                }
                 ViolationStatus::NoSuchPartition => {
                     let is_gone = is_by_id && inputs.is_absent(&topic.name);
                     evaluated.outcome.replace_with_error(if is_gone {
@@ -232,6 +237,7 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::Within(_)
             | Self::OffloadError(..)
+            | Self::Diverted(_)
             | Self::Error(..) => None,
         }
     }
@@ -241,7 +247,7 @@ impl Outcome {
         *self = match std::mem::replace(self, Self::Pass) {
             Self::Over(measured, _) => match measured.topic.policy.action {
                 Action::Observe => Self::Within(measured),
-                Action::Reject | Action::Offload | Action::Redeem => {
+                Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
                     Self::Error(error_code, PARTITION_UNKNOWN)
                 }
             },
@@ -251,6 +257,7 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::Within(_)
             | Self::OffloadError(..)
+            | Self::Diverted(_)
             | Self::Error(..)) => other,
         };
     }

@@ -16,8 +16,8 @@ use crate::produce::inspect::{
 use crate::produce::state::{EvaluationInputs, Work};
 
 /// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
-/// whose learned limit turns out not to apply, and one more after each of these for the `codec` gate.
-const MAX_DEFERRED_DECODES: u8 = 5;
+/// whose learned limit turns out not to apply, and two more after each of these for the `codec` gate and the family.
+const MAX_DEFERRED_DECODES: u8 = 7;
 
 /// The decodes of one evaluation.
 #[derive(Default)]

@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
+use sizegate_protocol::inspect::safe_alone_bytes;
 use sizegate_protocol::vocabulary::Action;
 use sizegate_ticket::OffloadLimits;
 
+use super::access::UNAUTHORIZED;
 use super::batch::FIRST_BATCH_VERSION;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::state::{
     EvaluationInputs, OffloadError, OffloadState, Outcome, RequestOffload, ToOffload,
 };
 use crate::topics::TopicHandle;
-
-/// The error text for an unauthorised client. It names neither the rule nor the topic, which the client may not be
-/// allowed to know.
-const UNAUTHORIZED: &str = "Authorization failed.";
 
 impl RequestOffload {
     /// Adjusts an entry's outcome to the state of its offload.
@@ -54,15 +52,17 @@ impl RequestOffload {
 }
 
 impl Evaluator {
+    /// Returns whether the batches of the request last evaluated may be rewritten.
+    pub(super) fn is_rewritable(&self) -> bool {
+        let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
+        !outcomes.any(Outcome::invalidates_request)
+            && !self.layout.has_many_tags
+            && self.layout.version >= FIRST_BATCH_VERSION
+    }
+
     /// Returns the batches of the request last evaluated that offloading may fix. Call it after all lookups.
     pub(super) fn to_offload(&self, inputs: &EvaluationInputs) -> Vec<ToOffload> {
-        let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
-        let is_refused_whole = outcomes.any(Outcome::invalidates_request);
-        if inputs.is_offload_decided()
-            || is_refused_whole
-            || self.layout.has_many_tags
-            || self.layout.version < FIRST_BATCH_VERSION
-        {
+        if inputs.is_offload_decided() || !self.is_rewritable() {
             return Vec::new();
         }
         let to_offload = self.evaluated.iter().filter_map(|evaluated| {
@@ -75,7 +75,14 @@ impl Evaluator {
             if violation.unreadable.is_some() || !violation.limit.gate.is_reduced_by_offloading() {
                 return None;
             }
-            let inside = &topic.policy.inside;
+            let (policy, learned) = (&topic.policy, inputs.learned(topic));
+            let inside = &policy.inside;
+            let batch_bytes = learned.wire_bytes(policy, measured.facts.records);
+            // A family's limit is met once every record is certain to fit on its own.
+            let alone_bytes = (learned.alone_bytes(policy))
+                .filter(|bytes| Some(*bytes) != batch_bytes && measured.facts.wire_bytes > *bytes)
+                .zip(measured.facts.codec)
+                .map(|(bytes, codec)| safe_alone_bytes(bytes, codec));
             let entry = self.layout.partitions.get(evaluated.partition_entry)?;
             Some(ToOffload {
                 partition_entry: evaluated.partition_entry,
@@ -84,10 +91,10 @@ impl Evaluator {
                 topic: Arc::clone(topic),
                 fit: OffloadLimits {
                     value_bytes: inside.value_bytes,
-                    record_bytes: inside.record_bytes,
+                    record_bytes: inside.record_bytes.into_iter().chain(alone_bytes).min(),
                     estimate_bytes: inside.estimate_bytes,
                     uncompressed_bytes: inside.uncompressed_bytes,
-                    batch_bytes: topic.policy.batch_limit_bytes(inputs.learned(topic)),
+                    batch_bytes,
                 },
             })
         });

@@ -12,7 +12,9 @@ use super::batch::BatchEvaluator;
 use super::confirm::NO_RECORDS;
 use crate::pipeline::Context;
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::state::{ClusterQuery, Evaluated, EvaluationInputs, Outcome, Step, Work};
+use crate::produce::state::{
+    ClusterQuery, Diversion, Diverted, Evaluated, EvaluationInputs, Outcome, Step, Work,
+};
 use crate::topics::Resolved;
 
 /// The maximum number of unknown topics that are looked up for one request. The rest are treated as not found.
@@ -123,13 +125,16 @@ impl Evaluator {
         if self.layout.partitions.len() > 1 {
             self.duplicates.keep_last(&self.layout, &mut self.evaluated);
         }
+        if let Some(step) = self.authorization_step(inputs) {
+            return Ok(step);
+        }
         Ok(match self.confirmation_step(frame, inputs) {
             Step::Done => self.last_step(frame, inputs),
             step => step,
         })
     }
 
-    /// Returns the next step once everything is confirmed: verifying tickets, planning the offload, uploading, and
+    /// Returns the next step once everything is confirmed: verifying tickets, diverting, planning the offload, uploading, and
     /// checking that the request fits into the broker's socket limit.
     fn last_step(&self, frame: &[u8], inputs: &mut EvaluationInputs) -> Step {
         if !self.ticket_topics.is_empty() {
@@ -137,6 +142,10 @@ impl Evaluator {
             if !to_verify.is_empty() {
                 return Step::Run(Work::Verify(to_verify));
             }
+        }
+        let to_divert = self.to_divert(inputs);
+        if !to_divert.is_empty() {
+            return Step::Run(Work::Divert(to_divert));
         }
         let to_offload = self.to_offload(inputs);
         if !to_offload.is_empty() {
@@ -183,7 +192,11 @@ impl Evaluator {
         let Some(records) = records else {
             return self.null_records(resolved, inputs);
         };
+        let diversion = inputs.diversion(partition_entry);
         match resolved {
+            Resolved::Topic(handle) if diversion.is_some_and(is_whole) => {
+                Outcome::Diverted(Arc::clone(handle))
+            }
             // The broker refuses any other `acks` before it checks sizes.
             _ if !matches!(self.layout.acks, -1..=1) => batches.leave_to_broker(records),
             Resolved::Topic(handle) => batches.evaluate(handle, partition_entry, records),
@@ -210,6 +223,10 @@ impl Evaluator {
             Resolved::Impossible => Outcome::Error(UNKNOWN_TOPIC_OR_PARTITION, NO_RECORDS),
         }
     }
+}
+
+const fn is_whole(diversion: &Diversion) -> bool {
+    matches!(diversion, Ok(Diverted { is_whole: true, .. }))
 }
 
 /// Returns whether one more topic may be looked up.

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{LearnedBatchLimit, Policy, RequestArrival};
+use sizegate_policy::{Policy, RequestArrival};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, within_by_header};
 use sizegate_protocol::vocabulary::Codec;
@@ -27,7 +27,7 @@ use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, SentBatches};
 use crate::produce::sampling::needs_buffering;
 use crate::produce::state::Measured;
-use crate::topics::{Resolved, TopicCache, TopicHandle};
+use crate::topics::{Learned, Resolved, TopicCache, TopicHandle};
 
 /// The verdict on the beginning of a request.
 pub(crate) enum HeaderVerdict {
@@ -144,7 +144,7 @@ impl Evaluator {
     pub(super) fn accept_batch(
         &self,
         topic: &Arc<TopicHandle>,
-        learned: Option<LearnedBatchLimit>,
+        learned: Learned,
         input: &[u8],
         records_bytes: usize,
     ) -> Option<Measured> {
@@ -158,8 +158,11 @@ impl Evaluator {
             return None;
         }
         let mut measured = Measured::new(topic, header, learned);
-        let learned = learned.filter(|_| !header.is_transactional());
-        if policy.judge_batch(&measured.facts, learned).is_some() {
+        let learned = learned.leaving_own_to_broker(header.is_transactional());
+        if learned
+            .alone_bytes(policy)
+            .is_some_and(|limit| header.wire_bytes() > limit)
+        {
             return None;
         }
         if !policy.inside.is_none() {

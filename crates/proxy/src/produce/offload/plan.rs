@@ -17,11 +17,13 @@ use sizegate_ticket::{
     plan_offload_with,
 };
 
-use super::deadline::deadline;
-use super::rewrite::{adopt_frame, replace_records};
 use crate::claims::Claims;
+use crate::produce::deadline::deadline;
+use crate::produce::permissions::ACCESS_UNKNOWN;
+use crate::produce::rewrite::{adopt_frame, replace_records};
 use crate::produce::state::{
-    FrameMemory, OffloadState, Original, PendingProduce, PlannedBatch, RequestOffload, ToOffload,
+    Access, FrameMemory, OffloadState, Original, PendingProduce, PlannedBatch, RequestOffload,
+    ToOffload,
 };
 use crate::shared::Shared;
 
@@ -50,6 +52,16 @@ pub(crate) async fn plan(
     let confirming = shared.cluster.confirm_cluster_id(None, MAX_CLUSTER_ID_AGE);
     let _ = tokio::time::timeout_at(deadline.into(), confirming).await;
     let plans = match claims_and_namespace(shared) {
+        _ if candidates
+            .iter()
+            .any(|batch| pending.inputs.access(&batch.topic.name) == Some(Access::Unknown)) =>
+        {
+            Err(Failure::new(
+                FailureClass::Transient,
+                "PermissionUnknown",
+                ACCESS_UNKNOWN,
+            ))
+        }
         Some((claims, namespace)) => {
             reserve_and_plan(shared, claims, namespace, pending, candidates, deadline).await
         }
@@ -180,7 +192,11 @@ async fn reserve_and_plan(
 
 /// Estimates the memory for offloading these batches: each decompressed, compressed again as objects, and the rewritten
 /// frame. A batch that has been decoded comes with its decompressed size.
-fn estimate_memory(frame: &[u8], batches: &[(Range<usize>, Option<u64>)], max_bytes: u64) -> u64 {
+pub(crate) fn estimate_memory(
+    frame: &[u8],
+    batches: &[(Range<usize>, Option<u64>)],
+    max_bytes: u64,
+) -> u64 {
     let mut decoders = Decoders::new();
     let frames = frame.len() as u64;
     batches.iter().fold(frames, |sum, (range, known_bytes)| {

@@ -11,8 +11,8 @@ use sizegate_config::StoreFailureAction;
 use sizegate_store::{Failure, NewObject, Offloaded, Upload};
 use sizegate_ticket::{FailureClass, SignedTicket, StoreKind, offload};
 
-use super::rewrite::{adopt_frame, replace_records};
 use crate::claims::Claims;
+use crate::produce::rewrite::{adopt_frame, replace_records};
 use crate::produce::state::{OffloadState, Original, PendingProduce, PlannedBatch};
 use crate::shared::Shared;
 

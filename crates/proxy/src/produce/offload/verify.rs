@@ -2,7 +2,7 @@
 
 use sizegate_ticket::MAX_SEARCHED_BYTES;
 
-use super::deadline::deadline;
+use crate::produce::deadline::deadline;
 use crate::produce::state::{PendingProduce, ToVerify, Verifications};
 use crate::shared::Shared;
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use sizegate_policy::LearnedBatchLimit;
 use sizegate_protocol::inspect::InspectVerdict;
 
+use super::diversion::{Diversion, Diversions};
 use super::offload::RequestOffload;
 use crate::claims::{Verified, VerifyError};
 use crate::produce::decompressed::Decompressed;
 use crate::produce::inspect::Decoded;
-use crate::topics::TopicHandle;
+use crate::topics::{Learned, TopicHandle};
 
 /// A learned limit of at most this age may refuse a batch without being read again. No broker changes a limit and
 /// reports it faster, and a client that resends a refused batch without a pause causes at most 200 reads per second.
@@ -40,6 +41,10 @@ pub(crate) struct EvaluationInputs {
     findings: Option<Box<Findings>>,
     /// The result of verifying the records with the ticket header, once that is done.
     pub verified: Option<Box<Verifications>>,
+    #[expect(clippy::box_collection, reason = "the box keeps this struct small")]
+    access: Option<Box<BTreeMap<Arc<str>, Access>>>,
+    /// The result of diverting, once that is done.
+    pub diversions: Option<Box<Diversions>>,
     /// The state of the offload, once it has been planned.
     pub offload: Option<Box<RequestOffload>>,
 }
@@ -62,6 +67,17 @@ struct Confirmations {
     absent: BTreeSet<Arc<str>>,
     /// The limits that this connection's broker applies, freshly read.
     confirmed: BTreeMap<Arc<str>, LearnedBatchLimit>,
+}
+
+/// The client's permission to write to a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// The broker has not denied it.
+    Granted,
+    /// The broker denies it with this error code.
+    Denied(i16),
+    /// The broker did not answer in time.
+    Unknown,
 }
 
 /// The broker's answer about one topic.
@@ -175,8 +191,8 @@ impl EvaluationInputs {
             || findings.is_some_and(|findings| findings.ticket_free.contains(&partition_entry))
     }
 
-    /// Returns the learned limit to apply: the confirmed one after a confirmation, and the cached one before.
-    pub(crate) fn learned(&self, topic: &TopicHandle) -> Option<LearnedBatchLimit> {
+    /// Returns the learned limits to apply: the confirmed ones after a confirmation, and the cached ones before.
+    pub(crate) fn learned(&self, topic: &TopicHandle) -> Learned {
         if !self.has_confirmed {
             return topic.learned();
         }
@@ -185,9 +201,27 @@ impl EvaluationInputs {
             confirmations.and_then(|confirmations| confirmations.confirmed.get(name).copied())
         };
         let policy = &topic.policy;
-        policy.tightest(confirmed(&topic.name), |index| {
-            let member = policy.members.get(index)?;
-            confirmed(&member.topic).map(|learned| learned.value)
-        })
+        Learned {
+            own: confirmed(&topic.name),
+            family: policy.tightest(None, |index| {
+                let member = policy.members.get(index)?;
+                confirmed(&member.topic).map(|learned| learned.value)
+            }),
+        }
+    }
+
+    /// Returns the broker's answer about the client's permission to write to a topic, once it has been asked for.
+    pub(crate) fn access(&self, topic: &str) -> Option<Access> {
+        self.access.as_ref()?.get(topic).copied()
+    }
+
+    /// Records the answer about the client's permission to write to a topic.
+    pub(crate) fn set_access(&mut self, topic: Arc<str>, access: Access) {
+        self.access.get_or_insert_default().insert(topic, access);
+    }
+
+    /// Returns the result of diverting the records of a partition entry, if that was tried.
+    pub(crate) fn diversion(&self, partition_entry: usize) -> Option<&Diversion> {
+        self.diversions.as_ref()?.get(&partition_entry)
     }
 }

@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{BatchFacts, LearnedBatchLimit, Size, Violation};
+use sizegate_policy::{BatchFacts, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 
 use super::offload::OffloadError;
 use crate::produce::inspect::Sample;
-use crate::topics::TopicHandle;
+use crate::topics::{Learned, TopicHandle};
 
 /// One partition entry and its outcome.
 #[derive(Debug)]
@@ -40,6 +40,8 @@ pub(crate) enum Outcome {
     NoRecords(Arc<TopicHandle>),
     /// The batch has an invalid ticket, or its offload failed.
     OffloadError(Arc<TopicHandle>, OffloadError),
+    /// Every record of the batch is in the side topic, so sizegate acknowledges the batch itself.
+    Diverted(Arc<TopicHandle>),
     /// sizegate answers with this error code and text, for a reason other than size.
     Error(i16, &'static str),
 }
@@ -74,9 +76,11 @@ impl Outcome {
             Self::Over(measured, _) => match measured.topic.policy.action {
                 Action::Observe => false,
                 // The batch is too large even with tickets, or tickets cannot fix it.
-                Action::Reject | Action::Offload | Action::Redeem => true,
+                Action::Reject | Action::Offload | Action::Redeem | Action::Divert => true,
             },
-            Self::NoRecords(_) | Self::Error(..) | Self::OffloadError(..) => true,
+            Self::NoRecords(_) | Self::Diverted(_) | Self::Error(..) | Self::OffloadError(..) => {
+                true
+            }
         }
     }
 
@@ -90,6 +94,21 @@ impl Outcome {
             | Self::Within(_)
             | Self::NoRecords(_)
             | Self::OffloadError(..)
+            | Self::Diverted(_)
+            | Self::Error(..) => None,
+        }
+    }
+
+    /// Returns the topic of a refusal that reveals something about it.
+    pub(crate) fn refusing_topic(&self) -> Option<&Arc<TopicHandle>> {
+        match self {
+            Self::Over(measured, _) => self.is_refused().then_some(&measured.topic),
+            Self::NoRecords(topic) | Self::OffloadError(topic, _) => Some(topic),
+            Self::Pass
+            | Self::InvalidPartition
+            | Self::InvalidRequest
+            | Self::Within(_)
+            | Self::Diverted(_)
             | Self::Error(..) => None,
         }
     }
@@ -103,6 +122,7 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::NoRecords(_)
             | Self::OffloadError(..)
+            | Self::Diverted(_)
             | Self::Error(..) => None,
         }
     }
@@ -117,6 +137,7 @@ impl Outcome {
             | Self::Over(..)
             | Self::NoRecords(_)
             | Self::OffloadError(..)
+            | Self::Diverted(_)
             | Self::Error(..) => false,
         }
     }
@@ -130,6 +151,7 @@ impl Outcome {
             | Self::Over(..)
             | Self::NoRecords(_)
             | Self::OffloadError(..)
+            | Self::Diverted(_)
             | Self::Error(..) => false,
         }
     }
@@ -137,13 +159,9 @@ impl Outcome {
 
 impl Measured {
     #[inline]
-    pub(crate) fn new(
-        topic: &Arc<TopicHandle>,
-        header: BatchHeader,
-        learned: Option<LearnedBatchLimit>,
-    ) -> Self {
+    pub(crate) fn new(topic: &Arc<TopicHandle>, header: BatchHeader, learned: Learned) -> Self {
         let policy = &topic.policy;
-        let limit = policy.batch_limit_bytes(learned);
+        let limit = learned.wire_bytes(policy, header.records_count);
         Self {
             topic: Arc::clone(topic),
             header,

@@ -3,18 +3,21 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use sizegate_policy::BatchFacts;
 use sizegate_ticket::OffloadLimits;
 use uuid::Uuid;
 
 use crate::produce::decompressed::Decompressed;
 use crate::produce::inspect::DeferredDecode;
-use crate::topics::TopicHandle;
+use crate::topics::{Learned, TopicHandle};
 
 /// The next step for a request.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Query the cluster.
     Query(ClusterQuery),
+    /// Ask the broker whether the client may write to these topics.
+    Authorize(Vec<Arc<str>>),
     /// Do work that takes too long for the connection's thread.
     Run(Work),
     /// The request is ready to be committed.
@@ -41,6 +44,8 @@ pub(crate) enum Work {
     Decode(Vec<DeferredDecode>),
     /// Verify the records with the ticket header in these batches.
     Verify(Vec<ToVerify>),
+    /// Write the oversized records of these batches to their side topics.
+    Divert(Vec<ToDivert>),
     /// Plan which values of these batches to replace with tickets.
     Plan(Vec<ToOffload>),
     /// Upload the values of these partition entries.
@@ -70,6 +75,19 @@ pub(crate) struct ToVerify {
     pub decompressed: Option<Decompressed>,
     /// Their topic.
     pub topic: Arc<TopicHandle>,
+}
+
+/// A batch whose oversized records may be diverted.
+#[derive(Debug)]
+pub(crate) struct ToDivert {
+    /// The index in the layout's `partitions`.
+    pub partition_entry: usize,
+    pub partition: i32,
+    /// The batch's position in the frame.
+    pub records: Range<usize>,
+    pub topic: Arc<TopicHandle>,
+    pub facts: BatchFacts,
+    pub learned: Learned,
 }
 
 /// A batch that may be offloaded.

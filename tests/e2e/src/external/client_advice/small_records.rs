@@ -25,7 +25,7 @@ fn advised(proxy: &Sizegate) -> (String, String) {
         let refusals = proxy.json("/api/v1/refusals?limit=1");
         refusals["refusals"][0]["text"].as_str().map(str::to_owned)
     });
-    assert!(text.contains("or use action: offload"), "{text}");
+    assert!(text.contains("or use action: "), "{text}");
     let (_, advice) = text.split_once("other records, set ").expect(&text);
     let (setting, value) = advice.split(' ').next().unwrap().split_once('=').unwrap();
     (setting.to_owned(), value.to_owned())
@@ -33,18 +33,32 @@ fn advised(proxy: &Sizegate) -> (String, String) {
 
 /// Starts rsyslog, which forwards a small line, one of 40,000 bytes and another small one from a file.
 fn rsyslog(proxy: &Sizegate, topic: &Topic, settings: &[String]) -> Supervised {
+    let lines = [
+        "first line".to_owned(),
+        "x".repeat(40_000),
+        "last line".to_owned(),
+    ];
+    rsyslog_with_lines(proxy, topic, settings, &lines)
+}
+
+/// Starts rsyslog, which forwards these lines in one batch.
+pub fn rsyslog_with_lines(
+    proxy: &Sizegate,
+    topic: &Topic,
+    settings: &[String],
+    lines: &[String],
+) -> Supervised {
     let dir = new_dir("rsyslog");
     let folder = dir.display();
-    let lines = format!("first line\n{}\nlast line\n", "x".repeat(40_000));
-    std::fs::write(dir.join("input.log"), lines).unwrap();
-    // The third record completes the batch, so that no timing decides what travels together.
+    std::fs::write(dir.join("input.log"), lines.join("\n") + "\n").unwrap();
+    // The last record completes the batch, so that no timing decides what travels together.
     let mut settings = settings.to_vec();
     settings.extend([
         "linger.ms=3000".to_owned(),
-        "batch.num.messages=3".to_owned(),
+        format!("batch.num.messages={}", lines.len()),
     ]);
     let config = format!(
-        "global(maxMessageSize=\"64k\" workDirectory=\"{folder}\")\n\
+        "global(maxMessageSize=\"512k\" workDirectory=\"{folder}\")\n\
          module(load=\"imfile\")\n\
          module(load=\"omkafka\")\n\
          template(name=\"line\" type=\"string\" string=\"%msg%\")\n\

@@ -54,6 +54,15 @@ fn case<R: Request + 'static>(
 }
 
 impl Case {
+    /// sizegate refuses it with this code if the client may write to the topic.
+    fn refused_if_authorized(self, code: i16) -> Self {
+        Self {
+            unauthorized: Some(Ok(29)),
+            authorized: Some(Ok(code)),
+            ..self
+        }
+    }
+
     /// sizegate refuses it with this code, whatever the client's ACLs.
     fn refused_with(self, code: i16) -> Self {
         Self {
@@ -128,13 +137,13 @@ impl Scene {
         };
         vec![
             produce("within the limits", 9, of(&self.limited, 10)),
-            produce("over a rule", 9, of(&self.limited, 2000)).refused_with(10),
-            produce("over a rule, by id", 13, of(&self.limited, 2000)).refused_with(10),
-            produce("over the topic's limit", 9, of(&self.small, 2000)).refused_with(10),
+            produce("over a rule", 9, of(&self.limited, 2000)).refused_if_authorized(10),
+            produce("over a rule, by id", 13, of(&self.limited, 2000)).refused_if_authorized(10),
+            produce("over the topic's limit", 9, of(&self.small, 2000)).refused_if_authorized(10),
             produce("over frame_bytes", 9, of(&self.limited, 1 << 20)).refused_with(10),
-            produce("without the codec", 9, of(&self.compressed, 20_000)).refused_with(44),
-            produce(NULL_RECORDS, 9, null).refused_with(87),
-            produce("over a rule, no such topic", 9, of(&unknown, 2000)).refused_with(3),
+            produce("without the codec", 9, of(&self.compressed, 20_000)).refused_if_authorized(44),
+            produce(NULL_RECORDS, 9, null).refused_if_authorized(87),
+            produce("over a rule, no such topic", 9, of(&unknown, 2000)).refused_if_authorized(3),
             produce("unknown topic id", 13, of(&unknown, 10)),
             produce("offloaded", 9, large(&self.offloaded, 1)),
             Case {

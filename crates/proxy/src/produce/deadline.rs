@@ -1,4 +1,4 @@
-//! Bounds the time that a request spends on verification and offloading.
+//! Bounds the time that a request spends on verification, diverting and offloading.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 const MAX_OFFLOAD_TIME: Duration = Duration::from_secs(24);
 
 /// Returns the deadline for an offload: the request's timeout, capped at [`MAX_OFFLOAD_TIME`].
-pub(super) fn deadline(arrived: Instant, timeout_ms: i32) -> Instant {
+pub(crate) fn deadline(arrived: Instant, timeout_ms: i32) -> Instant {
     let timeout = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
     let wait = timeout
         .map_or(MAX_OFFLOAD_TIME, Duration::from_millis)

@@ -34,7 +34,7 @@ pub(crate) fn replace_records(
 }
 
 /// Updates the request's size and memory lease after its frame has been replaced.
-pub(super) fn adopt_frame(shared: &Shared, pending: &mut PendingProduce) {
+pub(crate) fn adopt_frame(shared: &Shared, pending: &mut PendingProduce) {
     let bytes = pending.frame.len().saturating_sub(PREFIX_BYTES);
     pending.head.request_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     pending.lease = shared.budget.charge(pending.frame.len());

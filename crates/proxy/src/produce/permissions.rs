@@ -1,13 +1,15 @@
-//! Keeps values out of the object store if the client may not write to their topic.
+//! Finds out whether a client may write to a topic, before sizegate uploads, diverts or explains a refusal for it.
 //!
-//! Where clients log in, the broker is asked for the client's permissions before the first upload for a topic, and again
-//! after every [`UPLOADS_PER_CHECK`] requests. Elsewhere it is asked only after an authorization error, or when that many
-//! requests are unanswered.
+//! Where clients log in, the broker is asked for the client's permissions before the first such request for a topic, and
+//! again after every [`REQUESTS_PER_CHECK`] requests. Elsewhere it is asked only after an authorization error, or when that
+//! many requests are unanswered.
 //!
-//! Invariant: after an authorization error, nothing is uploaded for the topic until the broker reports Write permission.
+//! Invariant: after an authorization error, nothing is uploaded or diverted for the topic until the broker reports Write
+//! permission.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::{
@@ -20,11 +22,17 @@ use tokio::sync::oneshot;
 
 use crate::pipeline::{Context, Denials, Login, Orphans, Outbox, Probe};
 use crate::produce::response::{ForwardedProduce, SentBatch};
-use crate::produce::state::{OffloadState, PendingProduce, ToOffload};
+use crate::produce::state::{Access, EvaluationInputs, OffloadState, PendingProduce};
+use crate::produce::steps::RunningStep;
 
-/// The number of requests per topic whose values may be uploaded after one check.
-const UPLOADS_PER_CHECK: usize = 16;
-/// The maximum number of topics per connection. Above it, all are forgotten and every later upload is checked first.
+/// The number of requests per topic that one check covers.
+const REQUESTS_PER_CHECK: usize = 16;
+/// The timeout for a check. It is below the 30 s request timeout of most clients.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+/// The failure of a request whose check timed out.
+pub(crate) const ACCESS_UNKNOWN: &str =
+    "the broker did not report the client's permissions in time";
+/// The maximum number of topics per connection. Above it, all are forgotten and every later request is checked first.
 const MAX_TOPICS: usize = 256;
 
 /// One connection's record of its client's permission to write.
@@ -37,7 +45,7 @@ pub(crate) struct Permissions {
 
 #[derive(Debug, Clone, Copy)]
 enum Permission {
-    /// This many more requests may upload without a check.
+    /// This many more requests need no check.
     Granted(usize),
     /// The broker answered with this error code.
     Denied(i16),
@@ -53,7 +61,7 @@ impl Permissions {
                 (WriteAccess::Denied, _) => Permission::Denied(TOPIC_AUTHORIZATION_FAILED),
                 // The check says nothing about a transactional id, so it lifts only a denial of the topic.
                 (WriteAccess::Allowed, Some(TOPIC_AUTHORIZATION_FAILED)) | (_, None) => {
-                    Permission::Granted(UPLOADS_PER_CHECK)
+                    Permission::Granted(REQUESTS_PER_CHECK)
                 }
                 (_, Some(error_code)) => Permission::Denied(error_code),
             };
@@ -65,7 +73,7 @@ impl Permissions {
         denials
     }
 
-    /// Records the authorization errors in a Produce response, for topics that offload.
+    /// Records the authorization errors in a Produce response.
     pub(crate) fn note_errors(
         &mut self,
         response: &ProduceResponse,
@@ -78,10 +86,7 @@ impl Permissions {
                 continue;
             };
             let key = produce::encoded_key(&topic.key, version)?;
-            let mut offloading = sent
-                .iter()
-                .filter(|sent| sent.topic.policy.offload.is_some());
-            if let Some(sent) = offloading.find(|sent| sent.topic.is(key)) {
+            if let Some(sent) = sent.iter().find(|sent| sent.topic.is(key)) {
                 self.set(Arc::clone(&sent.topic.name), Permission::Denied(error_code));
             }
         }
@@ -115,24 +120,18 @@ impl Permissions {
         }
     }
 
-    /// Asks the broker about the topics of these batches, if any of them needs it.
-    pub(crate) fn check_write_access(
+    /// Grants access to the topics that need no check, and leaves the others in `topics`.
+    pub(crate) fn grant_unchecked(
         &mut self,
-        candidates: &[ToOffload],
-        ctx: &Context,
-        out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Option<oneshot::Receiver<Denials>> {
-        let trusts_unknown = ctx.login == Login::NotRequired && out.in_flight() < UPLOADS_PER_CHECK;
-        let mut topics: Vec<&str> = candidates.iter().map(|batch| &*batch.topic.name).collect();
-        topics.sort_unstable();
-        topics.dedup();
-        topics.retain(|topic| self.needs_check(topic, trusts_unknown));
-        if topics.is_empty() {
-            return None;
+        topics: &mut Vec<Arc<str>>,
+        inputs: &mut EvaluationInputs,
+        login: Login,
+        in_flight: usize,
+    ) {
+        let trusts_unknown = login == Login::NotRequired && in_flight < REQUESTS_PER_CHECK;
+        for topic in topics.extract_if(.., |topic| !self.needs_check(topic, trusts_unknown)) {
+            inputs.set_access(topic, Access::Granted);
         }
-        let (waiter, check) = oneshot::channel();
-        out.probe(&topics, ctx.now, Probe::WriteAccess(waiter));
-        Some(check)
     }
 
     /// Removes the batches whose topic has been denied since they were planned.
@@ -153,6 +152,31 @@ impl Permissions {
             denial.is_none()
         });
     }
+}
+
+/// Asks the broker whether the client may write to these topics. The future adds the answer to the request.
+pub(crate) fn authorize(
+    topics: Vec<Arc<str>>,
+    mut pending: PendingProduce,
+    ctx: &Context,
+    out: &mut impl Outbox<ForwardedProduce>,
+) -> RunningStep {
+    let (waiter, check) = oneshot::channel();
+    let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+    out.probe(&names, ctx.now, Probe::WriteAccess(waiter));
+    Box::pin(async move {
+        let denials = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+        for topic in topics {
+            let access = match &denials {
+                Ok(Ok(denials)) => denials
+                    .get(&topic)
+                    .map_or(Access::Granted, |code| Access::Denied(*code)),
+                Ok(Err(_)) | Err(_) => Access::Unknown,
+            };
+            pending.inputs.set_access(topic, access);
+        }
+        pending
+    })
 }
 
 /// Follows a forwarded `acks=0` request that has new objects with a probe. The broker closes the connection if it

@@ -1,20 +1,20 @@
-//! Names the fallback topics, and recognises them.
+//! Names a topic's fallback or side topic, and recognises such topics.
 
-/// The template of `claim_check.fallback.topic`.
+/// A topic name in which `{topic}` stands for another topic.
 #[derive(Debug, Clone)]
-pub(super) struct FallbackName(String);
+pub(super) struct TopicTemplate(String);
 
-impl FallbackName {
+impl TopicTemplate {
     pub(super) fn new(template: &str) -> Self {
         Self(template.to_owned())
     }
 
-    /// Returns the name of the fallback topic of `topic`.
+    /// Returns the name for `topic`.
     pub(super) fn of(&self, topic: &str) -> String {
         self.0.replace("{topic}", topic)
     }
 
-    /// Returns whether `topic` is a fallback topic.
+    /// Returns whether the template can produce the name `topic`.
     pub(super) fn matches(&self, topic: &str) -> bool {
         match self.0.split_once("{topic}") {
             Some((before, after)) => topic.starts_with(before) && topic.ends_with(after),
@@ -22,8 +22,7 @@ impl FallbackName {
         }
     }
 
-    /// Returns whether a topic is exempt from offloading and redeeming. The readers of Kafka's internal topics cannot
-    /// handle tickets, and those of fallback topics expect them.
+    /// Returns whether a topic's records must stay unchanged, because it is internal to Kafka or the template names it.
     pub(super) fn is_exempt(&self, topic: &str) -> bool {
         topic.starts_with("__") || self.matches(topic)
     }

@@ -1,0 +1,58 @@
+//! The result of diverting a batch's oversized records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sizegate_policy::{BatchFacts, Violation};
+
+/// The results for one request, by partition entry.
+pub(crate) type Diversions = BTreeMap<usize, Diversion>;
+
+/// The result for one batch. After a failure, the batch is unchanged and is refused.
+pub(crate) type Diversion = Result<Diverted, DivertError>;
+
+/// A batch whose oversized records the side topic has acknowledged.
+#[derive(Debug)]
+pub(crate) struct Diverted {
+    pub side_topic: Arc<str>,
+    /// The batch as the client sent it.
+    pub facts: BatchFacts,
+    /// The violation of the first diverted record.
+    pub violation: Violation,
+    /// That record's key, in the form that `refusals.record_key` allows.
+    pub key: Option<String>,
+    /// The number of diverted records.
+    pub records: u64,
+    /// No record remains. The frame still holds the original batch, which must not be forwarded.
+    pub is_whole: bool,
+}
+
+/// The reason why a batch's records were not diverted. Its text completes "Nothing was diverted, because …".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DivertError {
+    #[error("the batch is idempotent or transactional; use action: offload for this producer")]
+    Sequenced,
+    #[error("the batch has an obsolete format or cannot be decoded")]
+    Unreadable,
+    #[error("no record is too large on its own")]
+    NoOversizedRecord,
+    #[error("the other records would still exceed a limit")]
+    RestTooLarge,
+    #[error("the batch is too large to open within the memory limit")]
+    NoMemory,
+    #[error("the oversized record has the header x-claim-check")]
+    Ticket,
+    #[error("the side topic {0} does not exist")]
+    Missing(Arc<str>),
+    #[error(
+        "the side topic {topic} is too small: set its max.message.bytes to {needed_bytes} or more"
+    )]
+    TooSmall { topic: Arc<str>, needed_bytes: u64 },
+    #[error("sizegate has no login that may write to {0}: see cluster.admin")]
+    NoLogin(Arc<str>),
+    #[error("the broker refused sizegate's own write ({0})")]
+    Refused(String),
+    /// A retry by the client may succeed.
+    #[error("the side topic could not be written in time ({0}); retry the request")]
+    Transient(String),
+}

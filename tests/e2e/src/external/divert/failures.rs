@@ -1,0 +1,180 @@
+//! If a record cannot be diverted, its batch is refused with the reason, and nothing acknowledged is lost.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use sizegate_test_support::{
+    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, batch, command, eventually,
+};
+
+use super::{RULE, VERSION, counts, mixed, send, topics};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn findings(kafka: &Kafka, topic: &str) -> Vec<Value> {
+    let rule = RULE.replace("logs*", &format!("{topic}*"));
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\n{rule}",
+        kafka.bootstrap()
+    );
+    let found = command::sizegate(&["check", "--cluster", "--output", "json"], &yaml).json();
+    let all = found["findings"].as_array().unwrap().iter();
+    all.filter(|finding| finding["rule"].as_str().unwrap().starts_with("divert_"))
+        .cloned()
+        .collect()
+}
+
+#[test]
+fn the_fix_for_a_missing_or_small_side_topic_lets_the_batch_pass() {
+    let kafka = Kafka::shared(VERSION);
+    let sizegate = Sizegate::start(kafka, RULE);
+    for (limit, reason) in [
+        (None, "does not exist"),
+        (
+            Some("20000"),
+            "is too small: set its max.message.bytes to 40",
+        ),
+    ] {
+        let main = kafka.topic("logs", 1, &[]);
+        let side = format!("{}.oversized", main.name);
+        if let Some(limit) = limit {
+            kafka.create_topic(&side, 1, 1, &[("max.message.bytes", limit)]);
+        }
+        let response = send(&sizegate, &main, mixed().build());
+        let text = response.text.unwrap();
+        assert_eq!(
+            (response.code, kafka.latest_offset(&main.name, 0)),
+            (10, 0),
+            "{text}"
+        );
+        assert!(
+            text.contains(&format!(
+                "Nothing was diverted, because the side topic {side} {reason}"
+            )),
+            "{text}"
+        );
+
+        let found = findings(kafka, &main.name);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert_eq!(
+            command::kafka_tool(found[0]["fix"].as_str().unwrap()).code,
+            0
+        );
+        eventually(PATIENCE, "the batch passes", || {
+            (send(&sizegate, &main, mixed().build()).code == 0).then_some(())
+        });
+        assert_eq!(findings(kafka, &main.name), [Value::Null; 0]);
+    }
+}
+
+#[test]
+fn check_warns_about_compacted_topics() {
+    let kafka = Kafka::shared(VERSION);
+    let compacted = [("cleanup.policy", "compact")];
+    let main = kafka.topic("logs", 1, &compacted);
+    let side = kafka.create_topic(&format!("{}.oversized", main.name), 1, 1, &compacted);
+    let found = findings(kafka, &main.name);
+    let named: Vec<_> = found
+        .iter()
+        .map(|finding| (finding["rule"].as_str(), finding["topics"][0].as_str()))
+        .collect();
+    assert_eq!(
+        named,
+        [&main, &side].map(|topic| (Some("divert_compacted"), Some(&*topic.name)))
+    );
+
+    let response = send(&Sizegate::start(kafka, RULE), &main, mixed().build());
+    assert_eq!(response.code, 10);
+    assert!(
+        response.text.as_ref().unwrap().contains("INVALID_RECORD"),
+        "{response:?}"
+    );
+}
+
+#[test]
+fn a_batch_that_diverting_cannot_fix_is_refused_and_nothing_is_copied() {
+    let kafka = Kafka::shared(VERSION);
+    let (main, side) = topics(kafka);
+    let sizegate = Sizegate::start(kafka, &RULE.replace("32KiB", "32KiB, batch_bytes: 100000"));
+    let small = || (0..200).map(|seed| Record::of_random(1_000, seed));
+    for (batch, reason) in [
+        (
+            mixed().producer(7, 0, 0),
+            "the batch is idempotent or transactional; use action: offload",
+        ),
+        (batch(small()), "no record is too large on its own"),
+        (
+            batch(small().chain([Record::of_a(40_000)])),
+            "the other records would still exceed a limit",
+        ),
+        (
+            mixed().count(4),
+            "the batch has an obsolete format or cannot be decoded",
+        ),
+    ] {
+        let response = send(&sizegate, &main, batch.build());
+        assert_eq!(response.code, 10, "{response:?}");
+        assert!(
+            response.text.as_ref().unwrap().contains(reason),
+            "{response:?}"
+        );
+    }
+    assert_eq!(counts(kafka, (&main, &side)), (0, 0));
+}
+
+#[test]
+fn the_other_records_wait_for_the_copies_and_a_failure_is_retriable() {
+    let kafka = Kafka::start(VERSION, KafkaOptions::nodes(2).apart([2]));
+    let (main, side) = topics(&kafka);
+    for (topic, node) in [(&main, 1), (&side, 2)] {
+        sizegate_test_support::admin::move_partition(&kafka.bootstrap(), &topic.name, 0, node);
+    }
+    let sizegate = Sizegate::start(&kafka, RULE);
+    assert_eq!(send(&sizegate, &main, mixed().build()).code, 0);
+    kafka.pause(2);
+    let mut request = sizegate_test_support::client::produce_request(
+        None,
+        -1,
+        &[Part::new(&main, mixed().build())],
+    );
+    request.timeout_ms = 500;
+    let response = Connection::open(sizegate.node(1)).ask(&request, 9);
+    kafka.resume(2);
+    let result = &response.responses[0].partition_responses[0];
+    assert_eq!(result.error_code, 19, "{result:?}");
+    assert_eq!(kafka.latest_offset(&main.name, 0), 2);
+    assert_eq!(send(&sizegate, &main, mixed().build()).code, 0);
+    assert_eq!(kafka.latest_offset(&main.name, 0), 4);
+}
+
+#[test]
+fn a_kill_between_the_two_writes_duplicates_the_copy_and_loses_nothing() {
+    use sizegate_test_support::relay::{Moment, Relay, Sender};
+
+    let kafka = Kafka::shared(VERSION);
+    let (main, side) = topics(kafka);
+    let relay = Relay::before(&kafka.bootstrap());
+    let file = sizegate_test_support::process::new_dir("config").join("sizegate.yaml");
+    std::fs::write(&file, RULE).unwrap();
+    let mut sizegate = Sizegate::before(&relay.bootstrap())
+        .file(file.to_str().unwrap())
+        .start();
+    relay.arm((
+        Sender::Session,
+        kafka_protocol::messages::ApiKey::Produce,
+        Moment::Request,
+    ));
+    let producer = Program::python("produce.py")
+        .arg("client", "confluent")
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &main.name)
+        .arg("values", "100,40000,100")
+        .arg("together", true)
+        .spawn();
+    relay.wait(PATIENCE);
+    assert_eq!(counts(kafka, (&main, &side)), (0, 1));
+    sizegate.end("KILL");
+    sizegate.start_again();
+    assert_eq!(producer.finish().where_is("ok", true).len(), 3);
+    assert_eq!(counts(kafka, (&main, &side)), (2, 2));
+}

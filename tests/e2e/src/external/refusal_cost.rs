@@ -1,0 +1,82 @@
+//! A refusal shows and counts the good records that it takes with it, in observe mode too.
+
+use sizegate_test_support::{Kafka, Program, Sizegate};
+
+/// Sends five records in one batch, of which the third is too large. Returns the number that failed, the refused and
+/// collateral records in the metrics, and the message.
+fn send(program: Program, mode: &str) -> (usize, [f64; 2], String) {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("cost", 1, &[]).name;
+    let sizegate = Sizegate::start(
+        kafka,
+        &format!("mode: {mode}\nlimits: {{record_bytes: 32KiB}}"),
+    );
+    let program = program
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic);
+    let output = program
+        .arg("values", "100,100,40000,100,100")
+        .arg("together", true)
+        .run();
+    let labels = [
+        ("topic", &*topic),
+        (
+            "action",
+            if mode == "observe" {
+                "observe"
+            } else {
+                "reject"
+            },
+        ),
+    ];
+    let counts = ["refused_records_total", "collateral_records_total"]
+        .map(|name| sizegate.metrics().sum(name, &labels));
+    let recent = sizegate.json("/api/v1/refusals/recent");
+    assert_eq!(
+        recent["groups"][0]["collateral_records"].as_f64(),
+        Some(counts[1]),
+        "{recent}"
+    );
+    let refusals = sizegate.json("/api/v1/refusals");
+    let first = refusals["refusals"].as_array().unwrap().last().unwrap();
+    (
+        output.where_is("ok", false).len(),
+        counts,
+        first["text"].as_str().unwrap().to_owned(),
+    )
+}
+
+fn librdkafka() -> Program {
+    Program::python("produce.py").arg("client", "confluent")
+}
+
+#[test]
+fn observe_mode_predicts_the_records_that_a_refusal_costs() {
+    let advice = "the whole batch, including 4 other records. To protect the other records, set \
+                  message.max.bytes=32768 in the producer, or use action: divert.";
+    for (mode, failed, verb) in [("observe", 0, "would fail"), ("enforce", 5, "fails")] {
+        let (lost, counts, text) = send(librdkafka(), mode);
+        assert_eq!((lost, counts), (failed, [5.0, 4.0]), "{text}");
+        assert!(
+            text.contains(&format!("librdkafka {verb} {advice}")),
+            "{text}"
+        );
+        assert!(text.contains(" collateral_records=4 id="), "{text}");
+    }
+}
+
+#[test]
+fn an_idempotent_producer_is_advised_to_offload() {
+    let (_, _, text) = send(librdkafka().arg("idempotent", true), "observe");
+    assert!(text.contains("or use action: offload."), "{text}");
+}
+
+#[test]
+fn a_client_that_resends_the_other_records_loses_none() {
+    let kafka_python = Program::python("produce.py").arg("client", "kafka-python");
+    for program in [Program::java("SendSizes", "4.4.0"), kafka_python] {
+        let (lost, [_, collateral], text) = send(program, "enforce");
+        assert_eq!((lost, collateral), (1, 0.0), "{text}");
+        assert!(!text.contains("other records"), "{text}");
+    }
+}
