@@ -23,8 +23,8 @@ RULE            TOPICS                           ACTION  CODE  LIMITS
 library-events  library.events library.events.*  reject  auto  batch_bytes=inherit uncompressed_bytes=4MiB value_bytes=64KiB
 (limits)        every other topic                reject  auto  batch_bytes=inherit
 
-FAMILY          RETRY                   DEAD LETTER         ALIGNMENT  HEADROOM
-library.events  library.events-retry-*  library.events-dlt  enforce    64KiB
+FAMILY          RETRY                  DEAD LETTER         ALIGNMENT  HEADROOM
+library.events  library.events-retry*  library.events-dlt  enforce    64KiB
 ";
     assert_eq!(out(&output), expected);
     assert_eq!(err(&output), "");

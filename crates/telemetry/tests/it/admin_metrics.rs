@@ -36,7 +36,8 @@ fn families(text: &str) -> Vec<&str> {
 fn every_family_of_the_contract_is_there_once_it_is_used() {
     let (metrics, _cluster) = everything();
     let text = metrics.render().unwrap();
-    let mut expected: Vec<_> = "produce_batches_total violations_total near_limit_total limit_bytes largest_bytes unmeasured_max_bytes batch_wire_bytes \
+    let mut expected: Vec<_> = "refused_records_total collateral_records_total diverted_records_total \
+         produce_batches_total violations_total near_limit_total limit_bytes largest_bytes unmeasured_max_bytes batch_wire_bytes \
          batch_uncompressed_bytes record_bytes estimate_bytes batches_by_codec_total records_total wire_bytes_total \
          uncompressed_bytes_total inspection_total inspection_seconds broker_refusals_total frames_refused_total \
          malformed_total connections connections_total connections_closed_total client_connections_total \
