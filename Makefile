@@ -29,10 +29,13 @@ update-surface: ## Record new flags, keys, fields and metrics in tests/data/surf
 update-reference: ## Regenerate docs/reference and the JSON Schemas from the code
 	@SIZEGATE_UPDATE_REFERENCE=1 cargo test --locked --workspace --test it -- reference:: --skip external::
 
-stress: ## Run the long randomised tests of rules and the claim check
+stress: ## Run the long randomised tests of rules, memory and the claim check
 	@scripts/setup-tests.sh
 	cargo test --locked --workspace --no-run
 	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture rules_hold::stress::
+	for workers in 0 64; do SIZEGATE_STRESS_WORKERS=$$workers SIZEGATE_STRESS_SEED=$${SIZEGATE_STRESS_SEED:-$$(date +%s)} \
+	  SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} \
+	  cargo test --locked --workspace --test e2e -- --nocapture --test-threads 1 memory::stress:: || exit; done
 	SIZEGATE_MODEL_SEED=$${SIZEGATE_MODEL_SEED:-$$(date +%s)} SIZEGATE_MODEL_ROUNDS=$${SIZEGATE_MODEL_ROUNDS:-12} \
 	  cargo test --locked --workspace --test e2e -- --nocapture claim_safety::lifecycle::
 

@@ -146,7 +146,7 @@ listener:
     #trusted_networks: [10.0.0.0/24]
 
   # The `frame` gate: the maximum size of a whole request. The default matches Kafka's default
-  # `socket.request.max.bytes`. It must not exceed `memory.budget`.
+  # `socket.request.max.bytes`. It must not exceed an explicit `memory.budget`.
   frame_bytes: 100MiB
   # The maximum number of client connections. sizegate lowers it if the file descriptor limit is too small.
   max_connections: 10000
@@ -367,11 +367,14 @@ families:
 # page. [live]
 near_limit: 0.8
 
-# Memory use.
+# Memory use. When memory is short, connections wait.
 memory:
-  # The memory for requests and responses, across all connections. When it is exhausted, connections wait and no record
-  # is refused. The process needs 256 MiB more than this, and twice the budget plus 256 MiB with a claim check.
-  budget: 512MiB
+  # The total for the process, from which all other sizes are derived. `container` uses the limit of the container or
+  # systemd unit, if there is one. Allow at least 64 MiB, or 256 MiB with a claim check.
+  limit: container
+  # The part for buffered requests and responses. A claim check uses as much again. By default, it is derived from
+  # `limit`, or is 512 MiB if there is none.
+  #budget: 512MiB
 
 # Inspection of compressed batches.
 inspection:

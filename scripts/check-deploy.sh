@@ -280,6 +280,8 @@ check_values() {
 deployment config.claim_check.store=s3://b "resources":{"limits":{"memory":"1280Mi"},"requests":{"cpu":"250m","memory":"1280Mi"}}
 deployment config.claim_check.store=s3://b,config.memory.budget=1GiB "limits":{"memory":"2304Mi"}
 deployment config.claim_check.store=s3://b,resources.limits.memory=768Mi "limits":{"memory":"768Mi"}
+deployment resources.limits.memory=64Mi "resources":{"limits":{"memory":"64Mi"},"requests":{"cpu":"250m","memory":"64Mi"}}
+deployment config.memory.limit=256MiB "limits":{"memory":"256Mi"}
 deployment resources.limits=null "resources":{"requests":{"cpu":"250m","memory":"768Mi"}}
 deployment resources.limits.cpu=2,resources.limits.memory=null "limits":{"cpu":2}
 deployment resources.requests=null "resources":{"limits":{"memory":"768Mi"}}

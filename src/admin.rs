@@ -74,6 +74,8 @@ impl std::fmt::Debug for AdminState {
 pub(crate) struct AdminOptions {
     /// The token that readers must present.
     pub access: access::CurrentAccess,
+    /// See [`sizegate_config::MemoryPlan::working_bytes`].
+    pub working_bytes: Option<u64>,
     /// Degraded states that have no field of their own in [`StatusView`], one sentence each.
     pub warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The features that are off because the control plane cannot log in.
@@ -83,6 +85,7 @@ pub(crate) struct AdminOptions {
 impl Default for AdminOptions {
     fn default() -> Self {
         Self {
+            working_bytes: None,
             access: Arc::new(Access::default),
             warnings: Arc::new(Vec::new),
             degradation: Arc::new(|| None),

@@ -261,6 +261,7 @@ pub(crate) fn advice(config: &Config) -> Vec<String> {
     let unknown = sizegate_config::unknown_variables(&sizegate_config::process_env());
     let advice = config.advice().into_iter();
     advice
+        .chain(config.memory_plan().warning())
         .chain(sizegate_net::expired_certificates(config))
         .chain(unknown)
         .collect()

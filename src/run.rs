@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use sizegate_config::{Advertise, Config, Listener, Overrides, format_ranges};
-use sizegate_proxy::{Server, StartOptions};
+use sizegate_proxy::{RunningServer, Server, StartOptions};
 pub use sizegate_proxy::{StartError, build};
 use sizegate_telemetry::log::LevelHandle;
 use tokio::runtime::Builder;
@@ -42,7 +42,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 pub struct RunOptions {
     /// The time allowed for in-flight requests after SIGTERM.
     pub drain_timeout: Duration,
-    /// The number of worker threads. `None` means one per core.
+    /// The number of worker threads. `None` means one per core, as far as the memory limit allows.
     pub workers: Option<usize>,
     /// The configuration file to reload.
     pub config_path: Option<PathBuf>,
@@ -116,7 +116,7 @@ async fn serve(
         server.workers().len(),
     );
     let server = server.start(start)?;
-    log_startup(&config.load(), admin_address);
+    log_startup(&config.load(), &server, admin_address);
     notify.ready(&format!(
         "listening; the status page is at http://{admin_address}/"
     ));
@@ -137,7 +137,7 @@ async fn serve(
 }
 
 /// Logs the facts that an operator needs first: the mode, the brokers and the address of the admin page.
-fn log_startup(config: &Config, admin: SocketAddr) {
+fn log_startup(config: &Config, server: &RunningServer, admin: SocketAddr) {
     let brokers: Vec<String> = config
         .cluster
         .bootstrap_servers
@@ -150,6 +150,8 @@ fn log_startup(config: &Config, admin: SocketAddr) {
         mode = %config.mode.label(),
         brokers = %brokers.join(","),
         rules = config.rules.len(),
+        memory = server.shared().memory.summary(),
+        workers = server.workers().len(),
         bind = %config.listener.bind,
         broker_ports = describe_broker_ports(&config.listener),
         %admin,

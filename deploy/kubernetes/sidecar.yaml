@@ -18,10 +18,9 @@ data:
       bind: 127.0.0.1:19092
       advertised_host: localhost
       node_ports: {first: 19093, node_ids: 0-9}
-      max_connections: 1000
+      max_connections: 500
     # The probes run inside the container, so loopback is enough. For Prometheus, see SIZEGATE__ADMIN__BIND below.
     admin: {bind: 127.0.0.1:9644}
-    memory: {budget: 128MiB}
     mode: observe
     rules:
       - name: orders
@@ -69,7 +68,7 @@ spec:
             timeoutSeconds: 3
           resources:
             requests: {cpu: 50m, memory: 64Mi}
-            limits: {memory: 256Mi}
+            limits: {memory: 64Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

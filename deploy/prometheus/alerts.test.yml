@@ -194,7 +194,7 @@ tests:
           - exp_labels: {severity: ticket, instance: "a:9644"}
             exp_annotations:
               summary: "Connections to sizegate at a:9644 are waiting for memory (1/s)"
-              description: "No requests are refused, but producers are slowed down. Raise memory.budget, or find the clients that send the most data at once."
+              description: "No requests are refused, but producers are slowed down. Raise the container's memory limit or memory.limit, and memory.budget if it is set. Otherwise, find the clients that send the most data at once."
 
   - name: one refusal among many batches alerts but does not page
     interval: 1m

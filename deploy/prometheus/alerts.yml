@@ -81,7 +81,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Connections to sizegate at {{ $labels.instance }} are waiting for memory ({{ $value | humanize }}/s)"
-          description: "No requests are refused, but producers are slowed down. Raise memory.budget, or find the clients that send the most data at once."
+          description: "No requests are refused, but producers are slowed down. Raise the container's memory limit or memory.limit, and memory.budget if it is set. Otherwise, find the clients that send the most data at once."
 
   - name: sizegate-sizes
     rules:

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The maximum size of the finished bodies that clients have not read yet.
+/// The maximum size of the finished bodies that clients have not read yet, unless the memory limit is low.
 const BUDGET_BYTES: u32 = 64 * 1024 * 1024;
 /// The number of bodies that always fit, so that one slow reader of a huge response does not block others.
 pub(super) const MIN_BODIES: u32 = 4;
@@ -24,6 +24,7 @@ pub(super) const MIN_BODIES: u32 = 4;
 pub(super) struct Renderer {
     build_slot: Arc<Semaphore>,
     budget: Arc<Semaphore>,
+    budget_bytes: u32,
 }
 
 /// A body that returns its share of the budget when dropped.
@@ -56,10 +57,14 @@ impl IntoResponse for RenderError {
 }
 
 impl Renderer {
-    pub(super) fn new() -> Self {
+    /// Creates a renderer that uses an eighth of the process's working memory.
+    pub(super) fn new(working_bytes: Option<u64>) -> Self {
+        let share_bytes = working_bytes.and_then(|bytes| u32::try_from(bytes / 8).ok());
+        let budget_bytes = share_bytes.unwrap_or(BUDGET_BYTES).min(BUDGET_BYTES);
         Self {
+            budget_bytes,
             build_slot: Arc::new(Semaphore::new(1)),
-            budget: Arc::new(Semaphore::new(BUDGET_BYTES as usize)),
+            budget: Arc::new(Semaphore::new(budget_bytes as usize)),
         }
     }
 
@@ -75,7 +80,7 @@ impl Renderer {
         bytes.shrink_to_fit();
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let charge =
-            Arc::clone(&self.budget).acquire_many_owned(size.min(BUDGET_BYTES / MIN_BODIES));
+            Arc::clone(&self.budget).acquire_many_owned(size.min(self.budget_bytes / MIN_BODIES));
         Ok(Bytes::from_owner(ChargedBody {
             bytes,
             _charge: charge.await.map_err(RenderError::because)?,
@@ -140,7 +145,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_holds_its_share_of_the_budget_until_it_is_dropped() {
-        let renderer = Renderer::new();
+        let renderer = Renderer::new(None);
         let free = || renderer.budget.available_permits();
         for (size, charged) in [(1_000, 1_000), (20 << 20, 16 << 20)] {
             let body = renderer.body(move || Ok(vec![0; size])).await.ok().unwrap();
@@ -154,7 +159,7 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_more_is_built_while_unread_bodies_fill_the_budget() {
-        let renderer = Renderer::new();
+        let renderer = Renderer::new(None);
         let unread = Arc::clone(&renderer.budget).acquire_many_owned(BUDGET_BYTES - 10);
         let unread = unread.await.unwrap();
         let waiting = tokio::spawn({
@@ -173,7 +178,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_cancelled_request_keeps_the_turn_until_its_work_ends() {
-        let renderer = Renderer::new();
+        let renderer = Renderer::new(None);
         let (started, has_started) = tokio::sync::oneshot::channel();
         let (finish, may_finish) = mpsc::channel::<()>();
         let request = renderer.body(move || {

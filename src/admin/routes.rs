@@ -89,7 +89,7 @@ pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool
         .fallback(not_found)
         .with_state(state)
         .layer(from_fn_with_state(replicas, merge_peers))
-        .layer(Extension(Renderer::new()))
+        .layer(Extension(Renderer::new(options.working_bytes)))
         .layer(from_fn_with_state(Arc::clone(&options.access), authorize))
         .layer(Extension(options));
     let routes = if is_loopback {

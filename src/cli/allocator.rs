@@ -6,22 +6,39 @@
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::Command;
 
-/// The settings, from mallopt(3). Allocations above the mmap threshold get their own pages, which are released when
-/// freed. The trim threshold is the amount of free memory that stays at the top of a heap.
+use super::ConfigArgs;
+
+const MIB: u64 = 1024 * 1024;
+
+/// Returns the settings for a memory limit; see mallopt(3).
 ///
-/// With only the mmap threshold set, the trim threshold is 128 KiB. Buffers that a worker is about to reuse then go
-/// back to the system, and forwarding 64 KiB costs up to twice as much.
-const SETTINGS: [(&str, &str); 2] = [
-    ("MALLOC_MMAP_THRESHOLD_", "2097152"),
-    ("MALLOC_TRIM_THRESHOLD_", "8388608"),
-];
+/// Allocations above the mmap threshold get their own pages, which are released when freed. The trim threshold is the amount
+/// of free memory that stays at the top of a heap. With its default of 128 KiB, buffers that a worker is about to reuse go
+/// back to the system, and forwarding 64 KiB costs up to twice as much. Each arena has its own free memory, so their number
+/// must follow the limit instead of the number of cores.
+fn settings(limit_bytes: Option<u64>) -> Vec<(&'static str, String)> {
+    let mmap_bytes = limit_bytes.map_or(2 * MIB, |bytes| (bytes / 256).min(2 * MIB));
+    let arenas = limit_bytes.map(|bytes| (bytes / (128 * MIB)).max(1));
+    let settings = [
+        ("MALLOC_MMAP_THRESHOLD_", Some(mmap_bytes)),
+        ("MALLOC_TRIM_THRESHOLD_", Some(mmap_bytes.saturating_mul(4))),
+        ("MALLOC_ARENA_MAX", arenas),
+    ];
+    let set = settings.into_iter();
+    set.filter_map(|(name, value)| Some((name, value?.to_string())))
+        .collect()
+}
 
 /// Re-executes the process with the missing settings added to its environment. Returns if all are set, if the C library
 /// is not glibc, or if `exec` fails, which only costs memory.
-pub(super) fn set_thresholds() {
-    let mut missing = SETTINGS.to_vec();
+pub(super) fn set_thresholds(config: &ConfigArgs) {
+    // A pipe can be read only once.
+    let is_repeatable = config.config.as_deref().is_none_or(Path::is_file);
+    let config = is_repeatable.then(|| config.load().ok()).flatten();
+    let mut missing = settings(config.and_then(|config| config.memory_plan().limit_bytes));
     missing.retain(|(name, _)| env::var_os(name).is_none());
     if !cfg!(target_env = "gnu") || missing.is_empty() {
         return;

@@ -249,6 +249,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             "frame_bytes",
             &size_text(u64::from(config.listener.frame_bytes)),
         ]),
+        row(["memory", &config.memory_plan().summary()]),
     ]
 }
 

@@ -31,14 +31,14 @@ pub struct RunArgs {
     /// Maximum time to wait for in-flight requests after SIGTERM
     #[arg(long, value_name = "TIME", default_value = "25s", value_parser = sizegate_config::parse_duration)]
     pub drain_timeout: Duration,
-    /// Number of worker threads; defaults to the number of CPUs
+    /// Number of worker threads; defaults to one per CPU, and at most one per 32 MiB of the memory limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub workers: Option<u16>,
 }
 
 /// Runs the proxy until a signal ends it.
 pub fn run(args: RunArgs) -> ExitCode {
-    allocator::set_thresholds();
+    allocator::set_thresholds(&args.config);
     let config_content = args.config.config.as_deref().and_then(content_of);
     let config = match args.config.load() {
         Ok(config) => config,

@@ -63,6 +63,7 @@ pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>)
     let (config, shared) = (Arc::clone(config), Arc::clone(shared));
     let cluster = shared.cluster.clone();
     AdminOptions {
+        working_bytes: shared.memory.working_bytes,
         degradation: Arc::new(move || cluster.degradation()),
         access: Arc::new(move || {
             let config = config.load();
@@ -153,7 +154,7 @@ fn status_view(
         reload: reloaded.load().as_deref().cloned(),
         connections: shared.metrics.open_connections(),
         held_bytes: shared.budget.held_bytes() as u64,
-        memory_budget_bytes: config.memory_budget_bytes,
+        memory_budget_bytes: shared.memory.budget_bytes,
         memory_waits: shared.metrics.memory_waits.get(),
     }
 }

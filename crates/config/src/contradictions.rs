@@ -129,7 +129,7 @@ fn sizes(config: &Config, report: &mut Report) {
     const FRAME: &str = "listener.frame_bytes";
     const BUDGET: &str = "memory.budget";
     let frame = u64::from(config.listener.frame_bytes);
-    if frame > config.memory_budget_bytes {
+    if config.has_explicit_budget() && frame > config.memory_budget_bytes {
         let budget = size_text(config.memory_budget_bytes);
         let text = format!(
             "`{}` exceeds the memory budget (memory.budget: {budget})",

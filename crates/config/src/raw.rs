@@ -26,8 +26,8 @@ use crate::scalars::{
 };
 use crate::topics::MemberPattern;
 use crate::{
-    BatchLimit, Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, Mode, NamePattern,
-    RecordKey, SaslMechanism, Secret, TopicPattern,
+    BatchLimit, Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, MemoryLimit, Mode,
+    NamePattern, RecordKey, SaslMechanism, Secret, TopicPattern,
 };
 
 /// Declares sections: structs in which every field is optional.
@@ -249,6 +249,7 @@ section! {
         on_corrupt: Key<UnredeemedAction>,
     }
     RawMemory {
+        limit: Key<MemoryLimit>,
         budget: Key<Size<1_048_576>>,
     }
     RawInspection {

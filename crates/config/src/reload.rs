@@ -202,6 +202,8 @@ fn merged(old: &Config, new: &Config) -> Config {
         claim_check: merged_claim_check(old, new),
         near_limit: new.near_limit,
         memory_budget_bytes: old.memory_budget_bytes,
+        is_memory_budget_set: old.is_memory_budget_set,
+        memory_limit: old.memory_limit,
         decode: new.decode,
         admin_bind: old.admin_bind,
         admin_peers: new.admin_peers.clone(),

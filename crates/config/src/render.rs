@@ -1,7 +1,8 @@
 //! Renders a [`Config`] as JSON with the keys of the configuration file, for `/api/v1/config` and for comparing two
 //! configurations. Secrets are redacted.
 //!
-//! Invariant: loading the rendered output yields the same configuration, except for the secrets.
+//! Invariant: loading the rendered output yields the same configuration, except for the secrets and that a derived
+//! `memory.budget` becomes explicit.
 
 mod claim;
 mod network;
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::scalars::size_text;
 use crate::{
     BatchLimit, Clients, Codecs, Config, ConfiguredLimit, FamiliesConfig, FamilyConfig, Ignore,
-    Limits, NamePattern, Offload, Redeem, Rule, TopicConfig, TopicPattern,
+    Limits, MemoryLimit, NamePattern, Offload, Redeem, Rule, TopicConfig, TopicPattern,
 };
 
 impl Config {
@@ -27,7 +28,7 @@ impl Config {
             "families": families(&self.families),
             "ignore": self.ignore.iter().map(ignore).collect::<Vec<_>>(),
             "near_limit": self.near_limit,
-            "memory": {"budget": size_text(self.memory_budget_bytes)},
+            "memory": memory(self),
             "inspection": {"decode": self.decode},
             "admin": admin(self),
             "refusals": {
@@ -133,6 +134,15 @@ impl Limits {
 
 /// The value that disables a limit.
 const NONE: &str = "none";
+
+fn memory(config: &Config) -> Value {
+    let limit = match config.memory_limit {
+        MemoryLimit::Container => "container".to_owned(),
+        MemoryLimit::None => "none".to_owned(),
+        MemoryLimit::Bytes(bytes) => size_text(bytes),
+    };
+    json!({"limit": limit, "budget": size_text(config.memory_plan().budget_bytes)})
+}
 
 impl BatchLimit {
     /// Formats the limit as it is written in the configuration file.

@@ -52,8 +52,12 @@ pub struct Config {
     pub claim_check: Option<ClaimCheck>,
     /// The share of a limit above which a size counts as near it; 0 < x ≤ 1.
     pub near_limit: f64,
-    /// The maximum number of bytes that the whole process may hold at once.
+    /// `memory.budget`, or its default. [`Config::memory_plan`] has the budget that applies.
     pub memory_budget_bytes: u64,
+    /// Whether the configuration sets `memory.budget`.
+    pub is_memory_budget_set: bool,
+    /// The total memory for the process.
+    pub memory_limit: crate::MemoryLimit,
     /// The policy for decoding batches.
     pub decode: Decode,
     /// The admin HTTP server's address; its port is not 0.

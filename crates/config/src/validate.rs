@@ -35,6 +35,7 @@ pub(crate) fn config(
     let telemetry = raw.telemetry.section();
     let admin = raw.admin.section();
     let refusals = raw.refusals.section();
+    let memory = raw.memory.section();
     // This section has no base whose limits it could lift, so `none` is the same as unset.
     let mut limits = limits(raw.limits.section()).without_none();
     limits.batch_bytes = limits.batch_bytes.or(Some(BatchLimit::Inherit));
@@ -62,12 +63,9 @@ pub(crate) fn config(
             .valid()
             .and_then(|section| claim::section(section, is_store_option, report)),
         near_limit: raw.near_limit.or(Share(defaults::NEAR_LIMIT)).0,
-        memory_budget_bytes: raw
-            .memory
-            .section()
-            .budget
-            .or(Size(defaults::MEMORY_BUDGET_BYTES))
-            .0,
+        is_memory_budget_set: !memory.budget.is_absent(),
+        memory_budget_bytes: memory.budget.or(Size(defaults::MEMORY_BUDGET_BYTES)).0,
+        memory_limit: memory.limit.or(crate::MemoryLimit::Container),
         decode: raw.inspection.section().decode.or(defaults::DECODE),
         admin_bind: admin.bind.or(defaults::ADMIN_BIND),
         admin_peers: admin.peers.flattened(),

@@ -63,8 +63,8 @@ pub use library::Library;
 pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
-    Enforcement, Refusal, TopicPartition, collateral_records, describe_batch, describe_cost,
-    is_record_at_fault,
+    Enforcement, MEMORY_LIMIT, Refusal, TopicPartition, collateral_records, describe_batch,
+    describe_cost, is_record_at_fault,
 };
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,

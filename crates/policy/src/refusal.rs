@@ -13,6 +13,7 @@ mod tail;
 use std::sync::Arc;
 
 pub use cost::{collateral_records, describe_cost, is_record_at_fault};
+pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;
 pub(crate) use tail::field_value;

@@ -14,7 +14,9 @@
     reason = "this is the one place"
 )]
 
+mod allowance;
 mod bound;
+mod buffers;
 mod encode;
 mod gain;
 mod gzip;
@@ -25,8 +27,10 @@ mod zstd;
 use std::fmt;
 use std::ops::ControlFlow;
 
+pub use allowance::{DecodeAllowance, Shortage};
 pub(crate) use bound::scan;
 pub use bound::{UpperBound, expected_bytes, scan_cost_bytes, scanned_bound, upper_bound};
+use buffers::Buffers;
 pub use encode::{EncodeError, Encoder, Encoding};
 pub use gain::gain_percent;
 pub(crate) use lz4::MAX_BLOCK_BYTES as MAX_LZ4_BLOCK_BYTES;
@@ -120,18 +124,16 @@ pub fn crc32(bytes: &[u8]) -> u32 {
     libdeflater::crc32(bytes)
 }
 
-/// The contexts and buffers of all decoders. Each worker has one set, which is allocated lazily and reused for every
-/// batch.
+/// The contexts and buffers of all decoders, which are allocated lazily and reused for every batch.
 ///
-/// Between decodes it retains an output buffer of up to 8 MiB and a snappy window of up to 2 MiB. The zstd library
-/// also retains a window of up to 8 MiB in its own memory.
+/// Without an [allowance](Decoders::allow), it retains an output buffer and a zstd window of up to 8 MiB each.
 #[derive(Default)]
 pub struct Decoders {
     gzip: gzip::Inflater,
-    snappy: snappy::Window,
-    zstd: Option<zstd::Context>,
-    output: OutputBuffer,
+    buffers: Buffers,
     produced_bytes: u64,
+    allowance: DecodeAllowance,
+    shortage: Option<Shortage>,
 }
 
 impl fmt::Debug for Decoders {
@@ -156,25 +158,26 @@ impl Decoders {
         }
     }
 
+    /// Limits the decodes that follow, and frees memory that exceeds the allowance. The caller must check
+    /// [`Decoders::shortage`] before it trusts their results.
+    pub fn allow(&mut self, allowance: DecodeAllowance) {
+        self.buffers.limit(allowance.memory_bytes);
+        (self.allowance, self.shortage) = (allowance, None);
+    }
+
+    /// Returns the reason if a decode has exceeded the current allowance.
+    pub const fn shortage(&self) -> Option<Shortage> {
+        self.shortage
+    }
+
+    /// Lets later decodes run under the current allowance, after the caller has handled a shortage.
+    pub const fn clear_shortage(&mut self) {
+        self.shortage = None;
+    }
+
     /// Returns the total output of all decodes so far, including output that no sink received.
     pub const fn produced_bytes(&self) -> u64 {
         self.produced_bytes
-    }
-}
-
-/// The output buffer that all codecs share. Its size is at most [`MAX_WHOLE_BYTES`].
-#[derive(Default)]
-struct OutputBuffer(Vec<u8>);
-
-impl OutputBuffer {
-    /// Returns `bytes` bytes with arbitrary content.
-    fn space(&mut self, bytes: usize) -> &mut [u8] {
-        if self.0.len() < bytes {
-            // Unlike `resize`, this neither copies the old content nor touches the pages of a large buffer.
-            self.0 = Vec::new();
-            self.0 = vec![0; bytes.min(MAX_WHOLE_BYTES).next_power_of_two()];
-        }
-        self.0.get_mut(..bytes).unwrap_or_default()
     }
 }
 
@@ -203,27 +206,43 @@ impl Decoder<'_> {
         payload: &[u8],
         out: &mut impl DecodeSink,
     ) -> Result<DecodeOutcome, DecodeError> {
-        let sink = &mut LimitedOutput::new(out, self.max_output_bytes);
         let Decoders {
             gzip,
-            snappy,
-            zstd,
-            output,
+            buffers,
             produced_bytes,
+            allowance,
+            shortage,
         } = self.decoders;
-        let done = match self.codec {
-            Codec::None => sink.piece(payload),
-            Codec::Gzip => gzip.decode(payload, output, sink),
-            Codec::Snappy => snappy.decode(payload, output, sink),
-            Codec::Lz4 => lz4::decode(payload, self.verify_lz4_header, output, sink),
-            Codec::Zstd => zstd::decode(zstd, payload, output.space(CHUNK_BYTES), sink),
+        let expected_bytes = match allowance.output_bytes {
+            u64::MAX => 0,
+            _ => expected_bytes(self.codec, payload).min(self.max_output_bytes),
         };
-        *produced_bytes = produced_bytes.saturating_add(sink.produced_bytes);
+        let sink = &mut LimitedOutput::new(out, self.max_output_bytes, allowance);
+        let allowed = shortage.map_or_else(|| allowance.check(expected_bytes), Err);
+        let done = allowed
+            .map_err(Interrupt::Short)
+            .and_then(|()| match self.codec {
+                Codec::None => sink.piece(payload),
+                Codec::Gzip => gzip.decode(payload, buffers, sink),
+                Codec::Snappy => snappy::decode(payload, buffers, sink),
+                Codec::Lz4 => lz4::decode(payload, self.verify_lz4_header, buffers, sink),
+                Codec::Zstd => zstd::decode(payload, buffers, sink),
+            });
+        buffers.trim();
+        let output_bytes = sink.produced_bytes;
+        *produced_bytes = produced_bytes.saturating_add(output_bytes);
+        if allowance.output_bytes != u64::MAX {
+            allowance.output_bytes = allowance.output_bytes.saturating_sub(output_bytes);
+        }
         match done {
             Ok(()) => Ok(DecodeOutcome::Complete),
             Err(Interrupt::Stopped) => Ok(DecodeOutcome::Stopped),
             Err(Interrupt::OverCap) => Ok(DecodeOutcome::OverCap),
             Err(Interrupt::Broken(error)) => Err(error),
+            Err(Interrupt::Short(reason)) => {
+                *shortage = Some(reason);
+                Err(DecodeError::WindowTooLarge)
+            }
         }
     }
 }
@@ -234,6 +253,13 @@ enum Interrupt {
     Stopped,
     OverCap,
     Broken(DecodeError),
+    Short(Shortage),
+}
+
+impl From<Shortage> for Interrupt {
+    fn from(shortage: Shortage) -> Self {
+        Self::Short(shortage)
+    }
 }
 
 impl From<DecodeError> for Interrupt {
@@ -246,14 +272,16 @@ impl From<DecodeError> for Interrupt {
 struct LimitedOutput<'a, O> {
     out: &'a mut O,
     left: u64,
+    allowance: &'a DecodeAllowance,
     /// The decoder's output so far, including any that the sink did not receive.
     produced_bytes: u64,
 }
 
 impl<'a, O: DecodeSink> LimitedOutput<'a, O> {
-    const fn new(out: &'a mut O, max_bytes: u64) -> Self {
+    const fn new(out: &'a mut O, max_bytes: u64, allowance: &'a DecodeAllowance) -> Self {
         Self {
             out,
+            allowance,
             left: max_bytes,
             produced_bytes: 0,
         }
@@ -261,7 +289,9 @@ impl<'a, O: DecodeSink> LimitedOutput<'a, O> {
 
     /// Returns whether a part that declares this size may be decoded in one call.
     const fn can_take_whole(&self, declared_bytes: usize) -> bool {
-        declared_bytes <= MAX_WHOLE_BYTES && declared_bytes as u64 <= self.left
+        declared_bytes <= MAX_WHOLE_BYTES
+            && declared_bytes <= self.allowance.memory_bytes
+            && declared_bytes as u64 <= self.left
     }
 
     const fn count(&mut self, bytes: usize) {
@@ -280,6 +310,7 @@ impl<'a, O: DecodeSink> LimitedOutput<'a, O> {
     }
 
     fn pass(&mut self, bytes: &[u8]) -> Result<(), Interrupt> {
+        self.allowance.check(self.produced_bytes)?;
         let allowed = usize::try_from(self.left.saturating_add(1))
             .unwrap_or(usize::MAX)
             .min(bytes.len());

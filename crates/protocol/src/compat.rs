@@ -4,8 +4,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::batch::RewrittenBatch;
-use crate::inspect::{InspectOptions, Proof, Scratch, SizeViolation};
+use crate::batch::{BatchHeader, RewrittenBatch};
+use crate::inspect::{
+    ContentLimits, InspectOptions, Inspection, Proof, Scratch, SizeViolation, inspect,
+};
 use crate::vocabulary::Gate;
 use crate::wire::produce_response::PartitionResult;
 use crate::wire::splice::SpliceBuilder;
@@ -86,4 +88,22 @@ impl MalformedReason {
     #[deprecated(note = "renamed to `UnexpectedResponse`")]
     #[allow(non_upper_case_globals, reason = "it was a variant")]
     pub const UnexpectedAnswer: Self = Self::UnexpectedResponse;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `inspect`, which gives the same result")]
+pub fn inspect_decompressed(
+    header: &BatchHeader,
+    (batch, _records): (&[u8], &[u8]),
+    limits: &ContentLimits,
+    effort: InspectOptions,
+    scratch: &mut Scratch,
+) -> Inspection {
+    inspect(
+        header,
+        batch,
+        limits,
+        effort.decode_at_most(u64::MAX),
+        scratch,
+    )
 }

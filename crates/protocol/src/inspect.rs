@@ -31,7 +31,7 @@ mod whole;
 use std::ops::ControlFlow;
 
 pub use alone::{inspect_alone, safe_alone_bytes, size_alone};
-use decode::{CompressedBatch, Source};
+use decode::CompressedBatch;
 pub use effort::InspectOptions;
 pub use key::key_of;
 use limits::ResolvedLimits;
@@ -43,6 +43,10 @@ pub use record_at::RecordSummary;
 pub use sizes::{LargestParts, SizeBuckets, Sizes};
 use tally::Tally;
 pub use whole::CompressedRecords;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::inspect_decompressed;
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordError, is_crc_valid, walk_records};
 use crate::codec::{DecodeError, DecodeSink, Decoders, Discard};
@@ -256,22 +260,7 @@ pub fn inspect_with_observer(
     observer: &mut dyn DecodeSink,
 ) -> Inspection {
     scratch.overs.clear();
-    let source = Source::Payload(observer);
-    inspect_keeping_violations(header, batch, limits, effort, scratch, source)
-}
-
-/// Like [`inspect`], for a batch whose `records` came from [`CompressedRecords::decompress`]. Nothing is decoded, so the
-/// budget of `effort` does not apply.
-pub fn inspect_decompressed(
-    header: &BatchHeader,
-    (batch, records): (&[u8], &[u8]),
-    limits: &ContentLimits,
-    effort: InspectOptions,
-    scratch: &mut Scratch,
-) -> Inspection {
-    scratch.overs.clear();
-    let (effort, source) = (effort.decode_at_most(u64::MAX), Source::Records(records));
-    inspect_keeping_violations(header, batch, limits, effort, scratch, source)
+    inspect_keeping_violations(header, batch, limits, effort, scratch, observer)
 }
 
 /// Returns the result of [`inspect`] if the header alone proves that the batch is within all limits.
@@ -304,10 +293,10 @@ fn inspect_keeping_violations(
     limits: &ContentLimits,
     effort: InspectOptions,
     scratch: &mut Scratch,
-    source: Source<'_>,
+    observer: &mut dyn DecodeSink,
 ) -> Inspection {
     scratch.sizes.clear();
-    let inspection = inspect_batch(header, batch, limits, effort, scratch, source);
+    let inspection = inspect_batch(header, batch, limits, effort, scratch, observer);
     if inspection.records.is_none() {
         scratch.sizes.clear();
     }
@@ -329,7 +318,7 @@ fn inspect_batch(
     limits: &ContentLimits,
     effort: InspectOptions,
     scratch: &mut Scratch,
-    source: Source<'_>,
+    observer: &mut dyn DecodeSink,
 ) -> Inspection {
     let wire_bytes = header.wire_bytes();
     let is_unlimited = limits.is_none();
@@ -369,7 +358,7 @@ fn inspect_batch(
                 records_count: header.records_count,
                 resolved: &resolved,
             };
-            batch.inspect(effort, scratch, source)
+            batch.inspect(effort, scratch, observer)
         }
     }
 }

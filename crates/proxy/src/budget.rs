@@ -4,26 +4,29 @@
 //! reserved at once: reserving it piece by piece could leave every connection with half a frame and no memory for the
 //! rest. The lock is taken only for frames that arrive incomplete, not for every message.
 //!
-//! When the budget is exhausted, connections wait in FIFO order; no request is refused for lack of memory. Small frames
-//! have their own queue and share, so that a few clients that send large frames slowly do not block everyone. If every
-//! byte is held by a waiter, waiting could never end, so the first in a queue is admitted over the budget: at most one
-//! frame per lane.
+//! When the budget is exhausted, connections wait in FIFO order in one of four lanes: for decodes with a large window, for
+//! Fetch responses that are buffered, for small frames and for large frames. A few clients that send large frames slowly
+//! therefore do not block everyone.
 //!
-//! Responses that clients have not read get half of the budget. Above that, responses are read in small steps, and the
-//! excess does not count against frames: consumers that never read cannot make producers wait. Responses never wait for
-//! memory, which rules out a deadlock.
+//! A lane may wait for bytes whose holders wait for that lane. To rule out a deadlock, a lane that holds nothing admits its
+//! first waiter over the budget: always if it is small, and otherwise as far as the memory limit allows.
+//!
+//! Responses that clients have not read get half of the budget. Above that, streamed responses are read in small steps,
+//! and the excess does not count against frames: consumers that never read cannot make producers wait.
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
 
 use prometheus::IntCounter;
-use sizegate_protocol::count::Count as _;
+use sizegate_protocol::count::{Count as _, total};
 use tokio::sync::oneshot;
 
+pub(crate) use self::account::Account;
+pub(crate) use self::lease::{Admission, Lease};
+
+mod account;
+mod lease;
 #[cfg(test)]
 mod tests;
 
@@ -35,43 +38,60 @@ const SMALL_FRAME_DIVISOR: usize = 64;
 /// The share of the budget that unread responses may take: a half.
 const RESPONSE_DIVISOR: usize = 2;
 
-/// Optional allocations are made only while less than this share of the budget is used: a quarter.
-const SPARE_DIVISOR: usize = 4;
+/// The memory beyond the budget that one decode can always get.
+pub(crate) const DECODE_HEADROOM_BYTES: usize = 5 * 1024 * 1024;
 
 /// The process-wide memory budget.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
+    /// The most that may be held, if the process has a memory limit.
+    ceiling: usize,
     state: Mutex<State>,
     /// A copy of [`State::used`] that can be read without the lock.
     used: AtomicUsize,
     /// Bytes of unread responses above their share; not part of `used`.
     excess: AtomicUsize,
     is_response_share_spent: AtomicBool,
+    is_held_up_by_responses: AtomicBool,
     waiting: AtomicUsize,
     waits: IntCounter,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// Includes `responses` up to their share.
     used: usize,
     /// Bytes of unread responses.
     responses: usize,
-    /// The lanes for small and large frames. A frame uses the first lane that accepts its size.
-    lanes: [Lane; 2],
+    decodes: Lane,
+    buffered_responses: Lane,
+    small_frames: Lane,
+    large_frames: Lane,
     /// The sequence number of the next waiter.
     next_sequence: u64,
 }
 
-/// The admission queue for frames up to one size.
-#[derive(Debug)]
+/// The lanes, in the order in which they are served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LaneId {
+    Decodes,
+    Responses,
+    SmallFrames,
+    LargeFrames,
+}
+
+const LANES: [LaneId; 4] = [
+    LaneId::Decodes,
+    LaneId::Responses,
+    LaneId::SmallFrames,
+    LaneId::LargeFrames,
+];
+
+/// One admission queue.
+#[derive(Debug, Default)]
 struct Lane {
-    /// The size of the largest frame in this lane.
-    frame_bytes: usize,
-    /// Frames are admitted as long as the total of all lanes stays within this.
-    max_used_bytes: usize,
-    /// The number of admitted frames that have not been released.
+    /// The number of admitted leases that have not been released.
     admitted: usize,
     /// The waiters by sequence number. A map lets a cancelled waiter leave without a linear search.
     queue: BTreeMap<u64, Waiter>,
@@ -92,28 +112,36 @@ enum Purpose {
     Backlog,
     /// Bytes of a response that the client has not read.
     Response,
-    /// A frame that was admitted through its lane.
-    Frame,
+    /// Bytes that were admitted through a lane.
+    Admitted(LaneId),
+}
+
+impl Purpose {
+    const fn is_response(self) -> bool {
+        matches!(self, Self::Response | Self::Admitted(LaneId::Responses))
+    }
 }
 
 impl Budget {
     /// Creates a budget of `limit` bytes. `waits` counts the frames that have to wait.
     pub fn new(limit: usize, waits: IntCounter) -> Arc<Self> {
-        let lanes = [
-            Lane::new(limit / SMALL_FRAME_DIVISOR, limit),
-            Lane::new(usize::MAX, limit.saturating_sub(limit / RESERVE_DIVISOR)),
-        ];
+        Self::within(limit, None, waits)
+    }
+
+    /// Like [`Budget::new`], for a process that can hold at most `spare_bytes` and [`DECODE_HEADROOM_BYTES`] more.
+    pub(crate) fn within(limit: usize, spare_bytes: Option<usize>, waits: IntCounter) -> Arc<Self> {
         Arc::new(Self {
             limit,
-            state: Mutex::new(State {
-                used: 0,
-                responses: 0,
-                lanes,
-                next_sequence: 0,
-            }),
+            ceiling: total([
+                limit,
+                spare_bytes.unwrap_or(usize::MAX),
+                DECODE_HEADROOM_BYTES,
+            ]),
+            state: Mutex::default(),
             used: AtomicUsize::new(0),
             excess: AtomicUsize::new(0),
             is_response_share_spent: AtomicBool::new(false),
+            is_held_up_by_responses: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             waits,
         })
@@ -146,16 +174,19 @@ impl Budget {
         self.charge_for(bytes, Purpose::Backlog)
     }
 
-    /// Reserves memory for an allocation that only saves work, if the budget stays mostly unused. This never waits.
-    pub(crate) fn try_reserve_spare(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
-        let mut state = self.lock();
-        let used = state.used.checked_add(bytes)?;
-        if used > self.limit / SPARE_DIVISOR {
-            return None;
-        }
-        state.used = used;
-        self.publish(&state);
-        Some(Lease::new(self, bytes, Purpose::Backlog))
+    /// Returns whether a waiter can be admitted only if clients read their responses.
+    pub(crate) fn is_held_up_by_responses(&self) -> bool {
+        self.is_held_up_by_responses.load(Ordering::Relaxed)
+    }
+
+    /// Returns the most that one frame, response or decode can ever reserve.
+    pub(crate) const fn max_frame_bytes(&self) -> usize {
+        self.ceiling.saturating_sub(DECODE_HEADROOM_BYTES)
+    }
+
+    /// Returns the memory that responses could still use.
+    pub(crate) fn free_response_bytes(&self) -> usize {
+        (self.limit / RESPONSE_DIVISOR).saturating_sub(self.held_bytes())
     }
 
     /// Charges the bytes of a response that the client has not read.
@@ -165,13 +196,20 @@ impl Budget {
 
     fn charge_for(self: &Arc<Self>, bytes: usize, purpose: Purpose) -> Lease {
         let mut state = self.lock();
-        if purpose == Purpose::Response {
-            let responses = state.responses.saturating_add(bytes);
-            self.set_responses(&mut state, responses);
+        let lease = self.grant(&mut state, bytes, purpose);
+        self.publish(&state);
+        lease
+    }
+
+    fn grant(self: &Arc<Self>, state: &mut State, bytes: usize, purpose: Purpose) -> Lease {
+        if purpose.is_response() {
+            self.set_responses(state, state.responses.saturating_add(bytes));
         } else {
             state.used.increase_by(bytes);
         }
-        self.publish(&state);
+        if let Purpose::Admitted(id) = purpose {
+            state.lane(id).admitted.increment();
+        }
         Lease::new(self, bytes, purpose)
     }
 
@@ -188,60 +226,130 @@ impl Budget {
 
     /// Reserves memory for a frame before it is read, if it fits and no other frame of its lane is waiting.
     pub fn try_admit(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
-        let mut state = self.lock();
-        let State { used, lanes, .. } = &mut *state;
-        let lane = lane_for(lanes, bytes);
-        if !lane.queue.is_empty() || !lane.take(bytes, used) {
-            return None;
-        }
-        self.publish(&state);
-        Some(Lease::new(self, bytes, Purpose::Frame))
+        self.try_admit_to(self.frame_lane(bytes), bytes)
     }
 
     /// Queues a frame for admission.
     pub fn admit(self: &Arc<Self>, bytes: usize) -> Admission {
+        self.enqueue(self.frame_lane(bytes), bytes)
+    }
+
+    /// Reserves memory for a Fetch response that is buffered.
+    pub(crate) fn admit_response(self: &Arc<Self>, bytes: usize) -> Admission {
+        self.admit_to(LaneId::Responses, bytes)
+    }
+
+    /// Reserves memory for a decoder's window.
+    pub(crate) fn admit_decode(self: &Arc<Self>, bytes: usize) -> Admission {
+        self.admit_to(LaneId::Decodes, bytes)
+    }
+
+    const fn frame_lane(&self, bytes: usize) -> LaneId {
+        match bytes <= self.limit / SMALL_FRAME_DIVISOR {
+            true => LaneId::SmallFrames,
+            false => LaneId::LargeFrames,
+        }
+    }
+
+    fn admit_to(self: &Arc<Self>, id: LaneId, bytes: usize) -> Admission {
+        let Some(admitted) = self.try_admit_to(id, bytes) else {
+            return self.enqueue(id, bytes);
+        };
+        let (admit, lease) = oneshot::channel();
+        let _ = admit.send(admitted);
+        Admission {
+            budget: Arc::clone(self),
+            lease,
+            queued: None,
+        }
+    }
+
+    fn try_admit_to(self: &Arc<Self>, id: LaneId, bytes: usize) -> Option<Lease> {
+        let mut state = self.lock();
+        if !state.lane(id).queue.is_empty() || !self.fits(&mut state, id, bytes) {
+            return None;
+        }
+        let lease = self.grant(&mut state, bytes, Purpose::Admitted(id));
+        self.publish(&state);
+        Some(lease)
+    }
+
+    fn enqueue(self: &Arc<Self>, id: LaneId, bytes: usize) -> Admission {
         self.waits.inc();
         let (admit, lease) = oneshot::channel();
         let mut state = self.lock();
         let sequence = state.next_sequence;
         state.next_sequence = sequence.wrapping_add(1);
-        lane_for(&mut state.lanes, bytes)
+        state
+            .lane(id)
             .queue
             .insert(sequence, Waiter { bytes, admit });
-        // Memory may have been released since the caller's `try_admit`.
+        // Memory may have been released since the caller's first attempt.
         self.admit_waiters(state);
         Admission {
             budget: Arc::clone(self),
             lease,
-            queued: Some((bytes, sequence)),
+            queued: Some((id, sequence)),
         }
+    }
+
+    /// Returns whether a lane may admit this many bytes now.
+    fn fits(&self, state: &mut State, id: LaneId, bytes: usize) -> bool {
+        let (used, reserve_bytes) = (
+            state.used.saturating_add(bytes),
+            self.limit / RESERVE_DIVISOR,
+        );
+        let (is_within_budget, guaranteed_bytes) = match id {
+            LaneId::Decodes => (used <= self.limit, DECODE_HEADROOM_BYTES),
+            LaneId::Responses => {
+                let responses = state.responses.saturating_add(bytes);
+                (
+                    used <= self.limit && responses <= self.limit / RESPONSE_DIVISOR,
+                    reserve_bytes,
+                )
+            }
+            LaneId::SmallFrames => (used <= self.limit, bytes),
+            // New frames must not take the memory that an earlier lane needs.
+            LaneId::LargeFrames
+                if state.decodes.is_starving() || state.buffered_responses.is_starving() =>
+            {
+                return false;
+            }
+            LaneId::LargeFrames => (
+                used <= self.limit.saturating_sub(reserve_bytes),
+                reserve_bytes,
+            ),
+        };
+        let is_below_ceiling = used <= self.ceiling;
+        is_within_budget
+            || (state.lane(id).admitted == 0 && (bytes <= guaranteed_bytes || is_below_ceiling))
     }
 
     fn release(self: &Arc<Self>, bytes: usize, purpose: Purpose) {
         let mut state = self.lock();
-        if purpose == Purpose::Response {
+        if purpose.is_response() {
             let responses = state.responses.saturating_sub(bytes);
             self.set_responses(&mut state, responses);
         } else {
             state.used.decrease_by(bytes);
         }
-        if purpose == Purpose::Frame {
-            lane_for(&mut state.lanes, bytes).admitted.decrement();
+        if let Purpose::Admitted(id) = purpose {
+            state.lane(id).admitted.decrement();
         }
         self.admit_waiters(state);
     }
 
-    /// Admits the frames at the front of each queue for as long as they fit.
+    /// Admits the waiters at the front of each queue for as long as they fit.
     fn admit_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
-        let State { used, lanes, .. } = &mut *state;
-        for lane in lanes {
-            while let Some((sequence, waiter)) = lane.queue.pop_first() {
-                if !lane.take(waiter.bytes, used) {
-                    lane.queue.insert(sequence, waiter);
+        for id in LANES {
+            while let Some((sequence, waiter)) = state.lane(id).queue.pop_first() {
+                if !self.fits(&mut state, id, waiter.bytes) {
+                    state.lane(id).queue.insert(sequence, waiter);
                     break;
                 }
-                admitted.push((waiter.admit, Lease::new(self, waiter.bytes, Purpose::Frame)));
+                let lease = self.grant(&mut state, waiter.bytes, Purpose::Admitted(id));
+                admitted.push((waiter.admit, lease));
             }
         }
         self.publish(&state);
@@ -254,8 +362,17 @@ impl Budget {
 
     fn publish(&self, state: &State) {
         self.used.store(state.used, Ordering::Relaxed);
-        let waiting = state.lanes.iter().map(|lane| lane.queue.len()).sum();
+        let waiting = total([
+            state.decodes.queue.len(),
+            state.buffered_responses.queue.len(),
+            state.small_frames.queue.len(),
+            state.large_frames.queue.len(),
+        ]);
         self.waiting.store(waiting, Ordering::Relaxed);
+        let is_held_up = !state.buffered_responses.queue.is_empty()
+            || state.decodes.is_starving()
+            || state.large_frames.is_starving();
+        (self.is_held_up_by_responses).store(is_held_up, Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -263,157 +380,20 @@ impl Budget {
     }
 }
 
-/// Returns the lane for a frame of this size.
-fn lane_for([narrower @ .., widest]: &mut [Lane; 2], bytes: usize) -> &mut Lane {
-    let narrow = narrower.iter_mut().find(|lane| bytes <= lane.frame_bytes);
-    narrow.unwrap_or(widest)
+impl State {
+    const fn lane(&mut self, id: LaneId) -> &mut Lane {
+        match id {
+            LaneId::Decodes => &mut self.decodes,
+            LaneId::Responses => &mut self.buffered_responses,
+            LaneId::SmallFrames => &mut self.small_frames,
+            LaneId::LargeFrames => &mut self.large_frames,
+        }
+    }
 }
 
 impl Lane {
-    const fn new(frame_bytes: usize, max_used_bytes: usize) -> Self {
-        Self {
-            frame_bytes,
-            max_used_bytes,
-            admitted: 0,
-            queue: BTreeMap::new(),
-        }
-    }
-
-    /// Admits a frame and adds it to `used`, if it fits or would be the only frame of this lane.
-    fn take(&mut self, bytes: usize, used: &mut usize) -> bool {
-        let fits = used.saturating_add(bytes) <= self.max_used_bytes || self.admitted == 0;
-        if fits {
-            used.increase_by(bytes);
-            self.admitted.increment();
-        }
-        fits
-    }
-}
-
-/// Bytes that are charged to the budget until the lease is dropped.
-#[derive(Debug, Default)]
-pub struct Lease {
-    parts: Vec<Part>,
-}
-
-/// The bytes of a lease that have one purpose.
-#[derive(Debug)]
-struct Part {
-    budget: Arc<Budget>,
-    bytes: usize,
-    purpose: Purpose,
-}
-
-impl Lease {
-    fn new(budget: &Arc<Budget>, bytes: usize, purpose: Purpose) -> Self {
-        let budget = Arc::clone(budget);
-        Self {
-            parts: vec![Part {
-                budget,
-                bytes,
-                purpose,
-            }],
-        }
-    }
-
-    /// Returns whether the lease holds nothing.
-    pub fn is_empty(&self) -> bool {
-        self.parts.is_empty()
-    }
-
-    /// Returns the bytes that the lease holds.
-    pub fn bytes(&self) -> usize {
-        self.parts.iter().map(|part| part.bytes).sum()
-    }
-
-    /// Takes over the bytes of `other`.
-    pub fn join(&mut self, mut other: Lease) {
-        self.parts.append(&mut other.parts);
-    }
-}
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        self.budget.release(self.bytes, self.purpose);
-    }
-}
-
-/// A future that yields a frame's [`Lease`] once the frame is admitted.
-#[derive(Debug)]
-pub struct Admission {
-    budget: Arc<Budget>,
-    lease: oneshot::Receiver<Lease>,
-    /// The frame's size and sequence number; `None` once it has been admitted.
-    queued: Option<(usize, u64)>,
-}
-
-impl Future for Admission {
-    type Output = Lease;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Lease> {
-        // The sender is dropped unused only after this future has been dropped.
-        let lease = std::task::ready!(Pin::new(&mut self.lease).poll(cx));
-        self.queued = None;
-        Poll::Ready(lease.unwrap_or_default())
-    }
-}
-
-impl Drop for Admission {
-    fn drop(&mut self) {
-        let Some((bytes, sequence)) = self.queued else {
-            return;
-        };
-        self.lease.close();
-        let mut state = self.budget.lock();
-        if lane_for(&mut state.lanes, bytes)
-            .queue
-            .remove(&sequence)
-            .is_some()
-        {
-            // The next frame may fit although this one did not.
-            self.budget.admit_waiters(state);
-        }
-    }
-}
-
-/// The charge for a connection's state other than frames and write queues, such as cached topics and in-flight
-/// requests. It grows in steps, so an ordinary connection never takes the budget's lock for it.
-#[derive(Debug, Default)]
-pub(crate) struct Account {
-    lease: Lease,
-    purpose: Purpose,
-}
-
-impl Account {
-    /// This much is free of charge, which adds up to at most 160 MiB for 10,000 connections.
-    pub(crate) const FREE_BYTES: usize = 16 * 1024;
-    /// The charge is a multiple of this.
-    const STEP_BYTES: usize = 64 * 1024;
-
-    /// Opens an account that is charged to the share of unread responses.
-    pub(crate) fn for_responses() -> Self {
-        Self {
-            lease: Lease::default(),
-            purpose: Purpose::Response,
-        }
-    }
-
-    /// Adjusts the charge to cover `bytes`. They are already in memory, so this may exceed the budget.
-    pub(crate) fn cover(&mut self, budget: &Arc<Budget>, bytes: usize) {
-        let charged = self.lease.bytes();
-        if bytes <= Self::FREE_BYTES {
-            if charged > 0 {
-                self.lease = Lease::default();
-            }
-        } else if bytes > charged {
-            let steps = bytes.div_ceil(Self::STEP_BYTES);
-            let wanted = steps.saturating_mul(Self::STEP_BYTES);
-            self.lease
-                .join(budget.charge_for(wanted.saturating_sub(charged), self.purpose));
-        } else if charged > Self::STEP_BYTES && bytes < charged / 2 {
-            // Release before charging again, so that the bytes are not counted twice.
-            self.lease = Lease::default();
-            self.cover(budget, bytes);
-        }
+    /// Returns whether the first waiter needs memory that only other lanes can release.
+    fn is_starving(&self) -> bool {
+        self.admitted == 0 && !self.queue.is_empty()
     }
 }

@@ -17,12 +17,12 @@ use std::time::Instant;
 
 use sizegate_cluster::Cluster;
 use sizegate_config::ClaimCheck;
-use sizegate_protocol::codec::Decoders;
+
 use sizegate_store::{Store, StoreHandle, StoreService, Stores, TicketTopics};
 use sizegate_telemetry::Metrics;
 use sizegate_telemetry::log::RedeemLog;
 use sizegate_ticket::{Namespace, StoreKind};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(crate) use self::compaction::Compaction;
 use self::compaction::CompactionCache;
@@ -31,7 +31,7 @@ pub(crate) use self::status::TicketStatus;
 pub(crate) use self::ticket_free::{BatchId, Fingerprint, StoredBatch, TicketFreeBatches};
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
-use crate::cores;
+
 use crate::pool::Pool;
 
 /// The offload pool is `memory.budget` divided by this.
@@ -49,11 +49,6 @@ pub struct Claims {
     namespace: Mutex<Option<Arc<Namespace>>>,
     pub(crate) offload_pool: Pool,
     fallbacks: Arc<FallbackWriter>,
-    /// Limits concurrent decodes for consumers. Producers have their own limit, so they cannot delay consumers.
-    decoding: Arc<Semaphore>,
-    /// The decoders that no such decode is using. Creating them for each response would cost more than a small decode.
-    idle_decoders: Mutex<Vec<Decoders>>,
-    max_idle_decoders: usize,
     ticket_free: TicketFreeBatches,
     compaction: Arc<CompactionCache>,
 }
@@ -98,7 +93,7 @@ impl Claims {
         let service = StoreService::start_with(&stores, Arc::clone(metrics.claims()), values_bytes)
             .map_err(|error| StoreOpenError(StoreKind::Age, error.to_string()))?;
         let fallbacks = FallbackWriter::new(service.handle(), cluster, Arc::clone(log));
-        let decoders = cores().div_ceil(2).max(2);
+
         Ok(Self {
             handle: service.handle(),
             service: Mutex::new(Some(service)),
@@ -106,9 +101,6 @@ impl Claims {
             namespace: Mutex::default(),
             offload_pool: Pool::new((budget_bytes / OFFLOAD_BUDGET_DIVISOR) as u64),
             fallbacks: Arc::new(fallbacks),
-            decoding: Arc::new(Semaphore::new(decoders)),
-            idle_decoders: Mutex::default(),
-            max_idle_decoders: decoders,
             ticket_free: TicketFreeBatches::default(),
             compaction: Arc::default(),
         })
@@ -197,33 +189,6 @@ impl Claims {
     /// Returns the maximum decompressed size of a batch that is opened to read its tickets.
     pub(crate) fn max_opened_bytes(&self) -> u64 {
         self.handle.values().capacity_bytes() / 2
-    }
-
-    /// Runs a consumer's decode on a blocking thread. Returns `None` if it has not finished by the deadline; a decode
-    /// that has started keeps its permit until it ends.
-    pub(crate) async fn decode<T: Send + 'static>(
-        &self,
-        deadline: tokio::time::Instant,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let decoding = async {
-            let permit = Arc::clone(&self.decoding).acquire_owned().await.ok()?;
-            let running = tokio::task::spawn_blocking(move || (work(), permit).0);
-            running.await.ok()
-        };
-        tokio::time::timeout_at(deadline, decoding).await.ok()?
-    }
-
-    /// Runs `work` with decoders that are reused for other consumers.
-    pub(crate) fn with_decoders<T>(&self, work: impl FnOnce(&mut Decoders) -> T) -> T {
-        let lock = || (self.idle_decoders.lock()).unwrap_or_else(PoisonError::into_inner);
-        let mut decoders = lock().pop().unwrap_or_default();
-        let result = work(&mut decoders);
-        let mut idle = lock();
-        if idle.len() < self.max_idle_decoders {
-            idle.push(decoders);
-        }
-        result
     }
 
     /// Returns the size of the offload pool.

@@ -20,4 +20,5 @@ mod timers;
 mod upstream;
 mod write_queue;
 
+pub(crate) use self::buffers::limit_idle_read_bytes;
 pub(crate) use self::session::Session;

@@ -4,6 +4,7 @@
 //! and forwarding a response. Idle buffers are not charged to the budget, so their total size and their age are limited.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,10 +12,10 @@ use bytes::Bytes;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::CompressedRecords;
 
+use crate::resources::MAX_IDLE_LARGE_BYTES;
+
 /// The smallest buffer that is reused. The allocator keeps smaller blocks itself (`MALLOC_MMAP_THRESHOLD_`).
 const MIN_BYTES: usize = 2 * 1024 * 1024;
-/// The maximum size of all idle buffers. It exceeds the default `fetch.max.bytes` of 50 MiB.
-const MAX_IDLE_BYTES: usize = 64 * 1024 * 1024;
 /// The time after which an idle buffer is freed.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(3);
 /// A buffer's capacity may exceed the size that is charged for it by one part in this, which saves resizing it.
@@ -25,7 +26,10 @@ pub(crate) static LARGE_BUFFERS: BufferPool = BufferPool::new();
 
 /// The idle buffers, each with the time of its last use.
 #[derive(Debug)]
-pub(crate) struct BufferPool(Mutex<Vec<(Vec<u8>, Instant)>>);
+pub(crate) struct BufferPool {
+    idle: Mutex<Vec<(Vec<u8>, Instant)>>,
+    max_idle_bytes: AtomicUsize,
+}
 
 /// A growable buffer. If it came from a pool, it returns there when it is dropped.
 #[derive(Debug, Default)]
@@ -36,7 +40,15 @@ pub(crate) struct Buffer {
 
 impl BufferPool {
     const fn new() -> Self {
-        Self(Mutex::new(Vec::new()))
+        Self {
+            idle: Mutex::new(Vec::new()),
+            max_idle_bytes: AtomicUsize::new(MAX_IDLE_LARGE_BYTES),
+        }
+    }
+
+    /// Sets the maximum size of all idle buffers.
+    pub(crate) fn limit_idle_bytes(&self, bytes: usize) {
+        self.max_idle_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns an empty buffer for about `expected_bytes`. No more than `max_new_bytes` are allocated in advance.
@@ -78,13 +90,14 @@ impl BufferPool {
         bytes.clear();
         let mut idle = self.lock();
         let idle_bytes: usize = idle.iter().map(|(idle, _)| idle.capacity()).sum();
-        if (MIN_BYTES..=MAX_IDLE_BYTES.saturating_sub(idle_bytes)).contains(&bytes.capacity()) {
+        let max_bytes = self.max_idle_bytes.load(Ordering::Relaxed);
+        if (MIN_BYTES..=max_bytes.saturating_sub(idle_bytes)).contains(&bytes.capacity()) {
             idle.push((bytes, Instant::now()));
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Vec<u8>, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

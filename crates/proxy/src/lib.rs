@@ -34,6 +34,7 @@ mod client;
 mod compat;
 mod configs;
 mod connection;
+mod cpu;
 mod family_lock;
 mod fetch;
 mod handshake;
@@ -43,6 +44,7 @@ mod pool;
 mod produce;
 mod refusal_topic;
 mod report;
+mod resources;
 mod server;
 mod shared;
 #[cfg(test)]

@@ -15,8 +15,7 @@
 
 mod commit;
 mod deadline;
-mod decode_pool;
-mod decompressed;
+
 mod divert;
 mod dry_run;
 mod evaluate;

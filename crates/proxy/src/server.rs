@@ -46,6 +46,9 @@ pub use self::family_view::{FamilyView, FixView, GapView, MemberView};
 pub use self::listener::{BoundSockets, Listeners};
 pub use self::readiness::Readiness;
 use self::threads::Threads;
+use crate::connection::limit_idle_read_bytes;
+use crate::cpu::{SharedScratch, use_scratch};
+use crate::resources::Resources;
 use crate::shared::Shared;
 
 /// The time that shutdown waits for the threads to exit. A thread that is still busy exits on its own afterwards.
@@ -92,7 +95,8 @@ impl StartOptions {
 }
 
 impl Server {
-    /// Builds the shared state, binds the sockets and starts `workers` idle worker threads (by default, one per core).
+    /// Builds the shared state, binds the sockets and starts `workers` idle worker threads (by default, one per core, as
+    /// far as the memory limit allows).
     ///
     /// The sockets belong to the current runtime, which must keep running for as long as the server does.
     ///
@@ -100,11 +104,8 @@ impl Server {
     /// Fails if the configuration refers to something unusable, an address cannot be bound or a thread cannot be started.
     pub async fn bind(config: &Config, workers: Option<usize>) -> Result<Self, StartError> {
         let threads = Threads::default();
-        let worker_count = workers.unwrap_or_else(crate::cores).max(1);
-        let workers = (0..worker_count)
-            .map(|n| threads.spawn(format!("worker-{n}"), std::future::pending()))
-            .collect::<io::Result<_>>()?;
         let shared = build(config)?;
+        let workers = start_workers(&threads, workers, shared.resources)?;
         let listeners = Listeners::bind(config.listener.bind, &shared).await?;
         Ok(Self {
             addresses: listeners.local_addresses()?,
@@ -156,6 +157,28 @@ impl Server {
             threads: self.threads,
         })
     }
+}
+
+/// Starts the worker threads, which divide the memory for decoders and read buffers between them.
+fn start_workers(
+    threads: &Threads,
+    count: Option<usize>,
+    resources: Resources,
+) -> io::Result<Vec<Handle>> {
+    let count = count.unwrap_or(resources.workers).max(1);
+    let idle_read_bytes = resources.idle_read_bytes.checked_div(count).unwrap_or(0);
+    let decoders: Vec<SharedScratch> = (0..resources.inline_decoders.min(count))
+        .map(|_| Arc::default())
+        .collect();
+    let workers = (0..count).zip(decoders.iter().cloned().cycle());
+    let workers = workers.map(|(n, scratch)| {
+        threads.spawn(format!("worker-{n}"), async move {
+            use_scratch(scratch);
+            limit_idle_read_bytes(idle_read_bytes);
+            std::future::pending().await
+        })
+    });
+    workers.collect()
 }
 
 /// A proxy that serves clients. Dropping it closes all connections and stops its threads, without waiting for them.

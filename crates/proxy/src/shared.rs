@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use sizegate_cluster::{Cluster, Producer};
-use sizegate_config::HostPort;
+use sizegate_config::{HostPort, MemoryPlan};
 use sizegate_net::{Acceptor, Connector};
 use sizegate_policy::findings::Commands;
 use sizegate_policy::{Policy, StuckConsumerTracker};
@@ -22,9 +22,11 @@ pub(crate) use self::share_pauses::{Pause, PauseKey, SharePauses};
 use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
+use crate::cpu::Cpu;
 use crate::family_lock::FamilyLock;
 use crate::pool::Pool;
 use crate::refusal_topic::RefusalTopic;
+use crate::resources::Resources;
 
 /// The state that all connections share.
 pub struct Shared {
@@ -86,32 +88,15 @@ pub struct Shared {
     pub redeem_log: Arc<RedeemLog>,
     /// The counter from which refusal ids are made.
     pub refusal_ids: AtomicU64,
-    /// The limit on concurrent long decodes for verdicts, which run at low priority.
+    /// One permit for each thread that does CPU-heavy work.
     pub decoding: Arc<Semaphore>,
-    /// The limit on concurrent offload plans, rewrites and ticket checks, which run at normal priority.
-    pub(crate) offloading: Arc<Semaphore>,
+    /// The threads for CPU-heavy work.
+    pub(crate) cpu: Arc<Cpu>,
+    /// The memory limits that the process started with.
+    pub memory: MemoryPlan,
+    pub(crate) resources: Resources,
     /// The limit on concurrent cluster lookups for config requests.
     pub governing: Semaphore,
     /// The lock that serialises changes to families.
     pub family_turns: FamilyLock,
-}
-
-impl Shared {
-    /// Runs CPU-heavy work on a blocking thread once an `offloading` permit is free. Returns `None` if the work panicked or the
-    /// process is ending.
-    ///
-    /// Work that has started cannot be cancelled. It therefore owns its permit, and releases it when it finishes, even if its
-    /// session has ended by then.
-    pub(crate) async fn run_blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let permit = Arc::clone(&self.offloading).acquire_owned().await.ok()?;
-        let task = tokio::task::spawn_blocking(move || {
-            let result = work();
-            drop(permit);
-            result
-        });
-        task.await.ok()
-    }
 }

@@ -1,8 +1,9 @@
 //! Runs all of the proxy's store requests on one dedicated thread.
 //!
-//! Connections hold a [`StoreHandle`] and receive each result through a oneshot channel. An upload that has started runs to
+//! Connections hold a [`StoreHandle`] and receive each result through a oneshot channel. A transfer that has started runs to
 //! completion, even if its connection has closed.
 
+mod unused;
 mod uploader;
 
 use std::io;
@@ -11,6 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use futures_util::future::OptionFuture;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::StoreKind;
 use tokio::runtime;
@@ -19,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use self::uploader::Uploader;
+use self::unused::Finished;
+use self::uploader::{MAX_REQUESTS, Uploader};
 pub use self::uploader::{NewObject, Offloaded, Upload, Uploaded};
 use crate::failure::Failure;
 use crate::store::Store;
@@ -43,11 +46,15 @@ impl StoreHandle {
     /// Starts an upload, which continues even if the receiver is dropped. Fails after [`StoreService::finish`].
     pub fn upload(&self, upload: Upload) -> Response<Uploaded> {
         let uploader = Arc::clone(self.uploaders.age());
-        self.start(async move {
+        self.start(false, async move {
+            let finished = Finished::new(&uploader.unused);
             let Offloaded {
                 uploaded,
                 new_object,
-            } = uploader.upload(upload, Uuid::new_v4().as_bytes()).await?;
+            } = uploader
+                .upload(upload, Uuid::new_v4().as_bytes(), &finished)
+                .await?;
+            finished.lock().clear();
             new_object.inspect(|object| object.keep());
             Ok(uploaded)
         })
@@ -70,45 +77,41 @@ impl StoreHandle {
         upload: Upload,
         record: Vec<u8>,
     ) -> Response<Offloaded> {
-        let uploaders = self.uploaders.clone();
-        self.start(async move {
-            let uploader = uploaders.get(store)?;
-            let also_marked = (store != StoreKind::Age).then(|| &uploaders.age().topics);
-            let issuer = Arc::clone(&upload.issuer);
-            let (topics, namespace) = (&uploader.topics, &issuer.namespace);
-            let prefix = namespace.prefix(&issuer.topic);
-            let started = Instant::now();
-            for marked in also_marked.into_iter().chain([topics]) {
-                if let Err(failure) = marked.mark_for_upload(&prefix).await {
-                    let outcome = failure.class.label();
-                    uploader
-                        .metrics
-                        .store_request("put", outcome, started.elapsed());
-                    return Err(failure);
-                }
-            }
-            let offloaded = uploader.upload(upload, &record).await?;
-            tokio::join!(
-                topics.wait_until_known(&prefix),
-                OptionFuture::from(also_marked.map(|topics| topics.wait_until_known(&prefix))),
-                topics.mark_key(namespace, issuer.keys.signer())
-            );
-            Ok(offloaded)
+        let offloading = offload_all(self.uploaders.clone(), store, vec![(upload, record)]);
+        self.start(false, async move {
+            let offloaded = offloading.await?.pop();
+            offloaded.ok_or_else(|| Failure::stopped("the upload task stopped"))
         })
+    }
+
+    /// Like [`StoreHandle::offload_to`], for the values of one batch, whose results keep their order.
+    ///
+    /// Dropping the receiver cancels the uploads that have not started, and so does the first failure. A retry does not repeat
+    /// those that have finished.
+    pub fn offload_batch(
+        &self,
+        store: StoreKind,
+        uploads: Vec<(Upload, Vec<u8>)>,
+    ) -> Response<Vec<Offloaded>> {
+        self.start(true, offload_all(self.uploaders.clone(), store, uploads))
     }
 
     fn start<T: Send + 'static>(
         &self,
+        is_cancellable: bool,
         work: impl Future<Output = Result<T, Failure>> + Send + 'static,
     ) -> Response<T> {
-        let (response, receiver) = oneshot::channel();
+        let (mut response, receiver) = oneshot::channel();
         if self.tasks.is_closed() {
             let _ = response.send(Err(Failure::stopped("the process is shutting down")));
             return receiver;
         }
         let respond = async move {
-            // The connection may have closed.
-            let _ = response.send(work.await);
+            tokio::select! {
+                // The connection may have closed.
+                result = work => drop(response.send(result)),
+                () = response.closed(), if is_cancellable => {}
+            }
         };
         self.tasks.spawn_on(respond, &self.runtime);
         receiver
@@ -138,6 +141,47 @@ impl StoreHandle {
     pub fn store(&self) -> &Store {
         self.topics.age().store()
     }
+}
+
+/// Uploads values of one topic, and waits until every replica will redeem their tickets.
+async fn offload_all(
+    uploaders: Stores<Arc<Uploader>>,
+    store: StoreKind,
+    uploads: Vec<(Upload, Vec<u8>)>,
+) -> Result<Vec<Offloaded>, Failure> {
+    let Some(issuer) = uploads
+        .first()
+        .map(|(upload, _)| Arc::clone(&upload.issuer))
+    else {
+        return Ok(Vec::new());
+    };
+    let uploader = uploaders.get(store)?;
+    let also_marked = (store != StoreKind::Age).then(|| &uploaders.age().topics);
+    let (topics, namespace) = (&uploader.topics, &issuer.namespace);
+    let prefix = namespace.prefix(&issuer.topic);
+    let started = Instant::now();
+    for marked in also_marked.into_iter().chain([topics]) {
+        if let Err(failure) = marked.mark_for_upload(&prefix).await {
+            (uploader.metrics).store_request("put", failure.class.label(), started.elapsed());
+            return Err(failure);
+        }
+    }
+    let finished = &Finished::new(&uploader.unused);
+    let uploads = stream::iter(uploads)
+        .enumerate()
+        .map(|(index, (upload, record))| async move {
+            Ok::<_, Failure>((index, uploader.upload(upload, &record, finished).await?))
+        });
+    let mut offloaded: Vec<(usize, Offloaded)> =
+        uploads.buffer_unordered(MAX_REQUESTS).try_collect().await?;
+    tokio::join!(
+        topics.wait_until_known(&prefix),
+        OptionFuture::from(also_marked.map(|topics| topics.wait_until_known(&prefix))),
+        topics.mark_key(namespace, issuer.keys.signer())
+    );
+    finished.lock().clear();
+    offloaded.sort_by_key(|(index, _)| *index);
+    Ok(offloaded.into_iter().map(|(_, one)| one).collect())
 }
 
 /// The owner of the store thread. Running uploads complete even after it is dropped.
@@ -186,8 +230,13 @@ impl StoreService {
             values: Arc::new(values),
             runtime: runtime.handle().clone(),
             tasks: tasks.clone(),
-            uploaders: topics
-                .map(|_, topics| Arc::new(Uploader::new(Arc::clone(topics), Arc::clone(&metrics)))),
+            uploaders: topics.map(|_, topics| {
+                Arc::new(Uploader::new(
+                    Arc::clone(topics),
+                    Arc::clone(&metrics),
+                    tasks.clone(),
+                ))
+            }),
             topics,
         };
         let stopped = stop.clone();

@@ -148,7 +148,7 @@ impl Metrics {
             )?,
             memory_budget_bytes: gauge(
                 "memory_budget_bytes",
-                "The memory budget in bytes (memory.budget).",
+                "The memory budget in bytes: memory.budget, or its share of memory.limit.",
             )?,
             memory_waits: counter(
                 "memory_waits_total",

@@ -80,10 +80,9 @@ env: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# There is no CPU limit by default, which avoids throttling. If you omit the memory request or limit, the chart derives
-# it from config.memory.budget (see docs/performance.md#memory): 768Mi by default, or 1280Mi with config.claim_check.
-# `limits: null` removes the limit. The chart rejects a limit below the budget plus 128 MiB, because the kernel would
-# kill the process before the budget takes effect.
+# There is no CPU limit by default, which avoids throttling. sizegate stays within limits.memory, which defaults to
+# 768Mi, or 1280Mi with config.claim_check; see docs/performance.md#memory. The request defaults to the limit.
+# `limits: null` removes the limit.
 resources:
   requests: {cpu: 250m}
   limits: {}

@@ -89,7 +89,7 @@ export function attention(state) {
   }
   if (status.memory_waits > 0) {
     add("near", el("strong", {}, `Connections waited for memory ${count(status.memory_waits, "time")} `),
-      "since startup. Consider raising memory.budget.");
+      "since startup. Consider raising the memory limit.");
   }
   return items;
 }

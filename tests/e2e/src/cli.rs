@@ -7,7 +7,8 @@ use sizegate_test_support::sizegate::program;
 
 #[test]
 fn check_says_what_a_config_means() {
-    let output = sizegate(&["check", "--config", "config/libraryd.yaml"], &[]);
+    let env = [("SIZEGATE__MEMORY__LIMIT", "none")];
+    let output = sizegate(&["check", "--config", "config/libraryd.yaml"], &env);
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
     let expected = "\
 config/libraryd.yaml is valid.
@@ -18,6 +19,7 @@ advertised   localhost, ports 19093-19102, for brokers 0-9
 admin        http://127.0.0.1:9644
 mode         enforce
 frame_bytes  100MiB
+memory       no limit, with a budget of 512MiB
 
 RULE            TOPICS                           ACTION  CODE  LIMITS
 library-events  library.events library.events.*  reject  auto  batch_bytes=inherit uncompressed_bytes=4MiB value_bytes=64KiB

@@ -52,6 +52,7 @@ mod libraryd;
 mod limit_advice;
 mod limits_live;
 mod lingering;
+mod memory;
 mod message_sets;
 mod metrics_live;
 mod near_limit;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sizegate_protocol::text::grouped;
 
 use super::Scalar;
-use crate::{BatchLimit, ConfiguredLimit};
+use crate::{BatchLimit, ConfiguredLimit, MemoryLimit};
 
 /// A size of `MIN` to `MAX` bytes.
 #[derive(Debug, Clone, Copy)]
@@ -202,6 +202,23 @@ impl Scalar for BatchLimit {
             "inherit" => Ok(Self::Inherit),
             "none" => Ok(Self::None),
             size => Size::<68>::read(size).map(|size| Self::Bytes(size.0)),
+        }
+    }
+}
+
+/// The program alone needs half of this.
+type MinMemory = Size<{ 32 * 1024 * 1024 }>;
+
+impl Scalar for MemoryLimit {
+    fn allowed() -> String {
+        format!("`container`, `none` or {}", MinMemory::allowed())
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text {
+            "container" => Ok(Self::Container),
+            "none" => Ok(Self::None),
+            size => MinMemory::read(size).map(|size| Self::Bytes(size.0)),
         }
     }
 }

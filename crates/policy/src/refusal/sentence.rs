@@ -32,9 +32,15 @@ pub(super) fn sentence(
             grouped(limit.value),
             limit_origin(limit),
         );
+        let problem = match why {
+            MEMORY_LIMIT => {
+                format!("needs a larger {codec} window than sizegate's memory.limit allows")
+            }
+            _ => format!("cannot be decoded (codec={codec}: {why})"),
+        };
         let _ = write!(
             text,
-            "{batch} cannot be decoded (codec={codec}: {why}), so it cannot be checked against the {gate} limit of \
+            "{batch} {problem}, so it cannot be checked against the {gate} limit of \
              {value}{limit_origin}."
         );
         return text;
@@ -200,6 +206,9 @@ fn record_phrase(violation: &Violation, facts: Option<&BatchFacts>) -> String {
     }
 }
 
+/// The name of the frame limit, and the reason of an undecodable batch, if sizegate lacks the memory to evaluate a request.
+pub const MEMORY_LIMIT: &str = "memory.limit";
+
 /// Returns the phrase that follows a limit and names its source.
 fn limit_origin(limit: &Limit) -> String {
     let name = truncated(
@@ -207,6 +216,9 @@ fn limit_origin(limit: &Limit) -> String {
         MAX_NAME_BYTES,
     );
     match limit.source {
+        LimitSource::Rule if limit.gate == Gate::Frame && name == MEMORY_LIMIT => {
+            " that sizegate can buffer within its memory.limit".to_owned()
+        }
         LimitSource::Rule if limit.gate == Gate::Frame => " set by listener.frame_bytes".to_owned(),
         LimitSource::Rule => {
             let setter = if name == LIMITS {

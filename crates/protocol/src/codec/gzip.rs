@@ -12,8 +12,8 @@ use libdeflater::{Crc, Decompressor};
 use memchr::memmem;
 
 use super::{
-    CHUNK_BYTES, DecodeError, DecodeSink, Discard, Input, Interrupt, LimitedOutput, OutputBuffer,
-    UpperBound,
+    Buffers, CHUNK_BYTES, DecodeAllowance, DecodeError, DecodeSink, Discard, Input, Interrupt,
+    LimitedOutput, UpperBound,
 };
 
 /// The maximum compression ratio: a match of 258 bytes takes at least one bit for its length and one for its distance.
@@ -44,7 +44,7 @@ impl Inflater {
     pub(super) fn decode<O: DecodeSink>(
         &mut self,
         payload: &[u8],
-        output: &mut OutputBuffer,
+        output: &mut Buffers,
         sink: &mut LimitedOutput<'_, O>,
     ) -> Result<(), Interrupt> {
         let input = &mut Input::new(payload);
@@ -52,7 +52,7 @@ impl Inflater {
         if let Some(bytes) = only_member_bytes(input.rest)
             && sink.can_take_whole(bytes)
         {
-            let space = output.space(bytes);
+            let space = output.space(bytes)?;
             let library = self.whole.get_or_insert_default();
             if library.gzip_decompress(payload, space) == Ok(bytes) {
                 sink.pieces(space, CHUNK_BYTES)?;
@@ -63,7 +63,7 @@ impl Inflater {
         let stream = self.stream.get_or_insert_with(|| Decompress::new(false));
         loop {
             stream.reset(false);
-            let (crc, size) = inflate(stream, input, output.space(CHUNK_BYTES), sink)?;
+            let (crc, size) = inflate(stream, input, output.space(CHUNK_BYTES)?, sink)?;
             if (input.u32_le()?, input.u32_le()?) != (crc, size) {
                 return Err(DecodeError::ChecksumMismatch.into());
             }
@@ -142,8 +142,8 @@ pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
     let input = &mut Input::new(payload);
     read_header(input).ok()?;
     let (mut stream, mut buffer) = (Decompress::new(false), vec![0; CHUNK_BYTES]);
-    let mut discard = Discard;
-    let sink = &mut LimitedOutput::new(&mut discard, max_bytes);
+    let (mut discard, allowance) = (Discard, DecodeAllowance::default());
+    let sink = &mut LimitedOutput::new(&mut discard, max_bytes, &allowance);
     let mut is_first = true;
     loop {
         stream.reset(false);
@@ -154,7 +154,7 @@ pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
         let is_complete = match inflated {
             Ok((_, size)) => input.u32_le().is_ok() && input.u32_le() == Ok(size),
             Err(Interrupt::Broken(_)) => false,
-            Err(Interrupt::OverCap | Interrupt::Stopped) => return None,
+            Err(Interrupt::OverCap | Interrupt::Stopped | Interrupt::Short(_)) => return None,
         };
         if !is_complete {
             let unknown_bytes = max_output_bytes(unread).saturating_add(DAMAGE_MARGIN_BYTES);

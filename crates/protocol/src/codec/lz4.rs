@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
-use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, OutputBuffer};
+use super::{Buffers, DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, Shortage};
 
 const MAGIC: u32 = 0x184d_2204;
 const VERSION: u8 = 1;
@@ -104,12 +104,12 @@ pub(super) struct Block<'a> {
 pub(super) fn decode<O: DecodeSink>(
     payload: &[u8],
     verify_header: bool,
-    output: &mut OutputBuffer,
+    output: &mut Buffers,
     sink: &mut LimitedOutput<'_, O>,
 ) -> Result<(), Interrupt> {
     let input = &mut Input::new(payload);
     let frame = FrameHeader::read(input, verify_header)?;
-    let space = output.space(frame.max_block_bytes);
+
     while let Some(block) = frame.next_block(input)? {
         if block
             .checksum
@@ -121,17 +121,46 @@ pub(super) fn decode<O: DecodeSink>(
             sink.piece(block.bytes)?;
             continue;
         }
-        let produced = decode_block(block.bytes, space).inspect_err(|_| {
-            // Neither library reports how much it wrote before the error.
-            let max_bytes = block.bytes.len().saturating_mul(MAX_RATIO as usize);
-            sink.count(max_bytes.min(frame.max_block_bytes));
-        })?;
-        if produced == 0 {
+        let decoded = decode_within(block.bytes, frame.max_block_bytes, output, sink)?;
+        if decoded.is_empty() {
             sink.false_end()?;
         }
-        sink.piece(space.get(..produced).unwrap_or_default())?;
+        sink.piece(decoded)?;
     }
     Ok(())
+}
+
+/// Decodes a block into a buffer that grows only if the block does not fit. Go clients declare blocks of 4 MiB even for the
+/// smallest batch.
+fn decode_within<'a, O: DecodeSink>(
+    block: &[u8],
+    max_block_bytes: usize,
+    output: &'a mut Buffers,
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<&'a [u8], Interrupt> {
+    /// The compression ratio for the first attempt. JSON reaches 3 to 6.
+    const USUAL_RATIO: usize = 16;
+    /// The space that liblz4 needs behind its output to stay on its fast path.
+    const MARGIN_BYTES: usize = 64;
+    let at_ratio = |ratio: usize| {
+        let bytes = block.len().saturating_mul(ratio);
+        bytes.saturating_add(MARGIN_BYTES).min(max_block_bytes)
+    };
+    let max_bytes = at_ratio(MAX_RATIO as usize);
+    let allowed_bytes = max_bytes.min(output.max_bytes());
+    let mut bytes = (at_ratio(USUAL_RATIO).max(output.output_bytes())).min(allowed_bytes);
+    loop {
+        match decode_block(block, output.space(bytes)?) {
+            Ok(produced) => return Ok(output.space(produced)?),
+            Err(_) if bytes < allowed_bytes => bytes = allowed_bytes,
+            Err(_) if bytes < max_bytes => return Err(Shortage::Memory(max_block_bytes).into()),
+            Err(error) => {
+                // Neither library reports how much it wrote before the error.
+                sink.count(max_bytes);
+                return Err(error.into());
+            }
+        }
+    }
 }
 
 /// Decodes a block with liblz4, which is twice as fast as `lz4_flex` but differs in the blocks that it accepts. The verdict

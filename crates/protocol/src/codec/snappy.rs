@@ -5,7 +5,7 @@
 //! refer back to the first byte of its block. In practice, encoders refer back between 64 KiB (Google's) and 4 MiB
 //! (klauspost/s2, used by franz-go and sarama).
 
-use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, OutputBuffer, UpperBound};
+use super::{Buffers, DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, UpperBound};
 
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The size of Kafka's reads from the stream (`SnappyCompression.decompressionOutputSize`).
@@ -20,8 +20,6 @@ const MAX_CHUNK_BYTES: u32 = 512 * 1024 * 1024;
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// The maximum back-reference distance, equal to the maximum zstd window.
 const MAX_OFFSET_BYTES: usize = 128 * 1024 * 1024;
-/// The maximum buffer size that is retained between batches.
-const MAX_RETAINED_BYTES: usize = 2 * CHUNK_BYTES;
 /// The maximum length of a copy.
 const MAX_COPY_BYTES: usize = 64;
 
@@ -201,95 +199,83 @@ fn max_copy_offset(mut input: Input<'_>, declared: usize) -> Result<usize, Decod
     }
 }
 
+pub(super) fn decode<O: DecodeSink>(
+    payload: &[u8],
+    output: &mut Buffers,
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<(), Interrupt> {
+    let mut blocks = Blocks::new(payload)?;
+    // The output since Kafka last started to fill an empty buffer.
+    let mut fill_bytes = 0usize;
+    loop {
+        match blocks.next_part()? {
+            Part::Block(block) => {
+                let produced = decode_block(block, output, sink)?;
+                fill_bytes = fill_bytes.wrapping_add(produced);
+            }
+            Part::BrokenHeader => {
+                if fill_bytes.is_multiple_of(FILL_BYTES) {
+                    sink.false_end()?;
+                }
+                fill_bytes = 0;
+            }
+            Part::End => return Ok(()),
+        }
+    }
+}
+
+fn decode_block<O: DecodeSink>(
+    block: &[u8],
+    output: &mut Buffers,
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<usize, Interrupt> {
+    let mut input = Input::new(block);
+    let declared = read_preamble(&mut input)? as usize;
+    if declared <= CHUNK_BYTES || sink.can_take_whole(declared) {
+        decode_whole(block, output.space(declared)?, sink)?;
+        return Ok(declared);
+    }
+    // The window's size depends on the actual copies, not on the declared size.
+    let window_bytes = max_copy_offset(input, declared)?;
+    if window_bytes > MAX_OFFSET_BYTES {
+        return Err(DecodeError::WindowTooLarge.into());
+    }
+    // A copy of any length may write up to the maximum length.
+    let space = window_bytes
+        .saturating_add(CHUNK_BYTES)
+        .saturating_add(MAX_COPY_BYTES);
+    let mut window = Window {
+        buffer: output.space(space)?,
+        filled: 0,
+        flushed: 0,
+    };
+    window.decode_elements(&mut input, declared, window_bytes, sink)?;
+    Ok(declared)
+}
+
+/// Decodes a block in one piece. `space` has its declared size.
+fn decode_whole<O: DecodeSink>(
+    block: &[u8],
+    space: &mut [u8],
+    sink: &mut LimitedOutput<'_, O>,
+) -> Result<(), Interrupt> {
+    let decoded = snap::raw::Decoder::new().decompress(block, space);
+    if decoded.map_err(|_| DecodeError::Corrupt)? != space.len() {
+        return Err(DecodeError::Corrupt.into());
+    }
+    sink.pieces(space, CHUNK_BYTES)
+}
+
 /// A sliding window that holds the most recent output, as far back as copies refer.
-#[derive(Default)]
-pub(super) struct Window {
-    buffer: Vec<u8>,
+struct Window<'a> {
+    buffer: &'a mut [u8],
     /// The end of the decoded bytes in `buffer`.
     filled: usize,
     /// The end of the bytes that have been passed to the sink.
     flushed: usize,
 }
 
-impl Window {
-    pub(super) fn decode<O: DecodeSink>(
-        &mut self,
-        payload: &[u8],
-        output: &mut OutputBuffer,
-        sink: &mut LimitedOutput<'_, O>,
-    ) -> Result<(), Interrupt> {
-        let mut blocks = Blocks::new(payload)?;
-        // The output since Kafka last started to fill an empty buffer.
-        let mut fill_bytes = 0usize;
-        loop {
-            match blocks.next_part()? {
-                Part::Block(block) => {
-                    let produced = self.decode_block(block, output, sink)?;
-                    fill_bytes = fill_bytes.wrapping_add(produced);
-                }
-                Part::BrokenHeader => {
-                    if fill_bytes.is_multiple_of(FILL_BYTES) {
-                        sink.false_end()?;
-                    }
-                    fill_bytes = 0;
-                }
-                Part::End => return Ok(()),
-            }
-        }
-    }
-
-    fn decode_block<O: DecodeSink>(
-        &mut self,
-        block: &[u8],
-        output: &mut OutputBuffer,
-        sink: &mut LimitedOutput<'_, O>,
-    ) -> Result<usize, Interrupt> {
-        let mut input = Input::new(block);
-        let declared = read_preamble(&mut input)? as usize;
-        if declared <= CHUNK_BYTES || sink.can_take_whole(declared) {
-            Self::decode_whole(block, output.space(declared), sink)?;
-        } else {
-            let window_bytes = self.reserve(input, declared)?;
-            let done = self.decode_elements(&mut input, declared, window_bytes, sink);
-            if self.buffer.len() > MAX_RETAINED_BYTES {
-                self.buffer = Vec::new();
-            }
-            done?;
-        }
-        Ok(declared)
-    }
-
-    /// Decodes a block in one piece. `space` has its declared size.
-    fn decode_whole<O: DecodeSink>(
-        block: &[u8],
-        space: &mut [u8],
-        sink: &mut LimitedOutput<'_, O>,
-    ) -> Result<(), Interrupt> {
-        let decoded = snap::raw::Decoder::new().decompress(block, space);
-        if decoded.map_err(|_| DecodeError::Corrupt)? != space.len() {
-            return Err(DecodeError::Corrupt.into());
-        }
-        sink.pieces(space, CHUNK_BYTES)
-    }
-
-    /// Grows the buffer for a block and returns how many bytes must be kept when the window slides.
-    fn reserve(&mut self, elements: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
-        (self.filled, self.flushed) = (0, 0);
-        // The buffer size depends on the actual copies, not on the declared size.
-        let max_offset = max_copy_offset(elements, declared)?;
-        if max_offset > MAX_OFFSET_BYTES {
-            return Err(DecodeError::WindowTooLarge);
-        }
-        // A copy of any length may write up to the maximum length.
-        let space = max_offset
-            .saturating_add(CHUNK_BYTES)
-            .saturating_add(MAX_COPY_BYTES);
-        if self.buffer.len() < space {
-            self.buffer.resize(space, 0);
-        }
-        Ok(max_offset)
-    }
-
+impl Window<'_> {
     fn decode_elements<O: DecodeSink>(
         &mut self,
         input: &mut Input<'_>,

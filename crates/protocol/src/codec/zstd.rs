@@ -4,7 +4,11 @@
 
 use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{DecodeError, DecodeSink, Input, Interrupt, LimitedOutput};
+use super::{
+    Buffers, CHUNK_BYTES, DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, Shortage,
+    upper_bound,
+};
+use crate::vocabulary::Codec;
 
 /// The base 2 logarithm of the maximum window. This is the library's default (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`), which
 /// Kafka keeps, so a lower limit would reject batches that brokers accept. The library touches window memory only as
@@ -20,51 +24,92 @@ const MAX_BLOCK_BYTES: u64 = 128 * 1024;
 /// The size of zstd-jni's reads (`ZSTD_DStreamInSize`).
 const READ_BYTES: usize = 128 * 1024 + 3;
 
+/// The memory that a context uses in addition to the output in its window: its tables, one block of input, and the blocks
+/// that it decodes ahead of the output.
+const CONTEXT_BYTES: usize = 640 * 1024;
+
 /// The library's reusable context.
-pub(super) type Context = DCtx<'static>;
+pub(super) struct Context {
+    library: DCtx<'static>,
+    /// The most output that any frame has produced, and so may have written to the window.
+    filled_bytes: usize,
+}
+
+impl Context {
+    /// Returns the memory that the context has touched.
+    pub(super) fn used_bytes(&self) -> usize {
+        self.bytes_after(0)
+    }
+
+    /// Returns the memory that the context will have touched when a frame has produced `output_bytes`.
+    fn bytes_after(&self, output_bytes: usize) -> usize {
+        let filled_bytes = self.filled_bytes.max(output_bytes);
+        (self.library.sizeof()).min(filled_bytes.saturating_add(CONTEXT_BYTES))
+    }
+}
 
 pub(super) fn decode<O: DecodeSink>(
-    cached: &mut Option<Context>,
     payload: &[u8],
-    buffer: &mut [u8],
+    buffers: &mut Buffers,
     sink: &mut LimitedOutput<'_, O>,
 ) -> Result<(), Interrupt> {
-    let context = cached.get_or_insert_with(DCtx::create);
-    let done = decode_frames(context, payload, buffer, sink);
-    if context.sizeof() > MAX_RETAINED_BYTES {
-        *cached = None;
+    let mut context = buffers.zstd.take().unwrap_or_else(|| Context {
+        library: DCtx::create(),
+        filled_bytes: 0,
+    });
+    let done = decode_frames(&mut context, payload, buffers, sink);
+    if context.library.sizeof() <= MAX_RETAINED_BYTES && !matches!(done, Err(Interrupt::Short(_))) {
+        buffers.zstd = Some(context);
     }
     done
+}
+
+/// Returns the memory that decoding `payload` takes with the context's current window.
+#[cold]
+fn needed_bytes(context: &Context, payload: &[u8], max_output_bytes: u64) -> usize {
+    let bound = upper_bound(Codec::Zstd, payload).map_or(u64::MAX, |bound| bound.at_most);
+    let output_bytes = usize::try_from(bound.min(max_output_bytes)).unwrap_or(usize::MAX);
+    (context.bytes_after(output_bytes.saturating_add(CHUNK_BYTES))).saturating_add(CHUNK_BYTES)
 }
 
 fn decode_frames<O: DecodeSink>(
     context: &mut Context,
     payload: &[u8],
-    buffer: &mut [u8],
+    buffers: &mut Buffers,
     sink: &mut LimitedOutput<'_, O>,
 ) -> Result<(), Interrupt> {
+    let max_output_bytes = sink.left;
     context
+        .library
         .reset(ResetDirective::SessionAndParameters)
         .map_err(library_error)?;
     context
+        .library
         .set_parameter(DParameter::WindowLogMax(MAX_WINDOW_LOG))
         .map_err(library_error)?;
     let mut input = InBuffer::around(payload);
     let mut is_frame_complete = true;
-    let mut last_frame_end = 0;
+    let (mut last_frame_end, mut frame_bytes) = (0, 0usize);
     loop {
         if is_frame_complete && input.pos() >= payload.len() {
             return Ok(());
         }
+        if !buffers.make_room_for_zstd(context.used_bytes()) {
+            return Err(Shortage::Memory(needed_bytes(context, payload, max_output_bytes)).into());
+        }
+        let buffer = buffers.space(CHUNK_BYTES)?;
         let mut output = OutBuffer::around(&mut *buffer);
         let hint = context
+            .library
             .decompress_stream(&mut output, &mut input)
             .map_err(library_error)?;
         let produced = output.pos();
+        frame_bytes = frame_bytes.saturating_add(produced);
+        context.filled_bytes = context.filled_bytes.max(frame_bytes);
         sink.piece(buffer.get(..produced).unwrap_or_default())?;
         is_frame_complete = hint == 0;
         if is_frame_complete {
-            last_frame_end = input.pos();
+            (last_frame_end, frame_bytes) = (input.pos(), 0);
         }
         let is_drained = produced < buffer.len();
         if !is_frame_complete && is_drained && input.pos() >= payload.len() {

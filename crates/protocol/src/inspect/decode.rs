@@ -9,8 +9,8 @@ use super::tally::Tally;
 use super::{InspectVerdict, Inspection, Proof, Scratch, Undecodable};
 use crate::batch::{BATCH_HEADER_BYTES, RecordError, RecordSizes, RecordStream};
 use crate::codec::{
-    DecodeError, DecodeOutcome, DecodeSink, Decoders, Discard, MAX_LZ4_BLOCK_BYTES, UpperBound,
-    expected_bytes, scan, upper_bound,
+    DecodeError, DecodeOutcome, DecodeSink, MAX_LZ4_BLOCK_BYTES, UpperBound, expected_bytes, scan,
+    upper_bound,
 };
 use crate::inspect::RecordSummary;
 use crate::vocabulary::{Codec, Size};
@@ -23,21 +23,13 @@ pub(super) struct CompressedBatch<'a> {
     pub(super) resolved: &'a ResolvedLimits,
 }
 
-/// The source of a compressed batch's records.
-pub(super) enum Source<'a> {
-    /// The payload is decoded, and this observer also receives the output.
-    Payload(&'a mut dyn DecodeSink),
-    /// The caller has decompressed them.
-    Records(&'a [u8]),
-}
-
 impl CompressedBatch<'_> {
     /// Inspects the batch. This is the counterpart of [`super::inspect_uncompressed`].
     pub(super) fn inspect(
         &self,
         effort: InspectOptions,
         scratch: &mut Scratch,
-        source: Source<'_>,
+        observer: &mut dyn DecodeSink,
     ) -> Inspection {
         let resolved = self.resolved;
         let is_unlimited = resolved.admits(u64::MAX);
@@ -54,10 +46,8 @@ impl CompressedBatch<'_> {
             bound = scanned.or(bound);
         }
         let proven = self.proven_by(bound);
-        let measures =
-            effort.measures() || (effort.samples() && matches!(source, Source::Records(_)));
         if let Some(within) = proven
-            && !measures
+            && !effort.measures()
             && (is_unlimited || bound.as_ref().is_some_and(is_far))
         {
             return Inspection {
@@ -65,7 +55,7 @@ impl CompressedBatch<'_> {
                 ..within
             };
         }
-        let decoded = self.decode(effort.less(scanned_bytes), scratch, source);
+        let decoded = self.decode(effort.less(scanned_bytes), scratch, observer);
         let proven = match decoded.finding {
             // A broken batch that is too small to exceed a limit is left to the broker, whatever its codec.
             InspectVerdict::Undecodable(_) if proven.is_none() && !scans_first => {
@@ -129,7 +119,7 @@ impl CompressedBatch<'_> {
         &self,
         effort: InspectOptions,
         scratch: &mut Scratch,
-        source: Source<'_>,
+        observer: &mut dyn DecodeSink,
     ) -> Inspection {
         let Ok(count @ 1..) = u32::try_from(self.records_count) else {
             let finding = InspectVerdict::Undecodable(Undecodable::RecordCount);
@@ -156,15 +146,6 @@ impl CompressedBatch<'_> {
             overs,
         } = scratch;
         let sizes = (effort.measures() || effort.samples()).then_some(sizes);
-        let (mut discard, mut unused) = (Discard, None);
-        let (decoders, codec, input, observer): (_, _, _, &mut dyn DecodeSink) = match source {
-            Source::Payload(observer) => (decoders, self.codec, self.payload, observer),
-            // The worker's decoders would count these bytes a second time.
-            Source::Records(records) => {
-                let decoders = unused.insert(Decoders::new());
-                (decoders, Codec::None, records, &mut discard)
-            }
-        };
         let mut sink = RecordSink {
             stream: Ok(RecordStream::new(count)),
             resolved,
@@ -175,7 +156,12 @@ impl CompressedBatch<'_> {
             observer,
         };
         let cap = wanted_bytes.min(budget_bytes);
-        let end = decoders.decoder(codec, cap).decode(input, &mut sink);
+        let end = decoders
+            .decoder(self.codec, cap)
+            .decode(self.payload, &mut sink);
+        if decoders.shortage().is_some() {
+            return Inspection::DECLINED;
+        }
         Inspection {
             is_cut: end == Ok(DecodeOutcome::OverCap) && cap == budget_bytes,
             ..sink.conclude(end)

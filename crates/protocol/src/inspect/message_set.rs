@@ -13,7 +13,7 @@ use super::limits::ResolvedLimits;
 use super::tally::Tally;
 use super::{
     ContentLimits, InspectOptions, InspectVerdict, Inspection, NearGates, Proof, Scratch,
-    SizeViolation, Source, Undecodable, inspect_keeping_violations,
+    SizeViolation, Undecodable, inspect_keeping_violations,
 };
 use crate::batch::{
     BATCH_HEADER_BYTES, BatchHeader, Message, MessageStream, RecordError, RecordSizes,
@@ -51,7 +51,7 @@ pub fn inspect_message_set(
                     limits,
                     left,
                     scratch,
-                    Source::Payload(&mut Discard),
+                    &mut Discard,
                 );
                 (one, u32::try_from(header.records_count).unwrap_or(0))
             }

@@ -1,5 +1,6 @@
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -17,16 +18,40 @@ fn poll(admission: &mut Admission) -> Poll<Lease> {
 }
 
 #[test]
-fn spare_memory_ends_at_a_quarter_of_the_budget() {
+fn buffered_responses_wait_for_their_share_and_frames_cannot_block_them() {
     let budget = budget();
-    let frame = budget.try_admit(1_000).unwrap();
-    assert!(budget.try_reserve_spare(LIMIT / 4 - 999).is_none());
-    assert!(budget.try_reserve_spare(usize::MAX).is_none());
-    let spare = budget.try_reserve_spare(LIMIT / 4 - 1_000).unwrap();
-    assert_eq!(budget.held_bytes(), LIMIT / 4);
-    assert!(budget.try_reserve_spare(1).is_none());
-    drop((frame, spare));
-    assert_eq!(budget.held_bytes(), 0);
+    let frames = budget.charge(LIMIT);
+    let Poll::Ready(first) = poll(&mut budget.admit_response(LIMIT / 2)) else {
+        panic!("the first response waits");
+    };
+    drop(frames);
+    let mut second = budget.admit_response(1);
+    assert!(poll(&mut second).is_pending() && budget.is_held_up_by_responses());
+    assert!(budget.try_admit(LIMIT / 4).is_some());
+    drop(first);
+    assert!(poll(&mut second).is_ready() && !budget.is_held_up_by_responses());
+}
+
+#[test]
+fn a_lone_large_frame_waits_if_it_would_exceed_the_memory_limit() {
+    const LIMIT: usize = 8 * DECODE_HEADROOM_BYTES;
+    let budget = Budget::within(LIMIT, Some(0), IntCounter::new("waits", "waits").unwrap());
+    let unread = budget.charge_response(DECODE_HEADROOM_BYTES + 1);
+    let mut frame = budget.admit(budget.max_frame_bytes());
+    assert!(poll(&mut frame).is_pending() && budget.is_held_up_by_responses());
+    drop(unread);
+    assert!(poll(&mut frame).is_ready());
+}
+
+#[test]
+fn new_frames_cannot_starve_a_large_window() {
+    const LIMIT: usize = 8 * DECODE_HEADROOM_BYTES;
+    let budget = Budget::within(LIMIT, Some(0), IntCounter::new("waits", "waits").unwrap());
+    let frame = budget.try_admit(LIMIT / 4).unwrap();
+    let mut window = budget.admit_decode(LIMIT);
+    assert!(poll(&mut window).is_pending() && budget.try_admit(LIMIT / 4).is_none());
+    drop(frame);
+    assert!(poll(&mut window).is_ready());
 }
 
 #[test]

@@ -1,12 +1,10 @@
-//! Remembers compressed batches that contain no ticket, so that a replica decodes them once: for their producer, or else
-//! for their first consumer.
+//! Remembers compressed batches that contain no ticket, so that a replica decodes them only for their first consumer.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::wire::produce_response::NO_TIMESTAMP;
 
 /// The number of slots, 512 KiB in total. A new entry replaces the one in its slot.
 const SLOTS: usize = 65_536;
@@ -42,12 +40,6 @@ impl Fingerprint {
             batch_length: header.batch_length,
             max_timestamp_ms: header.max_timestamp_ms,
         }
-    }
-
-    /// Returns the fingerprint of a produced batch, if it has a timestamp. Otherwise it could match an earlier batch
-    /// without one, and the broker's response would not reveal that it was dropped as that batch's duplicate.
-    pub(crate) fn of_produced(header: &BatchHeader) -> Option<Self> {
-        (header.max_timestamp_ms != NO_TIMESTAMP).then(|| Self::of(header))
     }
 }
 

@@ -5,6 +5,8 @@ use sizegate_protocol::batch::{BatchPrefix, prefix};
 use sizegate_protocol::codec::Decoders;
 use sizegate_ticket::{SearchResult, TicketVerifyError, search};
 
+use crate::cpu::CpuError;
+
 /// The result of verifying a partition's batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Verified {
@@ -23,6 +25,15 @@ pub(crate) enum VerifyError {
     Unavailable,
 }
 
+impl From<CpuError> for VerifyError {
+    fn from(error: CpuError) -> Self {
+        match error {
+            CpuError::NeverFits => Self::TooLarge,
+            CpuError::Unavailable => Self::Unavailable,
+        }
+    }
+}
+
 /// Iterates over the whole batches at the front of `records`.
 pub(crate) fn whole_batches(mut records: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
@@ -39,11 +50,11 @@ pub(crate) fn whole_batches(mut records: &[u8]) -> impl Iterator<Item = &[u8]> {
 pub(crate) fn marked_batches(
     records: &Bytes,
     budget_bytes: &mut u64,
+    decoders: &mut Decoders,
 ) -> Result<Vec<(Bytes, u64)>, VerifyError> {
-    let mut decoders = Decoders::new();
     let mut marked_batches = Vec::new();
     for batch in whole_batches(records) {
-        match search(batch, budget_bytes, &mut decoders) {
+        match search(batch, budget_bytes, decoders) {
             SearchResult::Absent => {}
             SearchResult::Found { decoded_bytes } => {
                 marked_batches.push((records.slice_ref(batch), decoded_bytes));

@@ -2,9 +2,9 @@
 //!
 //! Each worker owns a few buffers. A session borrows one to read into, and splits off the bytes that it forwards. Once
 //! all slices are dropped, the memory is reused. A session returns its buffer as soon as it is empty, so an idle
-//! session holds none. A session that keeps one longer is charged [`READ_BUFFER_BYTES`].
+//! session holds none. A session that keeps one longer is charged its size.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,6 +15,7 @@ use tokio::io::AsyncRead;
 use tokio_util::io::poll_read_buf;
 
 use crate::pipeline::READ_BUFFER_BYTES;
+use crate::resources::MAX_IDLE_READ_BYTES;
 
 /// The size of one read. Larger reads save system calls: on loopback, 256 KiB takes half the CPU time of 8 KiB.
 pub(super) const READ_BYTES: usize = 256 * 1024;
@@ -30,7 +31,16 @@ const POOL_SIZE: usize = 8;
 pub(super) const MAX_POOLED_BYTES: usize = 2 * 1024 * 1024;
 
 thread_local! {
-    static BUFFERS: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
+    static BUFFERS: RefCell<Vec<Borrowed>> = const { RefCell::new(Vec::new()) };
+    static MAX_IDLE_BYTES: Cell<usize> = const { Cell::new(MAX_IDLE_READ_BYTES) };
+}
+
+/// A buffer, and the size of its allocation. Its capacity does not include the slices that were split off.
+pub(super) type Borrowed = (BytesMut, usize);
+
+/// Limits the idle buffers of the current thread.
+pub(crate) fn limit_idle_read_bytes(bytes: usize) {
+    MAX_IDLE_BYTES.set(bytes.min(MAX_IDLE_READ_BYTES));
 }
 
 /// Returns the size of one read.
@@ -42,42 +52,34 @@ pub(super) const fn read_bytes(is_memory_low: bool) -> usize {
     }
 }
 
-/// Returns an empty buffer with a capacity of at least [`READ_BUFFER_BYTES`].
-pub(super) fn borrow() -> BytesMut {
-    take_from_pool(READ_BUFFER_BYTES)
-}
-
-/// Like [`borrow`], with room for a frame of `frame_bytes`.
-pub(super) fn borrow_for(frame_bytes: usize) -> BytesMut {
-    take_from_pool(
-        frame_bytes
-            .saturating_add(SLACK_BYTES)
-            .max(READ_BUFFER_BYTES),
-    )
-}
-
-fn take_from_pool(bytes: usize) -> BytesMut {
+/// Returns an empty buffer with a capacity of at least [`READ_BUFFER_BYTES`], and with room for a frame of `frame_bytes`.
+pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
+    let bytes = (frame_bytes.saturating_add(SLACK_BYTES)).max(READ_BUFFER_BYTES);
+    // A buffer that is much larger would cost more than its borrower is charged.
+    let sizes = bytes..=bytes.saturating_add(bytes / 2);
     BUFFERS.with_borrow_mut(|pool| {
-        let free = pool
-            .iter_mut()
-            .rposition(|buffer| buffer.try_reclaim(bytes));
+        let free = (pool.iter_mut())
+            .rposition(|(buffer, size)| sizes.contains(size) && buffer.try_reclaim(bytes));
         free.map_or_else(
-            || BytesMut::with_capacity(bytes),
-            |index| pool.swap_remove(index),
+            || (BytesMut::with_capacity(bytes), bytes),
+            |index| pool.remove(index),
         )
     })
 }
 
-/// Returns an empty buffer to the pool. Slices of it may still be in use.
-pub(super) fn give_back(buffer: BytesMut) {
+/// Returns an empty buffer to the pool, in place of the oldest ones. Slices of it may still be in use.
+pub(super) fn give_back((buffer, size): Borrowed) {
+    let max_bytes = MAX_IDLE_BYTES.get();
+    if size < READ_BUFFER_BYTES
+        || size > max_bytes.min(MAX_POOLED_BYTES.saturating_add(SLACK_BYTES))
+    {
+        return;
+    }
     BUFFERS.with_borrow_mut(|pool| {
-        if pool.len() < POOL_SIZE && buffer.capacity() <= MAX_POOLED_BYTES {
-            pool.push(buffer);
-        } else if let Some(oldest) = pool
-            .first_mut()
-            .filter(|_| buffer.capacity() <= MAX_POOLED_BYTES)
+        pool.push((buffer, size));
+        while pool.len() > POOL_SIZE || pool.iter().map(|(_, size)| size).sum::<usize>() > max_bytes
         {
-            *oldest = buffer;
+            pool.remove(0);
         }
     });
 }
@@ -103,9 +105,9 @@ pub(super) fn poll_read_chunk(
 ) -> Poll<io::Result<Bytes>> {
     // Borrow a buffer only if there is something to read.
     ready!(from.poll_readable(cx))?;
-    let mut buffer = borrow();
+    let (mut buffer, size) = borrow(0);
     let read = poll_read(from, cx, &mut buffer, max_bytes);
     let chunk = buffer.split().freeze();
-    give_back(buffer);
+    give_back((buffer, size));
     read.map_ok(|_| chunk)
 }

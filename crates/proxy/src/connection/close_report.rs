@@ -118,6 +118,7 @@ fn detail(close: &Close) -> Option<String> {
         Close::RefusedWithoutResponse
         | Close::RetryOverdue
         | Close::Stalled
+        | Close::NoMemory { .. }
         | Close::HeadLate
         | Close::Loop
         | Close::Unauthenticated => Some(String::new()),
@@ -178,8 +179,11 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
              broker's advertised.listeners loops back to it");
         }
         Close::Stalled => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: an incomplete request was arriving too slowly while holding memory that other \
-             connections needed");
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client was too slow to send a request or to read a response, while holding \
+             memory that other connections needed");
+        }
+        Close::NoMemory { frame_bytes } => {
+            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, frame_bytes, "connection closed: a message must be buffered, and is too large for the memory limit: raise memory.limit");
         }
         Close::HeadLate => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: timed out waiting for the rest of a request header");

@@ -19,14 +19,16 @@ use sizegate_protocol::wire::api::FrameHead;
 use self::framing::{FrameStart, Framing};
 use self::input::Input;
 use self::state::{EarlyVerdict, PartialFrame, State};
+use super::buffers::MAX_POOLED_BYTES;
 use super::dispatch::{self, Handler, RequestPlan};
 use super::in_flight::Awaited;
 use super::link::Link;
 use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::{HEAD_TIMEOUT, MAX_BUFFERING_TIME, STALL_BYTES, STALL_TIMEOUT};
 use crate::budget::{Account, Lease};
+use crate::cpu::Turns;
 use crate::handshake::login::{self, Prerequisites};
-use crate::pipeline::{Close, Flow, Login, LoginCheck, READ_BUFFER_BYTES, Request};
+use crate::pipeline::{Close, Flow, Login, LoginCheck, Request};
 use crate::produce::{HeaderVerdict, OversizedFrame, StreamedProduce};
 
 /// The amount of unsent responses at which the client is no longer read.
@@ -41,6 +43,7 @@ pub(super) struct Requests {
     state: State,
     input: Input,
     framing: Framing,
+    turns: Turns,
 }
 
 /// Reading and waiting.
@@ -59,6 +62,14 @@ impl Requests {
     ) -> Result<bool, Close> {
         // Poll the queue first, even if the broker accepts nothing, so that offloads release their memory.
         let mut has_progress = link.handlers.produce.has_queued() && self.poll_queue(cx, link)?;
+        if self.turns.is_waiting() {
+            if self.turns.poll(cx).is_pending() {
+                return Ok(has_progress);
+            }
+            self.process(link)?;
+            self.flush(cx, link, link.ctx.shared.budget.is_short())?;
+            return Ok(true);
+        }
         if !link.out.to_broker.is_empty() {
             if link.poll_write_broker(cx)?.is_pending() {
                 return Ok(has_progress);
@@ -137,6 +148,7 @@ impl Requests {
         let is_backpressured =
             in_flight.remembered_bytes() > Account::FREE_BYTES && link.ctx.shared.budget.is_short();
         !is_done
+            && !self.turns.is_waiting()
             && !is_backpressured
             && !in_flight.is_full()
             && total([link.to_client.len(), in_flight.reply_bytes()]) <= MAX_BACKLOG_BYTES
@@ -160,7 +172,7 @@ impl Requests {
         match (self.input).poll_read(cx, &mut link.client, &self.state, is_memory_low) {
             Poll::Pending => {
                 self.input.is_exhausted = true;
-                (self.input).trim(&self.state, &link.ctx.shared.budget, is_memory_low);
+                self.trim_input(link, is_memory_low);
                 return Ok(false);
             }
             Poll::Ready(Err(error)) => return Err(Close::Downstream(error)),
@@ -171,14 +183,38 @@ impl Requests {
             Poll::Ready(Ok(_)) => link.on_read(),
         }
         self.process(link)?;
+        self.flush(cx, link, is_memory_low)?;
+        Ok(true)
+    }
+
+    /// Writes what processing the input has queued, and gives up the buffer as far as possible.
+    #[inline]
+    fn flush(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        is_memory_low: bool,
+    ) -> Result<(), Close> {
         // An immediate write usually succeeds, and then the buffer need not be charged to the budget.
         if !link.out.to_broker.is_empty() && link.poll_write_broker(cx)?.is_pending() {
-            let lease = link.ctx.shared.budget.charge(READ_BUFFER_BYTES);
-            link.out.to_broker.hold(lease);
+            let bytes = self.input.allocated_bytes.min(MAX_POOLED_BYTES);
+            link.out
+                .to_broker
+                .hold(link.ctx.shared.budget.charge(bytes));
         }
-        (self.input).trim(&self.state, &link.ctx.shared.budget, is_memory_low);
+        self.trim_input(link, is_memory_low);
         link.handlers.produce.record_latency(&link.ctx);
-        Ok(true)
+        Ok(())
+    }
+
+    fn trim_input(&mut self, link: &Link, is_memory_low: bool) {
+        let is_blocked = self.state.is_blocked() || self.turns.is_waiting();
+        (self.input).trim(
+            &self.state,
+            is_blocked,
+            &link.ctx.shared.budget,
+            is_memory_low,
+        );
     }
 
     /// Splices part of a streamed request. Returns whether the socket was ready, or `None` if the bytes must be read.
@@ -265,7 +301,9 @@ impl Requests {
         }
         if self.input.bytes.is_empty() {
             self.input.lease = Lease::default();
-        } else if let State::Head { since } = &mut self.state {
+        } else if let State::Head { since } = &mut self.state
+            && !self.turns.is_waiting()
+        {
             since.get_or_insert(link.ctx.now);
             link.timers.watch_for_stall();
         }
@@ -324,6 +362,9 @@ impl Requests {
         let frame_bytes = head.frame_bytes();
         match plan {
             RequestPlan::Buffer if self.input.bytes.len() >= frame_bytes => {
+                if !self.turns.may_start() {
+                    return Ok(false);
+                }
                 let (started, lease) = self.state.finish_frame(link.ctx.now);
                 let request = Request {
                     head,
@@ -331,8 +372,9 @@ impl Requests {
                     started,
                     lease,
                 };
-                let flow =
-                    (link.handlers).on_request(handler, request, &mut link.ctx, &mut link.out);
+                let flow = self.turns.charge(|| {
+                    (link.handlers).on_request(handler, request, &mut link.ctx, &mut link.out)
+                });
                 self.follow(flow, link)?;
             }
             RequestPlan::Buffer => return Ok(self.on_partial(handler, head, link)),
@@ -347,8 +389,8 @@ impl Requests {
                 };
             }
             RequestPlan::Discard => {
-                let is_forwarded = link.ctx.shared.policy.load().observes();
-                self.state = State::Discarding(Box::new(OversizedFrame::new(head, is_forwarded)));
+                self.state =
+                    State::Discarding(Box::new(OversizedFrame::new(head, &link.ctx.shared)));
             }
         }
         Ok(true)
@@ -368,7 +410,7 @@ impl Requests {
         (!can_start).then_some(State::AwaitingQueue)
     }
 
-    /// Handles an incomplete request that was planned for buffering. Returns `true` if it is streamed instead.
+    /// Handles an incomplete request that was planned for buffering. Returns `true` if it is not buffered after all.
     fn on_partial(&mut self, handler: Handler, head: FrameHead, link: &mut Link) -> bool {
         let (frame_bytes, arrived_bytes) = (head.frame_bytes(), self.input.bytes.len());
         let remaining_bytes = frame_bytes.saturating_sub(arrived_bytes);
@@ -402,6 +444,13 @@ impl Requests {
                 }
             }
         };
+        let max_bytes = link.ctx.shared.budget.max_frame_bytes();
+        if frame_bytes > max_bytes
+            && !matches!(early, EarlyVerdict::NeedsBytes(bytes) if bytes <= max_bytes)
+        {
+            self.give_up_buffering(handler, head, link);
+            return true;
+        }
         match (&mut self.state, early) {
             (State::Buffering(partial), _) => partial.early = early,
             (_, EarlyVerdict::NeedsBytes(needed_bytes @ ..=MAX_PEEKING_BYTES)) => {
@@ -410,6 +459,26 @@ impl Requests {
             _ => self.reserve(frame_bytes, early, link),
         }
         false
+    }
+
+    /// Handles a request that cannot be streamed yet, and that exceeds the memory limit.
+    #[cold]
+    fn give_up_buffering(&mut self, handler: Handler, head: FrameHead, link: &mut Link) {
+        if handler != Handler::Produce {
+            return self.stop(
+                Close::NoMemory {
+                    frame_bytes: head.frame_bytes(),
+                },
+                link,
+            );
+        }
+        let (_, lease) = self.state.finish_frame(link.ctx.now);
+        self.input.lease.join(lease);
+        self.state = match link.handlers.produce.has_queued() {
+            // The headers are evaluated after the earlier requests.
+            true => State::AwaitingQueue,
+            false => State::Discarding(Box::new(OversizedFrame::new(head, &link.ctx.shared))),
+        };
     }
 
     fn start_streaming(
@@ -435,11 +504,13 @@ impl Requests {
     /// Reserves memory for a whole frame, or starts waiting for it.
     fn reserve(&mut self, frame_bytes: usize, early: EarlyVerdict, link: &mut Link) {
         let (budget, started) = (&link.ctx.shared.budget, link.ctx.now);
+        // A larger frame is buffered only until its headers allow streaming it.
+        let frame_bytes = frame_bytes.min(budget.max_frame_bytes());
         // While memory is plentiful, the frame stays in the worker's buffer, and the whole buffer is charged.
         let bytes = if budget.is_short() {
             frame_bytes
         } else {
-            frame_bytes.max(READ_BUFFER_BYTES)
+            frame_bytes.max(self.input.allocated_bytes)
         };
         if let Some(lease) = budget.try_admit(bytes) {
             return self.start_buffering(frame_bytes, started, early, lease, link);
@@ -462,7 +533,7 @@ impl Requests {
         link: &mut Link,
     ) {
         let arrived_bytes = self.input.bytes.len();
-        (self.input.bytes).reserve(frame_bytes.saturating_sub(arrived_bytes));
+        self.input.reserve(frame_bytes);
         let now = Instant::now();
         self.state = State::Buffering(PartialFrame {
             frame_bytes,
@@ -577,10 +648,11 @@ impl Requests {
     /// Returns whether a request waits for memory or for its handler. A login probe does not count, because it is a
     /// request in flight and has that timeout.
     pub(super) const fn is_waiting(&self) -> bool {
-        matches!(
-            self.state,
-            State::AwaitingMemory { .. } | State::AwaitingHandler
-        )
+        self.turns.is_waiting()
+            || matches!(
+                self.state,
+                State::AwaitingMemory { .. } | State::AwaitingHandler
+            )
     }
 
     /// Returns whether a frame has started and has not been processed to its end.

@@ -1,6 +1,7 @@
 //! The response side: matches the broker's responses with the requests in flight, and forwards or dispatches each one.
 //!
-//! [`State`] shows the steps. Responses never wait for memory: when the budget is low, they are read in small pieces.
+//! [`State`] shows the steps. Only a buffered Fetch response waits for memory. When the budget is low, the others are
+//! read in small pieces.
 
 mod state;
 
@@ -13,12 +14,13 @@ use sizegate_protocol::wire::addresses::TailKind;
 use sizegate_protocol::wire::api::{self, PREFIX_BYTES};
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader, produce_response};
 
-use self::state::{PartialResponse, State};
+use self::state::{Memory, PartialResponse, State};
 use super::dispatch::{self, Handler, Processed, ResponsePlan};
-use super::in_flight::{Awaited, Expected, InFlight};
+use super::in_flight::{Expected, InFlight};
 use super::link::Link;
 use super::splice::PEEK_BYTES;
 use super::{buffers, splice};
+use crate::budget::Account;
 use crate::fetch::{FetchHandler, ResponseStream, Rewrite};
 use crate::handshake::metadata::{self, MetadataTap};
 use crate::pipeline::{Close, MIN_RESPONSE_SPLICE_BYTES, READ_BUFFER_BYTES, RESPONSE_HEAD_BYTES};
@@ -72,7 +74,14 @@ impl Responses {
 
     /// Reads or splices once, and processes the bytes. Returns whether the socket was ready.
     fn poll_broker(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
-        let is_memory_low = link.ctx.shared.budget.is_short_for_responses();
+        let budget = &link.ctx.shared.budget;
+        if let State::Buffering(partial) = &mut self.state
+            && partial.poll_memory(budget, cx)?.is_pending()
+        {
+            link.timers.on_activity();
+            return Ok(false);
+        }
+        let is_memory_low = budget.is_short_for_responses();
         if self.is_splicing
             && let Some(was_ready) = self.poll_splice(cx, link, is_memory_low)?
         {
@@ -212,13 +221,8 @@ impl Responses {
             return Ok(false);
         };
         link.timers.on_activity();
-        if let State::Redeeming {
-            expected,
-            frame_bytes,
-            ..
-        } = std::mem::take(&mut self.state)
-        {
-            send_rewritten(pieces, frame_bytes, &expected, link);
+        if let State::Redeeming { expected, .. } = std::mem::take(&mut self.state) {
+            send_rewritten(pieces, &expected, link);
             self.finish(&expected, link);
         }
         self.process(link)?;
@@ -299,11 +303,6 @@ impl Responses {
         {
             count.increment();
             bytes.increase_by(frame.len());
-            if let (Some(claims), Awaited::Produce(forwarded)) =
-                (&link.ctx.shared.claims, &next.awaited)
-            {
-                forwarded.remember_ticket_free(frame, next.api_version, claims.ticket_free());
-            }
             in_flight.pop_stored(&mut stored);
             (link.handlers.produce).on_acknowledged(since, throttle_ms, &link.ctx);
         }
@@ -361,6 +360,7 @@ impl Responses {
         link: &mut Link,
     ) -> Result<(), Malformed> {
         let (is_complete, version) = (self.input.len() >= frame_bytes, expected.api_version);
+        let is_fetch = Handler::of(expected.api_key).fetch_kind().is_some();
         self.state = match dispatch::plan_response(&mut expected, &mut link.ctx)? {
             ResponsePlan::Stream => State::Forwarding {
                 expected,
@@ -388,13 +388,14 @@ impl Responses {
             ResponsePlan::BufferBrokers => {
                 State::BufferingBrokers(PartialResponse::new(expected, frame_bytes))
             }
-            ResponsePlan::Buffer if is_complete => {
+            // A Fetch response may wait for values, and must not keep the worker's buffer meanwhile.
+            ResponsePlan::Buffer if is_complete && !is_fetch => {
                 let frame = self.input.split_to(frame_bytes);
                 return self.dispatch(frame, expected, link);
             }
             ResponsePlan::Buffer => {
                 // A Fetch response exceeds its limits by at most one batch.
-                let is_fetch = Handler::of(expected.api_key).fetch_kind().is_some();
+
                 let batch_bytes = if is_fetch {
                     link.ctx.shared.frame_bytes
                 } else {
@@ -404,8 +405,8 @@ impl Responses {
                     return Err(Malformed::new("response_length", MalformedReason::TooLong));
                 }
                 let mut partial = PartialResponse::new(expected, frame_bytes);
-                if is_fetch && !link.ctx.shared.budget.is_short_for_responses() {
-                    partial.preallocate();
+                if is_fetch && frame_bytes > Account::FREE_BYTES {
+                    partial.memory = Memory::Needed;
                 }
                 State::Buffering(partial)
             }
@@ -417,7 +418,8 @@ impl Responses {
     fn on_buffered(&mut self, link: &mut Link) -> Result<(), Malformed> {
         match std::mem::take(&mut self.state) {
             State::Buffering(partial) if partial.missing_bytes() == 0 => {
-                return self.dispatch(partial.frame.freeze(), partial.expected, link);
+                let (frame, expected) = partial.finish(&link.ctx.shared.budget);
+                return self.dispatch(frame, expected, link);
             }
             State::BufferingBrokers(partial) => return self.rewrite_brokers(partial, link),
             state => self.state = state,
@@ -464,19 +466,17 @@ impl Responses {
         mut expected: Expected,
         link: &mut Link,
     ) -> Result<(), Malformed> {
-        let frame_bytes = frame.len();
         match link
             .handlers
             .on_response(frame, &mut expected, &mut link.ctx)?
         {
             Processed::Frame(frame) => link.to_client.push(frame),
             Processed::Rewritten(Rewrite::Ready(pieces)) => {
-                send_rewritten(pieces, frame_bytes, &expected, link);
+                send_rewritten(pieces, &expected, link);
             }
             Processed::Rewritten(Rewrite::Pending(redeeming)) => {
                 self.state = State::Redeeming {
                     expected,
-                    frame_bytes,
                     redeeming,
                 };
                 return Ok(());
@@ -550,19 +550,24 @@ impl Responses {
     }
 
     /// Returns whether the current response waits for its original values.
-    pub(super) const fn is_redeeming(&self) -> bool {
+    const fn is_redeeming(&self) -> bool {
         matches!(self.state, State::Redeeming { .. })
+    }
+
+    /// Returns whether the current response waits for memory or for its original values.
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.is_redeeming()
+            || matches!(&self.state, State::Buffering(partial) if matches!(partial.memory, Memory::Waiting(_)))
     }
 
     /// Returns the memory that the buffered part of the current response uses.
     pub(super) fn held_bytes(&self) -> usize {
         match &self.state {
             State::Buffering(partial) | State::BufferingBrokers(partial) => {
-                partial.frame.capacity()
+                partial.unreserved_bytes()
             }
             State::Walking { stream, .. } => stream.held_bytes(),
-            State::Redeeming { frame_bytes, .. } => *frame_bytes,
-            State::Head(_) | State::Forwarding { .. } => 0,
+            State::Head(_) | State::Forwarding { .. } | State::Redeeming { .. } => 0,
         }
     }
 }
@@ -597,15 +602,13 @@ fn send_whole_fetch(
     (link.handlers.fetch).on_whole_response(frame, kind, version, &mut link.ctx, emit)
 }
 
-/// Sends a Fetch or ShareFetch response that the claim check has rewritten. The pieces keep the broker's frame of
-/// `frame_bytes` alive, and any others carry their own memory reservation.
-fn send_rewritten(pieces: Vec<Bytes>, frame_bytes: usize, expected: &Expected, link: &mut Link) {
+/// Sends a Fetch or ShareFetch response that the claim check has rewritten. The pieces carry their own memory
+/// reservations.
+fn send_rewritten(pieces: Vec<Bytes>, expected: &Expected, link: &mut Link) {
     if let Some(kind) = Handler::of(expected.api_key).fetch_kind() {
         (link.handlers.fetch).on_rewritten(&pieces, kind, expected.api_version, &mut link.ctx);
     }
     for piece in pieces {
         link.to_client.push_paid(piece);
     }
-    let lease = link.ctx.shared.budget.charge_response(frame_bytes);
-    link.to_client.hold(lease);
 }

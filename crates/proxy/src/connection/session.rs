@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
+use std::time::Instant;
 
 use sizegate_net::Stream;
 use sizegate_protocol::count::total;
@@ -17,7 +18,7 @@ use super::link::Link;
 use super::outbound::Outbound;
 use super::requests::Requests;
 use super::responses::Responses;
-use super::timers::{Timers, WaitingOn};
+use super::timers::{STALL_TIMEOUT, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::advertised::Route;
@@ -39,6 +40,8 @@ pub(crate) struct Session {
     /// Wakes this task at shutdown. [`Shared::is_draining`] is the flag that is read.
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     is_draining: bool,
+    /// While the client's socket is full: the bytes written to it, and since when that number has not changed.
+    unread: Option<(u64, Instant)>,
 }
 
 impl Session {
@@ -93,6 +96,7 @@ impl Session {
             response_account: Account::for_responses(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             is_draining: false,
+            unread: None,
         }
     }
 
@@ -146,7 +150,7 @@ impl Session {
         let Link { out, handlers, .. } = &self.link;
         if self.requests.is_waiting()
             || handlers.produce.has_queued()
-            || self.responses.is_redeeming()
+            || self.responses.is_waiting()
         {
             WaitingOn::Proxy
         } else if !self.link.to_client.is_empty() {
@@ -162,7 +166,16 @@ impl Session {
     }
 
     fn poll_timers(&mut self, cx: &mut task::Context<'_>) -> Poll<Close> {
+        let holds_unread = self.link.to_client.holds_memory();
+        if holds_unread {
+            self.link.timers.watch_for_stall();
+        }
         while self.link.timers.is_due(cx) {
+            if self.has_stopped_reading(holds_unread)
+                && self.link.ctx.shared.budget.is_held_up_by_responses()
+            {
+                return Poll::Ready(Close::Stalled);
+            }
             let waiting_on = self.waiting_on();
             let link = &mut self.link;
             let queues = [&link.to_client, &link.out.to_broker];
@@ -176,9 +189,18 @@ impl Session {
                 return Poll::Ready(Close::Stalled);
             }
             link.timers
-                .rearm(remaining, self.requests.is_inside_frame());
+                .rearm(remaining, self.requests.is_inside_frame() || holds_unread);
         }
         Poll::Pending
+    }
+
+    /// Returns whether the client has read nothing for a long time, although a response waits for it.
+    fn has_stopped_reading(&mut self, holds_unread: bool) -> bool {
+        let written = self.link.to_client.written();
+        let unchanged = self.unread.filter(|(seen, _)| *seen == written);
+        self.unread = holds_unread.then(|| unchanged.unwrap_or_else(|| (written, Instant::now())));
+        self.unread
+            .is_some_and(|(_, since)| since.elapsed() >= STALL_TIMEOUT)
     }
 
     /// Names the likely cause if the broker closed the connection: a missing login, or a large Produce request. If the

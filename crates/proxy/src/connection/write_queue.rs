@@ -15,7 +15,7 @@ use sizegate_protocol::count::Count as _;
 use tokio::io::AsyncWrite as _;
 use tokio::net::TcpStream;
 
-use crate::budget::Lease;
+use crate::budget::{Account, Lease};
 
 /// The maximum number of pieces in one vectored write.
 const MAX_IO_SLICES: usize = 64;
@@ -58,6 +58,11 @@ impl WriteQueue {
         self.bytes
             .saturating_sub(self.lease.bytes())
             .saturating_sub(self.prepaid_bytes)
+    }
+
+    /// Returns whether the queue holds memory that counts against the budget.
+    pub(super) fn holds_memory(&self) -> bool {
+        self.bytes > Account::FREE_BYTES || self.prepaid_bytes > 0 || !self.lease.is_empty()
     }
 
     /// Appends a piece.

@@ -43,8 +43,10 @@ pub(crate) enum Close {
     Idle,
     /// A request's head did not arrive completely in time.
     HeadLate,
-    /// A slow partial frame held memory that others were waiting for.
+    /// A slow partial frame or an unread response held memory that others were waiting for.
     Stalled,
+    /// A request or response that must be buffered exceeds the memory limit.
+    NoMemory { frame_bytes: usize },
     /// The proxy is shutting down, and all requests in flight are answered.
     Shutdown,
     /// The client's socket failed.
@@ -82,6 +84,7 @@ impl Close {
             Self::Idle => "idle",
             Self::HeadLate => "head_late",
             Self::Stalled => "stalled",
+            Self::NoMemory { .. } => "memory_limit",
             Self::Shutdown => "shutdown",
             Self::Downstream(_) => "client_error",
             Self::Upstream(_) => "broker_error",

@@ -6,6 +6,7 @@ use std::time::Instant;
 use sizegate_telemetry::ClientConnection;
 
 use crate::client::ClientInfo;
+use crate::cpu::CpuShare;
 use crate::shared::Shared;
 use crate::topics::TopicCache;
 
@@ -18,6 +19,7 @@ pub(crate) struct Context {
     /// The time of the last read from either socket. Handlers use it to avoid reading the clock per request.
     pub now: Instant,
     pub topics: TopicCache,
+    pub cpu: CpuShare,
     pub login: Login,
     pub login_check: LoginCheck,
     /// Keeps the connection counted under its client software until it is dropped.
@@ -56,6 +58,7 @@ impl Context {
     /// Creates the context for a connection to the broker `node_id`.
     pub(crate) fn new(shared: Arc<Shared>, client: ClientInfo, node_id: Option<i32>) -> Self {
         Self {
+            cpu: CpuShare::new(&shared.cpu),
             shared,
             client,
             node_id,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use sizegate_cluster::{LimitsError, Lookup, WriteError};
-use sizegate_protocol::codec::Decoders;
+
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_ticket::attach_permit;
 
@@ -23,6 +23,7 @@ use super::offload::estimate_memory;
 use super::permissions::ACCESS_UNKNOWN;
 use super::rewrite::{adopt_frame, replace_records};
 use super::state::{Access, Diversions, DivertError, PendingProduce, ToDivert};
+use crate::cpu::{CpuShare, Role};
 use crate::shared::Shared;
 
 /// The maximum age of a side topic's cached limit.
@@ -31,6 +32,7 @@ const MAX_LIMIT_AGE: Duration = Duration::from_secs(1);
 /// Diverts the oversized records of these batches, and replaces the request's frame with one that has the other records.
 pub(crate) async fn divert(
     shared: &Shared,
+    cpu: &CpuShare,
     pending: &mut PendingProduce,
     batches: Vec<ToDivert>,
     client_id: String,
@@ -40,7 +42,7 @@ pub(crate) async fn divert(
     let _ = layout.read(&pending.frame, pending.head.api_version);
     let deadline = deadline(pending.arrival.ended, layout.timeout_ms);
     let entries: Vec<usize> = batches.iter().map(|batch| batch.partition_entry).collect();
-    let diverting = divert_all(shared, pending, batches, client_id, deadline);
+    let diverting = divert_all(shared, cpu, pending, batches, client_id, deadline);
     let diverted = tokio::time::timeout_at(deadline.into(), diverting).await;
     let diversions = match diverted.ok().flatten() {
         Some((diversions, frame)) => {
@@ -66,6 +68,7 @@ pub(crate) async fn divert(
 /// Returns the result for each batch, and the new frame if it has changed. Returns `None` if the work was not finished.
 async fn divert_all(
     shared: &Shared,
+    cpu: &CpuShare,
     pending: &PendingProduce,
     batches: Vec<ToDivert>,
     client_id: String,
@@ -82,14 +85,10 @@ async fn divert_all(
 
     // The pool must hold a decompressed batch as well as its two parts.
     let max_bytes = shared.rewriting.capacity_bytes() / 2;
-    let frame = pending.frame.clone();
-    let ranges: Vec<_> = batches
-        .iter()
-        .map(|batch| (batch.records.clone(), None))
-        .collect();
-    let opened_bytes = shared
-        .run_blocking(move || estimate_memory(&frame, &ranges, max_bytes))
-        .await?;
+    let ranges = batches.iter().map(|batch| batch.records.clone());
+    let opened_bytes = estimate_memory(cpu, &pending.frame, ranges.collect(), max_bytes)
+        .await
+        .ok()?;
     let records = batches
         .iter()
         .map(|batch| u64::from(batch.facts.records.unsigned_abs()));
@@ -107,21 +106,23 @@ async fn divert_all(
         shared.record_key,
         Arc::clone(&memory),
     );
-    let splits = shared.run_blocking(move || {
-        let mut decoders = Decoders::new();
+    let splits = cpu.run(Role::Producer, frame.len() as u64, move |scratch| {
+        let _permit = &permit;
         let splits = batches
             .iter()
-            .zip(destinations)
+            .zip(destinations.clone())
             .map(|(batch, destination)| {
                 let origin = (&*client_id, record_key);
-                let split = destination
-                    .and_then(|to| split(&frame, batch, &to, origin, max_bytes, &mut decoders));
+                let split = destination.and_then(|to| {
+                    split(&frame, batch, &to, origin, max_bytes, scratch.decoders())
+                });
                 (batch.partition_entry, batch.partition, split)
             });
-        (splits.collect::<Vec<_>>(), permit).0
+        splits.collect::<Vec<_>>()
     });
     let writes = splits
-        .await?
+        .await
+        .ok()?
         .into_iter()
         .map(async |(entry, partition, split)| {
             let written = async { write_copies(shared, partition, split?, &memory).await };
@@ -140,8 +141,9 @@ async fn divert_all(
         return Some((diversions, None));
     }
     let (frame, version) = (pending.frame.clone(), pending.head.api_version);
-    let rewritten =
-        shared.run_blocking(move || (replace_records(&frame, version, &replacements), memory).0);
+    let rewritten = cpu.run_once(Role::Producer, frame.len() as u64, move || {
+        (replace_records(&frame, version, &replacements), memory).0
+    });
     Some((diversions, Some(rewritten.await??)))
 }
 

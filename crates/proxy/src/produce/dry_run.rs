@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use sizegate_policy::Violation;
-use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::inspect::BatchMaxima;
+
+use sizegate_protocol::inspect::{BatchMaxima, Scratch};
 use sizegate_protocol::vocabulary::{Action, Gate, RecordKey};
 use sizegate_protocol::wire::Writer;
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
@@ -106,7 +106,7 @@ pub struct DryRun {
     evaluator: Evaluator,
     ctx: Context,
     confirmed: ConfirmationCache,
-    decoders: Decoders,
+    scratch: Scratch,
 }
 
 impl DryRun {
@@ -126,7 +126,7 @@ impl DryRun {
                 None,
             ),
             confirmed,
-            decoders: Decoders::default(),
+            scratch: Scratch::new(),
         }
     }
 
@@ -160,7 +160,7 @@ impl DryRun {
                 Ok(Step::Run(Work::Decode(deferred))) => inputs.add_inspected(inspect_deferred(
                     &frame,
                     &deferred,
-                    &self.ctx.shared.budget,
+                    (&self.ctx.shared.cpu, &mut self.scratch),
                 )),
                 Ok(Step::Query(ClusterQuery::Topics(to_confirm))) => {
                     for wanted in to_confirm {
@@ -213,7 +213,7 @@ impl DryRun {
                 &to,
                 ("", RecordKey::None),
                 MAX_PLANNED_BYTES,
-                &mut self.decoders,
+                self.scratch.decoders(),
             )
             .is_ok()
         {
@@ -238,10 +238,10 @@ impl DryRun {
             let entry = wanted.partition_entry;
             let state = plan_batch(
                 frame,
-                wanted,
+                &wanted,
                 namespace,
                 MAX_PLANNED_BYTES,
-                &mut self.decoders,
+                self.scratch.decoders(),
             );
             if let OffloadState::Planned(planned) = &state {
                 replacements.insert(entry, planned.placeholders.clone());

@@ -1,25 +1,21 @@
-//! Inspects the records inside a batch with the current thread's decoders, within a limit on the decoded bytes.
+//! Inspects the records inside a batch within a limit on the decoded bytes.
 
-use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sizegate_policy::MEMORY_LIMIT;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
-    CompressedRecords, ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch,
-    SizeViolation, Sizes, inspect, inspect_alone, inspect_decompressed, inspect_message_set,
-    inspect_with_observer,
+    ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch, SizeViolation,
+    Sizes, inspect, inspect_alone, inspect_message_set, inspect_with_observer,
 };
 use sizegate_protocol::vocabulary::{Codec, Gate};
-use sizegate_ticket::{Searcher, has_header_name};
+use sizegate_ticket::Searcher;
 
-use super::decompressed::Decompressed;
-use crate::budget::Budget;
+use crate::cpu::{Cpu, CpuError, expected_batch_bytes};
 
-/// The bytes of one request that may be decompressed on the connection's thread: about half a millisecond of work. The
-/// last lz4 block may exceed this by up to 4 MiB.
-pub(super) const MAX_INLINE_DECODE_BYTES: u64 = 400 * 1024;
+/// Parsing a record takes as long as decoding this many bytes.
+const RECORD_COST_BYTES: u64 = 16;
 
 /// The bytes of one request that one background decode may decompress: about two seconds of gzip.
 const MAX_DEFERRED_DECODE_BYTES: u64 = 1024 * 1024 * 1024;
@@ -27,18 +23,13 @@ const MAX_DEFERRED_DECODE_BYTES: u64 = 1024 * 1024 * 1024;
 /// The bytes decompressed for one sample or one refusal message: under a millisecond of zstd.
 pub(super) const MAX_SAMPLE_DECODED_BYTES: u64 = 512 * 1024;
 
-thread_local! {
-    /// Decoders and their buffers, reused for every batch.
-    static SCRATCH: RefCell<Scratch> = RefCell::new(Scratch::new());
-}
-
-/// Runs `act` with this thread's decoders.
-pub(super) fn with_scratch<T>(action: impl FnOnce(&mut Scratch) -> T) -> T {
-    SCRATCH.with_borrow_mut(action)
+/// Returns the cost of parsing a batch's records, as the size of a decode that takes equally long.
+pub(super) fn parsing_bytes(header: &BatchHeader) -> u64 {
+    u64::from(header.records_count.unsigned_abs()).saturating_mul(RECORD_COST_BYTES)
 }
 
 /// A batch that takes too long to decode on the connection's thread.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct DeferredDecode {
     /// The key of the result: the partition entry, plus the number of partition entries for each further pass.
     pub(super) key: usize,
@@ -46,6 +37,24 @@ pub(crate) struct DeferredDecode {
     pub(super) header: BatchHeader,
     pub(super) limits: ContentLimits,
     pub(super) scope: InspectScope,
+}
+
+impl DeferredDecode {
+    /// Estimates the bytes that the decode processes.
+    pub(super) fn work_bytes(&self, frame: &[u8]) -> u64 {
+        expected_batch_bytes(frame.get(self.records.clone()).unwrap_or_default())
+    }
+
+    /// Returns the result of a decode that could not be done.
+    pub(super) const fn failed(&self, error: CpuError) -> Decoded {
+        let mut contents = Contents::of(Inspection::DECLINED);
+        contents.error = Some(error);
+        Decoded {
+            key: self.key,
+            limits: self.limits,
+            contents,
+        }
+    }
 }
 
 /// The scope of an inspection beyond the first violation.
@@ -61,8 +70,8 @@ pub(super) struct InspectScope {
     pub(super) samples: bool,
     /// If the batch is decoded, also search it for the ticket header.
     pub(super) searches: bool,
-    /// The batch may be offloaded, so keep its decompressed records if a later step needs them.
-    pub(super) keeps: bool,
+    /// Decode the batch for its record sizes, even if no limit requires that.
+    pub(super) measures: bool,
     /// Do not start a decode that is expected to exceed the budget, because the caller can defer it.
     pub(super) can_defer: bool,
     /// Instead of checking the content limits, compare each record as a one-record batch with this size.
@@ -77,12 +86,15 @@ impl InspectScope {
         is_over: false,
         samples: false,
         searches: false,
-        keeps: false,
+        measures: false,
         can_defer: false,
         alone_bytes: None,
     };
 
     pub(super) fn effort(self) -> InspectOptions {
+        if self.measures {
+            return InspectOptions::MEASURES;
+        }
         self.near_share.map_or(InspectOptions::VERDICT, |share| {
             InspectOptions::VERDICT.with_near_share(share)
         })
@@ -107,8 +119,8 @@ pub(crate) struct Contents {
     pub(super) sample: Option<Box<Sample>>,
     /// All records were decoded and searched, and the name of the ticket header does not occur.
     pub(super) is_ticket_free: bool,
-    /// The records, if they were kept because the batch exceeds a limit or may contain tickets.
-    pub(super) decompressed: Option<Decompressed>,
+    /// The reason why the batch could not be decoded at all.
+    pub(super) error: Option<CpuError>,
 }
 
 impl Contents {
@@ -118,7 +130,15 @@ impl Contents {
             overs: Vec::new(),
             sample: None,
             is_ticket_free: false,
-            decompressed: None,
+            error: None,
+        }
+    }
+
+    /// Returns the reason for refusing a batch whose background decode is unfinished.
+    pub(super) const fn unfinished_reason(&self) -> &'static str {
+        match self.error {
+            Some(_) => MEMORY_LIMIT,
+            None => "too_much_to_decode",
         }
     }
 
@@ -156,11 +176,11 @@ pub(crate) struct Decoded {
     pub(super) contents: Contents,
 }
 
-/// Inspects the batches that take too long for the connection's thread. Call it from a blocking thread.
+/// Inspects the batches that take too long for the connection's thread.
 pub(crate) fn inspect_deferred(
     frame: &[u8],
     decodes: &[DeferredDecode],
-    memory: &Arc<Budget>,
+    (cpu, scratch): (&Cpu, &mut Scratch),
 ) -> Vec<Decoded> {
     let mut budget_bytes = MAX_DEFERRED_DECODE_BYTES;
     let inspect_one = |decode: &DeferredDecode| {
@@ -170,8 +190,11 @@ pub(crate) fn inspect_deferred(
             records,
             &decode.limits,
             decode.scope,
-            (&mut budget_bytes, memory),
+            (&mut budget_bytes, scratch),
         );
+        if cpu.skip_if_never_fits(scratch.decoders()) {
+            return Some(decode.failed(CpuError::NeverFits));
+        }
         Some(Decoded {
             key: decode.key,
             limits: decode.limits,
@@ -188,36 +211,37 @@ pub(super) fn inspect_batch(
     records: &[u8],
     limits: &ContentLimits,
     scope: InspectScope,
-    (budget_bytes, memory): (&mut u64, &Arc<Budget>),
+    (budget_bytes, scratch): (&mut u64, &mut Scratch),
 ) -> Contents {
-    with_scratch(|scratch| {
-        let before = scratch.decoders().produced_bytes();
-        let spendable = (*budget_bytes, memory);
-        let contents = if let Some(limit_bytes) = scope.alone_bytes {
-            Contents::of(inspect_alone(
-                header,
-                records,
-                limit_bytes,
-                *budget_bytes,
-                scratch.decoders(),
-            ))
-        } else if header.magic == 2 && header.codec() != Some(Codec::None) {
-            inspect_compressed(header, records, limits, (scope, spendable), scratch)
-        } else {
-            let effort = scope.effort_within(*budget_bytes);
-            inspect_in_two_passes(header, records, limits, (scope, effort), scratch)
-        };
-        let mut decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
-        let was_decoded =
-            decoded_bytes > 0 || (contents.inspection.proof == Proof::Decode && !contents.is_cut());
-        if was_decoded && header.codec() == Some(Codec::Gzip) {
-            // Empty deflate blocks take time without producing output.
-            decoded_bytes = decoded_bytes.max(records.len() as u64);
-        }
-        let spent_bytes = decoded_bytes.saturating_add(contents.inspection.scanned_bytes);
-        *budget_bytes = budget_bytes.saturating_sub(spent_bytes);
-        contents
-    })
+    let before = scratch.decoders().produced_bytes();
+
+    let contents = if let Some(limit_bytes) = scope.alone_bytes {
+        Contents::of(inspect_alone(
+            header,
+            records,
+            limit_bytes,
+            *budget_bytes,
+            scratch.decoders(),
+        ))
+    } else if header.magic == 2 && header.codec() != Some(Codec::None) {
+        inspect_compressed(header, records, limits, (scope, *budget_bytes), scratch)
+    } else {
+        let effort = scope.effort_within(*budget_bytes);
+        inspect_in_two_passes(header, records, limits, (scope, effort), scratch)
+    };
+    let mut decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
+    let was_decoded =
+        decoded_bytes > 0 || (contents.inspection.proof == Proof::Decode && !contents.is_cut());
+    if was_decoded && header.codec() == Some(Codec::Gzip) {
+        // Empty deflate blocks take time without producing output.
+        decoded_bytes = decoded_bytes.max(records.len() as u64);
+    }
+    let spent_bytes = decoded_bytes.saturating_add(contents.inspection.scanned_bytes);
+    *budget_bytes = budget_bytes.saturating_sub(spent_bytes);
+    match scratch.decoders().shortage() {
+        Some(_) => Contents::of(Inspection::DECLINED),
+        None => contents,
+    }
 }
 
 /// Does everything that `scope` asks for in one decode.
@@ -225,37 +249,24 @@ fn inspect_compressed(
     header: &BatchHeader,
     records: &[u8],
     limits: &ContentLimits,
-    (scope, (budget_bytes, memory)): (InspectScope, (u64, &Arc<Budget>)),
+    (scope, budget_bytes): (InspectScope, u64),
     scratch: &mut Scratch,
 ) -> Contents {
     let started = scope.samples.then(Instant::now);
-    let before = scratch.decoders().produced_bytes();
-    let decompressed = match to_keep(header, records, limits, scope, scratch) {
-        Some(compressed) if compressed.expected_bytes() <= budget_bytes => {
-            Decompressed::new(&compressed, memory, scratch.decoders())
-        }
-        Some(_) if scope.can_defer => return Contents::of(Inspection::DECLINED),
-        Some(_) | None => None,
-    };
-    let spent_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
-    let mut effort = scope.effort_within(budget_bytes.saturating_sub(spent_bytes));
+    let mut effort = scope.effort_within(budget_bytes);
     if scope.all_gates {
         effort = effort.with_all_gates();
     }
     if scope.samples {
         effort = effort.with_sizes_if_decoded();
     }
-    let (mut inspection, is_ticket_free) = match &decompressed {
-        Some(kept) => (
-            inspect_decompressed(header, (records, &kept.records), limits, effort, scratch),
-            scope.searches && !has_header_name(&kept.records),
-        ),
-        None if scope.searches => {
+    let (mut inspection, is_ticket_free) = match scope.searches {
+        true => {
             let searcher = &mut Searcher::default();
             let found = inspect_with_observer(header, records, limits, effort, scratch, searcher);
             (found, found.records.is_some() && !searcher.is_found())
         }
-        None => (inspect(header, records, limits, effort, scratch), false),
+        false => (inspect(header, records, limits, effort, scratch), false),
     };
     // An observed violation is reported as its refusal would be, although the check of all gates reads further.
     if let InspectVerdict::Over(over) = inspection.finding
@@ -264,7 +275,6 @@ fn inspect_compressed(
     {
         inspection.uncompressed = Some(over.size);
     }
-    let is_over = scope.is_over || matches!(inspection.finding, InspectVerdict::Over(_));
     Contents {
         inspection,
         overs: scratch.violations().to_vec(),
@@ -272,24 +282,8 @@ fn inspect_compressed(
             .filter(|_| inspection.records.is_some())
             .map(|started| Sample::new(scratch, started)),
         is_ticket_free,
-        decompressed: decompressed.filter(|_| is_over || (scope.searches && !is_ticket_free)),
+        error: None,
     }
-}
-
-/// Returns the records of a batch that may be offloaded, if any step has to decode them.
-fn to_keep<'a>(
-    header: &BatchHeader,
-    records: &'a [u8],
-    limits: &ContentLimits,
-    scope: InspectScope,
-    scratch: &mut Scratch,
-) -> Option<CompressedRecords<'a>> {
-    let mut verdict_needs_decode = || {
-        let effort = scope.effort().decode_at_most(0).all_or_nothing();
-        inspect(header, records, limits, effort, scratch).is_cut
-    };
-    let is_decoded = scope.keeps && (scope.searches || scope.is_over || verdict_needs_decode());
-    is_decoded.then(|| CompressedRecords::of(header, records))?
 }
 
 /// Inspects an uncompressed batch or a legacy message set, and checks all gates only if it exceeds a limit.

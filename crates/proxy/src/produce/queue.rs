@@ -52,7 +52,7 @@ impl Queue {
     pub(super) fn insert_ready(&mut self, index: usize, mut pending: PendingProduce) {
         // A request that only waits for its turn must not hold memory that others need for offloading.
         pending.original = None;
-        pending.inputs.release_decompressed();
+
         if let Some(offload) = &mut pending.inputs.offload {
             offload.end();
         }

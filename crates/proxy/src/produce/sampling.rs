@@ -18,7 +18,8 @@ use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::Metrics;
 
-use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, Sample, with_scratch};
+use crate::cpu::with_scratch;
+use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, Sample};
 use crate::produce::state::Measured;
 
 /// Sampling may take a worker's time divided by this.
@@ -185,7 +186,8 @@ pub(super) fn sample(
         return;
     }
     let (may_sample, max) = match decode {
-        Decode::Always => (true, u64::MAX),
+        // A larger batch has been sampled in the background.
+        Decode::Always => (true, EXTRA_SAMPLE_DECODED_BYTES),
         Decode::WhenNeeded
             if may_hide_largest_record(measured)
                 && EXTRA.with_borrow_mut(|extra| extra.take(now)) =>

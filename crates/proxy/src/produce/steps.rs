@@ -1,23 +1,20 @@
 //! Runs a queued request's next step in the background of its connection.
 //!
-//! Invariant: a step owns its request while it runs, and returns it with the results. No step waits for the memory
-//! budget or for another request.
+//! Invariant: a step owns its request while it runs, and returns it with the results. No step waits for another
+//! request, or for memory that requests could hold forever.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::decode_pool;
 use super::divert::divert;
-use super::inspect::{Decoded, DeferredDecode, inspect_deferred};
+use super::inspect::{DeferredDecode, inspect_deferred};
 use super::lookups::ask;
 use super::offload::{plan, upload, verify};
 use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
 use super::state::{ClusterQuery, PendingProduce, Step, Work};
-use crate::budget::Lease;
+use crate::cpu::{CpuShare, Role};
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Outbox};
 use crate::shared::Shared;
@@ -47,13 +44,13 @@ pub(crate) fn start_step(
 
 /// Starts a step that needs nothing from the connection.
 fn run_step(ctx: &Context, step: Step, mut pending: PendingProduce) -> RunningStep {
-    let (shared, node_id) = (Arc::clone(&ctx.shared), ctx.node_id);
+    let (shared, cpu, node_id) = (Arc::clone(&ctx.shared), ctx.cpu.clone(), ctx.node_id);
     let client_id =
         matches!(step, Step::Run(Work::Divert(_))).then(|| ctx.client.client_id_text().to_owned());
     Box::pin(async move {
         match step {
             Step::Query(query) => ask(&shared, node_id, query, &mut pending.inputs).await,
-            Step::Run(work) => run_work(&shared, work, client_id, &mut pending).await,
+            Step::Run(work) => run_work(&shared, &cpu, work, client_id, &mut pending).await,
             Step::Authorize(_) | Step::Done => {}
         }
         pending
@@ -62,40 +59,54 @@ fn run_step(ctx: &Context, step: Step, mut pending: PendingProduce) -> RunningSt
 
 async fn run_work(
     shared: &Shared,
+    cpu: &CpuShare,
     work: Work,
     client_id: Option<String>,
     pending: &mut PendingProduce,
 ) {
     match work {
-        Work::Decode(decodes) => {
-            let (frame, lease) = (pending.frame.clone(), std::mem::take(&mut pending.lease));
-            let (inspected, lease) = decode(shared, frame, decodes, lease).await;
-            pending.inputs.add_inspected(inspected);
-            pending.lease = lease;
-        }
-        Work::Verify(to_verify) => verify(shared, pending, to_verify).await,
+        Work::Decode(decodes) => decode(shared, cpu, pending, decodes).await,
+        Work::Verify(to_verify) => verify(shared, cpu, pending, to_verify).await,
         Work::Divert(to_divert) => {
-            divert(shared, pending, to_divert, client_id.unwrap_or_default()).await
+            divert(
+                shared,
+                cpu,
+                pending,
+                to_divert,
+                client_id.unwrap_or_default(),
+            )
+            .await
         }
-        Work::Plan(to_offload) => plan(shared, pending, to_offload).await,
-        Work::Upload(entries) => upload(shared, pending, entries).await,
+        Work::Plan(to_offload) => plan(shared, cpu, pending, to_offload).await,
+        Work::Upload(entries) => upload(shared, cpu, pending, entries).await,
     }
 }
 
-/// Decodes on another thread. A decode that has started cannot be cancelled, so the task owns its permit and the frame's
-/// memory lease.
+/// Decodes on another thread, which keeps the frame's memory until it has stopped.
 async fn decode(
     shared: &Shared,
-    frame: Bytes,
+    cpu: &CpuShare,
+    pending: &mut PendingProduce,
     decodes: Vec<DeferredDecode>,
-    lease: Lease,
-) -> (Vec<Decoded>, Lease) {
-    let permit = Arc::clone(&shared.decoding).acquire_owned().await;
-    let memory = Arc::clone(&shared.budget);
-    let decoding = decode_pool::run(move || {
-        let inspected = inspect_deferred(&frame, &decodes, &memory);
-        drop(permit);
-        (inspected, lease)
+) {
+    let bytes = decodes
+        .iter()
+        .map(|decode| decode.work_bytes(&pending.frame));
+    let bytes = bytes.fold(0, u64::saturating_add);
+    let lease = Arc::new(std::mem::take(&mut pending.lease));
+    let job = (
+        pending.frame.clone(),
+        decodes.clone(),
+        Arc::clone(&shared.cpu),
+        Arc::clone(&lease),
+    );
+    let decoding = cpu.run(Role::Producer, bytes, move |scratch| {
+        let (frame, decodes, cpu, _lease) = &job;
+        inspect_deferred(frame, decodes, (cpu, scratch))
     });
-    decoding.await.unwrap_or_default()
+    let failed = |error| decodes.iter().map(|decode| decode.failed(error)).collect();
+    pending
+        .inputs
+        .add_inspected(decoding.await.unwrap_or_else(failed));
+    pending.lease = Arc::into_inner(lease).unwrap_or_default();
 }

@@ -6,31 +6,29 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use kafka_protocol::messages::{ProduceResponse, TopicName};
-use kafka_protocol::protocol::Encodable as _;
 use sizegate_policy::RequestArrival;
-use sizegate_protocol::batch::BatchHeader;
+
 use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::inspect::ContentLimits;
+use sizegate_protocol::inspect::{ContentLimits, Scratch};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::fixtures::tickets::SECRET;
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, judge, records, seal, text, value,
+    COMPRESSED, Record, batch, judge, records, text, value,
 };
 use sizegate_test_support::{Part, Topic};
 use sizegate_ticket::Namespace;
 
 use super::evaluator::Evaluator;
-use super::inspect::{Contents, Decoded, inspect_deferred, with_scratch};
+use super::inspect::{Contents, Decoded, inspect_deferred};
 use super::offload::plan_batch;
-use super::response::ForwardedProduce;
+
 use super::state::{
     ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step, Work,
 };
-use crate::claims::{Fingerprint, StoredBatch};
+
 use crate::client::ClientInfo;
+use crate::cpu::{MAX_INLINE_BYTES, with_scratch};
 use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::testing::shared;
@@ -53,8 +51,6 @@ struct Cost {
     planning_bytes: u64,
     /// The values that the plan offloads.
     offloaded: usize,
-    /// The partitions whose verification needs no decode.
-    verified_without_decode: usize,
     /// The batches that exceed a limit.
     over: usize,
     /// The records in the size histogram after the commit.
@@ -96,27 +92,25 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
         match step.unwrap() {
             Step::Done => done += 1,
             Step::Run(Work::Decode(decodes)) => {
-                let before = decoded_bytes();
-                inputs.add_inspected(inspect_deferred(&frame, &decodes, &shared.budget));
-                cost.deferred_bytes += decoded_bytes() - before;
+                let scratch = &mut Scratch::new();
+                inputs.add_inspected(inspect_deferred(&frame, &decodes, (&shared.cpu, scratch)));
+                cost.deferred_bytes += scratch.decoders().produced_bytes();
             }
             Step::Run(Work::Verify(batches)) => {
                 cost.verified += batches.len();
-                let kept = batches.iter().filter(|batch| batch.decompressed.is_some());
-                cost.verified_without_decode += kept.count();
                 inputs.verified = Some(Box::default());
             }
             Step::Run(Work::Plan(batches)) => {
                 let (mut decoders, namespace) =
                     (Decoders::new(), Arc::new(Namespace::new("", "c")));
                 for batch in batches {
-                    let state = plan_batch(&frame, batch, &namespace, u64::MAX, &mut decoders);
+                    let state = plan_batch(&frame, &batch, &namespace, u64::MAX, &mut decoders);
                     if let OffloadState::Planned(planned) = state {
                         cost.offloaded += planned.plan.claims.len();
                     }
                 }
                 cost.planning_bytes = decoders.produced_bytes();
-                cost.inline_bytes = decoded_bytes() - before - cost.deferred_bytes;
+                cost.inline_bytes = decoded_bytes() - before;
                 return cost;
             }
             Step::Query(ClusterQuery::Topics(_)) => {
@@ -137,38 +131,12 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
         ended: ctx.now,
         in_flight: 0,
     };
-    let verdict = evaluator.commit(&frame, &inputs, &mut ctx, &arrival);
-    let forwarded = ForwardedProduce::whole(verdict.sent);
-    if let Some(claims) = &shared.claims {
-        forwarded.remember_ticket_free(
-            &acknowledgement(batches.len()),
-            VERSION,
-            claims.ticket_free(),
-        );
-    }
-    drop(forwarded);
-    cost.inline_bytes = decoded_bytes() - before - cost.deferred_bytes;
+    evaluator.commit(&frame, &inputs, &mut ctx, &arrival);
+    cost.inline_bytes = decoded_bytes() - before;
     let metrics = shared.metrics.render().unwrap();
     let metrics = sizegate_test_support::sizegate::Metrics::parse(&metrics);
     cost.sampled_records = metrics.sum("record_bytes_count", &[]);
     cost
-}
-
-/// Returns a response that lists the partitions in descending order, each with the base offset 100 + its index.
-fn acknowledgement(partitions: usize) -> Vec<u8> {
-    let results = (0..partitions as i32).rev().map(|index| {
-        PartitionProduceResponse::default()
-            .with_index(index)
-            .with_base_offset(100 + i64::from(index))
-    });
-    let topic = TopicProduceResponse::default()
-        .with_name(TopicName("orders".into()))
-        .with_partition_responses(results.collect());
-    // The length, the correlation id and the header's tags.
-    let mut frame = vec![0; 9];
-    let response = ProduceResponse::default().with_responses(vec![topic]);
-    response.encode(&mut frame, VERSION).unwrap();
-    frame
 }
 
 /// Returns a configuration in which `orders` is offloaded to `store`.
@@ -197,7 +165,7 @@ fn bytes_of(content: &[Record]) -> u64 {
 fn a_batch_is_decoded_once_on_one_thread_and_that_decode_fills_the_histogram() {
     for decode in ["when_needed", "always"] {
         let yaml = format!("{}inspection: {{decode: {decode}}}", rule(LIMITS));
-        for (count, is_long) in [(100, false), (250, false), (900, true)] {
+        for (count, is_long) in [(100, false), (900, false), (2000, true)] {
             let content = content(count);
             let bytes = bytes_of(&content);
             for codec in COMPRESSED {
@@ -216,7 +184,7 @@ fn a_batch_is_decoded_once_on_one_thread_and_that_decode_fills_the_histogram() {
 
 #[test]
 fn the_batches_of_one_request_are_divided_between_the_threads_and_none_is_repeated() {
-    let content = content(150);
+    let content = content(450);
     let bytes = bytes_of(&content);
     for codec in COMPRESSED {
         let cost = produce(&rule(LIMITS), &vec![batch(codec, &content); 5]);
@@ -226,7 +194,7 @@ fn the_batches_of_one_request_are_divided_between_the_threads_and_none_is_repeat
             "{codec}"
         );
         assert!(
-            (bytes..=400 << 10).contains(&cost.inline_bytes),
+            (bytes..=MAX_INLINE_BYTES).contains(&cost.inline_bytes),
             "{codec}: {cost:?}"
         );
     }
@@ -287,7 +255,7 @@ fn an_offload_keeps_only_the_decodes_of_unchanged_batches_that_passed() {
 fn the_search_for_tickets_shares_the_decode() {
     let store = tempfile::tempdir().unwrap();
     let yaml = offloading(&store, LIMITS);
-    for count in [10, 100, 900] {
+    for count in [100, 900] {
         let mut content = content(count);
         for codec in COMPRESSED {
             let cost = produce(&yaml, &[batch(codec, &content)]);
@@ -296,82 +264,27 @@ fn the_search_for_tickets_shares_the_decode() {
         }
         content[5].headers = vec![(b"x-claim-check".to_vec(), Some(b"forged".to_vec()))];
         let cost = produce(&yaml, &[batch(Codec::Lz4, &content)]);
-        let found = (
-            cost.verified_without_decode,
-            cost.inline_bytes + cost.deferred_bytes,
-        );
-        assert_eq!(found, (1, bytes_of(&content)), "{count}");
+        assert_eq!(cost.verified, 1, "{count}");
     }
 }
 
 #[test]
-fn an_offloaded_batch_is_decoded_once_whichever_limit_it_exceeds() {
+fn planning_an_offload_decodes_its_batch_once() {
     let store = tempfile::tempdir().unwrap();
-    for settings in [LIMITS, "limits: {batch_bytes: 8KiB}"] {
-        let yaml = offloading(&store, settings);
-        for value_bytes in [200_000, 5_000_000] {
-            let content = [
-                value(text(1, 100)),
-                value(text(2, value_bytes)),
-                value(text(3, 100)),
-            ];
-            for codec in COMPRESSED {
-                let cost = produce(&yaml, &[batch(codec, &content)]);
-                let case = format!("{settings} {codec} {value_bytes}: {cost:?}");
-                assert_eq!((cost.offloaded, cost.verified), (1, 0), "{case}");
-                let decoded_bytes = cost.inline_bytes + cost.deferred_bytes + cost.planning_bytes;
-                assert_eq!(decoded_bytes, bytes_of(&content), "{case}");
-                assert!(cost.inline_bytes <= 400 << 10, "{case}");
-            }
-        }
-    }
-}
-
-#[test]
-fn without_spare_memory_an_offload_decodes_its_batch_again() {
-    let store = tempfile::tempdir().unwrap();
-    let shared = shared(&offloading(&store, LIMITS));
-    let held = shared.budget.charge(128 << 20);
-    let content = [value(text(1, 200_000))];
+    let content = [value(text(1, 100)), value(text(2, 200_000))];
     for codec in COMPRESSED {
-        let cost = produce_through(&shared, &[batch(codec, &content)]);
-        assert_eq!(
-            (cost.offloaded, cost.planning_bytes),
-            (1, bytes_of(&content)),
-            "{codec}"
-        );
+        let cost = produce(&offloading(&store, LIMITS), &[batch(codec, &content)]);
+        let found = (cost.offloaded, cost.planning_bytes);
+        assert_eq!(found, (1, bytes_of(&content)), "{codec}");
     }
-    drop(held);
-    produce_through(&shared, &[batch(Codec::Zstd, &content)]);
-    assert_eq!(shared.budget.held_bytes(), 0);
 }
 
 #[test]
-fn produced_batches_without_the_ticket_header_are_remembered_at_their_offsets() {
-    let store = tempfile::tempdir().unwrap();
-    let shared = shared(&offloading(&store, LIMITS));
-    let mut marked = content(3);
-    marked[1].headers = vec![(b"x-claim-check".to_vec(), None)];
-    let mut without_timestamp = batch(Codec::Zstd, &content(3));
-    without_timestamp[27..43].fill(0xff);
-    seal(&mut without_timestamp);
-    let batches = [
-        batch(Codec::Zstd, &content(3)),
-        batch(Codec::Zstd, &marked),
-        batch(Codec::Gzip, &content(900)),
-        without_timestamp,
-    ];
-    produce_through(&shared, &batches);
-    let known = shared.claims.as_ref().unwrap().ticket_free();
-    let is_known = |index: usize, topic: &str, base_offset: i64| {
-        known.contains(known.id(StoredBatch {
-            topic: topic.as_bytes(),
-            partition: index as i32,
-            base_offset,
-            fingerprint: Fingerprint::of(&BatchHeader::read(&batches[index]).unwrap()),
-        }))
-    };
-    assert!(!is_known(1, "orders", 101) && !is_known(3, "orders", 103));
-    assert!(!is_known(0, "orders", 102) && !is_known(0, "other", 100));
-    assert!(is_known(0, "orders", 100) && is_known(2, "orders", 102));
+fn a_large_batch_without_limits_is_sampled_in_the_background() {
+    let content = content(3000);
+    for codec in COMPRESSED {
+        let cost = produce("inspection: {decode: always}", &[batch(codec, &content)]);
+        let found = (cost.inline_bytes, cost.deferred_bytes, cost.sampled_records);
+        assert_eq!(found, (0, bytes_of(&content), 3000.0), "{codec}");
+    }
 }

@@ -17,9 +17,12 @@ use crate::advertised::Advertised;
 use crate::budget::Budget;
 use crate::claims::Claims;
 use crate::cores;
+use crate::cpu::Cpu;
 use crate::family_lock::FamilyLock;
+use crate::large_buffers::LARGE_BUFFERS;
 use crate::pool::Pool;
 use crate::refusal_topic::RefusalTopic;
+use crate::resources::Resources;
 use crate::shared::{SharePauses, Shared};
 
 /// The maximum number of concurrent cluster lookups for requests that set topic configs. Each lookup opens a connection
@@ -56,11 +59,17 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         .map_err(|e| config_error(&e))?
         .with_own(Arc::clone(connector.own()));
     let cluster = Cluster::new(config, control_plane);
-    let budget_bytes = usize::try_from(config.memory_budget_bytes).unwrap_or(usize::MAX);
+    let memory = config.memory_plan();
+    let resources = Resources::new(&memory, config.claim_check.is_some(), cores());
+    let to_usize = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let budget_bytes = to_usize(memory.budget_bytes);
     metrics
         .memory_budget_bytes
         .set(i64::try_from(budget_bytes).unwrap_or(i64::MAX));
-    let budget = Budget::new(budget_bytes, metrics.memory_waits.clone());
+    let spare_bytes = memory.limit_bytes.map(|_| to_usize(memory.unused_bytes));
+    let budget = Budget::within(budget_bytes, spare_bytes, metrics.memory_waits.clone());
+    let cpu = Cpu::new(resources.lane_threads, Arc::clone(&budget));
+    LARGE_BUFFERS.limit_idle_bytes(resources.idle_large_bytes);
     let held = Arc::clone(&budget);
     metrics
         .watch_held_bytes(move || held.held_bytes() as u64)
@@ -81,7 +90,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         policy: ArcSwap::from_pointee(policy),
         advertised: Advertised::for_listener(&config.listener, cluster.clone()),
         rewriting: claims.as_ref().map_or_else(
-            || Pool::new(config.memory_budget_bytes / 2),
+            || Pool::new(memory.budget_bytes / 2),
             |claims| claims.offload_pool.clone(),
         ),
         side_producer: cluster.producer(u32::MAX),
@@ -109,11 +118,10 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         is_grouped: AtomicBool::new(false),
         commands: Commands::new(config),
         is_control_plane_lost: AtomicBool::new(false),
-        // With one permit per thread, a decode thread sleeps between jobs. A queue would save a few percent of CPU, but
-        // triples the p99 latency of small requests.
-        decoding: Arc::new(Semaphore::new(cores())),
-        // The other half of the cores serves clients.
-        offloading: Arc::new(Semaphore::new(cores().div_ceil(2))),
+        decoding: Arc::clone(&cpu.threads),
+        cpu,
+        memory,
+        resources,
         governing: Semaphore::new(MAX_CONFIG_LOOKUPS),
         family_turns: FamilyLock::default(),
         refusal_ids: AtomicU64::new(u64::from(uuid::Uuid::new_v4().as_fields().0)),

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use sizegate_protocol::codec::Decoders;
+
 use sizegate_store::TicketTopics;
 use sizegate_ticket::{OpenBatch, Verifier};
 
 use super::Shared;
-use crate::claims::{Verified, VerifyError, marked_batches, whole_batches};
+use crate::claims::{Verified, VerifyError, marked_batches};
+use crate::cpu::{CpuShare, Role};
 
 impl Shared {
     /// Returns whether a store shows, or has shown, that a topic holds tickets.
@@ -51,30 +52,29 @@ impl Shared {
         claims.is_some_and(|claims| claims.topics().any(|topics| !topics.is_complete(now)))
     }
 
-    /// Verifies the records with the ticket header in one partition's batches, on a blocking thread. Subtracts the bytes
-    /// that it searches from `budget_bytes`. `decompressed` has the records of a single batch in which the header's name
-    /// occurs, if the caller has decoded it.
+    /// Verifies the records with the ticket header in one partition's batches. Subtracts the bytes that it searches from
+    /// `budget_bytes`.
     pub(crate) async fn verify_tickets(
         &self,
-        (records, mut decompressed): (Bytes, Option<Bytes>),
+        cpu: &CpuShare,
+        records: Bytes,
         (topic, verifier): (&Arc<str>, &Arc<Verifier>),
         budget_bytes: &mut u64,
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {
         let claims = self.claims.as_ref().ok_or(VerifyError::Unavailable)?;
-        let marked_batches = match decompressed.as_ref().zip(whole_batches(&records).next()) {
-            Some((kept, batch)) => vec![(records.slice_ref(batch), kept.len() as u64)],
-            None => {
-                let (records, mut budget) = (records.clone(), *budget_bytes);
-                let search = move || (marked_batches(&records, &mut budget), budget);
-                let searched = self.run_blocking(search).await;
-                let (marked_batches, budget) = searched.ok_or(VerifyError::Unavailable)?;
-                *budget_bytes = budget;
-                marked_batches?
-            }
-        };
+        let (bytes, budget) = (records.len() as u64, *budget_bytes);
+        let searching = cpu.run(Role::Producer, bytes, move |scratch| {
+            let mut budget = budget;
+            (
+                marked_batches(&records, &mut budget, scratch.decoders()),
+                budget,
+            )
+        });
+        let marked_batches;
+        (marked_batches, *budget_bytes) = searching.await?;
         let mut verified = Verified::default();
-        for (batch, decoded_bytes) in marked_batches {
+        for (batch, decoded_bytes) in marked_batches? {
             if decoded_bytes > claims.max_opened_bytes() {
                 return Err(VerifyError::TooLarge);
             }
@@ -83,25 +83,27 @@ impl Shared {
             let room = claims.reserve_offload_memory(decoded_bytes, deadline).await;
             let room = room.ok_or(VerifyError::Unavailable)?;
             let (topic, verifier) = (Arc::clone(topic), Arc::clone(verifier));
-            let decompressed = decompressed.take();
-            let checking = self.run_blocking(move || {
-                let opened = match decompressed {
-                    Some(records) => OpenBatch::from_decompressed(&batch, records),
-                    None => OpenBatch::open(&batch, u64::MAX, &mut Decoders::new()),
-                };
-                // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
-                if let Ok(batch) = opened {
-                    for (record, ticket) in verifier.tickets(namespace.cluster(), &topic, &batch, 0)
-                    {
-                        verified.has_valid |= ticket.is_ok();
-                        let invalid = ticket.err().map(|rejection| (record, rejection.why));
-                        verified.first_invalid = verified.first_invalid.or(invalid);
+            let checking = cpu.run(
+                Role::Producer,
+                decoded_bytes.max(batch.len() as u64),
+                move |scratch| {
+                    let (_room, mut verified) = (&room, verified);
+                    let opened = OpenBatch::open(&batch, u64::MAX, scratch.decoders());
+                    // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
+                    if let Ok(batch) = opened {
+                        for (record, ticket) in
+                            verifier.tickets(namespace.cluster(), &topic, &batch, 0)
+                        {
+                            verified.has_valid |= ticket.is_ok();
+                            let invalid = ticket.err().map(|rejection| (record, rejection.why));
+                            verified.first_invalid = verified.first_invalid.or(invalid);
+                        }
                     }
-                }
-                drop(room);
-                verified
-            });
-            verified = checking.await.ok_or(VerifyError::Unavailable)?;
+
+                    verified
+                },
+            );
+            verified = checking.await?;
         }
         Ok(verified)
     }

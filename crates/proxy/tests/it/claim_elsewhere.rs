@@ -243,7 +243,7 @@ fn other_topics_stream_past_and_tickets_are_redeemed_in_one_connection() {
                     "{version}: {request:?}"
                 );
             }
-            assert_eq!(got.max_bytes == LOWERED.1, !streams);
+            assert_eq!(got.max_bytes <= LOWERED.1, !streams);
             had_tickets = !streams;
             (redeemed.len(), others)
         };

@@ -2,7 +2,6 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sizegate_protocol::vocabulary::Codec;
@@ -24,15 +23,13 @@ fn part(broker: &Broker, batch: Vec<u8>) -> Part {
     Part::new(&broker.topic("orders"), batch.into())
 }
 
-/// A decode cannot be stopped, so whoever began it pays for it to its end, even if the session is gone by then: else a
-/// bomb behind a request that makes its broker close would cost its client nothing.
+/// Otherwise, a bomb behind a request that makes its broker close would keep a thread and its memory for nobody.
 #[test]
-fn a_decode_whose_session_is_gone_keeps_its_turn_and_its_memory_until_its_end() {
+fn a_decode_releases_its_thread_and_its_memory_after_its_connection_has_closed() {
     let close = CancellationToken::new();
-    let until = Arc::new(Mutex::new(close));
-    let told = Arc::clone(&until);
+    let told = close.clone();
     let broker = Broker::start(&topics(), move |request, _| {
-        let until = told.lock().unwrap().clone();
+        let until = told.clone();
         (request.api_key == 0).then(|| vec![Step::Until(until), Step::Close])
     });
     let rules = "rules: [{name: r, topics: [orders], limits: {uncompressed_bytes: 1GB}}]";
@@ -45,22 +42,13 @@ fn a_decode_whose_session_is_gone_keeps_its_turn_and_its_memory_until_its_end() 
     let turns = proxy.shared.decoding.available_permits();
     let is_decoding = || proxy.shared.decoding.available_permits() < turns;
     let has_ended = || !is_decoding() && proxy.shared.budget.held_bytes() == 0;
-    // A machine that is slow here and fast there may have decoded all of it before the session was gone.
-    let was_kept = (0..10).any(|_| {
-        let close = CancellationToken::new();
-        *until.lock().unwrap() = close.clone();
-        let mut connection = proxy.connect();
-        connection.send_produce(9, -1, &[part(&broker, batch(Codec::None, &[value("a")]))]);
-        connection.send_produce(9, -1, &[part(&broker, bomb.clone())]);
-        eventually(PATIENCE, "the decode begins", || {
-            is_decoding().then_some(())
-        });
-        close.cancel();
-        assert_eq!(connection.read_frame().err(), Some(ErrorKind::Closed));
-        let held = proxy.shared.budget.held_bytes();
-        let was_kept = is_decoding() && held >= bomb.len();
-        eventually(PATIENCE, "the decode ends", || has_ended().then_some(()));
-        was_kept
+    let mut connection = proxy.connect();
+    connection.send_produce(9, -1, &[part(&broker, batch(Codec::None, &[value("a")]))]);
+    connection.send_produce(9, -1, &[part(&broker, bomb)]);
+    eventually(PATIENCE, "the decode begins", || {
+        is_decoding().then_some(())
     });
-    assert!(was_kept, "turn and memory came back with the session");
+    close.cancel();
+    assert_eq!(connection.read_frame().err(), Some(ErrorKind::Closed));
+    eventually(PATIENCE, "the decode ends", || has_ended().then_some(()));
 }

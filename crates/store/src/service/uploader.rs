@@ -1,12 +1,13 @@
 //! Uploads one value: hashes it, optionally compresses it, writes the object and signs the ticket.
 //!
-//! An upload owns the value and the lease on its memory until it ends. Concurrent uploads of one object share one
-//! transfer, so a retried Produce request joins the upload that its first attempt started.
+//! An upload can be cancelled until its transfer starts. The transfer then owns the object and the lease on its memory, and runs
+//! to its end. Concurrent uploads of one object share one transfer, so a retried Produce request joins the transfer that its
+//! first attempt started, or finds it finished.
 
 use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -16,8 +17,10 @@ use sizegate_ticket::{
     ContentType, Digest, FailureClass, Issuer, ObjectForm, ObjectKey, SignedTicket,
 };
 use tokio::sync::{Semaphore, oneshot};
+use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use super::unused::{Finished, UnusedUploads};
 use crate::digests::KnownDigest;
 use crate::erasure::SETTLING_TIME;
 use crate::failure::Failure;
@@ -25,7 +28,7 @@ use crate::store::PutOutcome;
 use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent uploads. More would only queue at the store.
-const MAX_REQUESTS: usize = 128;
+pub(super) const MAX_REQUESTS: usize = 128;
 
 /// The maximum number of values being hashed and compressed at once.
 const MAX_PREPARING: usize = 4;
@@ -94,35 +97,61 @@ impl Drop for NewObject {
 }
 
 /// The result of writing one object.
-type WriteResult = Result<(PutOutcome, Option<Arc<NewObject>>), Failure>;
-/// The uploads that have joined another upload of the same object.
+type WriteResult = Result<Written, Failure>;
+type Written = (PutOutcome, Option<Arc<NewObject>>);
+
+/// An object to be written.
+struct Transfer {
+    place: ObjectKey,
+    topic: Arc<str>,
+    object: Bytes,
+    /// The object's digest, if it is known.
+    digest: Option<Digest>,
+    renew_after: Duration,
+    started: SystemTime,
+    _lease: Box<dyn Any + Send>,
+}
+/// The uploads that wait for one transfer.
 type Waiters = Vec<oneshot::Sender<WriteResult>>;
 
 /// The state that all uploads to one store share.
 pub(super) struct Uploader {
     pub(super) topics: Arc<TicketTopics>,
     pub(super) metrics: Arc<ClaimMetrics>,
-    requests: Semaphore,
-    uploading_bytes: Semaphore,
+    pub(super) unused: UnusedUploads,
+    tasks: TaskTracker,
+    requests: Arc<Semaphore>,
+    uploading_bytes: Arc<Semaphore>,
     preparing: Arc<Semaphore>,
     /// The objects being written, each with the time at which that began and the uploads that wait for it.
     writing: Mutex<HashMap<ObjectKey, (Instant, Waiters)>>,
 }
 
 impl Uploader {
-    pub(super) fn new(topics: Arc<TicketTopics>, metrics: Arc<ClaimMetrics>) -> Self {
+    pub(super) fn new(
+        topics: Arc<TicketTopics>,
+        metrics: Arc<ClaimMetrics>,
+        tasks: TaskTracker,
+    ) -> Self {
         Self {
             topics,
             metrics,
-            requests: Semaphore::new(MAX_REQUESTS),
-            uploading_bytes: Semaphore::new(MAX_UPLOADING_BYTES as usize),
+            unused: UnusedUploads::default(),
+            tasks,
+            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            uploading_bytes: Arc::new(Semaphore::new(MAX_UPLOADING_BYTES as usize)),
             preparing: Arc::new(Semaphore::new(MAX_PREPARING)),
             writing: Mutex::default(),
         }
     }
 
     /// Stores a value and signs its ticket. `record` identifies the record in the layout `event`.
-    pub(super) async fn upload(&self, upload: Upload, record: &[u8]) -> Result<Offloaded, Failure> {
+    pub(super) async fn upload(
+        self: &Arc<Self>,
+        upload: Upload,
+        record: &[u8],
+        finished: &Finished<'_>,
+    ) -> Result<Offloaded, Failure> {
         let Upload {
             issuer,
             value,
@@ -154,29 +183,17 @@ impl Uploader {
             .namespace
             .key_for_event(&issuer.topic, issuer.layout, form, name, now);
         let object_bytes = object.len() as u64;
-        let (put, new_object) = if let Some((running_for, writer)) = self.join(&place) {
-            // Retries of a slow upload must not add up in memory.
-            drop((object, lease));
-            let written = writer.await;
-            let written =
-                written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?;
-            if running_for >= SETTLING_TIME {
-                self.confirm_exists(&place).await?;
-            }
-            written
-        } else {
-            let putting = self.put(&place, &object, renew_after, &issuer.topic);
-            let written = match form {
-                ObjectForm::Plain => {
-                    KnownDigest::new(object.clone(), digest)
-                        .scope(putting)
-                        .await
-                }
-                ObjectForm::Zstd => putting.await,
-            };
-            drop((object, lease));
-            written?
+        let transfer = Transfer {
+            place: place.clone(),
+            topic: Arc::clone(&issuer.topic),
+            digest: (form == ObjectForm::Plain).then_some(digest),
+            object,
+            renew_after,
+            started: now,
+            _lease: lease,
         };
+        let ((put, new_object), now) = self.store(transfer).await?;
+        finished.lock().push((place.clone(), now));
         let ticket = issuer.ticket(
             &place,
             digest,
@@ -196,29 +213,63 @@ impl Uploader {
         })
     }
 
-    /// Writes an object and passes the result to the uploads that have joined.
-    async fn put(
-        &self,
-        place: &ObjectKey,
-        object: &Bytes,
-        renew_after: Duration,
-        topic: &str,
-    ) -> WriteResult {
+    /// Makes sure that the object is stored. Also returns the time for its ticket.
+    async fn store(self: &Arc<Self>, transfer: Transfer) -> Result<(Written, SystemTime), Failure> {
+        let (place, started) = (transfer.place.clone(), transfer.started);
+        let mut permits = None;
+        let (running_for, result) = loop {
+            if let Some(earlier) = self.unused.take(&place) {
+                return Ok(((PutOutcome::There, None), earlier));
+            }
+            let (sender, result) = oneshot::channel();
+            if let Some((since, waiters)) = self.lock_writing().get_mut(&place) {
+                waiters.push(sender);
+                // Retries of a slow upload must not add up in memory.
+                drop((transfer, permits));
+                break (since.elapsed(), result);
+            }
+            if let Some(permits) = permits {
+                self.lock_writing()
+                    .insert(place.clone(), (Instant::now(), vec![sender]));
+                self.tasks.spawn(Arc::clone(self).put(transfer, permits));
+                break (Duration::ZERO, result);
+            }
+            let counted_bytes = match u32::try_from(transfer.object.len()).unwrap_or(u32::MAX) {
+                ..LARGE_OBJECT_BYTES => 0,
+                bytes => bytes.min(MAX_UPLOADING_BYTES),
+            };
+            permits = Some((
+                Arc::clone(&self.uploading_bytes)
+                    .acquire_many_owned(counted_bytes)
+                    .await,
+                Arc::clone(&self.requests).acquire_owned().await,
+            ));
+        };
+        let written = result.await;
+        let written =
+            written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?;
+        if running_for >= SETTLING_TIME {
+            self.confirm_exists(&place).await?;
+        }
+        Ok((written, started))
+    }
+
+    /// Writes an object and passes the result to the uploads that wait for it.
+    async fn put(self: Arc<Self>, transfer: Transfer, permits: impl Send) {
+        let (place, started) = (transfer.place.clone(), Instant::now());
         let guard = WriterGuard {
-            uploader: self,
-            place,
+            uploader: &self,
+            place: &place,
         };
-        let counted_bytes = match u32::try_from(object.len()).unwrap_or(u32::MAX) {
-            ..LARGE_OBJECT_BYTES => 0,
-            bytes => bytes.min(MAX_UPLOADING_BYTES),
+        let putting = (self.topics.store()).put(&place, &transfer.object, transfer.renew_after);
+        let put = match transfer.digest {
+            Some(digest) => {
+                KnownDigest::new(transfer.object.clone(), digest)
+                    .scope(putting)
+                    .await
+            }
+            None => putting.await,
         };
-        let permits = (
-            self.uploading_bytes.acquire_many(counted_bytes).await,
-            self.requests.acquire().await,
-        );
-        let started = Instant::now();
-        let put = self.topics.store().put(place, object, renew_after).await;
-        drop(permits);
         let outcome = match &put {
             Ok(put) => put.label(),
             Err(failure) => failure.class.label(),
@@ -227,28 +278,22 @@ impl Uploader {
             .store_request("put", outcome, started.elapsed());
         let written = put.map(|put| {
             let new_object = (put == PutOutcome::Created).then(|| NewObject {
-                counts: self.metrics.topic(topic),
+                counts: self.metrics.topic(&transfer.topic),
                 has_ticket: AtomicBool::new(false),
             });
             (put, new_object.map(Arc::new))
         });
-        for waiting in guard.take_waiters() {
-            let _ = waiting.send(written.clone());
+        let upload = (place.clone(), transfer.started);
+        drop((transfer, permits));
+        let waiters = guard.take_waiters().into_iter();
+        let receivers = waiters.filter_map(|waiter| waiter.send(written.clone()).ok());
+        if receivers.count() == 0 && written.is_ok() {
+            self.unused.remember([upload]);
         }
-        written
     }
 
-    /// Joins a running upload of the object, and returns for how long it has been running. Returns `None` if there is
-    /// none, which makes the caller the writer.
-    fn join(&self, place: &ObjectKey) -> Option<(Duration, oneshot::Receiver<WriteResult>)> {
-        let mut writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((started, waiting)) = writing.get_mut(place) else {
-            writing.insert(place.clone(), (Instant::now(), Vec::new()));
-            return None;
-        };
-        let (sender, receiver) = oneshot::channel();
-        waiting.push(sender);
-        Some((started.elapsed(), receiver))
+    fn lock_writing(&self) -> MutexGuard<'_, HashMap<ObjectKey, (Instant, Waiters)>> {
+        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Checks that an object was not erased while the response to its upload was delayed. Credentials that may only
@@ -280,12 +325,7 @@ struct WriterGuard<'a> {
 
 impl WriterGuard<'_> {
     fn take_waiters(&self) -> Waiters {
-        let mut writing = self
-            .uploader
-            .writing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let removed = writing.remove(self.place);
+        let removed = self.uploader.lock_writing().remove(self.place);
         removed.map(|(_, waiters)| waiters).unwrap_or_default()
     }
 }

@@ -123,19 +123,20 @@ control plane's secrets: a new path needs a new mount, which restarts the pods a
 {{- end -}}
 {{- end -}}
 
-{{/* Bytes of config.memory.budget. Empty if it is a ${VARIABLE}, which only the pod can resolve. */}}
+{{/* Bytes of config.memory.budget. Empty if it is not set, or is a ${VARIABLE}, which only the pod can resolve. */}}
 {{- define "sizegate.budget" -}}
-{{- $budget := default "512MiB" (default dict .Values.config.memory).budget -}}
-{{- if not (contains "${" (toString $budget)) -}}
+{{- $budget := (default dict .Values.config.memory).budget -}}
+{{- if and $budget (not (contains "${" (toString $budget))) -}}
 {{- include "sizegate.bytes" $budget | required (printf "config.memory.budget: %q is not a valid size; use a value such as 512MiB" (toString $budget)) -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The memory that the pod needs, by the formula in docs/performance.md#memory. An unknown budget counts as the default. */}}
+{{/* The pod's default memory: config.memory.limit, or enough for the explicit or default budget. */}}
 {{- define "sizegate.memory" -}}
 {{- $budget := include "sizegate.budget" . | default 536870912 | int64 -}}
-{{- $held := mul $budget (ternary 1 2 (empty .Values.config.claim_check)) -}}
-{{- printf "%dMi" (add (div (add $held 1048575) 1048576) 256) -}}
+{{- $needed := add (mul $budget (ternary 1 2 (empty .Values.config.claim_check))) 268435456 -}}
+{{- $bytes := include "sizegate.bytes" (default "" (default dict .Values.config.memory).limit) | default $needed | int64 -}}
+{{- printf "%dMi" (div (add $bytes 1048575) 1048576) -}}
 {{- end -}}
 
 {{/* .Values.resources, with the memory filled in wherever it is neither given nor removed with null. */}}
@@ -146,7 +147,7 @@ control plane's secrets: a new path needs a new mount, which restarts the pods a
 {{- $budget := include "sizegate.budget" . -}}
 {{- $limitBytes := include "sizegate.bytes" (default "" $limit) -}}
 {{- if and $budget $limitBytes (lt (int64 $limitBytes) (add $budget 134217728)) -}}
-{{- fail (printf "resources.limits.memory %v must be at least config.memory.budget plus 128 MiB; omit the limit to use %s, or lower the budget" $limit $needed) -}}
+{{- fail (printf "resources.limits.memory %v must be at least config.memory.budget plus 128 MiB; remove config.memory.budget, and sizegate derives it from the limit" $limit) -}}
 {{- end -}}
 {{- range $kind := list "limits" "requests" -}}
 {{- $of := get $resources $kind -}}

@@ -3,7 +3,7 @@
 mod doctor;
 pub(super) mod gateway;
 mod keys;
-mod memory;
+
 mod proof;
 mod redrive;
 mod retiring;

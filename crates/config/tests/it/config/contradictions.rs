@@ -8,7 +8,7 @@ use super::{load, refused, with};
 fn contradictions_are_refused_at_the_key_that_has_to_change() {
     for (text, expected) in [
         (
-            "listener: {frame_bytes: 513MiB}",
+            "listener: {frame_bytes: 513MiB}\nmemory: {budget: 512MiB}",
             "F:2: listener.frame_bytes: `513MiB` exceeds the memory budget (memory.budget: 512MiB)",
         ),
         (

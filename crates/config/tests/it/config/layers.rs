@@ -296,6 +296,9 @@ fn what_is_rendered_and_read_again_is_the_same_but_for_the_password() {
             assert!(!rendered.contains(&sasl.password));
             sasl.password = "(hidden)".to_owned();
         }
+        // The output states the budget that is in effect.
+        sizegate_config.memory_budget_bytes = sizegate_config.memory_plan().budget_bytes;
+        sizegate_config.is_memory_budget_set = true;
         assert_eq!(again.as_ref(), Ok(&sizegate_config), "{rendered}");
     }
 }

@@ -5,7 +5,7 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::DecodeError;
 use sizegate_protocol::inspect::{
     CompressedRecords, ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch,
-    Undecodable, inspect, inspect_decompressed,
+    Undecodable, inspect,
 };
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::make::{
@@ -234,78 +234,22 @@ fn collecting_sizes_does_not_prolong_a_decode() {
     assert!(with < 2 << 20, "{with}");
 }
 
-/// Decompresses a batch into memory and inspects the result. Also returns the records and the bytes that were decoded.
-fn decompressed(batch: &[u8], limits: &ContentLimits) -> Option<(Inspection, Vec<u8>, u64)> {
+/// Decompresses a batch into memory.
+fn decompressed(batch: &[u8]) -> Option<Vec<u8>> {
     let header = BatchHeader::read(batch).unwrap();
-    let scratch = &mut Scratch::new();
     let (compressed, mut records) = (CompressedRecords::of(&header, batch)?, Vec::new());
-    if !compressed.decompress(&mut records, scratch.decoders()) {
-        return None;
-    }
-    let effort = InspectOptions::VERDICT.decode_at_most(0).all_or_nothing();
-    let found = inspect_decompressed(&header, (batch, &records), limits, effort, scratch);
-    Some((found, records, scratch.decoders().produced_bytes()))
+    compressed
+        .decompress(&mut records, Scratch::new().decoders())
+        .then_some(records)
 }
 
 #[test]
-fn decompressed_records_are_inspected_without_another_decode() {
-    let mut values = vec![value(text(1, 1_000)); 300];
-    values.insert(7, value(text(2, 70_000)));
-    let content = records(&values);
-    let total_bytes = 61 + content.len() as u64;
-    let record_bytes = sizegate_test_support::inspect::make::encode(&values[7], 7).len() as u64;
+fn records_of_every_codec_are_decompressed_into_memory() {
+    let content = content(300);
     for (codec, payload) in payloads(&content) {
-        let batch = batch_of(codec, &payload, 301);
-        for (record_limit, total_limit, gate) in [
-            (record_bytes + 1, total_bytes + 1, None),
-            (record_bytes, total_bytes, None),
-            (record_bytes - 1, total_bytes, Some(Gate::Record)),
-            (record_bytes, total_bytes - 1, Some(Gate::Uncompressed)),
-        ] {
-            let limits = ContentLimits {
-                record_bytes: Some(record_limit),
-                uncompressed_bytes: Some(total_limit),
-                ..ContentLimits::NONE
-            };
-            let (found, records, produced) = decompressed(&batch, &limits).unwrap();
-            assert!(records == content, "{codec}");
-            assert_eq!(produced, content.len() as u64, "{codec}");
-            let violated = match found.finding {
-                InspectVerdict::Within => None,
-                InspectVerdict::Over(over) => Some(over.gate),
-                other => panic!("{codec}: {other:?}"),
-            };
-            assert_eq!(violated, gate, "{codec}");
-        }
+        let records = decompressed(&batch_of(codec, &payload, 300));
+        assert!(records.as_ref() == Some(&content), "{codec}");
     }
-}
-
-#[test]
-fn a_damaged_batch_has_the_same_verdict_whether_it_is_streamed_or_decompressed() {
-    let limits = ContentLimits {
-        record_bytes: Some(1_100),
-        ..README_LIMITS
-    };
-    let (mut passed, mut refused) = (0, 0);
-    for (codec, payload) in payloads(&content(5)) {
-        for (at, mask) in (0..payload.len()).flat_map(|at| [(at, 0x01), (at, 0x10)]) {
-            let mut damaged = payload.clone();
-            damaged[at] ^= mask;
-            let batch = batch_of(codec, &damaged, 5);
-            if let Some((found, ..)) = decompressed(&batch, &limits) {
-                assert_eq!(
-                    found.finding,
-                    judge(&batch, &limits).finding,
-                    "{codec} {at}"
-                );
-                match found.finding {
-                    InspectVerdict::Within => passed += 1,
-                    _ => refused += 1,
-                }
-            }
-        }
-    }
-    assert!(passed > 100 && refused > 100, "{passed} {refused}");
 }
 
 #[test]
@@ -316,7 +260,7 @@ fn records_are_not_decompressed_beyond_their_declared_size_or_their_first_gzip_m
     let understated = [gzip(&content), 5_000u32.to_le_bytes().to_vec()].concat();
     for payload in [members, understated] {
         let batch = batch_of(Codec::Gzip, &payload, 900);
-        assert!(decompressed(&batch, &README_LIMITS).is_none());
+        assert!(decompressed(&batch).is_none());
         assert_eq!(
             judge(&batch, &README_LIMITS).finding,
             InspectVerdict::Within

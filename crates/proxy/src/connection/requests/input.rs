@@ -17,6 +17,8 @@ use crate::connection::splice::PEEK_BYTES;
 pub(super) struct Input {
     /// Part of a frame, or the frames behind one that is blocked.
     pub bytes: BytesMut,
+    /// The size of the allocation that `bytes` is a part of.
+    pub allocated_bytes: usize,
     /// The charge for the buffer while its contents are blocked.
     pub lease: Lease,
     /// Whether to read only the headers of the next frame, because the last one was spliced and this one probably will be.
@@ -64,11 +66,12 @@ impl Input {
             _ => buffers::read_bytes(false).max(self.expected_bytes),
         };
         if reserved_bytes.is_none() && bytes.capacity() == bytes.len() {
-            let mut buffer = if is_memory_low {
-                buffers::borrow()
+            let (mut buffer, size) = buffers::borrow(if is_memory_low {
+                0
             } else {
-                buffers::borrow_for(self.expected_bytes)
-            };
+                self.expected_bytes
+            });
+            self.allocated_bytes = size;
             buffer.extend_from_slice(bytes);
             *bytes = buffer;
         }
@@ -80,17 +83,26 @@ impl Input {
 
     /// Minimises the memory that is held between reads: returns an empty buffer to the worker, and moves a small remainder
     /// out of a large buffer. A buffer whose contents are blocked is charged to the budget instead.
-    pub(super) fn trim(&mut self, state: &State, budget: &Arc<Budget>, is_memory_low: bool) {
+    pub(super) fn trim(
+        &mut self,
+        state: &State,
+        is_blocked: bool,
+        budget: &Arc<Budget>,
+        is_memory_low: bool,
+    ) {
         let reserved_bytes = state.reserved_bytes();
         if self.bytes.is_empty() {
-            if self.bytes.capacity() > 0 {
-                buffers::give_back(std::mem::take(&mut self.bytes));
+            if self.allocated_bytes > 0 {
+                self.replace_buffer(BytesMut::new());
             }
-        } else if state.is_blocked() {
-            self.lease = budget.charge(self.bytes.capacity());
+        } else if is_blocked && reserved_bytes.is_none() {
+            if is_memory_low {
+                self.move_to_own_buffer(self.bytes.len());
+            }
+            self.lease = budget.charge(self.allocated_bytes);
         } else if reserved_bytes.is_none() || is_memory_low {
             let capacity = reserved_bytes.unwrap_or(self.bytes.len());
-            if self.bytes.capacity() > capacity {
+            if self.allocated_bytes > capacity.max(self.bytes.len()) {
                 self.move_to_own_buffer(capacity);
             }
         }
@@ -100,7 +112,19 @@ impl Input {
     pub(super) fn move_to_own_buffer(&mut self, capacity: usize) {
         let mut own = BytesMut::with_capacity(capacity);
         own.extend_from_slice(&self.bytes);
+        self.replace_buffer(own);
+    }
+
+    /// Makes room for a whole frame. Growing the worker's buffer would double it.
+    pub(super) fn reserve(&mut self, frame_bytes: usize) {
+        if self.bytes.capacity() < frame_bytes {
+            self.move_to_own_buffer(frame_bytes);
+        }
+    }
+
+    fn replace_buffer(&mut self, buffer: BytesMut) {
         self.bytes.clear();
-        buffers::give_back(std::mem::replace(&mut self.bytes, own));
+        let size = std::mem::replace(&mut self.allocated_bytes, buffer.capacity());
+        buffers::give_back((std::mem::replace(&mut self.bytes, buffer), size));
     }
 }

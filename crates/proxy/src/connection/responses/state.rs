@@ -2,20 +2,21 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use bytes::BufMut as _;
+use bytes::{BufMut as _, Bytes};
 use sizegate_net::Stream;
+use sizegate_ticket::attach_permit;
 use tokio_util::io::poll_read_buf;
 
+use crate::budget::{Admission, Budget, Lease};
 use crate::connection::buffers::READ_BYTES;
 use crate::connection::in_flight::Expected;
 use crate::fetch::{Redeeming, ResponseStream};
 use crate::handshake::metadata::MetadataTap;
 use crate::large_buffers::{Buffer, LARGE_BUFFERS};
-
-/// The maximum that is allocated for a buffered Fetch response before its bytes arrive.
-const MAX_PREALLOCATED_BYTES: usize = 9 * 1024 * 1024;
+use crate::pipeline::Close;
 
 /// The position of the response side in the broker's byte stream.
 ///
@@ -46,12 +47,11 @@ pub(super) enum State {
     },
     /// A Metadata response is buffered until its broker list is complete.
     BufferingBrokers(PartialResponse),
-    /// A response is buffered until it is complete.
+    /// A response is buffered until it is complete. A large Fetch response first waits for its memory.
     Buffering(PartialResponse),
     /// A response waits for its original values. The broker is not read meanwhile, which keeps responses in order.
     Redeeming {
         expected: Expected,
-        frame_bytes: usize,
         redeeming: Redeeming,
     },
 }
@@ -68,6 +68,17 @@ pub(super) struct PartialResponse {
     /// The bytes so far. The buffer grows as they arrive, because the declared length is not trusted.
     pub frame: Buffer,
     pub frame_bytes: usize,
+    pub memory: Memory,
+}
+
+/// The reservation for a response that is being buffered.
+pub(super) enum Memory {
+    /// The response is charged as it grows.
+    Unreserved,
+    /// The response needs a reservation before more of it is read.
+    Needed,
+    Waiting(Admission),
+    Reserved(Lease),
 }
 
 impl PartialResponse {
@@ -76,12 +87,52 @@ impl PartialResponse {
             expected,
             frame: Buffer::default(),
             frame_bytes,
+            memory: Memory::Unreserved,
         }
     }
 
-    /// Allocates for a Fetch response in advance, because growing the buffer would copy the records a second time.
-    pub(super) fn preallocate(&mut self) {
-        self.frame = LARGE_BUFFERS.take(self.frame_bytes, MAX_PREALLOCATED_BYTES);
+    /// Completes once more of the response may be read.
+    pub(super) fn poll_memory(
+        &mut self,
+        budget: &Arc<Budget>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), Close>> {
+        let frame_bytes = self.frame_bytes;
+        if let Memory::Needed = self.memory {
+            if frame_bytes > budget.max_frame_bytes() {
+                return Poll::Ready(Err(Close::NoMemory { frame_bytes }));
+            }
+            self.memory = Memory::Waiting(budget.admit_response(frame_bytes));
+        }
+        if let Memory::Waiting(admission) = &mut self.memory {
+            self.memory = Memory::Reserved(ready!(Pin::new(admission).poll(cx)));
+            // Growing the buffer would copy the records a second time.
+            let mut frame = LARGE_BUFFERS.take(frame_bytes, frame_bytes);
+            frame.extend_from_slice(&self.frame);
+            self.frame = frame;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Returns the memory that is in use without a reservation.
+    pub(super) fn unreserved_bytes(&self) -> usize {
+        match self.memory {
+            Memory::Reserved(_) => 0,
+            _ => self.frame.capacity(),
+        }
+    }
+
+    /// Returns the complete response. A large one stays charged until its last slice is dropped.
+    pub(super) fn finish(self, budget: &Arc<Budget>) -> (Bytes, Expected) {
+        let frame = self.frame.freeze();
+        let frame = match self.memory {
+            Memory::Unreserved => frame,
+            Memory::Reserved(lease) => attach_permit(frame, lease),
+            Memory::Needed | Memory::Waiting(_) => {
+                attach_permit(frame, budget.charge_response(self.frame_bytes))
+            }
+        };
+        (frame, self.expected)
     }
 
     /// Reads once, at most to the end of the response. Yields 0 at the end of the stream.

@@ -14,7 +14,7 @@ use sizegate_protocol::wire::Malformed;
 use sizegate_store::Failure;
 use sizegate_ticket::{Delivery, FailureClass, RewriteError, deliver};
 
-use super::build::{delivery, off_thread};
+use super::build::{self, delivery};
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState, record_id};
 use super::job::{CandidatePartition, INTERNAL_ERROR, Job};
 use super::offsets::{AcquiredOffsets, MIN_DELIVERY_COUNT_LIMIT, Requested};
@@ -80,7 +80,7 @@ pub(crate) struct Split {
 pub(crate) async fn redeem_acquired(mut job: Job) -> Result<Vec<Split>, Malformed> {
     let chosen = run::resolve_tickets(&mut job).await;
     run::trim_cache(&job);
-    off_thread(chosen, move |chosen| {
+    build::run(job.cpu.clone(), chosen, move |chosen| {
         let splits = chosen.iter().map(|partition| split(&job, partition));
         splits.collect::<Option<_>>().ok_or(INTERNAL_ERROR)
     })

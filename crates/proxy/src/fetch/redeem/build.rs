@@ -19,10 +19,10 @@ use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::job::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use super::scan::ScannedBatch;
 use super::{encode, report};
+use crate::cpu::{CpuShare, Role};
 
-/// The maximum number of bytes that are checksummed on the connection's thread. That takes about 50 µs, which is
-/// roughly the cost of handing the work to another thread.
-const MAX_INLINE_BYTES: usize = 512 * 1024;
+/// Compressing takes about this many times as long as decoding.
+const COMPRESSION_COST: usize = 8;
 
 /// The value of `x-claim-error` on a ticket whose signature is not valid.
 const UNVERIFIED: &str = "unverified";
@@ -98,34 +98,38 @@ pub(super) fn delivered_bytes(partition: &ChosenPartition) -> usize {
     delivered.map(|batch| batch.range().len()).sum()
 }
 
-/// Runs `assemble` on a blocking thread, unless there is nothing to compress and little to checksum.
-pub(super) async fn off_thread<T: Send + 'static>(
+/// Runs `assemble` within the connection's share of the CPU.
+pub(super) async fn run<T: Send + 'static>(
+    cpu: CpuShare,
     chosen: Vec<ChosenPartition>,
     assemble: impl FnOnce(&[ChosenPartition]) -> Result<T, Malformed> + Send + 'static,
 ) -> Result<T, Malformed> {
-    if is_cheap(&chosen) {
-        return assemble(&chosen);
-    }
-    // The size of a response bounds this work, so it does not queue behind decodes.
-    let built = tokio::task::spawn_blocking(move || assemble(&chosen));
-    built.await.map_err(|_| INTERNAL_ERROR)?
+    let bytes = chosen.iter().map(work_bytes).fold(0, usize::saturating_add);
+    let built = cpu.run_once(Role::Consumer, bytes as u64, move || assemble(&chosen));
+    built.await.ok_or(INTERNAL_ERROR)?
 }
 
-fn is_cheap(chosen: &[ChosenPartition]) -> bool {
-    let tickets = chosen.iter().flat_map(|partition| &partition.tickets);
-    let originals = tickets.map(|ticket| match &ticket.state {
+/// Returns the bytes to checksum for a partition, weighted by the cost of compressing them.
+fn work_bytes(partition: &ChosenPartition) -> usize {
+    let originals = partition.tickets.iter().map(|ticket| match &ticket.state {
         TicketState::Resolved(Resolution::Original(value)) => value.len(),
         _ => 0,
     });
-    let batches = chosen
+    let opened = partition
+        .opened
+        .batches
         .iter()
-        .flat_map(|partition| &partition.opened.batches);
-    let records = batches.map(|batch| match batch {
-        ScannedBatch::Open(open) if open.batch.encoding() != Encoding::None => usize::MAX,
-        ScannedBatch::Open(open) => open.batch.records().len(),
-        ScannedBatch::Original { .. } => 0,
-    });
-    originals.chain(records).fold(0, usize::saturating_add) <= MAX_INLINE_BYTES
+        .filter_map(|batch| match batch {
+            ScannedBatch::Open(open) => Some(&open.batch),
+            ScannedBatch::Original { .. } => None,
+        });
+    let is_compressed = opened
+        .clone()
+        .any(|batch| batch.encoding() != Encoding::None);
+    let bytes = originals
+        .chain(opened.map(|batch| batch.records().len()))
+        .fold(0, usize::saturating_add);
+    bytes.saturating_mul(if is_compressed { COMPRESSION_COST } else { 1 })
 }
 
 /// Returns the pieces of the response `frame` with the chosen partitions replaced.

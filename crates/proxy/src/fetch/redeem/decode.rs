@@ -15,13 +15,14 @@ use tokio::time::Instant;
 
 use super::job::{CandidateBatch, TicketSign};
 use crate::claims::{BatchId, Claims};
+use crate::cpu::Cpu;
 use crate::large_buffers::LARGE_BUFFERS;
 
 /// The maximum number of bytes of a response that are kept decompressed without a reservation, so that small batches
 /// never wait behind large values.
-const MAX_UNRESERVED_BYTES: u64 = 1024 * 1024;
+const MAX_UNRESERVED_BYTES: u64 = 64 * 1024;
 /// The maximum that is decompressed before its memory is reserved. The number of concurrent decodes bounds the total.
-const MAX_DIRECT_BYTES: u64 = 8 * 1024 * 1024;
+const MAX_DIRECT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The result of looking into a batch.
 pub(super) enum Decoded {
@@ -38,6 +39,8 @@ pub(super) enum Decoded {
 /// The decoder for the batches of one response.
 pub(super) struct BatchDecoder<'a> {
     claims: &'a Claims,
+    cpu: &'a Cpu,
+    decoders: &'a mut Decoders,
     /// The time after which only the first compressed batch is searched.
     stop_at: Instant,
     has_searched: bool,
@@ -52,12 +55,15 @@ pub(super) struct BatchDecoder<'a> {
 
 impl<'a> BatchDecoder<'a> {
     pub(super) fn new(
-        claims: &'a Claims,
+        (claims, cpu): (&'a Claims, &'a Cpu),
+        decoders: &'a mut Decoders,
         stop_at: Instant,
         reserved: Option<OwnedSemaphorePermit>,
     ) -> Self {
         Self {
             claims,
+            cpu,
+            decoders,
             stop_at,
             has_searched: false,
             has_needed_memory: false,
@@ -83,23 +89,34 @@ impl<'a> BatchDecoder<'a> {
                 return Decoded::Deferred;
             }
             let max_bytes = MAX_DIRECT_BYTES.min(self.claims.max_opened_bytes());
-            (batch.kind, opened) = (self.claims)
-                .with_decoders(|decoders| search_and_open(batch, &bytes, max_bytes, decoders));
+            let kind;
+            (kind, opened) = search_and_open(batch, &bytes, max_bytes, self.decoders);
+            if let Some(given_up) = self.given_up() {
+                return given_up;
+            }
+            batch.kind = kind;
             self.remember(id, batch, &bytes);
         }
         let TicketSign::Marked { decoded_bytes } = batch.kind else {
             return Decoded::Ordinary;
         };
-        let claims = self.claims;
-        let open = || claims.with_decoders(|decoders| OpenBatch::open(&bytes, u64::MAX, decoders));
-        match self.reserve(decoded_bytes) {
-            Err(decoded) => decoded,
-            Ok(permit) => opened
-                .or_else(|| open().ok())
-                .map_or(Decoded::Ordinary, |batch| {
-                    Decoded::Open(batch.with_permit(permit))
-                }),
+        let permit = match self.reserve(decoded_bytes) {
+            Ok(permit) => permit,
+            Err(decoded) => return decoded,
+        };
+        match opened.or_else(|| OpenBatch::open(&bytes, u64::MAX, self.decoders).ok()) {
+            Some(batch) => Decoded::Open(batch.with_permit(permit)),
+            None => self.given_up().unwrap_or(Decoded::Ordinary),
         }
+    }
+
+    /// Returns the result for a batch whose decode was given up, and therefore says nothing about it.
+    fn given_up(&mut self) -> Option<Decoded> {
+        self.decoders.shortage()?;
+        Some(match self.cpu.skip_if_never_fits(self.decoders) {
+            true => Decoded::TooLarge,
+            false => Decoded::Deferred,
+        })
     }
 
     /// Remembers a batch without tickets. A damaged copy says nothing about the stored batch.

@@ -17,12 +17,11 @@ use crate::pipeline::Context;
 /// # Errors
 /// Fails if the response is malformed.
 pub(crate) fn redeem_fetched(
-    mut request: Box<TrackedFetch>,
+    request: Box<TrackedFetch>,
     frame: Bytes,
     version: i16,
     ctx: &mut Context,
 ) -> Result<Rewrite, Malformed> {
-    request.reservation = None;
     request.queue().response_bytes = frame.len();
     let layout = FetchResponseLayout::read(&frame, version)?;
     let context = (&*ctx.shared, &mut ctx.topics, ctx.now);
@@ -41,6 +40,7 @@ pub(crate) fn redeem_fetched(
     });
     let mut job = Job {
         shared: Arc::clone(&ctx.shared),
+        cpu: ctx.cpu.clone(),
         max_bytes: request.max_bytes,
         codecs: Codecs::of(&ctx.client, version),
         candidates,
@@ -61,7 +61,7 @@ pub(crate) fn redeem_fetched(
         if !chosen.is_empty() {
             run::trim_cache(&job);
         }
-        build::off_thread(chosen, move |chosen| {
+        build::run(job.cpu.clone(), chosen, move |chosen| {
             build::splice(&job, (&frame, &layout), chosen)
         })
         .await

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_policy::{ClientRules, Policy};
-use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use sizegate_protocol::codec::upper_bound;
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::wire::{Malformed, MalformedReason};
 use sizegate_ticket::SearchResult;
 use tokio::time::Instant;
@@ -16,6 +15,7 @@ use tokio::time::Instant;
 use super::encode::Codecs;
 use super::offsets::Requested;
 use crate::claims::{BatchId, ClaimTopic};
+use crate::cpu::{CpuShare, expected_batch_bytes};
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
 
@@ -49,6 +49,7 @@ pub(crate) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malfo
 /// The records of a Fetch or ShareFetch response to redeem.
 pub(crate) struct Job {
     pub shared: Arc<Shared>,
+    pub cpu: CpuShare,
     /// The client's own limit for the response.
     pub max_bytes: i32,
     /// The codecs that the client can read.
@@ -123,17 +124,16 @@ pub(super) struct CandidateBatch {
 }
 
 impl CandidateBatch {
-    /// Returns the most bytes that opening the batch processes, if its headers bound them. `records` are its partition's.
-    pub(super) fn max_work_bytes(&self, records: &[u8]) -> Option<u64> {
+    /// Estimates the bytes that opening the batch processes. `records` are its partition's.
+    pub(super) fn work_bytes(&self, records: &[u8]) -> u64 {
         let decoded_bytes = match self.kind {
-            TicketSign::Absent => return Some(0),
+            TicketSign::Absent => return 0,
             TicketSign::Marked { decoded_bytes } => decoded_bytes,
             TicketSign::Unsearched(_) => {
-                let payload = records.get(self.range.clone())?.get(BATCH_HEADER_BYTES..)?;
-                upper_bound(self.header?.codec()?, payload)?.at_most
+                expected_batch_bytes(records.get(self.range.clone()).unwrap_or_default())
             }
         };
-        Some(decoded_bytes.max(self.range.len() as u64))
+        decoded_bytes.max(self.range.len() as u64)
     }
 }
 

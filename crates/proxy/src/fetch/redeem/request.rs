@@ -11,7 +11,7 @@ use sizegate_protocol::wire::fetch_request::FetchRequestLayout;
 use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use super::queue::PartitionQueue;
-use crate::budget::Lease;
+
 use crate::claims::Redemption;
 use crate::fetch::session::PartitionTable;
 use crate::shared::Shared;
@@ -21,13 +21,13 @@ use crate::topics::{OwnedKey, Resolved, TopicCache};
 /// partition is asked for only twice as much as its latest response could use. The broker still returns a larger batch
 /// if it is the first in the response (KIP-74).
 const MIN_PARTITION_BYTES: i32 = 64 * 1024;
-/// The maximum requested for a response that is held in memory to be inspected, unless more is reserved for it.
+/// The maximum requested for a response with tickets, which is held in memory to be inspected.
 pub(crate) const MAX_REQUESTED_BYTES: i32 = 8 * 1024 * 1024;
-/// The maximum requested with a reservation: the default `fetch.max.bytes` of Kafka's clients.
-const MAX_RESERVED_BYTES: usize = 50 * 1024 * 1024;
-/// A consumer that reads ordinary records may get this many times its latest response.
-const GROWTH_FACTOR: usize = 4;
-/// The maximum requested for an inspected response while the memory budget is short.
+/// The maximum requested for an inspected response without tickets: the default `fetch.max.bytes` of Kafka's clients.
+const MAX_ORDINARY_BYTES: i32 = 50 * 1024 * 1024;
+/// A consumer may get this many times its latest response.
+const GROWTH_FACTOR: usize = 8;
+/// The maximum requested for an inspected response at first, and while the memory budget is short.
 pub(crate) const LOW_MEMORY_REQUESTED_BYTES: i32 = 1024 * 1024;
 
 /// The strictest [`Redemption`] among some topics, and the state that it was computed from.
@@ -85,8 +85,6 @@ pub(crate) struct TrackedFetch {
     version: i16,
     classification: Classification,
     queue: Arc<Mutex<PartitionQueue>>,
-    /// The memory for a response above [`MAX_REQUESTED_BYTES`], until that response has arrived.
-    pub(super) reservation: Option<Lease>,
 }
 
 impl TrackedFetch {
@@ -118,47 +116,30 @@ impl TrackedFetch {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the limit for a response that will be inspected. It grows beyond the usual maximum for a consumer that is
-    /// reading a backlog of ordinary records, as far as memory is free.
-    fn reserve_response(&mut self, shared: &Shared) -> i32 {
+    /// Returns the limit for a response that will be inspected. It grows for a consumer that is reading a backlog, as far as
+    /// memory is free, so that many consumers take short turns.
+    fn response_limit(&self, shared: &Shared) -> i32 {
         if shared.budget.is_short_for_responses() {
             return LOW_MEMORY_REQUESTED_BYTES;
         }
-        let latest_bytes = {
-            let queue = self.queue();
-            if queue.is_empty() {
-                queue.response_bytes
-            } else {
-                0
-            }
+        let queue = self.queue();
+        let max_bytes = match queue.is_empty() {
+            true => MAX_ORDINARY_BYTES,
+            false => MAX_REQUESTED_BYTES,
         };
-        // The memory for values is as large as the budget's share for responses.
-        let claims = shared.claims.as_ref();
-        let share_bytes = claims.map_or(0, |claims| claims.handle().values().capacity_bytes());
-        let free_bytes = usize::try_from(share_bytes)
-            .unwrap_or(usize::MAX)
-            .saturating_sub(shared.budget.held_bytes());
-        let bytes = (latest_bytes.saturating_mul(GROWTH_FACTOR))
-            .min(usize::try_from(self.max_bytes).unwrap_or(0))
-            .min(MAX_RESERVED_BYTES)
-            .min(free_bytes / 2);
-        match i32::try_from(bytes) {
-            Ok(limit) if limit > MAX_REQUESTED_BYTES => {
-                self.reservation = Some(shared.budget.charge_response(bytes));
-                limit
-            }
-            _ => MAX_REQUESTED_BYTES,
-        }
+        let bytes = (queue.response_bytes.saturating_mul(GROWTH_FACTOR))
+            .min(shared.budget.free_response_bytes() / 2);
+        (i32::try_from(bytes).unwrap_or(i32::MAX)).clamp(LOW_MEMORY_REQUESTED_BYTES, max_bytes)
     }
 
     /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
     pub(crate) fn lower_limits(
-        &mut self,
+        &self,
         layout: &FetchRequestLayout,
         frame: &mut [u8],
         shared: &Shared,
     ) {
-        let response_bytes = self.reserve_response(shared);
+        let response_bytes = self.response_limit(shared);
         layout.lower_max_bytes(frame, response_bytes);
         let queue = self.queue();
         if queue.is_empty() {
@@ -210,7 +191,6 @@ impl RedeemState {
             version,
             classification: self.classification,
             queue: Arc::clone(&self.queue),
-            reservation: None,
         })
     }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, Namespace, OpenBatch, has_header_name};
@@ -15,11 +16,9 @@ use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, MAX_RESPONS
 use super::offsets::Requested;
 use crate::claims::ClaimTopic;
 pub(super) use crate::claims::TicketStatus;
+use crate::cpu::Role;
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
-
-/// The maximum number of bytes of a response that are opened on the connection's thread.
-const MAX_INLINE_BYTES: u64 = 128 * 1024;
 
 /// The maximum number of tickets that are verified in one batch, and after which a partition's further batches are left
 /// for the next request. All tickets that a share consumer has acquired are verified, and this many are selected.
@@ -117,21 +116,22 @@ type Scan = (Vec<OpenedPartition>, Option<u64>);
 async fn open_once(
     job: &mut Job,
     deadlines: &Deadlines,
-    reserved: Option<OwnedSemaphorePermit>,
+    mut reserved: Option<OwnedSemaphorePermit>,
 ) -> Scan {
-    let Some(claims) = &job.shared.claims else {
-        return Scan::default();
-    };
-    let stop_at = deadlines.all_values;
-    if is_quick_to_open(&job.candidates) {
-        return open_all(&job.shared, &mut job.candidates, stop_at, reserved);
-    }
-    let (shared, mut candidates) = (Arc::clone(&job.shared), job.candidates.clone());
-    let opening = claims.decode(deadlines.first_value, move || {
-        let scan = open_all(&shared, &mut candidates, stop_at, reserved);
-        (scan, candidates)
+    let (stop_at, bytes) = (deadlines.all_values, work_bytes(&job.candidates));
+    let (shared, candidates) = (Arc::clone(&job.shared), job.candidates.clone());
+    let opening = job.cpu.run(Role::Consumer, bytes, move |scratch| {
+        let mut searched = candidates.clone();
+        let scan = open_all(
+            &shared,
+            &mut searched,
+            (stop_at, reserved.take()),
+            scratch.decoders(),
+        );
+        (scan, searched)
     });
-    let Some((scan, searched)) = opening.await else {
+    let opened = tokio::time::timeout_at(deadlines.first_value, opening).await;
+    let Ok(Ok((scan, searched))) = opened else {
         let withheld = job.candidates.iter().map(OpenedPartition::empty);
         return (withheld.collect(), None);
     };
@@ -139,21 +139,20 @@ async fn open_once(
     scan
 }
 
-/// Returns whether opening these partitions is certain to take at most [`MAX_INLINE_BYTES`] of work.
-fn is_quick_to_open(candidates: &[CandidatePartition]) -> bool {
-    let mut work = candidates.iter().flat_map(|partition| {
+/// Estimates the bytes that opening these partitions processes.
+fn work_bytes(candidates: &[CandidatePartition]) -> u64 {
+    let work = candidates.iter().flat_map(|partition| {
         let batches = partition.batches.iter();
-        batches.map(|batch| batch.max_work_bytes(&partition.records))
+        batches.map(|batch| batch.work_bytes(&partition.records))
     });
-    work.try_fold(MAX_INLINE_BYTES, |left, bytes| left.checked_sub(bytes?))
-        .is_some()
+    work.fold(0, u64::saturating_add)
 }
 
 fn open_all(
     shared: &Shared,
     candidates: &mut [CandidatePartition],
-    stop_at: Instant,
-    reserved: Option<OwnedSemaphorePermit>,
+    (stop_at, reserved): (Instant, Option<OwnedSemaphorePermit>),
+    decoders: &mut Decoders,
 ) -> Scan {
     let Some(claims) = &shared.claims else {
         return Scan::default();
@@ -162,7 +161,7 @@ fn open_all(
     let mut opener = Opener {
         shared,
         namespace: namespace.as_deref(),
-        decoder: BatchDecoder::new(claims, stop_at, reserved),
+        decoder: BatchDecoder::new((claims, &shared.cpu), decoders, stop_at, reserved),
     };
     let partitions = candidates.iter_mut();
     let opened = partitions.filter_map(|candidate| opener.open_partition(candidate));

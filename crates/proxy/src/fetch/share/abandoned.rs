@@ -14,6 +14,7 @@ use sizegate_protocol::backoff::Backoff;
 use sizegate_ticket::FailureClass;
 
 use crate::claims::ClaimTopic;
+use crate::cpu::CpuShare;
 use crate::fetch::redeem::{Acquired, Codecs, Job, check_acquired};
 use crate::shared::{Pause, PauseKey, Shared};
 
@@ -44,12 +45,13 @@ pub(super) async fn protect(
     // The copy releases the rest of the response.
     acquired.records = Bytes::copy_from_slice(&acquired.records);
     let _kept = shared.share_pauses.keep(acquired.records.len());
-    let mut copied = BTreeSet::new();
+    let (mut copied, cpu) = (BTreeSet::new(), CpuShare::new(&shared.cpu));
     loop {
         let (topic, idle_time) = pause.latest();
         let candidate = acquired.candidate(0, (partition, Some(Arc::clone(&topic))), claims);
         let prospect = check_acquired(Job {
             shared: Arc::clone(&shared),
+            cpu: cpu.clone(),
             max_bytes: i32::MAX,
             codecs: Codecs::All,
             candidates: candidate.into_iter().collect(),

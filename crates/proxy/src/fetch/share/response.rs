@@ -124,6 +124,7 @@ impl TrackedShareFetch {
     ) -> (Job, BTreeMap<usize, Redeemed>) {
         let mut job = Job {
             shared: Arc::clone(&ctx.shared),
+            cpu: ctx.cpu.clone(),
             max_bytes: self.max_bytes.unwrap_or(0),
             codecs: Codecs::All,
             candidates: Vec::new(),

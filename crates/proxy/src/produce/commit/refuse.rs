@@ -17,9 +17,10 @@ use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
 use super::cost::NO_FIELD;
 use crate::client::ClientInfo;
+use crate::cpu::with_scratch;
 use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
-use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, with_scratch};
+use crate::produce::inspect::MAX_SAMPLE_DECODED_BYTES;
 use crate::produce::state::{DivertError, Measured, OffloadError};
 use crate::refusal_topic::format_key;
 use crate::report::Report;

@@ -10,7 +10,7 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 
 use super::counting::may_linger;
 use super::refuse::measure_for_message;
-use crate::claims::Fingerprint;
+
 use crate::pipeline::Context;
 use crate::produce::evaluate::FIRST_BATCH_VERSION;
 use crate::produce::evaluator::{Evaluator, request_bytes};
@@ -121,10 +121,8 @@ impl Evaluator {
                             created = state.map_or(0, OffloadState::created);
                         }
                     }
-                    let ticket_free = (inputs.is_ticket_free(partition_entry))
-                        .then(|| Fingerprint::of_produced(&measured.header));
                     let mut sent = measured.sent(partition);
-                    sent.ticket_free = ticket_free.flatten();
+
                     sent.objects = created;
                     verdict.sent.push(sent);
                     None

@@ -22,6 +22,7 @@ pub(super) const COPY_OVERHEAD_BYTES: u64 = 768;
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
 /// A side topic.
+#[derive(Clone)]
 pub(crate) struct Destination {
     pub topic: Arc<str>,
     /// The largest batch that it accepts.

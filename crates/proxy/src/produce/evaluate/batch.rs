@@ -13,6 +13,7 @@ use sizegate_policy::{BatchFacts, Violation};
 use sizegate_protocol::batch::{
     BATCH_HEADER_BYTES, BatchHeader, BatchPrefix, as_one_batch, largest_message, prefix,
 };
+use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectVerdict};
 use sizegate_protocol::vocabulary::{Action, Codec};
 use sizegate_protocol::wire::produce::ProduceLayout;
@@ -21,7 +22,7 @@ use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 use super::alone::evaluate_alone;
 use super::codec::{evaluate_codec, observe_codec};
 use super::inspector::{Decodes, Inspector};
-use crate::budget::Budget;
+use crate::cpu::{CpuError, MAX_INLINE_BYTES, expected_batch_bytes};
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
 use crate::produce::state::{EvaluationInputs, Measured, Outcome};
@@ -39,6 +40,10 @@ pub(crate) const FIRST_BATCH_VERSION: i16 = 3;
 /// The passes over a batch that follow the one for its content limits.
 const CODEC_PASS: usize = 1;
 const ALONE_PASS: usize = 2;
+const SAMPLE_PASS: usize = 3;
+
+const NO_MEMORY: &str =
+    "sizegate: there is not enough free memory to decode the batch; retry, or raise memory.limit";
 
 /// Evaluates the batches of one request.
 pub(super) struct BatchEvaluator<'a> {
@@ -60,12 +65,11 @@ impl<'a> BatchEvaluator<'a> {
         layout: &'a ProduceLayout,
         decode: Decode,
         inputs: &'a EvaluationInputs,
-        memory: &'a Arc<Budget>,
     ) -> Self {
         Self {
             frame,
             layout,
-            inspector: Inspector::new(decode, inputs, memory),
+            inspector: Inspector::new(decode, inputs),
             learned: None,
             by_rules_only: false,
             measures: None,
@@ -94,7 +98,63 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Evaluates the batch of one partition entry.
+    #[inline]
     pub(super) fn evaluate(
+        &mut self,
+        topic: &Arc<TopicHandle>,
+        partition_entry: usize,
+        records: Range<usize>,
+    ) -> Outcome {
+        if self.inspector.decode != Decode::Always {
+            return self.evaluate_limits(topic, partition_entry, records);
+        }
+        let mut outcome = self.evaluate_limits(topic, partition_entry, records.clone());
+        if let Outcome::Within(measured) = &mut outcome {
+            self.sample_in_background(measured, partition_entry, records);
+        }
+        outcome
+    }
+
+    /// Measures a batch that no limit has decoded, if it is too large to be sampled on the connection's thread.
+    fn sample_in_background(
+        &mut self,
+        measured: &mut Measured,
+        partition_entry: usize,
+        records: Range<usize>,
+    ) {
+        let (header, limits) = (measured.header, ContentLimits::NONE);
+        let bytes = self.frame.get(records.clone()).unwrap_or_default();
+        let is_compressed = header.magic == 2 && header.codec() != Some(Codec::None);
+        if !is_compressed
+            || measured.facts.seen.is_some()
+            || expected_batch_bytes(bytes) <= MAX_INLINE_BYTES
+        {
+            return;
+        }
+        let key = self.decode_key(partition_entry, SAMPLE_PASS);
+        if let Some(contents) = self.inspector.earlier_result(key, &limits) {
+            measured.sample.clone_from(&contents.sample);
+            measured.facts.uncompressed = contents
+                .inspection
+                .uncompressed
+                .or(measured.facts.uncompressed);
+        } else if !self.inspector.is_decode_exhausted() {
+            let scope = InspectScope {
+                samples: true,
+                measures: true,
+                ..InspectScope::VERDICT
+            };
+            self.inspector.decode_later(DeferredDecode {
+                key,
+                records,
+                header,
+                limits,
+                scope,
+            });
+        }
+    }
+
+    fn evaluate_limits(
         &mut self,
         topic: &Arc<TopicHandle>,
         partition_entry: usize,
@@ -267,8 +327,7 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Handles a batch that exceeds the `batch` gate. An observed batch is inspected anyway: an operator who enforces
-    /// the rule later needs to know every gate that would refuse it. A batch that may be offloaded is decompressed for
-    /// the steps that follow.
+    /// the rule later needs to know every gate that would refuse it.
     fn over_batch(
         &mut self,
         mut measured: Measured,
@@ -290,8 +349,6 @@ impl<'a> BatchEvaluator<'a> {
                 (measured.proof, measured.near) = (proof, near);
                 measured.sample = contents.sample;
             }
-        } else if self.keeps_records(&measured) {
-            self.inspect_contents(&measured, partition_entry, records.clone(), bytes, true);
         }
         let key = self.decode_key(partition_entry, CODEC_PASS);
         observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
@@ -313,7 +370,10 @@ impl<'a> BatchEvaluator<'a> {
         }
         let (contents, was_decoded) =
             self.inspect_contents(&measured, partition_entry, records, bytes, false);
-        let inspection = contents.inspection;
+        if contents.error == Some(CpuError::Unavailable) && topic.policy.action != Action::Observe {
+            return Outcome::Error(NOT_ENOUGH_REPLICAS, NO_MEMORY);
+        }
+        let (inspection, unfinished_reason) = (contents.inspection, contents.unfinished_reason());
         measured.inspected(&inspection);
         measured.sample = contents.sample;
         let violation = match inspection.finding {
@@ -327,7 +387,7 @@ impl<'a> BatchEvaluator<'a> {
             InspectVerdict::Undecodable(reason) => topic.policy.unreadable(reason.label()),
             // A background decode has failed or has not reached the end either.
             InspectVerdict::Unfinished if was_decoded || self.inspector.is_decode_exhausted() => {
-                topic.policy.unreadable("too_much_to_decode")
+                topic.policy.unreadable(unfinished_reason)
             }
             InspectVerdict::Unfinished => None,
         };
@@ -347,16 +407,6 @@ impl<'a> BatchEvaluator<'a> {
         } else {
             topic.policy.inside_before_offload()
         }
-    }
-
-    /// Returns whether a batch is compressed and may still be offloaded.
-    fn keeps_records(&self, measured: &Measured) -> bool {
-        let (policy, header) = (&measured.topic.policy, &measured.header);
-        policy.offload.is_some()
-            && policy.action != Action::Observe
-            && !self.inspector.inputs.is_offload_decided()
-            && header.magic == 2
-            && header.codec() != Some(Codec::None)
     }
 
     /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
@@ -394,7 +444,7 @@ impl<'a> BatchEvaluator<'a> {
             is_over,
             samples: header.codec() != Some(Codec::None) && wants_sample(self.inspector.decode),
             searches: measured.topic.verifies_tickets,
-            keeps: self.keeps_records(measured),
+            measures: false,
             can_defer: false,
             alone_bytes: None,
         };

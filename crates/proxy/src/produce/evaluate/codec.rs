@@ -12,7 +12,8 @@ use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Proof};
 use sizegate_protocol::vocabulary::{Action, Codec};
 
 use super::inspector::Inspector;
-use crate::produce::inspect::{DeferredDecode, InspectScope, with_scratch};
+use crate::cpu::with_scratch;
+use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::state::{Measured, Outcome};
 
 /// A batch counts as incompressible if a sample of it shrinks by less than this.
@@ -86,9 +87,9 @@ fn check_codec(
         return unless_incompressible(rule, measured, violation, bytes);
     }
     let limits = limits(rule);
-    let known = inspector
-        .earlier_result(decode_key, &limits)
-        .map(|contents| contents.inspection);
+    let earlier = inspector.earlier_result(decode_key, &limits);
+    let unfinished_reason = earlier.map_or("too_much_to_decode", Contents::unfinished_reason);
+    let known = earlier.map(|contents| contents.inspection);
     let was_decoded = known.is_some() || inspector.is_decode_exhausted();
     let header = measured.header;
     let inspection = known.unwrap_or_else(|| {
@@ -112,7 +113,7 @@ fn check_codec(
         InspectVerdict::Unfinished if matches!(known, Some(Size::Exact(_))) => {
             known.and_then(|size| rule.violation(size))
         }
-        InspectVerdict::Unfinished if was_decoded => Some(rule.unreadable("too_much_to_decode")),
+        InspectVerdict::Unfinished if was_decoded => Some(rule.unreadable(unfinished_reason)),
         InspectVerdict::Unfinished => {
             inspector.decode_later(DeferredDecode {
                 key: decode_key,

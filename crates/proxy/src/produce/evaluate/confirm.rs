@@ -93,14 +93,8 @@ impl Evaluator {
         indexes: &[usize],
         inputs: &mut EvaluationInputs,
     ) -> Option<Work> {
-        let mut batches = BatchEvaluator::new(
-            frame,
-            &self.layout,
-            self.decode,
-            inputs,
-            &self.shared.budget,
-        )
-        .with_measures(self.measures.as_ref());
+        let mut batches = BatchEvaluator::new(frame, &self.layout, self.decode, inputs)
+            .with_measures(self.measures.as_ref());
         batches.use_rules_only();
         for index in indexes {
             let Some(evaluated) = self.evaluated.get_mut(*index) else {

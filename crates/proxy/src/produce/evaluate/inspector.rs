@@ -3,15 +3,13 @@
 //! The place is chosen from a batch's headers before its decode starts, and the result is kept for later evaluations of
 //! the request. A valid batch is therefore decoded at most once.
 
-use std::sync::Arc;
-
 use sizegate_config::Decode;
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::ContentLimits;
+use sizegate_protocol::inspect::{ContentLimits, Inspection, within_by_header};
 
-use crate::budget::Budget;
+use crate::cpu::{MAX_INLINE_BYTES, count_inline_work, with_scratch};
 use crate::produce::inspect::{
-    Contents, Decoded, DeferredDecode, InspectScope, MAX_INLINE_DECODE_BYTES, inspect_batch,
+    Contents, Decoded, DeferredDecode, InspectScope, inspect_batch, parsing_bytes,
 };
 use crate::produce::state::{EvaluationInputs, Work};
 
@@ -40,7 +38,7 @@ impl Decodes {
 pub(super) struct Inspector<'a> {
     pub inputs: &'a EvaluationInputs,
     pub decode: Decode,
-    memory: &'a Arc<Budget>,
+
     /// The bytes that may still be decompressed on the connection's thread.
     decode_left: u64,
     /// `None` costs nothing to drop in the usual case, where nothing is decoded.
@@ -48,16 +46,11 @@ pub(super) struct Inspector<'a> {
 }
 
 impl<'a> Inspector<'a> {
-    pub(super) const fn new(
-        decode: Decode,
-        inputs: &'a EvaluationInputs,
-        memory: &'a Arc<Budget>,
-    ) -> Self {
+    pub(super) const fn new(decode: Decode, inputs: &'a EvaluationInputs) -> Self {
         Self {
             inputs,
             decode,
-            memory,
-            decode_left: MAX_INLINE_DECODE_BYTES,
+            decode_left: MAX_INLINE_BYTES,
             decodes: None,
         }
     }
@@ -98,15 +91,32 @@ impl<'a> Inspector<'a> {
     ) -> Contents {
         // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.
         if self.decode == Decode::Never {
-            return inspect_batch(header, bytes, limits, scope, (&mut 0, self.memory));
+            return with_scratch(|scratch| {
+                inspect_batch(header, bytes, limits, scope, (&mut 0, scratch))
+            });
         }
         let scope = InspectScope {
             can_defer: !self.is_decode_exhausted(),
             ..scope
         };
+        let parsing_bytes = parsing_bytes(header);
+        if scope.can_defer && parsing_bytes > MAX_INLINE_BYTES && scope.alone_bytes.is_none() {
+            let by_header = within_by_header(header, limits, scope.effort());
+            return Contents::of(by_header.unwrap_or(Inspection::DECLINED));
+        }
         let left_before = self.decode_left;
-        let spendable = (&mut self.decode_left, self.memory);
-        let contents = inspect_batch(header, bytes, limits, scope, spendable);
+        let contents = with_scratch(|scratch| {
+            inspect_batch(
+                header,
+                bytes,
+                limits,
+                scope,
+                (&mut self.decode_left, scratch),
+            )
+        });
+        if contents.inspection.seen.is_some() {
+            count_inline_work(parsing_bytes);
+        }
         if self.decode_left < left_before && !contents.is_cut() {
             let finished = &mut self.decodes.get_or_insert_default().finished;
             finished.push(Decoded {

@@ -87,7 +87,7 @@ impl Evaluator {
             Some(ToOffload {
                 partition_entry: evaluated.partition_entry,
                 records: entry.records.clone()?,
-                decompressed: inputs.decompressed(evaluated.partition_entry),
+
                 topic: Arc::clone(topic),
                 fit: OffloadLimits {
                     value_bytes: inside.value_bytes,

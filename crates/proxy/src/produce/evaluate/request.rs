@@ -39,14 +39,8 @@ impl Evaluator {
         let mut unknown_ids: Option<BTreeSet<Uuid>> = None;
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
         let may_look_up = !inputs.has_resolved_names && self.shared.cluster.is_reached();
-        let mut batches = BatchEvaluator::new(
-            frame,
-            &self.layout,
-            policy.decode(),
-            inputs,
-            &self.shared.budget,
-        )
-        .with_measures(self.measures.as_ref());
+        let mut batches = BatchEvaluator::new(frame, &self.layout, policy.decode(), inputs)
+            .with_measures(self.measures.as_ref());
         if self.layout.has_many_tags {
             batches.use_rules_only();
         }

@@ -3,19 +3,14 @@
 
 use std::sync::Arc;
 
-use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use sizegate_protocol::codec::expected_bytes;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
-use sizegate_protocol::vocabulary::Codec;
+
 use sizegate_ticket::{SearchResult, search};
 
 use crate::claims::{Verified, VerifyError, whole_batches};
+use crate::cpu::{MAX_INLINE_BYTES, expected_batch_bytes, with_scratch};
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::inspect::{MAX_INLINE_DECODE_BYTES, with_scratch};
 use crate::produce::state::{EvaluationInputs, OffloadError, Outcome, ToVerify, Verifications};
-
-/// Larger records are searched on another thread even if they are not compressed.
-const MAX_INLINE_SEARCHED_BYTES: usize = 4 * 1024 * 1024;
 
 impl Evaluator {
     /// Returns the entries of the request last evaluated in which a quick search does not rule out the header.
@@ -24,7 +19,7 @@ impl Evaluator {
         if inputs.verified.is_some() || inputs.is_offload_decided() {
             return Vec::new();
         }
-        let mut budget_bytes = MAX_INLINE_DECODE_BYTES;
+        let mut budget_bytes = MAX_INLINE_BYTES;
         let entries = self
             .ticket_topics
             .iter()
@@ -35,16 +30,13 @@ impl Evaluator {
             }
             let records = records_of(&self.layout, partition_entry)?;
             let budget_before = budget_bytes;
-            let decompressed = inputs.decompressed(partition_entry);
-            let is_clean =
-                decompressed.is_none() && is_clean(frame.get(records.clone())?, &mut budget_bytes);
+            let is_clean = is_clean(frame.get(records.clone())?, &mut budget_bytes);
             if is_clean && budget_bytes < budget_before {
                 inputs.note_ticket_free(partition_entry);
             }
             (!is_clean).then(|| ToVerify {
                 partition_entry,
                 records,
-                decompressed,
                 topic: Arc::clone(topic),
             })
         });
@@ -76,7 +68,7 @@ impl Evaluator {
                 (Err(VerifyError::TooLarge), _) if is_final_refusal(&evaluated.outcome) => continue,
                 (Err(VerifyError::TooLarge), _) => Outcome::Error(
                     INVALID_RECORD,
-                    "sizegate: the batch is too large to be checked for the header x-claim-check: send smaller batches",
+                    "sizegate: the batch is too large to be checked for the header x-claim-check: send smaller batches, or raise memory.limit",
                 ),
                 (Err(VerifyError::Unavailable), _) => Outcome::Error(
                     NOT_ENOUGH_REPLICAS,
@@ -89,20 +81,13 @@ impl Evaluator {
 
 /// Returns whether a search within the budget rules out the header. A decode that would exceed the budget is not started.
 fn is_clean(records: &[u8], budget_bytes: &mut u64) -> bool {
-    records.len() <= MAX_INLINE_SEARCHED_BYTES
-        && with_scratch(|scratch| {
-            whole_batches(records).all(|batch| {
-                expected_decode_bytes(batch).is_none_or(|bytes| bytes <= *budget_bytes)
-                    && search(batch, budget_bytes, scratch.decoders()) == SearchResult::Absent
-            })
+    with_scratch(|scratch| {
+        whole_batches(records).all(|batch| {
+            expected_batch_bytes(batch) <= *budget_bytes
+                && search(batch, budget_bytes, scratch.decoders()) == SearchResult::Absent
+                && scratch.decoders().shortage().is_none()
         })
-}
-
-/// Estimates the decompressed size of a batch. Returns `None` if it is not compressed.
-fn expected_decode_bytes(batch: &[u8]) -> Option<u64> {
-    let codec = BatchHeader::read(batch).ok()?.codec()?;
-    let payload = batch.get(BATCH_HEADER_BYTES..)?;
-    (codec != Codec::None).then(|| expected_bytes(codec, payload))
+    })
 }
 
 /// Returns whether the batch breaks a configured limit that offloading will not fix.

@@ -84,7 +84,9 @@ impl Evaluator {
             return HeaderVerdict::Buffer;
         };
         let batches = parts.iter().map(|(measured, _)| measured);
-        if needs_buffering(policy.decode(), head.request_bytes, batches, ctx.now) {
+        if head.frame_bytes() <= self.shared.budget.max_frame_bytes()
+            && needs_buffering(policy.decode(), head.request_bytes, batches, ctx.now)
+        {
             return HeaderVerdict::Sample;
         }
         HeaderVerdict::Accept(Box::new(AcceptedRequest {

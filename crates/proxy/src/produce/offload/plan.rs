@@ -13,11 +13,11 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_store::Failure;
 use sizegate_ticket::{
-    FailureClass, Issuer, Namespace, OpenBatch, OpenBatchError, PlanOutcome, offload,
-    plan_offload_with,
+    FailureClass, Issuer, Namespace, OpenBatch, PlanOutcome, offload, plan_offload_with,
 };
 
 use crate::claims::Claims;
+use crate::cpu::{CpuError, CpuShare, Role};
 use crate::produce::deadline::deadline;
 use crate::produce::permissions::ACCESS_UNKNOWN;
 use crate::produce::rewrite::{adopt_frame, replace_records};
@@ -36,6 +36,7 @@ const MAX_BOUND_RATIO: u64 = 16;
 /// Plans the offload, and replaces the request's frame with one that has placeholders for the tickets.
 pub(crate) async fn plan(
     shared: &Shared,
+    cpu: &CpuShare,
     pending: &mut PendingProduce,
     candidates: Vec<ToOffload>,
 ) {
@@ -63,7 +64,7 @@ pub(crate) async fn plan(
             ))
         }
         Some((claims, namespace)) => {
-            reserve_and_plan(shared, claims, namespace, pending, candidates, deadline).await
+            reserve_and_plan(cpu, claims, namespace, pending, candidates, deadline).await
         }
         None => Err(Failure::new(
             FailureClass::Transient,
@@ -89,6 +90,9 @@ pub(crate) async fn plan(
             }
         }
         Err(failure) => {
+            if pending.lease.is_empty() {
+                pending.lease = shared.budget.charge(pending.frame.len());
+            }
             for (entry, on_failure) in failure_modes {
                 let state = OffloadState::failed(failure.clone(), on_failure, acks);
                 offload_state.states.insert(entry, state);
@@ -117,10 +121,9 @@ type Plans = (
     Arc<FrameMemory>,
 );
 
-/// Reserves offload memory and plans each batch. The frame's lease moves into the result; after a failure, the request
-/// keeps one.
+/// Reserves offload memory and plans each batch. The frame's lease moves into the result.
 async fn reserve_and_plan(
-    shared: &Shared,
+    cpu: &CpuShare,
     claims: &Claims,
     namespace: Arc<Namespace>,
     pending: &mut PendingProduce,
@@ -129,48 +132,23 @@ async fn reserve_and_plan(
 ) -> Result<Plans, Failure> {
     // The pool must hold a decompressed batch as well as its objects and the rewritten frames.
     let max_bytes = claims.offload_pool_bytes() / 2;
-    let frame = pending.frame.clone();
-    let lease = std::mem::take(&mut pending.lease);
-    let batches: Vec<(Range<usize>, Option<u64>)> = candidates
-        .iter()
-        .map(|batch| {
-            let kept = batch.decompressed.as_ref();
-            (
-                batch.records.clone(),
-                kept.map(|kept| kept.records.len() as u64),
-            )
-        })
-        .collect();
-    let sized = shared.run_blocking(move || {
-        let bytes = estimate_memory(&frame, &batches, max_bytes);
-        drop(frame);
-        (bytes, lease)
-    });
-    let Some((bytes, lease)) = sized.await else {
-        pending.lease = shared.budget.charge(pending.frame.len());
-        return Err(Failure::stopped("the process is shutting down"));
-    };
-    let Some(permit) = claims.reserve_offload_memory(bytes, deadline).await else {
-        pending.lease = lease;
-        return Err(Failure::new(
-            FailureClass::Transient,
-            "NoMemory",
-            "timed out waiting for memory to offload the values",
-        ));
-    };
+    let ranges = candidates.iter().map(|batch| batch.records.clone());
+    let bytes = estimate_memory(cpu, &pending.frame, ranges.collect(), max_bytes).await;
+    let bytes = bytes.map_err(no_memory)?;
+    let permit = claims.reserve_offload_memory(bytes, deadline).await;
     let memory = Arc::new(FrameMemory {
-        _frame: lease,
-        _offload: permit,
+        _offload: permit.ok_or_else(|| no_memory(CpuError::Unavailable))?,
+        _frame: std::mem::take(&mut pending.lease),
     });
     let (frame, version) = (pending.frame.clone(), pending.head.api_version);
     let task_memory = Arc::clone(&memory);
-    let work = move || {
+    let planning = cpu.run(Role::Producer, frame.len() as u64, move |scratch| {
+        let _memory = &task_memory;
         let mut states = BTreeMap::new();
         let mut replacements = BTreeMap::new();
-        let mut decoders = Decoders::new();
-        for candidate in candidates {
+        for candidate in &candidates {
             let entry = candidate.partition_entry;
-            let state = plan_batch(&frame, candidate, &namespace, max_bytes, &mut decoders);
+            let state = plan_batch(&frame, candidate, &namespace, max_bytes, scratch.decoders());
             if let OffloadState::Planned(planned) = &state {
                 replacements.insert(entry, planned.placeholders.clone());
             }
@@ -180,33 +158,44 @@ async fn reserve_and_plan(
         let rewritten = has_replacements
             .then(|| replace_records(&frame, version, &replacements))
             .flatten();
-        drop((frame, task_memory));
         (states, rewritten)
-    };
-    let Some((states, rewritten)) = shared.run_blocking(work).await else {
-        pending.lease = shared.budget.charge(pending.frame.len());
-        return Err(Failure::stopped("the process is shutting down"));
-    };
+    });
+    let (states, rewritten) = planning.await.map_err(no_memory)?;
     Ok((states, rewritten, memory))
 }
 
+fn no_memory(error: CpuError) -> Failure {
+    let text = match error {
+        CpuError::NeverFits => "the batch's compression window exceeds sizegate's memory.limit",
+        CpuError::Unavailable => "timed out waiting for memory to offload the values",
+    };
+    Failure::new(FailureClass::Transient, "NoMemory", text)
+}
+
 /// Estimates the memory for offloading these batches: each decompressed, compressed again as objects, and the rewritten
-/// frame. A batch that has been decoded comes with its decompressed size.
-pub(crate) fn estimate_memory(
-    frame: &[u8],
-    batches: &[(Range<usize>, Option<u64>)],
+/// frame.
+pub(crate) async fn estimate_memory(
+    cpu: &CpuShare,
+    frame: &Bytes,
+    batches: Vec<Range<usize>>,
     max_bytes: u64,
-) -> u64 {
-    let mut decoders = Decoders::new();
-    let frames = frame.len() as u64;
-    batches.iter().fold(frames, |sum, (range, known_bytes)| {
-        let batch = frame.get(range.clone()).unwrap_or_default();
-        let decoded_bytes = known_bytes
-            .or_else(|| close_bound(batch, max_bytes))
-            .or_else(|| OpenBatch::allocation_bytes(batch, max_bytes, &mut decoders))
-            .unwrap_or(0);
-        sum.saturating_add(decoded_bytes.saturating_mul(2))
-    })
+) -> Result<u64, CpuError> {
+    let (frame, frame_bytes) = (frame.clone(), frame.len() as u64);
+    let estimating = cpu.run(Role::Producer, frame_bytes, move |scratch| {
+        let batches = batches.iter().filter_map(|range| frame.get(range.clone()));
+        let sizes = batches.map(|batch| opened_bytes(batch, max_bytes, scratch.decoders()));
+        sizes.fold(frame_bytes, |sum, bytes| {
+            sum.saturating_add(bytes.saturating_mul(2))
+        })
+    });
+    estimating.await
+}
+
+/// Returns the memory that opening a batch takes, or a close upper bound.
+fn opened_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> u64 {
+    close_bound(batch, max_bytes)
+        .or_else(|| OpenBatch::allocation_bytes(batch, max_bytes, decoders))
+        .unwrap_or(0)
 }
 
 /// Returns a compressed batch's decompressed size or a close upper bound, if its headers give one. This saves a decode.
@@ -222,31 +211,26 @@ fn close_bound(batch: &[u8], max_bytes: u64) -> Option<u64> {
 /// Plans one batch, which may have up to `max_bytes` after decompression.
 pub(crate) fn plan_batch(
     frame: &Bytes,
-    candidate: ToOffload,
+    candidate: &ToOffload,
     namespace: &Arc<Namespace>,
     max_bytes: u64,
     decoders: &mut Decoders,
 ) -> OffloadState {
     let ToOffload {
         records,
-        decompressed,
         topic,
         fit,
         ..
     } = candidate;
-    let (Some(offloading), Some(batch)) = (&topic.policy.offload, frame.get(records)) else {
+    let (Some(offloading), Some(batch)) = (&topic.policy.offload, frame.get(records.clone()))
+    else {
         return OffloadState::Unchanged;
     };
     // An uncompressed batch needs no extra memory, because its records are slices of the frame.
     let is_plain = BatchHeader::read(batch).is_ok_and(|header| header.codec() == Some(Codec::None));
     let max_bytes = if is_plain { u64::MAX } else { max_bytes };
     let batch = frame.slice_ref(batch);
-    let opened = match decompressed {
-        Some(kept) if kept.records.len() as u64 > max_bytes => Err(OpenBatchError::TooLarge),
-        Some(kept) => OpenBatch::from_decompressed(&batch, kept.records),
-        None => OpenBatch::open(&batch, max_bytes, decoders),
-    };
-    let Ok(batch) = opened else {
+    let Ok(batch) = OpenBatch::open(&batch, max_bytes, decoders) else {
         return OffloadState::Unchanged;
     };
     let verifier = &offloading.claims.verifier;
@@ -259,7 +243,7 @@ pub(crate) fn plan_batch(
         keys: Arc::clone(&offloading.claims.keys),
         layout: offloading.claims.layout,
     });
-    let plan = match plan_offload_with(&batch, offloading.above_bytes, &fit, &issuer, verifier) {
+    let plan = match plan_offload_with(&batch, offloading.above_bytes, fit, &issuer, verifier) {
         PlanOutcome::Nothing => return OffloadState::Unchanged,
         PlanOutcome::Forged {
             record,
@@ -269,7 +253,7 @@ pub(crate) fn plan_batch(
     };
     match offload(&batch, &plan, &plan.placeholders(&issuer)) {
         Ok(placeholders) => OffloadState::Planned(Box::new(PlannedBatch {
-            topic,
+            topic: Arc::clone(topic),
             batch,
             plan,
             issuer,
@@ -297,7 +281,7 @@ mod tests {
                 "{codec}"
             );
             let whole = 0..batch.len();
-            let estimate = estimate_memory(&batch, &[(whole, None)], u64::MAX) - batch.len() as u64;
+            let estimate = 2 * opened_bytes(&batch[whole], u64::MAX, &mut Decoders::new());
             assert!(
                 (2 * decoded_bytes..3 * decoded_bytes).contains(&estimate),
                 "{codec}: {estimate}"

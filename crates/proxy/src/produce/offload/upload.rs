@@ -8,16 +8,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use sizegate_config::StoreFailureAction;
-use sizegate_store::{Failure, NewObject, Offloaded, Upload};
+use sizegate_store::{Failure, NewObject, Upload};
 use sizegate_ticket::{FailureClass, SignedTicket, StoreKind, offload};
 
 use crate::claims::Claims;
+use crate::cpu::{CpuShare, Role};
 use crate::produce::rewrite::{adopt_frame, replace_records};
 use crate::produce::state::{OffloadState, Original, PendingProduce, PlannedBatch};
 use crate::shared::Shared;
 
 /// Uploads the values of these entries concurrently, and replaces the request's frame with one that has their tickets.
-pub(crate) async fn upload(shared: &Shared, pending: &mut PendingProduce, entries: Vec<usize>) {
+pub(crate) async fn upload(
+    shared: &Shared,
+    cpu: &CpuShare,
+    pending: &mut PendingProduce,
+    entries: Vec<usize>,
+) {
     let Some(offload_state) = pending.inputs.offload.as_mut() else {
         return;
     };
@@ -56,6 +62,7 @@ pub(crate) async fn upload(shared: &Shared, pending: &mut PendingProduce, entrie
         acks,
         ..
     } = original;
+    let bytes = frame.len() as u64;
     let work = move || {
         let mut states = BTreeMap::new();
         for (entry, planned, tickets) in uploaded {
@@ -66,7 +73,7 @@ pub(crate) async fn upload(shared: &Shared, pending: &mut PendingProduce, entrie
         drop((frame, memory));
         (states, rewritten)
     };
-    if let Some((states, Some(frame))) = shared.run_blocking(work).await {
+    if let Some((states, Some(frame))) = cpu.run_once(Role::Producer, bytes, work).await {
         offload_state.states.extend(states);
         pending.frame = frame;
         pending.inputs.forget_inspected();
@@ -84,7 +91,7 @@ struct Issued {
     new_objects: Vec<Arc<NewObject>>,
 }
 
-/// Starts all uploads of a batch immediately. The returned future waits for them until the deadline.
+/// Starts the uploads of a batch. The returned future waits for them until the deadline, and then cancels them.
 fn upload_batch(
     claims: &Claims,
     entry: usize,
@@ -96,45 +103,38 @@ fn upload_batch(
         (offload.store, offload.claims.renew_after)
     });
     let header = planned.batch.header().write();
-    let started: Vec<_> = planned
-        .plan
-        .claims
-        .iter()
-        .map(|claim| {
-            // A client resends a batch with the same header, which includes its timestamps, sequence and CRC.
-            let record = [&header[..], &claim.record.to_be_bytes()].concat();
-            let upload = Upload {
-                issuer: Arc::clone(&planned.issuer),
-                value: planned.batch.records().slice(claim.value.clone()),
-                content_type: claim.content_type.clone(),
-                form: planned.plan.form,
-                renew_after,
-                lease: Box::new(Arc::clone(&original.memory)),
-            };
-            claims.handle().offload_to(store, upload, record)
-        })
-        .collect();
+    let uploads = planned.plan.claims.iter().map(|claim| {
+        // A client resends a batch with the same header, which includes its timestamps, sequence and CRC.
+        let record = [&header[..], &claim.record.to_be_bytes()].concat();
+        let upload = Upload {
+            issuer: Arc::clone(&planned.issuer),
+            value: planned.batch.records().slice(claim.value.clone()),
+            content_type: claim.content_type.clone(),
+            form: planned.plan.form,
+            renew_after,
+            lease: Box::new(Arc::clone(&original.memory)),
+        };
+        (upload, record)
+    });
+    let started = claims.handle().offload_batch(store, uploads.collect());
     let deadline = original.deadline;
     async move {
-        let all = tokio::time::timeout_at(deadline.into(), join_all(started)).await;
+        let all = tokio::time::timeout_at(deadline.into(), started).await;
         let tickets = match all {
             Err(_) => Err(Failure::new(
                 FailureClass::Transient,
                 "Timeout",
                 "the upload did not finish within the client's request timeout",
             )),
-            Ok(all) => all
-                .into_iter()
-                .try_fold(Issued::default(), |mut issued, uploaded| {
-                    let Offloaded {
-                        uploaded,
-                        new_object,
-                    } = uploaded
-                        .map_err(|_| Failure::stopped("the process is shutting down"))??;
-                    issued.tickets.push(uploaded.ticket);
-                    issued.new_objects.extend(new_object);
-                    Ok(issued)
-                }),
+            Ok(Err(_)) => Err(Failure::stopped("the process is shutting down")),
+            Ok(Ok(all)) => all.map(|all| {
+                let mut issued = Issued::default();
+                for offloaded in all {
+                    issued.tickets.push(offloaded.uploaded.ticket);
+                    issued.new_objects.extend(offloaded.new_object);
+                }
+                issued
+            }),
         };
         (entry, planned, tickets)
     }

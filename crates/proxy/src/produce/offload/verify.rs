@@ -2,12 +2,18 @@
 
 use sizegate_ticket::MAX_SEARCHED_BYTES;
 
+use crate::cpu::CpuShare;
 use crate::produce::deadline::deadline;
 use crate::produce::state::{PendingProduce, ToVerify, Verifications};
 use crate::shared::Shared;
 
 /// Verifies the records with the ticket header in these batches.
-pub(crate) async fn verify(shared: &Shared, pending: &mut PendingProduce, batches: Vec<ToVerify>) {
+pub(crate) async fn verify(
+    shared: &Shared,
+    cpu: &CpuShare,
+    pending: &mut PendingProduce,
+    batches: Vec<ToVerify>,
+) {
     let deadline = deadline(pending.arrival.ended, 0);
     let mut budget_bytes = MAX_SEARCHED_BYTES;
     let mut verifications = Verifications::new();
@@ -17,13 +23,7 @@ pub(crate) async fn verify(shared: &Shared, pending: &mut PendingProduce, batche
         };
         let records = pending.frame.slice(batch.records);
         let verifier = (&batch.topic.name, &tickets.claims.verifier);
-        let decompressed = batch.decompressed.as_ref().map(|kept| kept.records.clone());
-        let verifying = shared.verify_tickets(
-            (records, decompressed),
-            verifier,
-            &mut budget_bytes,
-            deadline,
-        );
+        let verifying = shared.verify_tickets(cpu, records, verifier, &mut budget_bytes, deadline);
         verifications.insert(batch.partition_entry, verifying.await);
     }
     pending.inputs.verified = Some(Box::new(verifications));

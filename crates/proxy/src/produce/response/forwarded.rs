@@ -3,12 +3,9 @@
 use std::sync::Arc;
 
 use sizegate_protocol::count::total;
-use sizegate_protocol::wire::produce_response::visit_appended;
-use smallvec::SmallVec;
 
 use super::refused::RefusedPartition;
-use super::sent::{SentBatch, SentBatches};
-use crate::claims::{Fingerprint, StoredBatch, TicketFreeBatches};
+use super::sent::SentBatches;
 
 /// The partitions of a forwarded request.
 #[derive(Debug, Default)]
@@ -32,40 +29,6 @@ impl ForwardedProduce {
     pub(crate) fn remembered_bytes(&self) -> usize {
         let refused = self.refused.iter().map(RefusedPartition::remembered_bytes);
         total([self.sent.remembered_bytes(), refused.sum()])
-    }
-
-    /// Remembers where the broker has stored the batches that contain no ticket, so that they are not decoded for
-    /// consumers. `response` is the whole frame.
-    #[inline]
-    pub(crate) fn remember_ticket_free(
-        &self,
-        response: &[u8],
-        version: i16,
-        ticket_free: &TicketFreeBatches,
-    ) {
-        let sent = self.sent.all().iter();
-        let mut batches: SmallVec<[(&SentBatch, Fingerprint); 4]> = sent
-            .filter_map(|sent| Some((sent, sent.ticket_free?)))
-            .collect();
-        if batches.is_empty() {
-            return;
-        }
-        batches.sort_unstable_by_key(|(sent, _)| sent.partition);
-        // An unreadable response only leaves the batches to their first consumer.
-        let _ = visit_appended(response, version, |topic, partition, base_offset| {
-            let first = batches.partition_point(|(sent, _)| sent.partition < partition);
-            let stored = (batches.iter().skip(first))
-                .take_while(|(sent, _)| sent.partition == partition)
-                .find(|(sent, _)| sent.topic.is(topic));
-            if let Some(&(sent, fingerprint)) = stored {
-                ticket_free.insert(ticket_free.id(StoredBatch {
-                    topic: sent.topic.name.as_bytes(),
-                    partition,
-                    base_offset,
-                    fingerprint,
-                }));
-            }
-        });
     }
 
     /// Lists the topic and the number of new objects for each batch that has any.

@@ -13,7 +13,6 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::SizeBounds;
 use smallvec::SmallVec;
 
-use crate::claims::Fingerprint;
 use crate::produce::inspect::Sample;
 use crate::produce::state::Measured;
 use crate::topics::TopicHandle;
@@ -35,8 +34,6 @@ pub(crate) struct SentBatch {
     pub uncompressed: Option<Size>,
     /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
-    /// The batch's fingerprint, if it is compressed and known to contain no ticket.
-    pub ticket_free: Option<Fingerprint>,
     /// The sizes of the records, if they were sampled.
     sample: Option<Box<Sample>>,
     /// The uncompressed size for the histogram, if it was sampled.
@@ -87,7 +84,7 @@ impl Measured {
             records,
             uncompressed,
             objects: 0,
-            ticket_free: None,
+
             sample,
             uncompressed_bytes,
             largest_record_bytes: largest.map(|record| record.record_bytes),

@@ -10,7 +10,7 @@ use sizegate_protocol::inspect::InspectVerdict;
 use super::diversion::{Diversion, Diversions};
 use super::offload::RequestOffload;
 use crate::claims::{Verified, VerifyError};
-use crate::produce::decompressed::Decompressed;
+
 use crate::produce::inspect::Decoded;
 use crate::topics::{Learned, TopicHandle};
 
@@ -163,19 +163,6 @@ impl EvaluationInputs {
         let decoded = &self.findings.as_ref()?.decoded;
         let index = decoded.binary_search_by_key(&key, |decoded| decoded.key);
         decoded.get(index.ok()?)
-    }
-
-    /// Returns the records that the decode of a partition entry has kept.
-    pub(crate) fn decompressed(&self, partition_entry: usize) -> Option<Decompressed> {
-        self.decoded(partition_entry)?.contents.decompressed.clone()
-    }
-
-    /// Frees the records that decodes have kept.
-    pub(crate) fn release_decompressed(&mut self) {
-        let findings = self.findings.iter_mut();
-        for decoded in findings.flat_map(|findings| &mut findings.decoded) {
-            decoded.contents.decompressed = None;
-        }
     }
 
     /// Records that a search found no ticket header in a partition entry.

@@ -7,7 +7,6 @@ use sizegate_policy::BatchFacts;
 use sizegate_ticket::OffloadLimits;
 use uuid::Uuid;
 
-use crate::produce::decompressed::Decompressed;
 use crate::produce::inspect::DeferredDecode;
 use crate::topics::{Learned, TopicHandle};
 
@@ -71,8 +70,6 @@ pub(crate) struct ToVerify {
     pub partition_entry: usize,
     /// The records' position in the frame.
     pub records: Range<usize>,
-    /// The decompressed records, if they are one batch whose decode has kept them.
-    pub decompressed: Option<Decompressed>,
     /// Their topic.
     pub topic: Arc<TopicHandle>,
 }
@@ -97,8 +94,6 @@ pub(crate) struct ToOffload {
     pub partition_entry: usize,
     /// The batch's position in the frame.
     pub records: Range<usize>,
-    /// The decompressed records, if the batch's decode has kept them.
-    pub decompressed: Option<Decompressed>,
     /// The batch's topic.
     pub topic: Arc<TopicHandle>,
     /// The limits that the batch must meet after offloading.

@@ -1,0 +1,216 @@
+//! Divides the process's memory limit between the budget, the claim check and everything else.
+
+mod cgroup;
+
+use crate::{Config, defaults, size_text};
+
+const MIB: u64 = 1024 * 1024;
+
+/// The memory that the process needs besides its pools is a fixed part plus a share of the limit, in fortieths. The values
+/// leave a budget of 20 MiB in 64 MiB, and the default budget in the 1,280 MiB that a claim check has by default.
+const OVERHEAD: (u64, u64) = (32 * MIB, 7);
+const CLAIM_CHECK_OVERHEAD: (u64, u64) = (64 * MIB, 6);
+
+/// The part of the overhead for the program, its connections, its metrics and the store's client.
+const PROGRAM_BYTES: u64 = 24 * MIB;
+const CLAIM_CHECK_PROGRAM_BYTES: u64 = 40 * MIB;
+
+/// An explicit budget fits if it leaves this much, however large the limit is.
+const SUFFICIENT_OVERHEAD_BYTES: u64 = 256 * MIB;
+
+/// The smallest derived budget, which holds several requests of Kafka's default maximum size.
+const MIN_BUDGET_BYTES: u64 = 8 * MIB;
+
+/// The `memory.limit` setting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemoryLimit {
+    /// The limit of the process's cgroup, if it has one.
+    Container,
+    /// No limit.
+    None,
+    /// This many bytes.
+    Bytes(u64),
+}
+
+/// The memory limits of a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryPlan {
+    /// The total for the process, if there is one.
+    pub limit_bytes: Option<u64>,
+    /// The memory for buffered requests and responses. A claim check uses as much again.
+    pub budget_bytes: u64,
+    /// The memory for decoders, idle buffers and admin responses. `None` if there is no limit.
+    pub working_bytes: Option<u64>,
+    /// The part of the limit that an explicit budget leaves unused.
+    pub unused_bytes: u64,
+    /// The amount by which the limit is too low for the budget.
+    missing_bytes: u64,
+    is_container_limit: bool,
+    is_derived: bool,
+}
+
+impl Config {
+    /// Returns the memory limits for this configuration in the current process's container.
+    pub fn memory_plan(&self) -> MemoryPlan {
+        MemoryPlan::new(self, cgroup::limit_bytes)
+    }
+
+    /// Returns whether `memory_budget_bytes` applies whatever the limit is.
+    pub(crate) const fn has_explicit_budget(&self) -> bool {
+        self.is_memory_budget_set || self.memory_budget_bytes != defaults::MEMORY_BUDGET_BYTES
+    }
+}
+
+impl MemoryPlan {
+    fn new(config: &Config, container_bytes: impl FnOnce() -> Option<u64>) -> Self {
+        let limit_bytes = match config.memory_limit {
+            MemoryLimit::Container => container_bytes(),
+            MemoryLimit::None => None,
+            MemoryLimit::Bytes(bytes) => Some(bytes),
+        };
+        let mut plan = Self {
+            limit_bytes,
+            budget_bytes: config.memory_budget_bytes,
+            working_bytes: None,
+            unused_bytes: 0,
+            missing_bytes: 0,
+            is_container_limit: config.memory_limit == MemoryLimit::Container,
+            is_derived: !config.has_explicit_budget(),
+        };
+        let Some(limit_bytes) = limit_bytes else {
+            return plan;
+        };
+        let ((fixed_bytes, fortieths), program_bytes, pools) = match config.claim_check {
+            Some(_) => (CLAIM_CHECK_OVERHEAD, CLAIM_CHECK_PROGRAM_BYTES, 2),
+            None => (OVERHEAD, PROGRAM_BYTES, 1),
+        };
+        let mut overhead_bytes =
+            fixed_bytes.saturating_add((limit_bytes / 40).saturating_mul(fortieths));
+        if plan.is_derived {
+            let pool_bytes = limit_bytes
+                .saturating_sub(overhead_bytes)
+                .checked_div(pools);
+            let whole_mib = pool_bytes.unwrap_or(0) / MIB;
+            plan.budget_bytes = whole_mib.saturating_mul(MIB).max(MIN_BUDGET_BYTES);
+        } else {
+            overhead_bytes = overhead_bytes.min(SUFFICIENT_OVERHEAD_BYTES);
+        }
+        let needed_bytes = overhead_bytes.saturating_add(plan.budget_bytes.saturating_mul(pools));
+        plan.working_bytes = Some(overhead_bytes.saturating_sub(program_bytes));
+        plan.unused_bytes = limit_bytes.saturating_sub(needed_bytes);
+        plan.missing_bytes = needed_bytes.saturating_sub(limit_bytes);
+        plan
+    }
+
+    /// Describes the limit and the budget in one line.
+    pub fn summary(&self) -> String {
+        let budget = size_text(self.budget_bytes);
+        match self.limit_text() {
+            Some(limit) => format!("{limit}, with a budget of {budget}"),
+            None => format!("no limit, with a budget of {budget}"),
+        }
+    }
+
+    /// Returns a warning if the process can exceed its limit.
+    pub fn warning(&self) -> Option<String> {
+        let limit = self.limit_text().filter(|_| self.missing_bytes > 0)?;
+        Some(match self.is_derived {
+            true => format!(
+                "the memory limit of {limit} is too low, so the process can be killed under load: allow at least 64MiB, \
+                 or 128MiB with a claim check"
+            ),
+            false => format!(
+                "memory.budget ({}) does not fit into the memory limit of {limit}, so the process can be killed under \
+                 load: remove memory.budget to derive it from the limit",
+                size_text(self.budget_bytes)
+            ),
+        })
+    }
+
+    fn limit_text(&self) -> Option<String> {
+        let origin = match self.is_container_limit {
+            true => "the container's limit",
+            false => "memory.limit",
+        };
+        Some(format!("{} ({origin})", size_text(self.limit_bytes?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLAIM_CHECK: &str = "claim_check: {store: 'file:///claims', retention: 30d, \
+                               keys: [{id: k, secret: '0123456789abcdef0123456789abcdef'}]}\n";
+
+    fn plan(yaml: &str, container_mib: Option<u64>) -> MemoryPlan {
+        let yaml = format!("cluster: {{bootstrap_servers: ['localhost:9092']}}\n{yaml}");
+        let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+        std::fs::write(&file, yaml).unwrap();
+        let (overrides, env) = Default::default();
+        let config = crate::load(Some(file.path()), &overrides, &env, |_, _| true).unwrap();
+        MemoryPlan::new(&config, || container_mib.map(|mib| mib * MIB))
+    }
+
+    #[test]
+    fn the_budget_keeps_its_default_without_a_limit() {
+        for plan in [plan("", None), plan("memory: {limit: none}", Some(64))] {
+            assert_eq!((plan.limit_bytes, plan.budget_bytes), (None, 512 * MIB));
+            assert_eq!(plan.warning(), None);
+        }
+    }
+
+    #[test]
+    fn the_setting_overrides_the_container_limit() {
+        let plan = plan("memory: {limit: 64MiB}", Some(4096));
+        assert_eq!(
+            plan.summary(),
+            "64MiB (memory.limit), with a budget of 20MiB"
+        );
+    }
+
+    #[test]
+    fn the_container_sizes_of_release_0_2_0_keep_their_budgets() {
+        for (claim_check, limit_mib, budget_mib) in [
+            ("", 256, 128),
+            ("", 768, 512),
+            ("", 4352, 4096),
+            (CLAIM_CHECK, 1280, 512),
+            (CLAIM_CHECK, 512, 128),
+        ] {
+            let explicit = format!("{claim_check}memory: {{budget: {budget_mib}MiB}}");
+            let explicit = plan(&explicit, Some(limit_mib));
+            assert_eq!(explicit.budget_bytes, budget_mib * MIB);
+            assert_eq!(explicit.warning(), None, "{limit_mib}");
+            let derived = plan(claim_check, Some(limit_mib));
+            assert!(
+                derived.budget_bytes >= budget_mib.min(512) * MIB,
+                "{derived:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn removing_a_budget_that_cannot_fit_ends_the_warning() {
+        let warning = plan("memory: {budget: 512MiB}", Some(256))
+            .warning()
+            .unwrap();
+        assert!(
+            warning.contains("256MiB (the container's limit)"),
+            "{warning}"
+        );
+        assert!(warning.contains("remove memory.budget"), "{warning}");
+        assert_eq!(plan("", Some(256)).warning(), None);
+    }
+
+    #[test]
+    fn the_advised_minimum_ends_the_warning_about_a_low_limit() {
+        for (yaml, advised_mib) in [("", 64), (CLAIM_CHECK, 128)] {
+            let warning = plan(yaml, Some(advised_mib / 2)).warning().unwrap();
+            assert!(warning.contains(&format!(" {advised_mib}MiB")), "{warning}");
+            assert_eq!(plan(yaml, Some(advised_mib)).warning(), None);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads the memory limit of the process's cgroup, in version 1 or 2.
+
+use std::fs;
+use std::path::Path;
+
+/// Version 1 reports "no limit" as a number above this.
+const MAX_LIMIT_BYTES: u64 = 1 << 60;
+
+/// The largest limit of an enclosing cgroup that counts. Such a limit is shared with other processes, so it may lower the
+/// default budget but must not raise it much.
+const MAX_SHARED_LIMIT_BYTES: u64 = 1280 * 1024 * 1024;
+
+/// Returns the limit, or `None` if there is none or it cannot be read.
+pub(super) fn limit_bytes() -> Option<u64> {
+    let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
+    limit_below(Path::new("/sys/fs/cgroup"), &memberships)
+}
+
+fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {
+    let limits = memberships.lines().filter_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        match controllers {
+            "" => limit_in(mount, path, "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                limit_in(&mount.join("memory"), path, "memory.limit_in_bytes")
+            }
+            _ => None,
+        }
+    });
+    limits.min()
+}
+
+/// Returns the lowest limit on the way from a cgroup to the root. Without a cgroup namespace, a container sees its own
+/// cgroup at the root, although `path` is that of the host.
+fn limit_in(root: &Path, path: &str, file: &str) -> Option<u64> {
+    let cgroups = Path::new(path.trim_start_matches('/')).ancestors();
+    let texts = cgroups.filter_map(|cgroup| fs::read_to_string(root.join(cgroup).join(file)).ok());
+    let limits = texts.enumerate().filter_map(|(level, text)| {
+        let max_bytes = match level {
+            0 => MAX_LIMIT_BYTES,
+            _ => MAX_SHARED_LIMIT_BYTES,
+        };
+        text.trim().parse().ok().filter(|bytes| *bytes <= max_bytes)
+    });
+    limits.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit(memberships: &str, files: &[(&str, &str)]) -> Option<u64> {
+        let mount = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let file = mount.path().join(name);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, format!("{text}\n")).unwrap();
+        }
+        limit_below(mount.path(), memberships)
+    }
+
+    #[test]
+    fn version_2_is_read_in_a_container_and_in_a_service() {
+        assert_eq!(
+            limit("0::/\n", &[("memory.max", "67108864")]),
+            Some(64 << 20)
+        );
+        assert_eq!(limit("0::/\n", &[("memory.max", "max")]), None);
+        let service = [("system.slice/a.service/memory.max", "4294967296")];
+        assert_eq!(limit("0::/system.slice/a.service", &service), Some(4 << 30));
+    }
+
+    #[test]
+    fn version_1_is_read_at_the_root_if_the_hosts_path_is_not_mounted() {
+        let memberships = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
+        let file = "memory/memory.limit_in_bytes";
+        assert_eq!(limit(memberships, &[(file, "4294967296")]), Some(4 << 30));
+        assert_eq!(limit(memberships, &[(file, "9223372036854771712")]), None);
+    }
+
+    #[test]
+    fn an_enclosing_limit_counts_only_if_it_is_low() {
+        let within = |bytes| {
+            limit(
+                "0::/a/b",
+                &[("a/memory.max", bytes), ("a/b/memory.max", "max")],
+            )
+        };
+        assert_eq!(within("268435456"), Some(256 << 20));
+        assert_eq!(within("68719476736"), None);
+    }
+}

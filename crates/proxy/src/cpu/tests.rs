@@ -1,0 +1,151 @@
+//! Tests the order of jobs, their memory and their cancellation.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use std::ops::ControlFlow;
+use std::sync::{Mutex, mpsc};
+
+use futures_util::future::join_all;
+use prometheus::IntCounter;
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink};
+use sizegate_protocol::vocabulary::Codec;
+
+use super::*;
+
+const MIB: usize = 1 << 20;
+const LONG: u64 = MAX_SHORT_BYTES + 1;
+
+/// Returns one thread per lane, and a budget of 16 MiB that is all the memory there is.
+fn cpu() -> Arc<Cpu> {
+    let waits = IntCounter::new("waits", "waits").unwrap();
+    Cpu::new(1, Budget::within(16 * MIB, Some(0), waits))
+}
+
+/// Returns a zstd frame of run-length blocks.
+fn zeros(window_log: u8, bytes: usize) -> Vec<u8> {
+    let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
+    for left in (0..bytes / (128 * 1024)).rev() {
+        frame.extend([2 | u8::from(left == 0), 0, 0x10, 0]);
+    }
+    frame
+}
+
+struct Sink<F>(F);
+
+impl<F: FnMut()> DecodeSink for Sink<F> {
+    fn piece(&mut self, _: &[u8]) -> ControlFlow<()> {
+        self.0();
+        ControlFlow::Continue(())
+    }
+}
+
+fn decode(scratch: &mut Scratch, frame: &[u8], on_piece: impl FnMut()) -> bool {
+    let decoder = scratch.decoders().decoder(Codec::Zstd, u64::MAX);
+    decoder.decode(frame, &mut Sink(on_piece)) == Ok(DecodeOutcome::Complete)
+}
+
+/// Occupies the long lane for producers until the returned sender is dropped.
+async fn occupy(share: CpuShare) -> mpsc::Sender<()> {
+    let (release, released) = mpsc::channel();
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    tokio::spawn(async move {
+        let work = move || (started.send(()), released.recv());
+        share.run_once(Role::Producer, LONG, work).await
+    });
+    has_started.await.unwrap();
+    release
+}
+
+#[tokio::test]
+async fn long_work_for_a_producer_delays_neither_short_work_nor_consumers() {
+    let cpu = cpu();
+    let _running = occupy(CpuShare::new(&cpu)).await;
+    let other = CpuShare::new(&cpu);
+    assert_eq!(other.run_once(Role::Producer, 1, || 1).await, Some(1));
+    assert_eq!(other.run_once(Role::Consumer, LONG, || 2).await, Some(2));
+}
+
+#[tokio::test]
+async fn a_new_connection_goes_before_those_that_have_used_time() {
+    let cpu = cpu();
+    let (busy, new) = ([(); 3].map(|()| CpuShare::new(&cpu)), CpuShare::new(&cpu));
+    for share in &busy {
+        share.run_once(Role::Producer, LONG, || ()).await;
+    }
+    let running = occupy(CpuShare::new(&cpu)).await;
+    let order = Arc::new(Mutex::new(Vec::new()));
+    let queued = busy.iter().cycle().take(9).chain([&new]).zip(0..);
+    let jobs = queued.map(|(share, index)| {
+        let order = Arc::clone(&order);
+        share.run_once(Role::Producer, LONG, move || {
+            order.lock().unwrap().push(index)
+        })
+    });
+    tokio::join!(biased; join_all(jobs), async { drop(running) });
+    let order = order.lock().unwrap();
+    assert_eq!((order.len(), order[0]), (10, 9), "{order:?}");
+}
+
+#[tokio::test]
+async fn work_that_understates_its_size_leaves_the_short_lane() {
+    let cpu = cpu();
+    let running = occupy(CpuShare::new(&cpu)).await;
+    let (share, frame) = (CpuShare::new(&cpu), zeros(17, 8 * MIB));
+    let (attempted, mut attempts) = tokio::sync::mpsc::unbounded_channel();
+    let job = share.run(Role::Producer, 1, move |scratch| {
+        attempted.send(decode(scratch, &frame, || ())).unwrap();
+    });
+    let watch = async {
+        assert_eq!(attempts.recv().await, Some(false));
+        drop(running);
+        assert_eq!(attempts.recv().await, Some(true));
+    };
+    assert_eq!(tokio::join!(job, watch).0, Ok(()));
+}
+
+#[tokio::test]
+async fn a_window_of_8_mib_is_reserved_even_if_frames_fill_the_budget() {
+    let cpu = cpu();
+    let _frames = cpu.budget.charge(17 * MIB);
+    let (frame, budget) = (zeros(23, 32 * MIB), Arc::clone(&cpu.budget));
+    let job = move |scratch: &mut Scratch| (decode(scratch, &frame, || ()), budget.held_bytes());
+    let result = CpuShare::new(&cpu).run(Role::Producer, LONG, job).await;
+    assert_eq!(result, Ok((true, 17 * MIB + DECODE_HEADROOM_BYTES)));
+    assert_eq!(cpu.budget.held_bytes(), 17 * MIB);
+}
+
+#[tokio::test]
+async fn a_window_above_the_limit_fails_at_once() {
+    let frame = zeros(27, 130 * MIB);
+    let job = move |scratch: &mut Scratch| decode(scratch, &frame, || ());
+    let result = CpuShare::new(&cpu()).run(Role::Producer, LONG, job).await;
+    assert_eq!(result, Err(CpuError::NeverFits));
+}
+
+#[tokio::test]
+async fn an_abandoned_decode_stops_at_its_next_block() {
+    let (share, frame) = (CpuShare::new(&cpu()), zeros(17, 1024 * MIB));
+    let (decoded, mut pieces) = tokio::sync::mpsc::unbounded_channel();
+    let (resume, resumed) = mpsc::channel::<()>();
+    let job = share.run(Role::Producer, LONG, move |scratch| {
+        decode(scratch, &frame, || {
+            decoded.send(()).unwrap();
+            resumed.recv().unwrap_err();
+        })
+    });
+    tokio::select! {
+        result = job => panic!("{result:?}"),
+        _ = pieces.recv() => {}
+    }
+    drop(resume);
+    assert_eq!(pieces.recv().await, None);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn only_the_threads_of_the_lanes_have_a_lower_priority() {
+    let nice = || rustix::process::getpriority_process(None).unwrap();
+    let (before, share) = (nice(), CpuShare::new(&cpu()));
+    let in_lane = share.run_once(Role::Producer, 1, nice).await;
+    assert_eq!((in_lane, nice()), (Some((before + 5).min(19)), before));
+}
