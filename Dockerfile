@@ -5,13 +5,14 @@
 #   docker buildx build --platform linux/amd64,linux/arm64 -t NAME .   builds for both architectures
 #
 # `make dist` builds the same image without Docker. The binary is statically linked with glibc, whose allocator is several
-# times faster than musl's with multiple threads. Since 2.34, static glibc resolves names through /etc/hosts and DNS.
+# times faster than musl's with multiple threads. It resolves names itself, from /etc/hosts and /etc/resolv.conf.
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 # The commit that `sizegate --version` reports. The build context has no .git directory.
 ARG COMMIT=unknown
-COPY Cargo.toml Cargo.lock build.rs README.md ./
+COPY Cargo.toml Cargo.lock build.rs README.md LICENSE ./
+COPY scripts/notices.sh scripts/
 COPY src src
 COPY crates crates
 # Cargo requires every workspace member and declared target to exist. These are not compiled.
@@ -22,11 +23,13 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     target=$(uname -m)-unknown-linux-gnu && \
     SIZEGATE_COMMIT=$COMMIT RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=/src=. --remap-path-prefix=$CARGO_HOME=cargo" \
-        cargo build --release --locked --bin sizegate --target "$target" && \
-    install -D -s "target/$target/release/sizegate" /root-fs/sizegate
+        cargo rustc --profile dist --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs && \
+    install -D -s "target/$target/dist/sizegate" /root-fs/sizegate && \
+    install -D -m 644 -t /root-fs/licenses LICENSE && \
+    scripts/notices.sh /root-fs/licenses/THIRD-PARTY-NOTICES && gzip -9n /root-fs/licenses/THIRD-PARTY-NOTICES
 # Add the CA certificates, a user and a mount point for the configuration.
 RUN mkdir -p /root-fs/etc/ssl/certs /root-fs/etc/sizegate && \
-    cp /etc/ssl/certs/ca-certificates.crt /root-fs/etc/ssl/certs/ && \
+    cat /usr/share/ca-certificates/mozilla/*.crt >/root-fs/etc/ssl/certs/ca-certificates.crt && \
     echo 'sizegate:x:65532:65532:sizegate:/:/sbin/nologin' >/root-fs/etc/passwd && \
     echo 'sizegate:x:65532:' >/root-fs/etc/group
 

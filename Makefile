@@ -1,6 +1,6 @@
 # Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-fast update-surface update-reference stress soak compatibility compat lint lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-fast update-surface update-reference stress soak compatibility compat lint lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers image bench screenshots fmt clean-cache
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
@@ -72,6 +72,9 @@ check-install: ## Install from dist/ and with `cargo install`, and test each aga
 
 check-deploy: ## Check deploy/ with Helm, a Kubernetes API server and systemd-analyze
 	@scripts/check-deploy.sh
+
+check-containers: ## Run the image, the sidecar, the chart and the package from dist/ with Podman (needs root)
+	@scripts/check-containers.sh
 
 image: ## Build and test the container image without Docker (needs root)
 	@scripts/image.sh

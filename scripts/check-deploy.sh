@@ -80,7 +80,7 @@ YAML
   done
   crds=$(module "$operator")/example/prometheus-operator-crd/monitoring.coreos.com
   {
-    kubectl create -f "${crds}_servicemonitors.yaml" -f "${crds}_prometheusrules.yaml"
+    kubectl create -f "${crds}_servicemonitors.yaml" -f "${crds}_prometheusrules.yaml" -f "${crds}_podmonitors.yaml"
     kubectl wait --for condition=established --timeout 60s crd --all
     kubectl create namespace sizegate
     kubectl label namespace sizegate pod-security.kubernetes.io/{enforce,warn}=restricted
@@ -103,7 +103,7 @@ check_chart() {
     helm template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" --no-hooks \
       2>&1 >"$work/$name.yaml" | quiet
     apply --dry-run=server -f "$work/$name.yaml" >/dev/null
-    helm install "$name" deploy/helm/sizegate -f "$values" 2>&1 >/dev/null | quiet
+    helm install "$name" deploy/helm/sizegate --no-hooks -f "$values" 2>&1 >/dev/null | quiet
     # The test pod may need the release's service account.
     helm get hooks "$name" | apply --dry-run=server -f - >/dev/null
     check_config "$work/$name.yaml"
@@ -117,7 +117,7 @@ check_upgrades() {
   pod_template() { kubectl get deployment minimal-sizegate -o 'jsonpath={.spec.template}'; }
   while read -r expected setting; do
     before=$(pod_template)
-    helm upgrade minimal deploy/helm/sizegate --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
+    helm upgrade minimal deploy/helm/sizegate --no-hooks --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
     actual=restart
     if [ "$(pod_template)" = "$before" ]; then actual=reload; fi
     [ "$actual" = "$expected" ] || fail "an upgrade with $setting: expected a $expected, got a $actual"
@@ -140,6 +140,56 @@ restart listener.nodePortCount=20
 restart listener.advertisedFirstNodePort=31093
 CASES
   echo "Upgrades restart the pods only for keys that cannot be reloaded."
+}
+
+# Stands in for the kubelet: runs the command of the validation hook once, and reports the result to the API server.
+run_hook() {
+  local phase=Succeeded
+  kubectl wait --for create pod/valid-sizegate-check >/dev/null
+  kubectl get configmap valid-sizegate-check -o 'jsonpath={.data.sizegate\.yaml}' >"$work/hook.yaml"
+  SIZEGATE_CONFIG=$work/hook.yaml "$sizegate" "$(kubectl get pod valid-sizegate-check -o 'jsonpath={..args[0]}')" \
+    >"$work/hook.log" 2>&1 || phase=Failed
+  kubectl patch pod valid-sizegate-check --subresource status --type merge -p "{\"status\": {\"phase\": \"$phase\"}}" >/dev/null
+}
+
+# Each case: an invalid setting, and a part of sizegate's message.
+check_validation() {
+  local setting wanted before
+  release() { kubectl get configmap/valid-sizegate deployment/valid-sizegate -o 'jsonpath={.items[*].metadata.resourceVersion}'; }
+  run_hook &
+  helm install valid deploy/helm/sizegate --set 'bootstrapServers={kafka:9092}' 2>&1 >/dev/null | quiet
+  wait $!
+  before=$(release)
+  while read -r setting wanted; do
+    run_hook &
+    if helm upgrade valid deploy/helm/sizegate --timeout 60s --set 'bootstrapServers={kafka:9092}' --set "$setting" \
+      >/dev/null 2>&1 </dev/null; then fail "the upgrade with $setting succeeded"; fi
+    wait $!
+    grep -qF "$wanted" "$work/hook.log" || fail "$setting: expected \"$wanted\" in $(cat "$work/hook.log")"
+    [ "$(release)" = "$before" ] || fail "the failed upgrade with $setting changed the release"
+    kubectl delete pod valid-sizegate-check >/dev/null
+  done <<'CASES'
+config.limits.record_bytes=64XB limits.record_bytes
+config.rules[0].name=a,config.rules[0].topics={/(/} rules[0].topics
+config.rules[0].name=a,config.rules[0].topics={a},config.rules[0].action=offload claim_check
+config.memory.budget=64MiB memory.budget
+CASES
+  echo "An invalid configuration fails the upgrade and leaves the release unchanged."
+}
+
+# Each case: settings, and a part of the warning in the notes.
+check_notes() {
+  local setting wanted
+  while read -r setting wanted; do
+    [[ $(helm install notes deploy/helm/sizegate --dry-run=client --set 'bootstrapServers={kafka:9092}' --set "$setting" \
+      2>/dev/null) == *"WARNING: $wanted"* ]] || fail "$setting: expected the warning \"$wanted\""
+  done <<'CASES'
+service.type=LoadBalancer listener.advertisedHost
+service.type=NodePort,listener.advertisedHost=n listener.advertisedFirstNodePort
+config.cluster.admin.sasl.password=p these secrets are stored in a ConfigMap: config.cluster.admin.sasl.password
+config.claim_check.keys[0].secret=s these secrets are stored in a ConfigMap: config.claim_check.keys.0.secret
+CASES
+  echo "The notes warn about unreachable brokers and exposed secrets."
 }
 
 # expect OBJECT JSONPATH TEXT   compares a part of an installed object.
@@ -211,6 +261,8 @@ service.type=NodePort,listener.advertisedFirstNodePort=30093 requires listener.a
 service.type=NodePort,listener.advertisedFirstNodePort=30093,listener.advertisedHost=n,service.bootstrapNodePort=30102 include service.bootstrapNodePort
 service.bootstrapNodePort=30092 requires service.type NodePort or LoadBalancer
 adminSasl.mechanism=PLAIN,adminSasl.secret=s,config.cluster.admin.sasl.token_file=/t remove one of them
+config.admin.bind=127.0.0.1:9644 the probes cannot reach
+config.listener.bind=0.0.0.0:7000 set listener.port to 7000
 gc.enabled=true requires config.claim_check
 gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.mirrors[0].cluster_id=west can read the mirror west
 gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.reference_store=file:///r cannot reach config.claim_check.reference_store
@@ -220,7 +272,7 @@ CASES
 }
 
 check_examples() {
-  apply -f deploy/kubernetes/sidecar.yaml >/dev/null
+  apply -f deploy/kubernetes/sidecar.yaml -f deploy/kubernetes/sidecar-monitor.yaml >/dev/null
   # Strimzi's CRDs are not installed, so only the example's built-in kinds are applied.
   python3 -c '
 import sys, yaml
@@ -307,6 +359,12 @@ networkpolicy listener.nodePortCount=551 "port":"broker-550"
 configmap listener.nodePortCount=20 !node_ids
 configmap listener.nodeIds=1-3,listener.advertisedFirstNodePort=30093 advertised_first: 30093
 deployment config.listener.node_ports.count=20 {"containerPort":9112,"name":"broker-19"
+deployment config.admin.bind=0.0.0.0:8080 {"containerPort":8080,"name":"admin"
+deployment podSecurityContext.runAsUser=null,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null !65532
+deployment securityContext.runAsUser=1000 "runAsUser":1000
+deployment image.digest=sha256:0000000000000000000000000000000000000000000000000000000000000000 "image":"sizegate@sha256:0
+deployment envFrom[0].secretRef.name=s "envFrom":[{"secretRef":{"name":"s"}}]
+deployment extraArgs={--workers=2} "25s","--workers=2"]
 deployment gc=null "kind":"Deployment"
 gc config.claim_check.store=s3://b null
 tests/cluster config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "serviceAccountName":"case-sizegate"
@@ -394,6 +452,8 @@ check_chart
 check_installed_ports
 check_gc
 check_upgrades
+check_validation
+check_notes
 check_rejections
 check_examples
 check_memory

@@ -10,7 +10,7 @@
 # All of them contain the same binary. Environment:
 #
 #   SIZEGATE_BIN       a static binary to package instead of building one
-#   SIZEGATE_PROFILE   the Cargo profile (default: release)
+#   SIZEGATE_PROFILE   the Cargo profile (default: dist)
 #   IMAGE_REPOSITORY   the default of image.repository in the packaged chart (default: sizegate)
 #   DEB_MAINTAINER     the Maintainer field of the package
 set -euo pipefail
@@ -50,6 +50,15 @@ out=$work/dist
 prefix=$work/$name
 sizegate=$prefix/bin/sizegate
 
+# check_links DIRECTORY   fails if a document links to a file that is not in the package.
+check_links() {
+  local file link dead=()
+  while IFS=: read -r file link; do
+    [ -e "$(dirname "$file")/$link" ] || dead+=("${file#"$1"/} $link")
+  done < <(grep -rHoP --include='*.md' '\]\(\K(?!\w+:)[^)#]+' "$1")
+  [ ${#dead[@]} = 0 ] || fail "dead links: ${dead[*]}"
+}
+
 # Lays out the files that the tarball and the package share.
 stage_files() {
   local doc=$prefix/share/doc/sizegate
@@ -61,8 +70,10 @@ stage_files() {
   "$sizegate" completions bash >"$prefix/share/bash-completion/completions/sizegate"
   "$sizegate" completions zsh >"$prefix/share/zsh/site-functions/_sizegate"
   "$sizegate" completions fish >"$prefix/share/fish/vendor_completions.d/sizegate.fish"
-  cp -RL --parents README.md CHANGELOG.md SECURITY.md LICENSE docs config \
-    deploy/{grafana,kubernetes,prometheus,systemd} "$doc"
+  cp -RL --parents {README,CHANGELOG,SECURITY,CONTRIBUTING,ARCHITECTURE,benches/README}.md LICENSE docs config \
+    deploy/{grafana,kubernetes,prometheus,systemd,helm/sizegate/values.yaml} "$doc"
+  scripts/notices.sh "$doc/THIRD-PARTY-NOTICES"
+  check_links "$doc"
   chmod -R u=rwX,go=rX "$prefix"
 }
 
@@ -72,12 +83,16 @@ build_tarball() {
 }
 
 build_deb() {
-  local root=$work/deb script
+  local root=$work/deb doc=$work/deb/usr/share/doc/sizegate script
+  local maintainer=${DEB_MAINTAINER:-The sizegate authors <maintainers@sizegate.invalid>}
   mkdir -p "$root/DEBIAN"
   cp -R "$prefix" "$root/usr"
   sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/*
   mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
-  cp LICENSE "$root/usr/share/doc/sizegate/copyright"
+  install -m 644 deploy/deb/copyright "$doc"
+  install -D -m 644 deploy/deb/lintian-overrides "$root/usr/share/lintian/overrides/sizegate"
+  printf 'sizegate (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' \
+    "$version" "$maintainer" "$(date -Ru -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$doc/changelog.gz"
   install -D -m 644 deploy/systemd/sizegate.yaml "$root/etc/sizegate/sizegate.yaml"
   echo /etc/sizegate/sizegate.yaml >"$root/DEBIAN/conffiles"
   for script in postinst prerm postrm; do install -m 755 "deploy/deb/sizegate.$script" "$root/DEBIAN/$script"; done
@@ -86,7 +101,7 @@ build_deb() {
 Package: sizegate
 Version: $version
 Architecture: $arch
-Maintainer: ${DEB_MAINTAINER:-The sizegate authors <root@localhost>}
+Maintainer: $maintainer
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f1)
 Recommends: ca-certificates
 Section: net
@@ -109,7 +124,7 @@ build_chart() {
 
 mkdir "$out"
 stage_files
-scripts/image-archive.sh "$sizegate" "$out/$name.oci.tar"
+scripts/image-archive.sh "$sizegate" "$out/$name.oci.tar" "$prefix/share/doc/sizegate/THIRD-PARTY-NOTICES"
 build_tarball
 build_deb
 build_chart

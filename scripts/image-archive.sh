@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# image-archive.sh BINARY ARCHIVE   builds the container image around a static binary and writes it as an OCI archive
+# image-archive.sh BINARY ARCHIVE [NOTICES]   builds the container image around a static binary and writes it as an OCI archive
 #
 # Buildah builds the last stage of the Dockerfile, so neither a container engine nor a registry is needed.
 set -euo pipefail
 binary=$(realpath "${1:?usage: image-archive.sh BINARY ARCHIVE}")
 archive=$(realpath -m "${2:?usage: image-archive.sh BINARY ARCHIVE}")
+notices=${3:+$(realpath "$3")}
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
@@ -25,7 +26,11 @@ read -r _ version _ < <("$binary" --version)
 stage=$work/stage/root-fs
 mkdir -p "$stage/etc/ssl/certs" "$stage/etc/sizegate"
 install -s "$binary" "$stage/sizegate"
-cp /etc/ssl/certs/ca-certificates.crt "$stage/etc/ssl/certs/"
+# The system's bundle may contain private CAs.
+cat /usr/share/ca-certificates/mozilla/*.crt >"$stage/etc/ssl/certs/ca-certificates.crt"
+install -D -m 644 -t "$stage/licenses" LICENSE
+if [ -n "$notices" ]; then cp "$notices" "$stage/licenses"; else scripts/notices.sh "$stage/licenses/THIRD-PARTY-NOTICES"; fi
+gzip -9n "$stage/licenses/THIRD-PARTY-NOTICES"
 sed -n "s/.*echo '\(sizegate:x:65532:65532.*\)' .*/\1/p" Dockerfile >"$stage/etc/passwd"
 sed -n "s/.*echo '\(sizegate:x:65532:\)' .*/\1/p" Dockerfile >"$stage/etc/group"
 if [ ! -s "$stage/etc/passwd" ] || [ ! -s "$stage/etc/group" ]; then fail "cannot find the user in the Dockerfile"; fi

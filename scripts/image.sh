@@ -35,7 +35,7 @@ say() { python3 -c "import json,sys; d=json.loads(sys.argv[1])['config']; print(
 [ "$(say "d['Labels']['org.opencontainers.image.revision']")" = "$commit" ] || fail "its label names another commit"
 root=$(buildah mount "$container")
 bytes=$(du -sb "$root" | cut -f1)
-[ "$bytes" -le "${MAX_IMAGE_BYTES:-30000000}" ] || fail "it is $bytes bytes"
+[ "$bytes" -le "${MAX_IMAGE_BYTES:-21000000}" ] || fail "it is $bytes bytes"
 
 # Run: read-only, as its user, nothing of this machine in sight but the loopback device.
 # Engines give a container devices of its own.

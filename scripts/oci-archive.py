@@ -3,7 +3,8 @@
 Usage: oci-archive.py DIRECTORY TAG ARCHIVE
 
 Buildah can write OCI archives itself, but its conversion drops the health check. This script keeps the image's
-configuration unchanged. Like `docker save`, it also adds a manifest.json, which Docker's classic image store needs.
+configuration and Docker's media types, without which Podman ignores the health check.
+Like `docker save`, it also adds a manifest.json, which Docker's classic image store needs.
 """
 
 import gzip
@@ -15,7 +16,7 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-OCI = "application/vnd.oci.image"
+DOCKER = "application/vnd.docker"
 
 Descriptor = dict[str, Any]
 
@@ -36,7 +37,7 @@ def archive_files(directory: Path, tag: str) -> dict[str, bytes]:
 
     def add(kind: str, content: bytes) -> Descriptor:
         digest = "sha256:" + hashlib.sha256(content).hexdigest()
-        descriptor = {"mediaType": f"{OCI}.{kind}", "digest": digest, "size": len(content)}
+        descriptor = {"mediaType": f"{DOCKER}.{kind}", "digest": digest, "size": len(content)}
         files[blob_path(descriptor)] = content
         return descriptor
 
@@ -44,10 +45,11 @@ def archive_files(directory: Path, tag: str) -> dict[str, bytes]:
         return layer if layer.startswith(b"\x1f\x8b") else gzip.compress(layer, compresslevel=6, mtime=0)
 
     source = json.loads((directory / "manifest.json").read_bytes())
-    config = add("config.v1+json", read(source["config"]))
-    layers = [add("layer.v1.tar+gzip", compressed(read(layer))) for layer in source["layers"]]
-    manifest = {"schemaVersion": 2, "mediaType": f"{OCI}.manifest.v1+json", "config": config, "layers": layers}
-    image = add("manifest.v1+json", json.dumps(manifest).encode())
+    config = add("container.image.v1+json", read(source["config"]))
+    layers = [add("image.rootfs.diff.tar.gzip", compressed(read(layer))) for layer in source["layers"]]
+    kind = "distribution.manifest.v2+json"
+    manifest = {"schemaVersion": 2, "mediaType": f"{DOCKER}.{kind}", "config": config, "layers": layers}
+    image = add(kind, json.dumps(manifest).encode())
     image["annotations"] = {
         "io.containerd.image.name": f"docker.io/library/sizegate:{tag}",
         "org.opencontainers.image.ref.name": f"sizegate:{tag}",
@@ -55,7 +57,7 @@ def archive_files(directory: Path, tag: str) -> dict[str, bytes]:
     docker = {"Config": blob_path(config), "RepoTags": [f"sizegate:{tag}"], "Layers": list(map(blob_path, layers))}
     documents = {
         "oci-layout": {"imageLayoutVersion": "1.0.0"},
-        "index.json": {"schemaVersion": 2, "mediaType": f"{OCI}.index.v1+json", "manifests": [image]},
+        "index.json": {"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [image]},
         "manifest.json": [docker],
     }
     return files | {path: json.dumps(document).encode() for path, document in documents.items()}

@@ -1,5 +1,5 @@
-# A tag such as `v1.2.3` runs `make dist` on amd64 and arm64, pushes the image and the chart to the repository's
-# container registry, and attaches all files to a draft release for a maintainer to publish.
+# A tag such as `v1.2.3` runs `make dist` and `make check-containers` on amd64 and arm64, pushes the image and the chart to
+# the repository's container registry, and attaches all files to a draft release for a maintainer to publish.
 name: release
 
 on:
@@ -30,6 +30,9 @@ jobs:
       - uses: azure/setup-helm@v4
       # Image names must be in lower case.
       - run: IMAGE_REPOSITORY="ghcr.io/${GITHUB_REPOSITORY,,}" make dist
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: 17}
+      - run: sudo env "PATH=$PATH" make check-containers
       - uses: actions/upload-artifact@v5
         with:
           name: dist-${{ matrix.runner }}

@@ -45,12 +45,14 @@ services:
     environment:
       SIZEGATE_CONFIG: /etc/sizegate/sizegate.yaml
     volumes:
-      - ./sizegate.yaml:/etc/sizegate/sizegate.yaml:ro
+      # Mount the directory. Editors replace a file, and a mounted file would keep its old contents.
+      - .:/etc/sizegate:ro
     ports:
       - "127.0.0.1:9644:9644"
       - "127.0.0.1:19092-19093:19092-19093"
     # The image includes a health check, which runs `sizegate check --ready`.
     stop_grace_period: 30s
+    mem_limit: 256m
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

@@ -1,15 +1,19 @@
-# Runs sizegate as a sidecar. The application connects to localhost, and other pods cannot reach the proxy.
+# Runs sizegate as a sidecar. Only the application can reach its Kafka ports, at localhost:19092.
 #
 #   kubectl apply -f deploy/kubernetes/sidecar.yaml
+#   kubectl apply -f deploy/kubernetes/sidecar-monitor.yaml   # with the Prometheus Operator
 #
-# This is a native sidecar, which requires Kubernetes 1.29 or newer. sizegate becomes ready before the application starts
-# and stops after it. Each broker gets its own port, so node_ids must include the IDs of brokers that you may add later.
-# Replace both images with ones that your cluster can pull.
+# This is a native sidecar, which requires Kubernetes 1.29 or newer: sizegate starts before the application and stops after
+# it. Replace both images with ones that your cluster can pull.
+#
+# To change the configuration, raise the version in the ConfigMap's name and in the volume. If the new one is invalid, the
+# rollout stops at its first pod, `kubectl describe pod` shows the error, and the old pods keep the old configuration.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: orders-sizegate
+  name: orders-sizegate-v1
   labels: {app.kubernetes.io/name: orders, app.kubernetes.io/component: sizegate}
+immutable: true
 data:
   sizegate.yaml: |
     cluster:
@@ -17,10 +21,9 @@ data:
     listener:
       bind: 127.0.0.1:19092
       advertised_host: localhost
-      node_ports: {first: 19093, node_ids: 0-9}
+      node_ports: {first: 19093, count: 32}
       max_connections: 500
-    # The probes run inside the container, so loopback is enough. For Prometheus, see SIZEGATE__ADMIN__BIND below.
-    admin: {bind: 127.0.0.1:9644}
+    admin: {bind: 0.0.0.0:9644}
     mode: observe
     rules:
       - name: orders
@@ -36,9 +39,13 @@ spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: orders}
+  strategy:
+    rollingUpdate: {maxUnavailable: 0}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: orders}
+      labels: {app.kubernetes.io/name: orders, sizegate: sidecar}
+      # For a Prometheus that discovers pods by annotation.
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9644"}
     spec:
       automountServiceAccountToken: false
       # The application's shutdown time, plus up to 25 s for sizegate to finish in-flight requests.
@@ -52,20 +59,21 @@ spec:
           restartPolicy: Always
           env:
             - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}
-            # The image listens on all interfaces by default. These variables restrict it to loopback.
+            # The image listens on all interfaces unless this variable is set.
             - {name: SIZEGATE__LISTENER__BIND, value: "127.0.0.1:19092"}
-            # To scrape metrics, use 0.0.0.0:9644 and add a containerPort and a PodMonitor.
-            - {name: SIZEGATE__ADMIN__BIND, value: "127.0.0.1:9644"}
+          ports:
+            - {name: sizegate-admin, containerPort: 9644}
+          # /livez does not depend on Kafka. Do not probe /readyz: during a Kafka outage, it would remove the application
+          # from its Services and keep new pods from starting.
           startupProbe:
-            exec: {command: [/sizegate, check, --ready]}
-            periodSeconds: 2
-            timeoutSeconds: 3
+            httpGet: {path: /livez, port: 9644}
+            periodSeconds: 1
             failureThreshold: 60
-          # Do not use this check as a liveness probe: it fails while the brokers are down, and a restart would not help.
-          readinessProbe:
-            exec: {command: [/sizegate, check, --ready]}
+          livenessProbe:
+            httpGet: {path: /livez, port: 9644}
             periodSeconds: 10
-            timeoutSeconds: 3
+            timeoutSeconds: 5
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
             requests: {cpu: 50m, memory: 64Mi}
             limits: {memory: 64Mi}
@@ -74,7 +82,6 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            # Mount the whole directory. Kubernetes does not update a subPath mount, so sizegate could not reload it.
             - {name: sizegate, mountPath: /etc/sizegate, readOnly: true}
       containers:
         - name: orders
@@ -86,4 +93,4 @@ spec:
             capabilities: {drop: [ALL]}
       volumes:
         - name: sizegate
-          configMap: {name: orders-sizegate}
+          configMap: {name: orders-sizegate-v1}

@@ -63,7 +63,7 @@ spec:
     retention.ms: 604800000
     min.insync.replicas: 2
 ---
-# Only clients can reach the Kafka ports, and only the monitoring namespace can reach the admin port.
+# Only clients can reach the Kafka ports, and only the monitoring namespace and the other replicas can reach the admin port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -80,4 +80,5 @@ spec:
         - {port: 9093, endPort: 9102, protocol: TCP}
     - from:
         - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+        - podSelector: {matchLabels: {app.kubernetes.io/name: sizegate}}
       ports: [{port: 9644, protocol: TCP}]

@@ -28,6 +28,29 @@ tests:
               summary: "sizegate at a:9644 is down"
               description: "Prometheus cannot scrape this replica, and its clients have probably lost their connections. Clients that list other replicas in bootstrap.servers fail over to them."
 
+  - name: a sidecar of another job is down, and a replica deliberately has no login
+    interval: 1m
+    input_series:
+      - series: 'up{job="kubernetes-pods", instance="a:9644"}'
+        values: "1 1 0 0 0 0"
+      - series: 'sizegate_build_info{job="kubernetes-pods", instance="a:9644"}'
+        values: "1 1 stale"
+      - series: 'sizegate_control_plane_up{instance="b:9644"}'
+        values: "0x6"
+      - series: 'sizegate_control_plane_disabled{instance="b:9644"}'
+        values: "1x6"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SizegateDown
+        exp_alerts:
+          - exp_labels: {severity: page, job: kubernetes-pods, instance: "a:9644"}
+            exp_annotations:
+              summary: "sizegate at a:9644 is down"
+              description: "Prometheus cannot scrape this replica, and its clients have probably lost their connections. Clients that list other replicas in bootstrap.servers fail over to them."
+      - eval_time: 5m
+        alertname: SizegateControlPlaneDown
+        exp_alerts: []
+
   - name: a replica stays unready, and a certificate is about to expire
     interval: 1m
     input_series:

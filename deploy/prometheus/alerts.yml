@@ -12,7 +12,8 @@ groups:
   - name: sizegate-process
     rules:
       - alert: SizegateDown
-        expr: up{job="sizegate"} == 0
+        # The second term finds sidecars that are scraped under another job's name.
+        expr: (up{job="sizegate"} or (up and on (job, instance) last_over_time(sizegate_build_info[1d]))) == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -20,7 +21,7 @@ groups:
           description: "Prometheus cannot scrape this replica, and its clients have probably lost their connections. Clients that list other replicas in bootstrap.servers fail over to them."
 
       - alert: SizegateControlPlaneDown
-        expr: sizegate_control_plane_up == 0
+        expr: sizegate_control_plane_up == 0 unless sizegate_control_plane_disabled == 1
         for: 2m
         labels: {severity: page}
         annotations:

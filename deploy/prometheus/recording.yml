@@ -71,14 +71,22 @@ groups:
         expr: min by (topic, gate) (sizegate_limit_bytes)
 
       - record: sizegate:batch_wire_bytes:p99_1h
-        expr: histogram_quantile(0.99, sum by (topic, le) (rate(sizegate_batch_wire_bytes_bucket[1h])))
+        # The buckets are wide, so the estimate is capped at the largest batch.
+        expr: |
+          min by (topic) (
+            (histogram_quantile(0.99, sum by (topic, le) (rate(sizegate_batch_wire_bytes_bucket[1h]))) >= 0)
+              or
+            max by (topic, gate) (max_over_time(sizegate_largest_bytes{gate="batch"}[1h]))
+          )
+            and on (topic)
+          sum by (topic) (rate(sizegate_batch_wire_bytes_count[1h])) > 0
 
-      # An estimate, because the buckets are powers of two. sizegate_near_limit_total has exact counts.
+      # An estimate; sizegate_near_limit_total has exact counts. A family's limit applies to records, not to batches.
       - record: sizegate:batch_limit_share:p99_1h
         expr: |
           sizegate:batch_wire_bytes:p99_1h
             / on (topic)
-          max by (topic) (sizegate:limit_bytes:min{gate="batch"})
+          min by (topic) (sizegate_limit_bytes{gate="batch", source!="family"})
 
   - name: sizegate-time
     rules:

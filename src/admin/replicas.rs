@@ -209,9 +209,9 @@ impl PeerResponse {
 
 /// Resolves a peer's name. The result is not cached.
 async fn addresses(peer: HostPort) -> (HostPort, Result<Vec<SocketAddr>, String>) {
-    let lookup = tokio::net::lookup_host((peer.host.as_str(), peer.port));
+    let lookup = sizegate_net::lookup_host(&peer.host, peer.port);
     let found = match tokio::time::timeout(PEER_TIMEOUT, lookup).await {
-        Ok(Ok(found)) => Ok(found.collect()),
+        Ok(Ok(found)) => Ok(found),
         Ok(Err(error)) => Err(format!("DNS lookup failed: {error}")),
         Err(_) => Err(format!(
             "DNS lookup timed out after {} s",

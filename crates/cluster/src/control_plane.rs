@@ -249,7 +249,7 @@ impl ControlPlane {
             let mut key = own.key_of(address);
             // Resolve the name only if the proxy listens on that port.
             if key.is_none() && own.has_port(address.port) {
-                let lookup = tokio::net::lookup_host((address.host.as_str(), address.port));
+                let lookup = sizegate_net::lookup_host(&address.host, address.port);
                 if let Ok(Ok(addresses)) = tokio::time::timeout(PROBE_TIMEOUT, lookup).await {
                     key = addresses.into_iter().find_map(|to| own.key_of_socket(to));
                 }

@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use sizegate_config::{Cluster, Config, HostPort, TlsOverrides};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
@@ -163,10 +163,9 @@ async fn connect_tcp(
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
     }
-    let addresses: Vec<SocketAddr> = timeout_at(deadline, lookup_host((to.host.as_str(), to.port)))
+    let addresses: Vec<SocketAddr> = timeout_at(deadline, crate::lookup_host(&to.host, to.port))
         .await
-        .map_err(|_| timed_out())??
-        .collect();
+        .map_err(|_| timed_out())??;
     let mut last_error = io::Error::new(
         io::ErrorKind::NotFound,
         "the host name resolves to no address",

@@ -188,6 +188,7 @@ fn client(
         .with_no_client_auth();
     Ok(Client::builder()
         .tls_backend_preconfigured(tls)
+        .dns_resolver(crate::resolve::HttpResolver)
         .http1_only()
         .no_proxy()
         .redirect(redirect::Policy::none())

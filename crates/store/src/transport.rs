@@ -4,6 +4,7 @@
 //! failed request. This connector records both in the [`Attempt`] of the calling task.
 
 mod error_response;
+mod resolver;
 mod upload;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +12,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
+use object_store::{ClientConfigKey, ClientOptions};
 use tokio::time::Instant;
 
 pub(crate) use self::error_response::ErrorResponse;
@@ -97,6 +98,12 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn is_on(options: &ClientOptions, key: ClientConfigKey) -> bool {
+    let words = ["1", "true", "on", "yes", "y"];
+    let value = options.get_config_value(&key);
+    value.is_some_and(|value| words.contains(&value.to_ascii_lowercase().as_str()))
+}
+
 /// A connector whose clients report to the current [`Attempt`].
 #[derive(Debug)]
 pub(crate) struct ObservingConnector;
@@ -104,7 +111,11 @@ pub(crate) struct ObservingConnector;
 impl HttpConnector for ObservingConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(ObservingClient {
-            client: ReqwestConnector::default().connect(options)?,
+            client: ReqwestConnector::default().connect(
+                &options
+                    .clone()
+                    .with_dns_resolver(Arc::new(resolver::Resolver::new(options))),
+            )?,
             uploads: UploadClient::new(options.clone()),
         }))
     }

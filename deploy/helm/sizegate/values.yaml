@@ -5,6 +5,8 @@ image:
   repository: sizegate
   # Defaults to the chart's appVersion.
   tag: ""
+  # For example, sha256:0123…. It overrides the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -75,8 +77,15 @@ adminToken:
 config:
   mode: observe
 
-# Additional environment variables, volumes and volume mounts.
+# Before an installation or upgrade, a pod runs `sizegate check` with the new configuration. If it fails, Helm prints its
+# log and changes nothing. The pod mounts the same Secrets and volumes as a replica, so they must already exist.
+validation:
+  enabled: true
+
+# Additional arguments of `sizegate run`, environment variables, volumes and volume mounts.
+extraArgs: []
 env: []
+envFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 
@@ -162,6 +171,11 @@ serviceAccount:
   name: ""
   # For example, eks.amazonaws.com/role-arn for IAM roles for service accounts (IRSA).
   annotations: {}
+
+# These override the chart's defaults, which meet the restricted Pod Security Standard with user 65532. null removes a
+# default. OpenShift assigns the user itself, and needs `{runAsUser: null, runAsGroup: null, fsGroup: null}`.
+podSecurityContext: {}
+securityContext: {}
 
 podAnnotations: {}
 podLabels: {}

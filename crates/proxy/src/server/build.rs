@@ -138,10 +138,13 @@ pub fn instance_name(config: &Config) -> String {
 
 #[cfg(target_os = "linux")]
 fn host_name() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default()
+    rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned()
 }
 
-/// Runs hostname(1) once, because there is no `/proc`.
+/// Runs hostname(1) once.
 #[cfg(not(target_os = "linux"))]
 fn host_name() -> String {
     static NAME: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {

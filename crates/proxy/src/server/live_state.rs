@@ -27,6 +27,14 @@ impl LiveState for Shared {
         status.is_up && status.missing_rights.is_none()
     }
 
+    fn is_control_plane_disabled(&self) -> bool {
+        let cause = self
+            .cluster
+            .degradation()
+            .map(|degradation| degradation.cause);
+        cause == Some(sizegate_cluster::DegradationCause::NoLogin)
+    }
+
     fn is_ready(&self) -> bool {
         self.readiness().is_ready()
     }

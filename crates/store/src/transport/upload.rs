@@ -12,10 +12,11 @@ use bytes::Bytes;
 use hyper::body::Body as _;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse};
 use object_store::{ClientConfigKey as Key, ClientOptions};
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+
 use reqwest::{Certificate, Client, ClientBuilder, NoProxy, Proxy};
 use tokio::sync::OnceCell;
 
+use super::resolver::Resolver;
 use super::{Attempt, MAX_ERROR_BODY_BYTES};
 
 /// The unit of progress.
@@ -93,11 +94,9 @@ fn http_error(error: reqwest::Error) -> HttpError {
 /// Applies every client option that `store_options` can set. `object_store` has validated the values already.
 fn build(options: &ClientOptions) -> Result<Client, BoxError> {
     let text = |key: Key| options.get_config_value(&key);
-    let is_on = |key: Key| {
-        let words = ["1", "true", "on", "yes", "y"];
-        text(key).is_some_and(|value| words.contains(&value.to_ascii_lowercase().as_str()))
-    };
+    let is_on = |key: Key| super::is_on(options, key);
     let mut builder = Client::builder()
+        .dns_resolver(Resolver::new(options))
         .user_agent(text(Key::UserAgent).unwrap_or_else(|| "sizegate".to_owned()))
         .https_only(!is_on(Key::AllowHttp))
         .danger_accept_invalid_certs(is_on(Key::AllowInvalidCertificates))
@@ -134,9 +133,7 @@ fn build(options: &ClientOptions) -> Result<Client, BoxError> {
     if is_on(Key::Http2Only) {
         builder = builder.http2_prior_knowledge();
     }
-    if is_on(Key::RandomizeAddresses) {
-        builder = builder.dns_resolver(Arc::new(ShuffledAddresses));
-    }
+
     if let Some(url) = text(Key::ProxyUrl) {
         let excluded = text(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
         builder = builder.proxy(Proxy::all(url)?.no_proxy(excluded));
@@ -148,18 +145,4 @@ fn build(options: &ClientOptions) -> Result<Client, BoxError> {
         builder = builder.tls_certs_only([]);
     }
     Ok(builder.build()?)
-}
-
-/// A resolver that spreads connections over all addresses of a host.
-struct ShuffledAddresses;
-
-impl Resolve for ShuffledAddresses {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let mut addresses: Vec<_> =
-                tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            addresses.sort_by_cached_key(|_| uuid::Uuid::new_v4());
-            Ok(Box::new(addresses.into_iter()) as Addrs)
-        })
-    }
 }

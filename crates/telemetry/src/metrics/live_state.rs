@@ -20,6 +20,11 @@ pub trait LiveState: Send + Sync {
     /// Returns whether the last attempt to read topics and limits from the cluster succeeded.
     fn is_control_plane_up(&self) -> bool;
 
+    /// Returns whether the brokers require a login and none is configured for the control plane.
+    fn is_control_plane_disabled(&self) -> bool {
+        false
+    }
+
     /// Returns the time since topics and limits were last read, or `None` if they never were.
     fn limits_age(&self) -> Option<Duration>;
 

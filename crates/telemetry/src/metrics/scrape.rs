@@ -272,6 +272,8 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
     }
     let mut up = MetricFamily::gauges(specs::CONTROL_PLANE_UP);
     up.gauge(&[], f64::from(live_state.is_control_plane_up()));
+    let mut disabled = MetricFamily::gauges(specs::CONTROL_PLANE_DISABLED);
+    disabled.gauge(&[], f64::from(live_state.is_control_plane_disabled()));
     let mut age = MetricFamily::gauges(specs::LIMITS_AGE);
     if let Some(since) = live_state.limits_age() {
         age.gauge(&[], since.as_secs_f64());
@@ -282,7 +284,17 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
     for (key, seconds) in live_state.certificates() {
         certificates.gauge(&[key], seconds as f64);
     }
-    [limits, up, ready, age, unusable, conflicts, certificates].into()
+    [
+        limits,
+        up,
+        disabled,
+        ready,
+        age,
+        unusable,
+        conflicts,
+        certificates,
+    ]
+    .into()
 }
 
 /// Collects the alignment of at most `max_members` members. The bound is needed because anyone who may create topics

@@ -158,6 +158,11 @@ pub(super) const CONTROL_PLANE_UP: MetricSpec = (
     "1 if topics and limits can be read from the cluster, otherwise 0.",
     &[],
 );
+pub(super) const CONTROL_PLANE_DISABLED: MetricSpec = (
+    "control_plane_disabled",
+    "1 if the brokers require a login and cluster.admin.sasl is not set, otherwise 0.",
+    &[],
+);
 pub(super) const READY: MetricSpec = (
     "ready",
     "1 if clients can be served as configured, otherwise 0 (/readyz gives the reason).",

@@ -41,7 +41,7 @@ fn every_family_of_the_contract_is_there_once_it_is_used() {
          batch_uncompressed_bytes record_bytes estimate_bytes batches_by_codec_total records_total wire_bytes_total \
          uncompressed_bytes_total inspection_total inspection_seconds broker_refusals_total frames_refused_total \
          malformed_total connections connections_total connections_closed_total client_connections_total \
-         request_seconds proxy_seconds held_bytes memory_budget_bytes memory_waits_total control_plane_up \
+         request_seconds proxy_seconds held_bytes memory_budget_bytes memory_waits_total control_plane_up control_plane_disabled \
          limits_age_seconds config_reloads_total config_requests_total config_last_reload_success build_info refusal_loops_total \
          linger_suspects_total linger_seconds fetch_batch_bytes fetch_oversized_total fetch_stuck_total family_aligned family_gap_bytes \
          broker_unusable broker_port_conflicts ready certificate_expires_timestamp_seconds refusal_records_total claim_offloaded_records_total claim_offloaded_bytes_total claim_redeemed_records_total \

@@ -88,7 +88,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $_ := set $listener "tls" $tls -}}
 {{- end -}}
 {{- end -}}
-{{- $made := dict "cluster" $cluster "listener" $listener "admin" (dict "bind" "0.0.0.0:9644" "peers" (list (printf "%s-metrics.%s.svc:9644" (include "sizegate.fullname" . | trunc 55) .Release.Namespace))) -}}
+{{- $made := dict "cluster" $cluster "listener" $listener "admin" (dict "bind" "0.0.0.0:9644" "peers" (list (printf "%s-metrics.%s.svc:%s" (include "sizegate.fullname" . | trunc 55) .Release.Namespace (include "sizegate.adminPort" .)))) -}}
 {{- if (default dict .Values.adminToken).secret -}}
 {{- $_ := set $made.admin "token_file" "/etc/sizegate-admin-token/token" -}}
 {{- end -}}
@@ -161,3 +161,15 @@ control plane's secrets: a new path needs a new mount, which restarts the pods a
 {{- end -}}
 {{- toYaml $resources -}}
 {{- end -}}
+
+{{/* Takes [path, value]. Lists the keys below it whose value is a secret instead of a ${VARIABLE}. */}}
+{{- define "sizegate.inlineSecrets" -}}
+{{- $path := first . -}}
+{{- $value := last . -}}
+{{- if or (kindIs "map" $value) (kindIs "slice" $value) -}}
+{{- range $key, $item := $value }}{{ include "sizegate.inlineSecrets" (list (printf "%s.%v" $path $key) $item) }}{{ end -}}
+{{- else if and (kindIs "string" $value) (not (contains "${" $value)) -}}
+{{- if regexMatch "(password|secret|access_key|(account|master|sas|customer)_key(_base64)?|(session|bearer|sas)_token|[.]token)$" $path }} {{ $path }}{{ end -}}
+{{- end -}}
+{{- end -}}
+

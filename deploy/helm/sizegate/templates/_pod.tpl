@@ -1,11 +1,23 @@
-{{/* The parts of a pod that the replicas, the CronJob and the test share. */}}
+{{/* The parts of a pod that the replicas, the CronJob and the hooks share. */}}
+
+{{- define "sizegate.image" -}}
+{{- $image := .Values.image -}}
+"{{ $image.repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}"
+{{- end -}}
+
+{{/* Takes [defaults, overrides]. An override of null removes its key. */}}
+{{- define "sizegate.overridden" -}}
+{{- $result := first . -}}
+{{- range $key, $value := default dict (last .) -}}
+{{- $_ := set $result $key $value -}}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $result $key }}{{ end -}}
+{{- end -}}
+{{- toYaml $result -}}
+{{- end -}}
 
 {{- define "sizegate.podSecurityContext" -}}
-runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
-fsGroup: 65532
-seccompProfile: {type: RuntimeDefault}
+{{- $defaults := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- include "sizegate.overridden" (list $defaults .Values.podSecurityContext) -}}
 {{- end -}}
 
 {{- define "sizegate.env" -}}
@@ -17,9 +29,8 @@ seccompProfile: {type: RuntimeDefault}
 {{- end -}}
 
 {{- define "sizegate.containerSecurityContext" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities: {drop: [ALL]}
+{{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+{{- include "sizegate.overridden" (list $defaults .Values.securityContext) -}}
 {{- end -}}
 
 {{- define "sizegate.volumeMounts" -}}
@@ -41,7 +52,7 @@ capabilities: {drop: [ALL]}
 
 {{- define "sizegate.volumes" -}}
 - name: config
-  configMap: {name: {{ include "sizegate.fullname" . }}}
+  configMap: {name: {{ .configMap | default (include "sizegate.fullname" .) }}}
 {{- with .Values.listener.tls.secret }}
 - name: tls
   secret: {secretName: {{ . }}, defaultMode: 288}

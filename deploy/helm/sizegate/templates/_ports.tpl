@@ -1,5 +1,14 @@
 {{/* The ports on which sizegate listens, and those that it advertises. */}}
 
+{{/* The port of config.admin.bind. The probes and Prometheus connect to it at the pod's address. */}}
+{{- define "sizegate.adminPort" -}}
+{{- $bind := (.Values.config.admin).bind | default ":9644" | toString -}}
+{{- if regexMatch "^(127[.]|localhost:|\\[::1\\])" $bind -}}
+{{- fail (printf "config.admin.bind: the probes cannot reach %s; use 0.0.0.0, and set adminToken.secret to restrict access" $bind) -}}
+{{- end -}}
+{{- regexFind ":[0-9]+$" $bind | default ":9644" | trimPrefix ":" -}}
+{{- end -}}
+
 {{/* Takes [root, a key of config.listener.node_ports, its chart value]. Returns the number that applies, or nothing. */}}
 {{- define "sizegate.nodePortsSetting" -}}
 {{- $key := index . 1 -}}
@@ -50,6 +59,10 @@
 {{- if and $bootstrapNodePort (eq .Values.service.type "ClusterIP") -}}
 {{- fail "service.bootstrapNodePort requires service.type NodePort or LoadBalancer" -}}
 {{- end -}}
+{{- $boundPort := (.Values.config.listener).bind | default "" | toString | regexFind ":[0-9]+$" | trimPrefix ":" -}}
+{{- if and $boundPort (ne (int $boundPort) (int $listener.port)) -}}
+{{- fail (printf "the Service does not follow config.listener.bind; set listener.port to %s" $boundPort) -}}
+{{- end -}}
 {{- if or $count $advertised -}}
 {{- if $listener.sni.bootstrap -}}
 {{- fail "listener.sni serves all brokers on one port; remove listener.nodePortCount and listener.advertisedFirstNodePort, and use listener.sni.advertisedPort" -}}
@@ -58,7 +71,7 @@
 {{- fail "the Service does not follow config.listener.node_ports.first and node_ids; use listener.firstNodePort and either listener.nodeIds or listener.nodePortCount" -}}
 {{- end -}}
 {{- $brokers := include "sizegate.brokers" . | int -}}
-{{- $bound := dict "listener.port" $listener.port "the admin port" 9644 -}}
+{{- $bound := dict "listener.port" $listener.port "the admin port" (include "sizegate.adminPort" .) -}}
 {{- include "sizegate.validateRange" (list "listener.firstNodePort" (int $listener.firstNodePort) $brokers $bound) -}}
 {{- if $advertised -}}
 {{- $exposed := dict "listener.port" $listener.port -}}

@@ -41,16 +41,20 @@ spec:
         {{- include "sizegate.podSecurityContext" . | nindent 8 }}
       containers:
         - name: sizegate
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "sizegate.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [run, --drain-timeout, "{{ .Values.drainSeconds }}s"]
+          args: {{ concat (list "run" "--drain-timeout" (printf "%vs" .Values.drainSeconds)) (default list .Values.extraArgs) | toJson }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          {{- with .Values.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           env:
             {{- include "sizegate.env" . | nindent 12 }}
           ports:
             {{- range $name, $port := include "sizegate.ports" . | fromJson }}
             - {name: {{ $name }}, containerPort: {{ $port }}, protocol: TCP}
             {{- end }}
-            - {name: admin, containerPort: 9644, protocol: TCP}
+            - {name: admin, containerPort: {{ include "sizegate.adminPort" . }}, protocol: TCP}
           startupProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 1

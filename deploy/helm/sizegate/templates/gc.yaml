@@ -42,9 +42,12 @@ spec:
             {{- include "sizegate.podSecurityContext" . | nindent 12 }}
           containers:
             - name: gc
-              image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+              image: {{ include "sizegate.image" . }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               args: {{ concat (list "claim" "gc" "--apply") (default list .Values.gc.extraArgs) | toJson }}
+              {{- with .Values.envFrom }}
+              envFrom: {{- toYaml . | nindent 16 }}
+              {{- end }}
               env:
                 {{- include "sizegate.env" . | nindent 16 }}
                 {{- with .Values.gc.env }}{{ toYaml . | nindent 16 }}{{- end }}

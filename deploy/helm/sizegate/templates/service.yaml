@@ -43,4 +43,4 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "sizegate.selector" . | nindent 4 }}
   ports:
-    - {name: admin, port: 9644, targetPort: admin, protocol: TCP}
+    - {name: admin, port: {{ include "sizegate.adminPort" . }}, targetPort: admin, protocol: TCP}

@@ -3,6 +3,7 @@
 //! well is asked while it is not.
 
 mod trouble;
+mod values;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

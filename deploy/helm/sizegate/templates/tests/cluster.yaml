@@ -24,10 +24,13 @@ spec:
     {{- include "sizegate.podSecurityContext" . | nindent 4 }}
   containers:
     - name: check
-      image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+      image: {{ include "sizegate.image" . }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       # All findings are printed, but only errors fail the test.
       args: [check, --cluster, --fail-on, error]
+      {{- with .Values.envFrom }}
+      envFrom: {{- toYaml . | nindent 8 }}
+      {{- end }}
       env:
         {{- include "sizegate.env" . | nindent 8 }}
       resources:

@@ -1,0 +1,39 @@
+//! Host name resolution. Every connection that sizegate opens resolves its name here.
+//!
+//! A statically linked glibc loads the NSS modules of the host, and crashes if they were built for another version. The static
+//! binary therefore has its own resolver. Other builds use the system's.
+
+#[cfg(any(test, all(target_env = "gnu", target_feature = "crt-static")))]
+mod builtin;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+
+/// Returns the addresses of a host name or an IP address. The result is not cached.
+pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    // glibc parses an IPv6 address with a zone, such as fe80::1%eth0, without NSS.
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    if !host.contains(':') {
+        let read = |path| std::fs::read(path).unwrap_or_default();
+        let (hosts, resolv_conf) = (read("/etc/hosts"), read("/etc/resolv.conf"));
+        let found = builtin::lookup(host, &hosts, &resolv_conf, 53).await?;
+        return Ok(found.into_iter().map(|ip| (ip, port).into()).collect());
+    }
+    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+}
+
+/// [`lookup_host`] for an HTTP client.
+pub(crate) struct HttpResolver;
+
+impl Resolve for HttpResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(
+            async move { Ok(Box::new(lookup_host(name.as_str(), 0).await?.into_iter()) as Addrs) },
+        )
+    }
+}

@@ -1,0 +1,60 @@
+# shellcheck shell=bash disable=SC2034,SC2154
+# The Debian package on Debian 13, whose NSS modules crash an older static glibc. run.sh sources this file and defines its
+# variables.
+
+lintian --allow-root --fail-on error --display-level '>=error' dist/*.deb || fail "lintian reports errors"
+
+cp -a "$debian" "$work/debian"
+# The variable lets systemd boot on a host with cgroup v1.
+podman run -d --name debian --hostname replica-1 --cgroup-parent "/$cgroup" --network host --systemd=always \
+  --cap-add SYS_ADMIN,SYS_PTRACE -v "$PWD/dist:/dist:ro" --rootfs "$work/debian" \
+  /sbin/init SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1 systemd.unified_cgroup_hierarchy=0 >/dev/null
+inside() { podman exec -i debian bash -ec "$1"; }
+eventually "systemd has started" inside 'systemctl is-active multi-user.target'
+# LoadCredential= needs shared mounts, as on a host.
+inside 'mount --make-rshared / && dpkg -i /dist/*.deb' >/dev/null
+
+# The broker's name needs a search domain, as in a pod, and the name server's root would give a wrong answer.
+inside "grep -q myhostname /etc/nsswitch.conf
+  printf 'nameserver 127.0.0.1\nsearch svc.cluster.local\noptions ndots:5\n' >/etc/resolv.conf
+  dnsmasq --no-resolv --no-hosts --user=root --bind-interfaces --listen-address=127.0.0.1 --local=/cluster.local/ \\
+    --host-record=kafka.prod.svc.cluster.local,$host --host-record=kafka.prod,127.0.0.9"
+
+# configure PORT LIMIT
+configure() {
+  inside 'cat >/etc/sizegate/sizegate.yaml' <<YAML
+cluster: {bootstrap_servers: [kafka.prod:9092]}
+admin: {token_file: '\${CREDENTIALS_DIRECTORY}/token'}
+listener: {bind: '127.0.0.1:$1', advertised_host: 127.0.0.1}
+limits: {record_bytes: $2}
+YAML
+}
+
+# Follow the unit's comments on secrets and on ports below 1024.
+token=0123456789abcdef0123456789abcdef
+inside "echo $token >/etc/sizegate/token && chmod 600 /etc/sizegate/token
+  mkdir -p /etc/systemd/system/sizegate.service.d && cat >/etc/systemd/system/sizegate.service.d/local.conf
+  systemctl daemon-reload" <<UNIT
+[Service]
+LoadCredential=token:/etc/sizegate/token
+PrivateUsers=no
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+LimitNOFILE=20000
+UNIT
+configure 992 1MB
+inside 'systemctl start sizegate' || fail "$(inside 'journalctl -u sizegate --no-pager')"
+proxy=127.0.0.1:992
+eventually "the service forwards records" produce 100000
+[[ $(get -H "Authorization: Bearer $token" 127.0.0.1:9644/api/v1/status) == *replica-1:9644* ]] || fail "the replica does not know its host name"
+
+configure 992 64KiB
+inside 'systemctl reload sizegate' || fail "$(inside 'journalctl -u sizegate --no-pager')"
+eventually "the new limit applies" expect_refusal
+configure 992 64XB
+if inside 'systemctl reload sizegate' 2>/dev/null; then fail "reloading an invalid file succeeded"; fi
+expect_refusal || fail "the failed reload disturbed the service"
+if inside 'systemctl restart sizegate' 2>/dev/null; then fail "restarting with an invalid file succeeded"; fi
+[ "$(inside 'systemctl show -P SubState sizegate')" = failed ] || fail "systemd keeps restarting the service"
+podman rm -f --time 0 debian >/dev/null
+echo "package: on Debian 13, it resolves names, binds a low port, reloads, and rejects an invalid file."
