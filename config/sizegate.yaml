@@ -260,6 +260,11 @@ limits:
           #client_ids: ["reader-*"]
           #principals: ["billing"]
           #software: ["apache-kafka-java/*"]
+        # Instead of `clients`: the consumers that receive tickets. All others receive the original values.
+        #except:
+          #client_ids: ["browser"]
+          #principals: ["indexer"]
+          #software: ["librdkafka/*"]
     # Settings for the action `divert` only.
     #divert:
       # The side topic, which must exist. `{topic}` stands for the record's topic.

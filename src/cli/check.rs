@@ -194,7 +194,9 @@ pub fn summary(config: &Config) -> String {
         text.push('\n');
         text.push_str(&table(&claim_check_rows(claim_check)));
     }
-    let offloads: Vec<_> = config.rules.iter().filter_map(offload_row).collect();
+    let offloads: Vec<_> = (config.rules.iter().enumerate())
+        .filter_map(|(index, rule)| offload_row(rule, config.rule_overriding_redeem(index)))
+        .collect();
     if !offloads.is_empty() {
         let header = row(["RULE", "OFFLOAD ABOVE", "ON STORE FAILURE", "REDEEM FOR"]);
         text.push('\n');
@@ -321,12 +323,14 @@ fn location_rows(claim: &ClaimCheck) -> Vec<Vec<String>> {
 }
 
 /// Returns the claim-check settings of a rule that offloads or redeems.
-fn offload_row(rule: &Rule) -> Option<Vec<String>> {
-    let redeem = match &rule.offload.as_ref()?.redeem {
+fn offload_row(rule: &Rule, overriding: Option<&Rule>) -> Option<Vec<String>> {
+    let mut redeem = match &overriding.unwrap_or(rule).offload.as_ref()?.redeem {
         Redeem::All => "all consumers".to_owned(),
         Redeem::Nobody => "no consumers".to_owned(),
         Redeem::Clients(matching) => clients(matching),
+        Redeem::Except(matching) => format!("all except {}", clients(matching)),
     };
+    redeem.extend(overriding.map(|first| format!(", where rule {} also matches", first.name)));
     let (above, on_failure) = rule.offloading().map_or(("-".to_owned(), "-"), |offload| {
         (
             size_text(offload.above_bytes),

@@ -79,7 +79,7 @@ pub use lookup::{LimitsError, Lookup, TopicName};
 pub use node::Node;
 pub use probe::ProbeResponse;
 pub use producer::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};
-pub use reader::{Batches, Position, ReadError, StoredBatch, TopicReader};
+pub use reader::{Batches, Position, ReadError, ScannedBatch, StoredBatch, TopicReader, TopicScan};
 pub use status::Status;
 pub use survey::TopicSelection;
 pub use timeouts::LOOKUP_TIMEOUT;

@@ -10,11 +10,13 @@
 mod batch;
 mod error;
 mod response;
+mod scan;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -30,10 +32,12 @@ use sizegate_protocol::error_code::{
     UNKNOWN_TOPIC_OR_PARTITION,
 };
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 pub use self::batch::StoredBatch;
 pub use self::error::ReadError;
 use self::response::{FETCH_VERSIONS, FetchedPartition};
+pub use self::scan::{ScannedBatch, TopicScan};
 use crate::call_error::CallError;
 use crate::connection::ResponseSize;
 use crate::control_plane::ControlPlane;
@@ -55,6 +59,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first delay between attempts, which doubles up to the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
+/// `ListOffsetsRequest.CONSUMER_REPLICA_ID`
+const CONSUMER: BrokerId = BrokerId(-1);
+/// `ListOffsetsRequest.DEBUGGING_REPLICA_ID`, for which the latest offset is the log's end instead of the high watermark.
+const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
+/// The time in which healthy replicas copy a record.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The errors that a new leader, or one that has finished starting, resolves
 /// (`Errors.exception() instanceof RetriableException`).
@@ -103,6 +114,7 @@ pub struct TopicReader {
     control_plane: Arc<ControlPlane>,
     topic: String,
     cluster_id: Option<String>,
+    topic_id: Uuid,
     fetch_bytes: u32,
     max_batch_bytes: u32,
     patience: Duration,
@@ -122,6 +134,7 @@ impl Cluster {
             control_plane: Arc::clone(&self.0.control_plane),
             topic: topic.to_owned(),
             cluster_id: None,
+            topic_id: Uuid::nil(),
             fetch_bytes: FETCH_BYTES,
             max_batch_bytes: MAX_BATCH_BYTES,
             patience: STALL_TIMEOUT,
@@ -158,6 +171,11 @@ impl TopicReader {
         self.cluster_id.as_deref()
     }
 
+    /// Returns the topic's id, or nil on a cluster without topic ids.
+    pub const fn topic_id(&self) -> Uuid {
+        self.topic_id
+    }
+
     /// Returns the topic's partitions in ascending order.
     pub fn partitions(&self) -> Vec<i32> {
         self.leaders.keys().copied().collect()
@@ -177,6 +195,57 @@ impl TopicReader {
     /// # Errors
     /// See [`ReadError`].
     pub async fn offset(&mut self, partition: i32, at: Position) -> Result<i64, ReadError> {
+        self.offset_for(CONSUMER, partition, at).await
+    }
+
+    /// Waits until consumers can read every record that the partition's leader has now. With `acks=1`, a record is
+    /// acknowledged before that.
+    ///
+    /// # Errors
+    /// The high watermark does not advance, or see [`ReadError`].
+    pub async fn await_replication(&mut self, partition: i32) -> Result<(), ReadError> {
+        let log_end = self
+            .offset_for(DEBUGGING_REPLICA, partition, Position::End)
+            .await?;
+        let started = Instant::now();
+        loop {
+            let end = self.offset(partition, Position::End).await?;
+            if end >= log_end {
+                return Ok(());
+            }
+            if started.elapsed() >= REPLICATION_TIMEOUT {
+                return Err(ReadError::Stuck {
+                    place: self.place(partition, Some(end)),
+                    why: format!(
+                        "the log ends at offset {log_end}, but the high watermark does not advance. Restore the partition's in-sync replicas"
+                    ),
+                });
+            }
+            sleep(INITIAL_BACKOFF).await;
+        }
+    }
+
+    async fn offset_for(
+        &mut self,
+        replica: BrokerId,
+        partition: i32,
+        at: Position,
+    ) -> Result<i64, ReadError> {
+        match self.list_offset(replica, partition, at).await? {
+            // No record is that recent.
+            ..0 if matches!(at, Position::Time(_)) => {
+                self.list_offset(replica, partition, Position::End).await
+            }
+            offset => Ok(offset),
+        }
+    }
+
+    async fn list_offset(
+        &mut self,
+        replica: BrokerId,
+        partition: i32,
+        at: Position,
+    ) -> Result<i64, ReadError> {
         let timestamp = match at {
             Position::Start => -2,
             Position::End => -1,
@@ -190,25 +259,22 @@ impl TopicReader {
                     .with_timestamp(timestamp),
             ]);
         let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(-1))
+            .with_replica_id(replica)
             .with_topics(vec![topic]);
         let result = self
-            .call_leader(partition, None, async |link| {
-                let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
-                let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
-                Ok(match parts.next() {
-                    Some(part) if part.error_code == 0 => Ok(part.offset),
-                    Some(part) => Err(part.error_code),
-                    None => Err(UNKNOWN_TOPIC_OR_PARTITION),
+            .call_leader(partition, None, request, |link, request| {
+                Box::pin(async move {
+                    let response = link.call(request, deadline_in(REQUEST_TIMEOUT)).await?;
+                    let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
+                    Ok(match parts.next() {
+                        Some(part) if part.error_code == 0 => Ok(part.offset),
+                        Some(part) => Err(part.error_code),
+                        None => Err(UNKNOWN_TOPIC_OR_PARTITION),
+                    })
                 })
             })
             .await?;
-        match result {
-            // No record is that recent.
-            Ok(..0) if timestamp >= 0 => Box::pin(self.offset(partition, Position::End)).await,
-            Ok(offset) => Ok(offset),
-            Err(code) => Err(self.stuck(partition, None, code)),
-        }
+        result.map_err(|code| self.stuck(partition, None, code))
     }
 
     /// Returns the batches of a partition that contain offsets in `from..end`, in order.
@@ -239,7 +305,7 @@ impl TopicReader {
                     .with_partition_max_bytes(bytes),
             ]);
         let request = FetchRequest::default()
-            .with_replica_id(BrokerId(-1))
+            .with_replica_id(CONSUMER)
             .with_max_wait_ms(MAX_WAIT_MS)
             .with_min_bytes(1)
             .with_max_bytes(bytes)
@@ -251,18 +317,20 @@ impl TopicReader {
             max_bytes: max_bytes.saturating_add(ENVELOPE_BYTES),
             expected_bytes: FETCH_BYTES + ENVELOPE_BYTES,
         };
-        self.call_leader(partition, Some(offset), async |link| {
-            let deadline = deadline_in(REQUEST_TIMEOUT);
-            // Without a common version, the link reports the error.
-            let version = FETCH_VERSIONS
-                .rev()
-                .find(|version| link.supports(ApiKey::Fetch, *version));
-            let version = version.unwrap_or(*FETCH_VERSIONS.end());
-            let parse = |body: &_| FetchedPartition::read(body, version);
-            let fetched = link.fetch(&request, version, size, parse, deadline).await?;
-            Ok(match fetched.error_code {
-                0 => Ok(fetched),
-                code => Err(code),
+        self.call_leader(partition, Some(offset), request, |link, request| {
+            Box::pin(async move {
+                let deadline = deadline_in(REQUEST_TIMEOUT);
+                // Without a common version, the link reports the error.
+                let version = FETCH_VERSIONS
+                    .rev()
+                    .find(|version| link.supports(ApiKey::Fetch, *version));
+                let version = version.unwrap_or(*FETCH_VERSIONS.end());
+                let parse = |body: &_| FetchedPartition::read(body, version);
+                let fetched = link.fetch(request, version, size, parse, deadline).await?;
+                Ok(match fetched.error_code {
+                    0 => Ok(fetched),
+                    code => Err(code),
+                })
             })
         })
         .await
@@ -270,17 +338,18 @@ impl TopicReader {
 
     /// Sends a request to the partition's leader, retrying transient failures with backoff. The inner error is a Kafka
     /// error code that is not retriable.
-    async fn call_leader<T>(
+    async fn call_leader<R, T>(
         &mut self,
         partition: i32,
         offset: Option<i64>,
-        mut call: impl AsyncFnMut(&mut Link) -> Result<Result<T, i16>, CallError>,
+        request: R,
+        call: impl for<'a> Fn(&'a mut Link, &'a R) -> BoxFuture<'a, Result<Result<T, i16>, CallError>>,
     ) -> Result<Result<T, i16>, ReadError> {
         let started = Instant::now();
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let result = match self.link(partition).await {
-                Ok(link) => call(link).await,
+                Ok(link) => call(link, &request).await,
                 Err(LeaderError::Call(error)) => Err(error),
                 Err(LeaderError::NoPartition) => return Err(self.no_partition(partition)),
                 Err(LeaderError::NoLeader) => Ok(Err(LEADER_NOT_AVAILABLE)),
@@ -370,10 +439,10 @@ impl TopicReader {
             if entry.error_code == TOPIC_AUTHORIZATION_FAILED {
                 found = Err(ReadError::Forbidden(self.topic.clone()));
             } else if entry.existing().is_some() {
-                found = Ok(entry.leaders().collect());
+                found = Ok((entry.id, entry.leaders().collect()));
             }
         });
-        self.leaders = found?;
+        (self.topic_id, self.leaders) = found?;
         self.nodes = metadata.nodes().into_iter().collect();
         Ok(())
     }

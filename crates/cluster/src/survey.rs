@@ -121,6 +121,43 @@ impl Cluster {
         Ok(cleanup.map(|cleanup| cleanup.value().compacts))
     }
 
+    /// Lists the topics into which brokers may copy the records that share groups reject (KIP-1191). A topic whose configs
+    /// cannot be read counts if it has the default prefix of such topics.
+    ///
+    /// # Errors
+    /// No broker responded, or the connection failed.
+    pub async fn share_dead_letter_topics(
+        &self,
+        facts: &ClusterFacts,
+    ) -> Result<Vec<String>, CallError> {
+        const ENABLE: &str = "errors.deadletterqueue.group.enable";
+        let mut link = self
+            .0
+            .control_plane
+            .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
+            .await?;
+        let (read, unread): (Vec<_>, Vec<_>) = facts
+            .topics
+            .iter()
+            .partition(|topic| topic.max_message_bytes.is_some());
+        let unread = unread.into_iter().map(|topic| topic.name.to_string());
+        let mut found: Vec<String> = unread.filter(|name| name.starts_with("dlq.")).collect();
+        for page in read.chunks(TOPICS_PER_REQUEST) {
+            let resources = page
+                .iter()
+                .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &[ENABLE]));
+            for result in describe(&mut link, resources.collect()).await? {
+                let mut configs = result.configs.iter();
+                if configs.any(|config| {
+                    config.name.as_str() == ENABLE && config.value.as_deref() == Some("true")
+                }) {
+                    found.push(result.resource_name.to_string());
+                }
+            }
+        }
+        Ok(found)
+    }
+
     /// Requests the cluster's id from a broker. Works without [`Cluster::run`].
     ///
     /// # Errors

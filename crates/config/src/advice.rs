@@ -8,7 +8,7 @@ use url::{Host, Url};
 
 use self::redundant_limits::redundant_limits;
 use crate::{
-    Advertise, BatchLimit, ClaimCheck, Config, NamePattern, SaslMechanism, TokenSource,
+    Advertise, BatchLimit, ClaimCheck, Config, NamePattern, Rule, SaslMechanism, TokenSource,
     TopicPattern, size_text,
 };
 
@@ -26,7 +26,46 @@ impl Config {
         self.advise_on_redundant_limits(&mut advice);
         self.advise_on_small_values(&mut advice);
         self.advise_on_shared_bucket(&mut advice);
+        self.advise_on_redeeming(&mut advice);
         advice
+    }
+
+    /// Returns the earlier rule whose different `redeem` setting applies to some of the topics of the rule at `index`.
+    pub fn rule_overriding_redeem(&self, index: usize) -> Option<&Rule> {
+        let rule = self.rules.get(index)?;
+        let redeem = &rule.offload.as_ref()?.redeem;
+        let covers = |earlier: &TopicPattern| {
+            rule.topics.iter().any(|own| {
+                own == earlier
+                    || matches!(own, TopicPattern::Exact(name) if earlier.matches(name))
+                    || matches!(earlier, TopicPattern::Exact(name) if own.matches(name))
+            })
+        };
+        // A rule for all producers is an ordinary exception to the later ones.
+        let earlier = self
+            .rules
+            .iter()
+            .take(index)
+            .filter(|earlier| earlier.clients.is_some());
+        let mut earlier = earlier
+            .filter(|earlier| earlier.offload.is_some() && earlier.topics.iter().any(covers));
+        earlier.next().filter(|first| {
+            first
+                .offload
+                .as_ref()
+                .is_some_and(|offload| offload.redeem != *redeem)
+        })
+    }
+
+    fn advise_on_redeeming(&self, advice: &mut Vec<String>) {
+        for (index, rule) in self.rules.iter().enumerate() {
+            advice.extend(self.rule_overriding_redeem(index).map(|first| format!(
+                "`redeem` of rule `{}` applies to every consumer of the topics that it shares with rule `{}`, because `clients` \
+                 selects only producers: to give tickets to some consumers, write `redeem: {{except: {{client_ids: [ID]}}}}` in \
+                 both rules",
+                first.name, rule.name
+            )));
+        }
     }
 
     fn advise_on_address(&self, advice: &mut Vec<String>) {

@@ -206,4 +206,6 @@ pub enum Redeem {
     Nobody,
     /// The consumers that match.
     Clients(Clients),
+    /// The consumers that do not match.
+    Except(Clients),
 }

@@ -213,6 +213,7 @@ section! {
     }
     RawRedeemSection {
         clients: Field<RawClients>,
+        except: Field<RawClients>,
     }
     RawClaimCheck {
         store: Key<StoreUri>,

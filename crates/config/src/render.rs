@@ -191,15 +191,16 @@ fn rule(rule: &Rule) -> Value {
 
 fn offload(offload: &Offload) -> Value {
     json!({
-        "above": size_text(offload.above_bytes),
-        "lifetime": offload.lifetime,
-        "on_store_failure": offload.on_store_failure,
-        "redeem": match &offload.redeem {
-            Redeem::All => json!(true),
-            Redeem::Nobody => json!(false),
-            Redeem::Clients(some) => json!({"clients": clients(some)}),
-        },
-    })
+            "above": size_text(offload.above_bytes),
+            "lifetime": offload.lifetime,
+            "on_store_failure": offload.on_store_failure,
+            "redeem": match &offload.redeem {
+                Redeem::All => json!(true),
+                Redeem::Nobody => json!(false),
+                Redeem::Clients(some) => json!({"clients": clients(some)}),
+    Redeem::Except(some) => json!({"except": clients(some)}),
+            },
+        })
 }
 
 fn clients(clients: &Clients) -> Value {

@@ -53,7 +53,9 @@ impl ClientMatchers {
             .map(|rule| rule.clients.as_ref().map(Matcher::compile).transpose());
         let redeem_matcher =
             |rule: &Rule| match rule.offload.as_ref().map(|offload| &offload.redeem) {
-                Some(Redeem::Clients(clients)) => Matcher::compile(clients).map(Some),
+                Some(Redeem::Clients(clients) | Redeem::Except(clients)) => {
+                    Matcher::compile(clients).map(Some)
+                }
                 _ => Ok(None),
             };
         let redeem = rules

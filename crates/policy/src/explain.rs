@@ -249,7 +249,13 @@ pub fn explain(question: &Question, facts: &ExplainInputs<'_>) -> Result<Explana
         .iter()
         .find(|check| check.outcome == CheckOutcome::Refuses);
     let verdict = match &record {
-        Some(record) => text::verdict(question, record, &checks, offloaded.is_some()),
+        Some(record) => {
+            let verdict = text::verdict(question, record, &checks, offloaded.is_some());
+            match first.and_then(|_| offloaded::obstacle(facts, &policy, record)) {
+                Some(obstacle) => format!("{verdict} {obstacle}"),
+                None => verdict,
+            }
+        }
         None => String::new(),
     };
     let remedy = match &record {

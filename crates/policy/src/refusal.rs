@@ -78,6 +78,15 @@ impl Enforcement {
 const WOULD_OFFLOAD: &str =
     "In enforce mode, large values would be moved to the object store and replaced with tickets.";
 
+/// Explains why a compressed batch is not offloaded.
+pub fn too_large_to_offload(max_bytes: u64) -> String {
+    format!(
+        "The batch cannot be offloaded, because it decompresses to more than {} bytes, a quarter of the memory budget. Send \
+         it uncompressed, or raise sizegate's memory.limit or memory.budget.",
+        sizegate_protocol::text::grouped(max_bytes)
+    )
+}
+
 /// One partition's refusal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {

@@ -25,7 +25,7 @@ use sizegate_ticket::{Namespace, StoreKind};
 use tokio::sync::OwnedSemaphorePermit;
 
 pub(crate) use self::compaction::Compaction;
-use self::compaction::CompactionCache;
+pub(crate) use self::compaction::CompactionCache;
 pub(crate) use self::fallback::{FallbackWrite, FallbackWriter, RecordId};
 pub(crate) use self::status::TicketStatus;
 pub(crate) use self::ticket_free::{BatchId, Fingerprint, StoredBatch, TicketFreeBatches};
@@ -50,7 +50,7 @@ pub struct Claims {
     pub(crate) offload_pool: Pool,
     fallbacks: Arc<FallbackWriter>,
     ticket_free: TicketFreeBatches,
-    compaction: Arc<CompactionCache>,
+    pub(crate) compaction: Arc<CompactionCache>,
 }
 
 /// The reason why the object store cannot be opened.
@@ -92,7 +92,13 @@ impl Claims {
         let values_bytes = budget_bytes / VALUES_BUDGET_DIVISOR;
         let service = StoreService::start_with(&stores, Arc::clone(metrics.claims()), values_bytes)
             .map_err(|error| StoreOpenError(StoreKind::Age, error.to_string()))?;
-        let fallbacks = FallbackWriter::new(service.handle(), cluster, Arc::clone(log));
+        let compaction = Arc::<CompactionCache>::default();
+        let fallbacks = FallbackWriter::new(
+            service.handle(),
+            cluster,
+            Arc::clone(&compaction),
+            Arc::clone(log),
+        );
 
         Ok(Self {
             handle: service.handle(),
@@ -102,7 +108,7 @@ impl Claims {
             offload_pool: Pool::new((budget_bytes / OFFLOAD_BUDGET_DIVISOR) as u64),
             fallbacks: Arc::new(fallbacks),
             ticket_free: TicketFreeBatches::default(),
-            compaction: Arc::default(),
+            compaction,
         })
     }
 
@@ -175,7 +181,10 @@ impl Claims {
             let found = topics.zip(self.namespace(cluster));
             found.is_some_and(|(topics, namespace)| topics.contains(&namespace, &topic.name))
         };
-        match self.compaction.get(cluster, topic) {
+        match self
+            .compaction
+            .get(cluster, (Arc::clone(&topic.name), topic.id))
+        {
             Compaction::Unknown if !is_by_reference() => Compaction::Disabled,
             compaction => compaction,
         }
@@ -189,6 +198,11 @@ impl Claims {
     /// Returns the maximum decompressed size of a batch that is opened to read its tickets.
     pub(crate) fn max_opened_bytes(&self) -> u64 {
         self.handle.values().capacity_bytes() / 2
+    }
+
+    /// Returns the maximum decompressed size of a batch that is offloaded. The pool must also hold its objects.
+    pub(crate) fn max_offloaded_bytes(&self) -> u64 {
+        self.offload_pool_bytes() / 2
     }
 
     /// Returns the size of the offload pool.

@@ -38,7 +38,7 @@ impl Shared {
     /// Builds the refusal for a measured batch.
     pub(crate) fn refusal(
         &self,
-        topic: &TopicHandle,
+        (topic, remedy): (&TopicHandle, Option<String>),
         facts: BatchFacts,
         violation: Violation,
         partition: i32,
@@ -56,7 +56,10 @@ impl Shared {
             place,
             violation,
             Some(facts),
-            topic.policy.remedy.as_deref().or(to_compress.as_deref()),
+            remedy
+                .as_deref()
+                .or(topic.policy.remedy.as_deref())
+                .or(to_compress.as_deref()),
             (client.library(), client.framework()),
         )
     }

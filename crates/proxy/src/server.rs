@@ -227,6 +227,7 @@ impl RunningServer {
     pub async fn shutdown(self, drain_timeout: Duration) {
         self.drain();
         self.sessions.close();
+        let started = tokio::time::Instant::now();
         if timeout(drain_timeout, self.sessions.wait()).await.is_err() {
             tracing::warn!(
                 target: "sizegate::run",
@@ -234,6 +235,11 @@ impl RunningServer {
                 "the drain timeout expired: closing the remaining connections"
             );
         }
+        flush::finish_share_copies(
+            &self.shared,
+            drain_timeout.saturating_sub(started.elapsed()),
+        )
+        .await;
         tokio::join!(
             flush::finish_uploads(&self.shared),
             flush::finish_refusals(&self.shared)

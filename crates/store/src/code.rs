@@ -31,6 +31,8 @@ pub enum StoreCode {
     InvalidTokenOrAccount,
     /// This host's clock differs too much from the store's.
     ClockSkew,
+    /// The bucket is in another region.
+    WrongRegion,
     /// S3 denies access.
     AccessDenied,
     /// Azure, Google or the file system denies access.
@@ -73,6 +75,7 @@ impl StoreCode {
             "AuthenticationRequired" => Self::AuthenticationRequired,
             "InvalidToken" | "NotSignedUp" => Self::InvalidTokenOrAccount,
             "RequestTimeTooSkewed" => Self::ClockSkew,
+            "PermanentRedirect" | "AuthorizationHeaderMalformed" | "HTTP 301" => Self::WrongRegion,
             "AccessDenied" => Self::AccessDenied,
             "PermissionDenied" | "AuthorizationPermissionMismatch" | "forbidden" => {
                 Self::PermissionDenied
@@ -95,6 +98,7 @@ impl StoreCode {
             | Self::ContainerNotFound
             | Self::InvalidCredentials
             | Self::ClockSkew
+            | Self::WrongRegion
             | Self::AccessDenied => Some(FailureClass::Config),
             Self::AuthenticationRequired | Self::InvalidTokenOrAccount | Self::PermissionDenied => {
                 None

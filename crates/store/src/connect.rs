@@ -203,7 +203,7 @@ fn open_folder(uri: &StoreUri, options: &[(String, String)]) -> Result<Store, St
     let store = LocalFileSystem::new_with_prefix(&folder)
         .map_err(|error| StoreError(error.to_string()))?
         .with_fsync(true);
-    Ok(Store::local(Arc::new(store)))
+    Ok(Store::local(Arc::new(store), folder.into()))
 }
 
 /// Describes why a store cannot be built. An error that wraps a parser's error is cut before it, because parsers quote

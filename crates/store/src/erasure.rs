@@ -6,8 +6,8 @@
 //! Invariants:
 //!
 //! * The marker is written before the object is deleted, so an interrupted erasure never looks like a loss.
-//! * A marker covers only the tickets that were issued until the erasure ended. If the same value is produced again
-//!   and then lost, that is a loss.
+//! * An erased key is never written again: a later copy of the value gets another name.
+//! * A marker covers only the tickets that were issued until the erasure ended, because release 0.2.0 does write such keys.
 
 use std::time::{Duration, SystemTime};
 
@@ -67,6 +67,7 @@ impl Store {
         // `claim gc` may be restoring the copy, so the key is deleted both before and after it.
         for key in [key, &trash, key] {
             self.delete(key).await?;
+            self.delete_staging_files(key)?;
         }
         tokio::time::sleep(SETTLING_TIME).await;
         // Producers may have reused the object until it was deleted.
@@ -101,6 +102,23 @@ impl Store {
             Failure::new(FailureClass::Config, "UnexpectedResponse", text)
         });
         parsed.map(|ErasureMarker { through }| Some(through))
+    }
+
+    /// Deletes what interrupted writes of an object have left in a directory: files named `KEY#N`, which listings hide.
+    fn delete_staging_files(&self, key: &ObjectKey) -> Result<(), Failure> {
+        let (Some(directory), Some((folder, name))) = (&self.directory, key.key().rsplit_once('/'))
+        else {
+            return Ok(());
+        };
+        let prefix = format!("{name}#");
+        let files = std::fs::read_dir(directory.join(folder))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let mut staged =
+            files.filter(|file| file.file_name().to_string_lossy().starts_with(&prefix));
+        let deleted = staged.try_for_each(|file| std::fs::remove_file(file.path()));
+        deleted.map_err(|error| Failure::new(FailureClass::Config, "StoreError", error))
     }
 
     /// Writes the marker with the current time or `at_least_ms`, whichever is later, and returns that time.

@@ -93,16 +93,20 @@ impl Store {
         })
     }
 
-    /// Writes a topic's marker, unless a recent one exists.
+    /// Writes a topic's marker, unless a recent one exists. Without `may_replace`, any existing one is kept.
     pub(crate) async fn write_topic_marker(
         &self,
         marker: &ObjectKey,
         content: TopicMarker,
+        may_replace: bool,
     ) -> Result<PutOutcome, Failure> {
         let content = match content.since {
             0 => Vec::new(),
             _ => serde_json::to_vec(&content).unwrap_or_default(),
         };
-        self.put(marker, &content.into(), TOPIC_RENEWAL).await
+        match may_replace {
+            true => self.put(marker, &content.into(), TOPIC_RENEWAL).await,
+            false => self.create(marker, &content.into()).await,
+        }
     }
 }

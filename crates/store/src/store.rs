@@ -11,6 +11,7 @@ mod listing;
 mod upload;
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
@@ -28,7 +29,8 @@ use crate::retry::RetryPolicy;
 pub struct Store {
     backend: Arc<ArcSwap<Backend>>,
     folder: Path,
-    is_local: bool,
+    /// The directory of a store in the file system.
+    pub(crate) directory: Option<PathBuf>,
     pub(crate) retry_policy: RetryPolicy,
 }
 
@@ -90,21 +92,21 @@ impl Store {
         Self {
             backend: Arc::new(ArcSwap::from_pointee(backend)),
             folder,
-            is_local: false,
+            directory: None,
             retry_policy: RetryPolicy::default(),
         }
     }
 
-    pub(crate) fn local(client: Arc<dyn ObjectStore>) -> Self {
+    pub(crate) fn local(client: Arc<dyn ObjectStore>, directory: PathBuf) -> Self {
         Self {
-            is_local: true,
+            directory: Some(directory),
             ..Self::remote(client, Path::default())
         }
     }
 
     /// Returns whether the store is a directory of the file system.
     pub const fn is_local(&self) -> bool {
-        self.is_local
+        self.directory.is_some()
     }
 
     pub(crate) fn client(&self) -> Arc<dyn ObjectStore> {

@@ -243,6 +243,14 @@ impl TicketTopics {
         self.mark(&namespace.prefix(topic), false).await
     }
 
+    /// Like [`TicketTopics::renew`], for a topic that holds copies of tickets and may have no marker yet.
+    ///
+    /// # Errors
+    /// The marker could not be written.
+    pub async fn adopt(&self, namespace: &Namespace, topic: &str) -> Result<(), Failure> {
+        self.mark(&namespace.prefix(topic), true).await
+    }
+
     async fn mark(&self, prefix: &str, is_for_upload: bool) -> Result<(), Failure> {
         let (topic, requested_at) = (self.topic(prefix), Instant::now());
         let mut marked = topic.marked.lock().await;
@@ -268,7 +276,9 @@ impl TicketTopics {
         topic: &Topic,
         is_for_upload: bool,
     ) -> Result<(), Failure> {
-        let content = match self.history(prefix, topic).await {
+        let history = self.history(prefix, topic).await;
+        let was_read = history.is_ok();
+        let content = match history {
             Ok(Some(content)) => content,
             Err(failure) if failure.class == FailureClass::Transient || !is_for_upload => {
                 return Err(failure);
@@ -282,7 +292,10 @@ impl TicketTopics {
             },
         };
         let marker = ObjectKey::topic_marker(prefix);
-        let put = self.store.write_topic_marker(&marker, content).await?;
+        let put = self
+            .store
+            .write_topic_marker(&marker, content, was_read)
+            .await?;
         if put == PutOutcome::Created && content.since > 0 {
             *locked(&topic.visible_since) = None;
         }

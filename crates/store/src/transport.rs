@@ -132,13 +132,18 @@ impl HttpService for ObservingClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let attempt = Attempt::current();
         *locked(&attempt.error_response) = None;
+        // S3 reports a failed DeleteObjects in a successful response.
+        let is_delete = request
+            .uri()
+            .query()
+            .is_some_and(|query| query.trim_end_matches('=') == "delete");
         let response = if request.body().content_length() < MIN_OBSERVED_BODY_BYTES {
             self.client.execute(request).await?
         } else {
             self.uploads.send(request, Arc::clone(&attempt)).await?
         };
         attempt.record_progress();
-        if response.status().is_success() {
+        if response.status().is_success() && !is_delete {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
@@ -150,7 +155,8 @@ impl HttpService for ObservingClient {
             body.extend_from_slice(&chunk?);
         }
         let error = ErrorResponse::parse(head.status, &head.headers, &body);
-        *locked(&attempt.error_response) = Some(error);
+        *locked(&attempt.error_response) =
+            Some(error).filter(|error| error.code.is_some() || !head.status.is_success());
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The writer, the recovery after a restart and the commands that display fallback records all use these definitions.
 
+use bytes::Bytes;
 use sizegate_protocol::batch::{Headers, RecordParts};
 use uuid::Uuid;
 
@@ -33,6 +34,21 @@ pub const FALLBACK_HEADERS: [&str; 6] = [
     ORIGINAL_PARTITION,
     ORIGINAL_OFFSET,
 ];
+
+/// Copies a record's headers.
+pub fn headers(batch: &OpenBatch, parts: &RecordParts) -> Vec<(String, Option<Bytes>)> {
+    let all = Headers::of(parts, batch.records());
+    let copied = all.clone().map(|header| {
+        let name = String::from_utf8_lossy(all.bytes(&header.name)).into_owned();
+        (
+            name,
+            header
+                .value
+                .map(|value| Bytes::copy_from_slice(all.bytes(&value))),
+        )
+    });
+    copied.collect()
+}
 
 /// The original location of a record in the fallback topic.
 #[derive(Debug, Clone, PartialEq, Eq)]

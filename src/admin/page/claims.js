@@ -44,6 +44,10 @@ export function troubles({ claims }) {
   for (const topic of claims.topics.filter((topic) => topic.fallback_failures > 0 && claims.held.some((held) => held.topic === topic.topic))) {
     found.push(["over", el("strong", {}, `Writes to the fallback topic for ${topic.topic} are failing. `), `${count(topic.fallback_failures, "attempt")} failed. Consumers are blocked until a write succeeds.`, more()]);
   }
+  for (const topic of (claims.short_retention_topics ?? []).slice(0, 3)) {
+    found.push(["over", el("strong", {}, `Values of ${topic} can expire before their records. `),
+      "The topic is compacted, or keeps tickets longer than claim_check.retention. Run sizegate claim retention-check."]);
+  }
   const missing = claims.missing_fallback_topics ?? [];
   if (missing.length) {
     const names = [...new Set(missing.map((entry) => entry.fallback_topic))];

@@ -55,6 +55,7 @@ const PATHS: [(&str, MergeStrategy); 9] = [
             ("cache_bytes", Sum),
             ("cache_hits", Sum),
             ("missing_fallback_topics", MergeRule::LocalOnly),
+            ("short_retention_topics", MergeRule::LocalOnly),
         ]),
     ),
 ];

@@ -8,7 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use sizegate_cluster::Cluster;
 use sizegate_policy::explain::LIBRDKAFKA_RECEIVE_BYTES;
-use sizegate_policy::findings::claims::{DEFAULT_FALLBACK_SUFFIX, expiring, keys, redeem_settings};
+use sizegate_policy::findings::claims::{
+    DEFAULT_FALLBACK_SUFFIX, expiring, keys, redeem_settings, share_dead_letters,
+};
 use sizegate_policy::findings::{Comparison, Finding};
 use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::Action;
@@ -97,6 +99,11 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
     audit
         .findings
         .extend(expiring::find_in_tickets(comparison, tickets));
+    if comparison.policy.has_ticket_rule()
+        && let Ok(queues) = cluster.share_dead_letter_topics(comparison.facts).await
+    {
+        audit.findings.extend(share_dead_letters(queues));
+    }
     if let Some(keys) = &keys {
         let is_proven = |used: &&UsedKey| {
             let mut seen = samples.found.iter().map(|sample| &sample.seen);

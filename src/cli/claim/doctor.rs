@@ -189,6 +189,7 @@ fn remedy(failure: &Failure, permission: &str, store: StoreKind) -> String {
         ) => {
             format!("Provide valid credentials in {key}_options or in the store's standard environment variables")
         }
+        (_, Some(StoreCode::WrongRegion)) => format!("Set `region` in {key}_options to the bucket's region"),
         (FailureClass::Config, _) => format!("Grant {permission} (or your store's equivalent) to the credentials in use"),
         (FailureClass::Transient, _) => {
             "Check that the store is running and reachable from this host: store_options.endpoint, allow_http and the \

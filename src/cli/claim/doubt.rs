@@ -1,4 +1,5 @@
-//! The reasons why the set of referenced objects may be incomplete. Any one of them stops `gc` and `orphans`.
+//! The reasons why the set of referenced objects may be incomplete. A doubt protects every object that it could
+//! affect.
 
 /// Doubts beyond this number are only counted.
 const MAX_SHOWN: usize = 10;
@@ -32,8 +33,8 @@ pub(super) enum Doubt {
         ours: String,
     },
     #[error(
-        "the store {store} is empty: it has no object and no marker of cluster {cluster}. Either nothing has been \
-         offloaded yet, or {key} is wrong, or its volume is not mounted"
+        "the store {store} is empty: it has no object and no marker of cluster {cluster}, although there are tickets. \
+         Either {key} is wrong, or its volume is not mounted"
     )]
     EmptyStore {
         key: &'static str,
@@ -45,6 +46,8 @@ pub(super) enum Doubt {
          points to a proxy that redeems tickets, use the brokers' addresses instead"
     )]
     NoTickets(String),
+    #[error("{0}")]
+    Unreadable(String),
     #[error("mirror {cluster_id}: {why}")]
     Mirror { cluster_id: String, why: String },
 }

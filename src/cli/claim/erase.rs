@@ -19,6 +19,9 @@ use self::report::{ErasureReport, ObjectState};
 use super::tickets::{Record, find};
 use super::{ClaimContext, Common, store_error, with_context};
 
+const GONE_ADVICE: &str = ". If the record's value was offloaded, its object may remain. Erase it through a copy of the record, \
+    or run `sizegate claim gc --apply` twice, a day apart, which deletes the objects that no record references";
+
 /// Arguments of `claim erase`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -53,7 +56,7 @@ pub struct EraseArgs {
 pub(super) fn run(args: &EraseArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let record = &args.record;
-        let found = find(record, context, cluster, commands).await?;
+        let found = find((record, GONE_ADVICE), context, cluster, commands).await?;
         let verified = match found.ticket {
             Some(Ok(verified)) => verified,
             Some(Err(rejection)) => {
@@ -87,6 +90,9 @@ pub(super) fn run(args: &EraseArgs) -> ExitCode {
                 format!("{error}. The object may still exist; run the command again")
             })?;
         }
+        // These stores can keep soft-deleted objects, which their object API does not show.
+        let address = context.address(verified.location.store);
+        report.keeps_versions |= !(address.starts_with("s3:") || address.starts_with("file:"));
         Ok(report.outcome())
     })
 }

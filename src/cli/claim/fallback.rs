@@ -6,18 +6,16 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::{Cluster, ReadError};
+use sizegate_cluster::{Cluster, ReadError, ScannedBatch};
 use sizegate_policy::findings::Commands;
-use sizegate_protocol::batch::{Headers, RecordParts};
-use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{grouped, row, table};
 use sizegate_ticket::fallback_record::{
-    ERASED, ERROR, ERROR_MESSAGE, FALLBACK_HEADERS, ORIGINAL_OFFSET, ORIGINAL_PARTITION,
-    ORIGINAL_TOPIC,
+    ERASED, ERROR, ERROR_MESSAGE, FALLBACK_HEADERS, FallbackOrigin, headers,
 };
-use sizegate_ticket::{OpenBatch, OpenBatchError, VerifiedTicket, offset_delta};
+use sizegate_ticket::{OpenBatch, VerifiedTicket};
 
 use super::progress::ProgressLine;
+use super::redrive::mark_redriven;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
 use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, read_error, with_context};
 
@@ -32,7 +30,7 @@ Examples:
   sizegate claim fallback scans invoices --output json -c sizegate.yaml
 
 Exit codes:
-  0   The fallback topics hold no records of these topics, except erased ones
+  0   The fallback topics hold no records of these topics, except erased and redriven ones
   1   Records with missing or corrupt values were found
   2   The command could not be completed
   64  Invalid configuration or usage")]
@@ -49,8 +47,7 @@ pub struct FallbackArgs {
 pub(super) struct FallbackRecord {
     /// The partition and offset in the fallback topic.
     pub at: (i32, i64),
-    /// The original topic, partition and offset.
-    pub original: (String, i32, i64),
+    pub origin: FallbackOrigin,
     /// `missing`, `corrupt` or `erased`.
     pub class: String,
     pub message: String,
@@ -61,6 +58,8 @@ pub(super) struct FallbackRecord {
     pub headers: Vec<(String, Option<Bytes>)>,
     /// The ticket, or `None` if it is not valid in the original topic.
     pub ticket: Option<VerifiedTicket>,
+    /// Whether the original topic has the record again. [`mark_redriven`] sets it.
+    pub is_redriven: bool,
 }
 
 impl FallbackRecord {
@@ -68,6 +67,14 @@ impl FallbackRecord {
     pub(super) fn is_erased(&self) -> bool {
         self.class == ERASED
     }
+}
+
+/// Opens a scanned batch, which must be readable.
+pub(super) fn opened(topic: &str, batch: ScannedBatch) -> Result<OpenBatch, String> {
+    let (partition, offset) = (batch.partition, batch.stored.base_offset);
+    batch.opened.map_err(|why| {
+        format!("{topic}-{partition}: the batch at offset {offset} cannot be read: {why}")
+    })
 }
 
 /// Reads the fallback topic of `topic`, skipping records that came from other topics.
@@ -82,89 +89,40 @@ pub(super) async fn read(
     let name = context.claim.fallback_of(topic);
     let mut reader = cluster.reader(&name).await.map_err(describe_error)?;
     let cluster_id = cluster_id(&reader)?;
-    let mut decoders = Decoders::new();
-    let mut all = Vec::new();
-    for partition in reader.partitions() {
-        let (from, end) = reader
-            .start_and_end(partition)
-            .await
-            .map_err(describe_error)?;
-        let mut batches = reader.batches(partition, from, end);
-        while let Some(stored) = batches.next().await.map_err(describe_error)? {
-            let batch = match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders)
-            {
-                Ok(batch) => batch,
-                Err(OpenBatchError::Control | OpenBatchError::NoRecords) => continue,
-                Err(why) => {
-                    return Err(format!(
-                        "{name}-{partition}: the batch at offset {} cannot be read: {why}",
-                        stored.base_offset
-                    ));
-                }
+    let (mut scan, mut all) = (reader.scan(MAX_DECODED_BATCH_BYTES), Vec::new());
+    while let Some(scanned) = scan.next().await.map_err(describe_error)? {
+        let (partition, batch) = (scanned.partition, opened(&name, scanned)?);
+        all.extend(batch.parts().filter_map(|(_, parts)| {
+            let origin =
+                FallbackOrigin::read(&batch, &parts).filter(|origin| origin.topic == topic)?;
+            let copied = |range| batch.records().get(range).map(Bytes::copy_from_slice);
+            let (added, headers): (Vec<_>, Vec<_>) = headers(&batch, &parts)
+                .into_iter()
+                .partition(|(name, _)| FALLBACK_HEADERS.contains(&name.as_str()));
+            let text = |wanted: &str| {
+                let value = added
+                    .iter()
+                    .rfind(|(name, _)| name == wanted)
+                    .and_then(|(_, value)| value.as_deref());
+                String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
             };
-            let found = batch.parts().filter_map(|(_, parts)| {
-                let delta = offset_delta(batch.records(), &parts)?;
-                let offset = stored.base_offset.saturating_add(i64::from(delta));
-                parse_record(
-                    &batch,
-                    &parts,
-                    (partition, offset),
-                    topic,
-                    &cluster_id,
-                    context,
-                )
-            });
-            all.extend(found);
-            progress.update(|| format!("{name}-{partition}: offset {}", stored.last_offset));
-        }
+            Some(FallbackRecord {
+                at: (partition, batch.offset(&parts)?),
+                origin,
+                class: text(ERROR),
+                message: text(ERROR_MESSAGE),
+                key: parts.key.clone().and_then(copied),
+                value: parts.value.clone().and_then(copied)?,
+                headers,
+                ticket: context
+                    .verify(&cluster_id, topic, &batch, &parts)
+                    .and_then(Result::ok),
+                is_redriven: false,
+            })
+        }));
+        progress.update(|| scan.progress());
     }
     Ok(all)
-}
-
-fn parse_record(
-    batch: &OpenBatch,
-    parts: &RecordParts,
-    at: (i32, i64),
-    topic: &str,
-    cluster_id: &str,
-    context: &ClaimContext<'_>,
-) -> Option<FallbackRecord> {
-    let records = batch.records();
-    let copied = |range: std::ops::Range<usize>| records.get(range).map(Bytes::copy_from_slice);
-    let headers = Headers::of(parts, records);
-    let names = headers.clone();
-    let mut fallback_headers: BTreeMap<String, String> = BTreeMap::new();
-    let mut record_headers = Vec::new();
-    for header in headers {
-        let name = String::from_utf8_lossy(names.bytes(&header.name)).into_owned();
-        let value = header.value.and_then(copied);
-        if FALLBACK_HEADERS.contains(&name.as_str()) {
-            let text = String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned();
-            fallback_headers.insert(name, text);
-        } else {
-            record_headers.push((name, value));
-        }
-    }
-    let mut take = |name: &str| fallback_headers.remove(name).unwrap_or_default();
-    let original = (
-        take(ORIGINAL_TOPIC),
-        take(ORIGINAL_PARTITION).parse().unwrap_or(-1),
-        take(ORIGINAL_OFFSET).parse().unwrap_or(-1),
-    );
-    if original.0 != topic {
-        return None;
-    }
-    let verdict = context.verify(cluster_id, topic, batch, parts);
-    Some(FallbackRecord {
-        at,
-        original,
-        class: take(ERROR),
-        message: take(ERROR_MESSAGE),
-        key: parts.key.clone().and_then(copied),
-        value: parts.value.clone().and_then(copied).unwrap_or_default(),
-        headers: record_headers,
-        ticket: verdict.and_then(Result::ok),
-    })
 }
 
 pub(super) fn run(args: &FallbackArgs) -> ExitCode {
@@ -172,7 +130,11 @@ pub(super) fn run(args: &FallbackArgs) -> ExitCode {
         let mut progress = ProgressLine::new();
         let mut by_topic = Vec::new();
         for topic in &args.topics {
-            let all = read(topic, context, cluster, commands, &mut progress).await?;
+            let mut all = read(topic, context, cluster, commands, &mut progress).await?;
+            if let Err(why) = mark_redriven(topic, &mut all, cluster, commands, &mut progress).await
+            {
+                eprintln!("sizegate: some of these records may already be redriven: {why}");
+            }
             by_topic.push((topic.clone(), all));
         }
         drop(progress);
@@ -197,7 +159,13 @@ fn outcome(
         let mut by_class: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for entry in all {
             let bytes = entry.ticket.as_ref().map_or(0, |found| found.ticket.size);
-            let (records, total) = by_class.entry(&entry.class).or_default();
+            let (records, total) = by_class
+                .entry(if entry.is_redriven {
+                    "redriven"
+                } else {
+                    &entry.class
+                })
+                .or_default();
             *records = records.saturating_add(1);
             *total = total.saturating_add(bytes);
         }
@@ -214,10 +182,11 @@ fn outcome(
         if by_class.is_empty() {
             rows.push(row([topic, &name, "-", "0", "0"]));
         }
-        for entry in all.iter().take(MAX_SHOWN) {
+        let open: Vec<_> = all.iter().filter(|entry| !entry.is_redriven).collect();
+        for entry in open.iter().take(MAX_SHOWN) {
             examples.push_str(&format!("{}\n", describe(entry)));
         }
-        if let Some(more @ 1..) = all.len().checked_sub(MAX_SHOWN) {
+        if let Some(more @ 1..) = open.len().checked_sub(MAX_SHOWN) {
             examples.push_str(&format!("and {} more for {topic}\n", grouped(more as u64)));
         }
         let records: Vec<Value> = all.iter().map(record_json).collect();
@@ -228,7 +197,7 @@ fn outcome(
         text.push_str(&format!("\n{examples}"));
     }
     let mut records = by_topic.iter().flat_map(|(_, all)| all);
-    let is_any = records.any(|entry| !entry.is_erased());
+    let is_any = records.any(|entry| !entry.is_erased() && !entry.is_redriven);
     if is_any {
         text.push_str("\nRestore the objects, then run: sizegate claim redrive TOPIC --apply\n");
     }
@@ -241,7 +210,12 @@ fn outcome(
 
 /// Describes a record in one line.
 pub(super) fn describe(entry: &FallbackRecord) -> String {
-    let (topic, partition, offset) = &entry.original;
+    let FallbackOrigin {
+        topic,
+        partition,
+        offset,
+        ..
+    } = &entry.origin;
     format!(
         "{topic}-{partition} at offset {offset}, {}: {}",
         entry.class, entry.message
@@ -250,7 +224,12 @@ pub(super) fn describe(entry: &FallbackRecord) -> String {
 
 /// Describes a record as JSON, without its key or value.
 pub(super) fn record_json(entry: &FallbackRecord) -> Value {
-    let (topic, partition, offset) = &entry.original;
+    let FallbackOrigin {
+        topic,
+        partition,
+        offset,
+        ..
+    } = &entry.origin;
     let ticket = entry.ticket.as_ref().map(|found| &found.ticket);
     json!({
         "partition": entry.at.0,
@@ -260,6 +239,7 @@ pub(super) fn record_json(entry: &FallbackRecord) -> Value {
         "original_offset": offset,
         "class": entry.class,
         "message": entry.message,
+        "redriven": entry.is_redriven,
         "uri": ticket.map(|ticket| &ticket.uri),
         "sha256": ticket.map(|ticket| ticket.sha256.hex()),
         "size": ticket.map(|ticket| ticket.size),

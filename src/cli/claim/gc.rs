@@ -9,7 +9,7 @@
 //! * A short race remains between the last check and the move. An object that loses it can still be read from the
 //!   trash. The next run restores it, and never removes a referenced object from the trash.
 //!
-//! If a batch or a mirror is unreadable or there is any other [`Doubt`], nothing is trashed or removed. Only this
+//! An object is left alone if a [`Doubt`] concerns a topic or mirror that may hold its ticket. Only this
 //! cluster's prefix is listed, so the objects of other clusters that share a store are never touched.
 //!
 //! Erasure markers are never removed. A ticket may survive where no run can see it, such as in a backup, and without its
@@ -59,10 +59,10 @@ object is deleted after it has been in the trash for --trash-for. Until then it 
 run restores it if a ticket references it.
 
 Tickets are read from the topics given as arguments, the topics that a rule offloads or redeems, the topics that \
-trust their tickets, the fallback, retry and dead-letter topics of all these, and the topics given with --also. The \
-clusters in claim_check.mirrors are read afterwards. Objects of other topics are skipped. If one of these topics or \
-clusters is hidden or unreadable, if tickets refer to an unknown store, or if the store is empty, nothing is trashed \
-or deleted and the exit code is 2.
+trust their tickets, the fallback, retry and dead-letter topics of all these, the dead-letter topics of share groups, and the topics \
+given with --also. Every topic of the clusters in claim_check.mirrors is read afterwards. Objects of other topics are \
+skipped. If a topic or cluster is hidden or unreadable, or if its tickets refer to an unknown store, the objects that it \
+could reference are skipped too, and the exit code is 2.
 
 Exit codes:
   0   Nothing is left to do
@@ -159,9 +159,7 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         if args.restore {
             doubts.retain(|doubt| matches!(doubt, Doubt::EmptyStore { .. }));
         }
-        if !doubts.is_empty() {
-            plan.keep_everything();
-        }
+
         plan.spare_replaced_copies();
         let GcPlan {
             mut counts,
@@ -224,30 +222,13 @@ impl GcPlan<'_> {
         });
     }
 
-    /// Drops every step that would trash or remove an object.
-    fn keep_everything(&mut self) {
-        for planned in self
-            .steps
-            .extract_if(.., |planned| planned.step != GcAction::Restore)
-        {
-            if planned.step == GcAction::IntoTrash {
-                let counts = self
-                    .counts
-                    .entry((planned.topic, planned.store))
-                    .or_default();
-                counts.left = counts.left.saturating_add(1);
-            }
-        }
-        self.is_truncated = self.steps.len() >= MAX_STEPS;
-    }
-
     fn note(&mut self, store: StoreKind, object: ObjectInfo) {
         let Some(own) = self.read.namespace.own_key(&object.key) else {
             self.foreign = self.foreign.saturating_add(1);
             return;
         };
         let topic = self.names.topic_of(own.place.key());
-        let is_read = self.read.covers(own.place.key());
+
         let is_referenced = self.read.tickets.contains(own.place.key());
         let age = self
             .started
@@ -259,8 +240,7 @@ impl GcPlan<'_> {
             false => &mut counts.objects,
         };
         *counted = counted.saturating_add(1);
-        let is_collectable =
-            is_read && self.read.tickets.unreadable_batches == 0 && !self.args.restore;
+        let is_collectable = self.read.covers(store, own.place.key()) && !self.args.restore;
         let claim = self.context.claim;
         let step = match own.is_trash {
             true if is_referenced || self.args.restore => GcAction::Restore,

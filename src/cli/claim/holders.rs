@@ -53,6 +53,8 @@ pub(super) struct Holders {
     pub absent: BTreeSet<String>,
     /// Reasons to believe that `read` is incomplete.
     pub doubts: Vec<Doubt>,
+    /// The topics that the doubts are about.
+    pub unread: BTreeSet<String>,
 }
 
 impl ClusterView<'_> {
@@ -68,6 +70,12 @@ impl ClusterView<'_> {
         let mains = self.mains(issuers);
         let mut candidates = self.with_relatives(&mains);
         candidates.extend(also.iter().cloned());
+        let queues = self
+            .cluster
+            .share_dead_letter_topics(self.comparison.facts)
+            .await;
+        candidates
+            .extend(queues.map_err(|error| format!("the cluster could not be read: {error}"))?);
         let (read, unlisted): (BTreeSet<String>, BTreeSet<String>) = candidates
             .into_iter()
             .partition(|topic| self.comparison.topic(topic).is_some());
@@ -93,19 +101,50 @@ impl ClusterView<'_> {
             .into_iter()
             .chain(rest)
             .map(|topic| doubt(topic, &answers, commands));
-        let mut hidden = answers.hidden.iter();
-        let hidden_members =
-            hidden
-                .find(|name| !unlisted.contains(*name))
-                .map(|name| Doubt::HiddenMembers {
-                    example: name.clone(),
-                    grant: commands.allow(&["Describe"], AclResource::Topic("*")),
-                });
+        let hidden = answers
+            .hidden
+            .iter()
+            .filter(|name| !unlisted.contains(*name));
+        let hidden_members = hidden.clone().next().map(|name| Doubt::HiddenMembers {
+            example: name.clone(),
+            grant: commands.allow(&["Describe"], AclResource::Topic("*")),
+        });
         Ok(Holders {
             doubts: doubts.chain(hidden_members).collect(),
+            unread: unlisted
+                .difference(&absent)
+                .chain(hidden)
+                .cloned()
+                .collect(),
             read,
             absent,
         })
+    }
+
+    /// Returns the issuers whose tickets one of these topics may hold. A topic that is no issuer's relative may hold anyone's.
+    pub(super) fn issuers_in(
+        &self,
+        issuers: Issuers<'_>,
+        topics: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        let (mut found, mut unexplained) = (BTreeSet::new(), topics.clone());
+        for issuer in issuers.topics.iter().filter(|_| !topics.is_empty()) {
+            let own = &BTreeSet::from([issuer.clone()]);
+            let mains = self.mains(Issuers {
+                topics: own,
+                ..issuers
+            });
+            let holders = &self.with_relatives(&mains) | &self.member_samples(&mains);
+            if !holders.is_disjoint(topics) {
+                found.insert(issuer.clone());
+                unexplained.retain(|topic| !holders.contains(topic));
+            }
+        }
+        if unexplained.is_empty() {
+            found
+        } else {
+            issuers.topics.clone()
+        }
     }
 
     /// Returns the names that `claim_check.trusted_origins` gives to this cluster's copies of a topic.

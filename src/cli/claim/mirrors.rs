@@ -8,9 +8,12 @@ use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::{ClaimCheck, Config, ENV_PREFIX, Mirror, Overrides, OwnAddresses};
 use sizegate_net::{Connector, SelfConnectionGuard};
 use sizegate_policy::ClaimRules;
-use sizegate_policy::findings::{ClusterFacts, Commands, Comparison};
+use sizegate_policy::findings::{AclResource, ClusterFacts, Commands, Comparison};
 
 use super::holders::ClusterView;
+
+/// A topic name that is hidden unless the credentials may describe all topics.
+const UNUSED_NAME: &str = "0.sizegate-visibility-check";
 
 /// The reason why a mirror's tickets are unknown.
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +83,10 @@ impl OpenMirror {
             });
         }
         let commands = Commands::new(&config);
-        let facts = cluster.survey(TopicSelection::All(&[]), &commands).await;
+        let unused = [UNUSED_NAME.to_owned()];
+        let facts = cluster
+            .survey(TopicSelection::All(&unused), &commands)
+            .await;
         Ok(Self {
             facts: facts.map_err(|error| MirrorError::Unreadable(error.to_string()))?,
             id,
@@ -90,6 +96,20 @@ impl OpenMirror {
             claim,
             config,
         })
+    }
+
+    /// Returns all topics except Kafka's internal ones, or an error if some may be hidden.
+    pub(super) fn all_topics(&self) -> Result<impl Iterator<Item = &str>, String> {
+        if !self.facts.hidden.is_empty() {
+            let grant = self
+                .commands
+                .allow(&["Describe", "Read"], AclResource::Topic("*"));
+            return Err(format!(
+                "topics that hold tickets may be hidden from these credentials. Grant: {grant}"
+            ));
+        }
+        let topics = self.facts.topics.iter().filter(|topic| !topic.is_internal);
+        Ok(topics.map(|topic| &*topic.name))
     }
 
     /// Applies the mirror's configuration to its topics.

@@ -13,13 +13,13 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::{Cluster, NewRecord, Producer};
+use sizegate_cluster::{Cluster, NewRecord, Producer, TopicReader};
 use sizegate_policy::findings::Commands;
-use sizegate_protocol::batch::Headers;
-use sizegate_protocol::codec::Decoders;
+
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
-use sizegate_ticket::{FailureClass, OpenBatch, OpenBatchError, StoreKind, VerifiedTicket};
+use sizegate_ticket::fallback_record::{FallbackOrigin, headers};
+use sizegate_ticket::{FailureClass, StoreKind, VerifiedTicket};
 use tokio_util::sync::CancellationToken;
 
 use super::fallback::{self, FallbackRecord, describe, record_json};
@@ -43,7 +43,8 @@ Examples:
 
 Without --apply, this is a dry run. Each record is appended to its original partition with its key, its headers and \
 a new timestamp. Consumer groups that already received the original value receive it again. The command reads the \
-main topic to skip records that were already redriven. Erased records are never redriven.
+main topic to skip records that were already redriven. Erased records are never redriven, and neither are those of a compacted \
+topic or of an earlier topic with the same name.
 
 Exit codes:
   0   Nothing is left to do
@@ -111,25 +112,39 @@ async fn redrive(
     let mut all = fallback::read(topic, context, cluster, commands, &mut progress).await?;
     // Restore the original order: records with missing objects reach the fallback topic later than those with corrupt
     // ones.
-    all.sort_by(|a, b| a.original.cmp(&b.original));
-    let (before, partitions) = match all.is_empty() {
-        true => (HashSet::new(), Vec::new()),
-        false => read_redriven(topic, cluster, commands, &mut progress).await?,
-    };
+    all.sort_by_key(|entry| (entry.origin.partition, entry.origin.offset));
     let mut statuses = Vec::new();
+    let Some(reader) = mark_redriven(topic, &mut all, cluster, commands, &mut progress).await?
+    else {
+        return Ok(outcome(args, &statuses));
+    };
+    let is_compacted = cluster.is_compacted(topic).await;
+    let is_compacted =
+        is_compacted.map_err(|error| format!("the cluster could not be read: {error}"))?;
     let mut seen = HashSet::new();
     for entry in all {
-        let position = origin(&entry);
-        // The fallback topic may hold a record twice.
-        let is_before = before.contains(&position) || !seen.insert(position);
-        let (_, partition, _) = entry.original;
-        let status = match is_before {
-            _ if entry.is_erased() => RedriveOutcome::Erased,
-            true => RedriveOutcome::AlreadyRedriven,
-            false if !partitions.contains(&partition) => RedriveOutcome::Impossible(format!(
+        let FallbackOrigin {
+            topic_id,
+            partition,
+            ..
+        } = entry.origin;
+        let impossible = |why: &str| RedriveOutcome::Impossible(format!("topic {topic} {why}"));
+        let status = if entry.is_erased() {
+            RedriveOutcome::Erased
+        } else if topic_id != reader.topic_id() && !topic_id.is_nil() && !reader.topic_id().is_nil()
+        {
+            impossible("was deleted and created again")
+        } else if entry.is_redriven || !seen.insert(identity(&entry)) {
+            // The fallback topic may hold a record twice.
+            RedriveOutcome::AlreadyRedriven
+        } else if !reader.partitions().contains(&partition) {
+            RedriveOutcome::Impossible(format!(
                 "partition {partition} of topic {topic} no longer exists"
-            )),
-            false => redrive_record(args, context, &entry, producer).await?,
+            ))
+        } else if is_compacted == Some(true) {
+            impossible("is compacted, so the record could replace a newer value of its key")
+        } else {
+            redrive_record(args, context, &entry, producer).await?
         };
         progress.update(|| counted(statuses.len() as u64, "record"));
         statuses.push((entry, status));
@@ -138,63 +153,54 @@ async fn redrive(
     Ok(outcome(args, &statuses))
 }
 
-fn origin(entry: &FallbackRecord) -> String {
-    let (topic, partition, offset) = &entry.original;
-    format!("{topic}/{partition}/{offset}")
+/// Returns the value of a record's [`ORIGIN_HEADER`], and its ticket. A position alone may be of an earlier topic.
+fn identity(entry: &FallbackRecord) -> (Bytes, Bytes) {
+    let FallbackOrigin {
+        topic,
+        partition,
+        offset,
+        ..
+    } = &entry.origin;
+    (
+        format!("{topic}/{partition}/{offset}").into(),
+        entry.value.clone(),
+    )
 }
 
-/// Returns the original positions of the records already redriven to a topic, and the topic's partitions.
-async fn read_redriven(
+/// Reads a topic to find out which of its fallback records were redriven. Returns its reader, unless there are none.
+pub(super) async fn mark_redriven(
     topic: &str,
+    records: &mut [FallbackRecord],
     cluster: &Cluster,
     commands: &Commands,
     progress: &mut ProgressLine,
-) -> Result<(HashSet<String>, Vec<i32>), String> {
+) -> Result<Option<TopicReader>, String> {
+    if records.is_empty() {
+        return Ok(None);
+    }
     let describe_error = |error| read_error(&error, commands);
     let mut reader = cluster.reader(topic).await.map_err(describe_error)?;
-    let mut decoders = Decoders::new();
-    let mut found = HashSet::new();
-    for partition in reader.partitions() {
-        let (start, end) = reader
-            .start_and_end(partition)
-            .await
-            .map_err(describe_error)?;
-        let mut batches = reader.batches(partition, start, end);
-        while let Some(stored) = batches.next().await.map_err(describe_error)? {
-            match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
-                Ok(batch) => collect_origins(&batch, &mut found),
-                Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
-                Err(why) => {
-                    return Err(format!(
-                        "{topic}-{partition}: the batch at offset {} cannot be read and may contain records that were \
-                         already redriven: {why}",
-                        stored.base_offset
-                    ));
-                }
-            }
-            progress.update(|| {
-                format!(
-                    "{topic}-{partition}: offset {} of {end}",
-                    stored.last_offset
-                )
-            });
+    let (mut scan, mut found) = (reader.scan(MAX_DECODED_BATCH_BYTES), HashSet::new());
+    while let Some(scanned) = scan.next().await.map_err(describe_error)? {
+        let batch = fallback::opened(topic, scanned)?;
+        for (_, parts) in batch.parts() {
+            let value = parts
+                .value
+                .clone()
+                .and_then(|value| batch.records().get(value));
+            let origins = headers(&batch, &parts)
+                .into_iter()
+                .filter(|(name, _)| name == ORIGIN_HEADER);
+            found.extend(
+                origins.filter_map(|(_, origin)| Some((origin?, Bytes::copy_from_slice(value?)))),
+            );
         }
+        progress.update(|| scan.progress());
     }
-    Ok((found, reader.partitions()))
-}
-
-fn collect_origins(batch: &OpenBatch, found: &mut HashSet<String>) {
-    for (_, parts) in batch.parts() {
-        let headers = Headers::of(&parts, batch.records());
-        let bytes = headers.clone();
-        for header in headers {
-            if bytes.bytes(&header.name) == ORIGIN_HEADER.as_bytes()
-                && let Some(value) = &header.value
-            {
-                found.insert(String::from_utf8_lossy(bytes.bytes(value)).into_owned());
-            }
-        }
+    for record in records {
+        record.is_redriven = found.contains(&identity(record));
     }
+    Ok(Some(reader))
 }
 
 async fn redrive_record(
@@ -226,10 +232,9 @@ async fn redrive_record(
         return Ok(RedriveOutcome::Erased);
     }
     let mut headers = entry.headers.clone();
-    headers.push((ORIGIN_HEADER.to_owned(), Some(Bytes::from(origin(entry)))));
-    let (_, partition, _) = entry.original;
+    headers.push((ORIGIN_HEADER.to_owned(), Some(identity(entry).0)));
     let written = producer.write_to(
-        partition,
+        entry.origin.partition,
         NewRecord {
             topic: args.topic.as_str().into(),
             key: entry.key.clone(),

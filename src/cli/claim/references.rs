@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use memchr::memmem::Finder;
-use sizegate_cluster::{Cluster, TopicSelection};
+use sizegate_cluster::{Cluster, ReadError, TopicSelection};
 use sizegate_config::Mirror;
 use sizegate_policy::findings::{Commands, Comparison};
+use sizegate_protocol::count::Count as _;
 use sizegate_store::ObjectInfo;
 use sizegate_ticket::{Digest, Namespace, RejectionCause, StoreKind, prefix_of};
 
@@ -37,9 +38,7 @@ pub(super) struct References {
     pub namespace: Namespace,
     /// The referenced object keys.
     pub tickets: ReferencedKeys,
-    /// The topics for whose objects every possible holder was read.
-    owners: BTreeSet<String>,
-    /// The prefixes of `owners`.
+    /// The prefixes of the topics for whose objects every possible holder was read.
     covered: BTreeSet<String>,
     /// Offloaded topics that show large values and no ticket, by prefix.
     without_tickets: BTreeMap<String, String>,
@@ -79,37 +78,50 @@ impl References {
                 .iter()
                 .map(|topic| Arc::clone(&topic.name))
                 .collect(),
-            covered: owners.iter().map(|topic| namespace.prefix(topic)).collect(),
-            owners,
+            covered: BTreeSet::new(),
             namespace,
             tickets: ReferencedKeys::default(),
             without_tickets: BTreeMap::new(),
             uses_reference_store: false,
             doubts: sources.doubts,
         };
+        let mut unread = sources.unread;
         for topic in sources.read {
-            read.read_own(topic, context, &view, progress).await?;
+            if !read.read_own(&topic, context, &view, progress).await {
+                unread.insert(topic);
+            }
         }
+        let issuers = Issuers {
+            cluster_id: &id,
+            topics: &owners,
+        };
+        // A topic in `--also` may hold anyone's tickets.
+        let mut is_any_complete = !selection.also.iter().any(|topic| unread.contains(topic));
         for mirror in mirrors {
             if let Err(why) = read.read_mirror(mirror, progress).await {
                 read.doubts.push(Doubt::in_mirror(&mirror.cluster_id, why));
+                is_any_complete = false;
             }
         }
+        let doubted = view.issuers_in(issuers, &unread);
+        let complete = owners.difference(&doubted).filter(|_| is_any_complete);
+        read.covered = complete.map(|topic| read.namespace.prefix(topic)).collect();
         Ok(read)
     }
 
+    /// Reads a topic of this cluster. Returns whether all of its references are known.
     async fn read_own(
         &mut self,
-        topic: String,
+        topic: &str,
         context: &ClaimContext<'_>,
         view: &ClusterView<'_>,
         progress: &mut ProgressLine,
-    ) -> Result<(), String> {
+    ) -> bool {
         let (id, comparison) = (view.id, view.comparison);
         let root = Finder::new(&self.namespace.root()).into_owned();
         let (mut has_references, mut largest_value_bytes) = (false, 0);
         let mut unknown_store = None;
-        let scanned = scan_topic((view.cluster, id), &topic, progress, |record| {
+        let scanned = scan_topic((view.cluster, id), topic, progress, |record| {
             let has_keys = self.tickets.add(record, &root);
             has_references |= has_keys;
             largest_value_bytes = largest_value_bytes.max(record.value.len() as u64);
@@ -117,7 +129,7 @@ impl References {
                 return;
             }
             // Forged tickets do not count here, or any producer could stop `gc`.
-            match context.verify(id, &topic, record.batch, record.parts) {
+            match context.verify(id, topic, record.batch, record.parts) {
                 Some(Ok(verified)) => {
                     self.uses_reference_store |= verified.location.store == StoreKind::Reference;
                 }
@@ -129,62 +141,62 @@ impl References {
                 None => {}
             }
         });
-        let unreadable = scanned.await;
-        let unreadable = unreadable.map_err(|error| read_error(&error, comparison.commands()))?;
-        self.tickets.add_unreadable(unreadable);
-        let offload = comparison.policy.may_offload(&topic);
+        let unreadable = match scanned.await {
+            Ok(unreadable) => unreadable,
+            Err(error) => {
+                self.doubts
+                    .push(Doubt::Unreadable(read_error(&error, comparison.commands())));
+                return false;
+            }
+        };
+        self.tickets.unreadable_batches.increase_by(unreadable);
+        let offload = comparison.policy.may_offload(topic);
         if !has_references
             && offload.is_some_and(|offload| largest_value_bytes > offload.above_bytes)
         {
             self.without_tickets
-                .insert(self.namespace.prefix(&topic), topic.clone());
+                .insert(self.namespace.prefix(topic), topic.to_owned());
         }
+        let is_complete = unreadable == 0 && unknown_store.is_none();
         self.doubts
             .extend(unknown_store.map(|theirs| Doubt::ForeignStore {
-                topic: topic.clone(),
+                topic: topic.to_owned(),
                 theirs,
                 ours: context.claim.store.to_string(),
             }));
-        self.topics.insert(topic);
-        Ok(())
+        self.topics.insert(topic.to_owned());
+        is_complete
     }
 
+    /// Reads every topic of a mirror, because its trust settings do not show where a mirroring tool has put tickets.
     async fn read_mirror(
         &mut self,
         mirror: &Mirror,
         progress: &mut ProgressLine,
     ) -> Result<(), String> {
-        let own_id = self.namespace.cluster();
-        let mirror = OpenMirror::connect(mirror, own_id).await;
+        let mirror = OpenMirror::connect(mirror, self.namespace.cluster()).await;
         let mirror = mirror.map_err(|error| error.to_string())?;
-        let comparison = mirror.comparison()?;
-        let view = mirror.view(&comparison);
-        // A mirror may also have copied the fallback, retry and dead-letter topics.
-        let copied = self.owners.union(&self.topics).cloned().collect();
-        let issuers = Issuers {
-            cluster_id: own_id,
-            topics: &copied,
-        };
-        let holders = view.holders(issuers, &[]).await?;
-        let in_mirror = |doubt: &Doubt| Doubt::in_mirror(&mirror.id, doubt);
-        self.doubts.extend(holders.doubts.iter().map(in_mirror));
         let root = Finder::new(&self.namespace.root()).into_owned();
-        for topic in &holders.read {
+        let topics = self.mirror_topics.entry(mirror.id.clone()).or_default();
+        for topic in mirror.all_topics()? {
             let scanned = scan_topic((&mirror.cluster, &mirror.id), topic, progress, |record| {
                 self.tickets.add(record, &root);
             });
-            let unreadable = scanned.await;
-            let unreadable = unreadable.map_err(|error| read_error(&error, &mirror.commands))?;
-            self.tickets.add_unreadable(unreadable);
+            match scanned.await {
+                Ok(0) => topics.insert(topic.to_owned()),
+                Err(ReadError::NoTopic(_)) => continue,
+                Ok(_) => return Err(format!("topic {topic} has batches that cannot be read")),
+                Err(error) => return Err(read_error(&error, &mirror.commands)),
+            };
         }
-        let topics = self.mirror_topics.entry(mirror.id.clone()).or_default();
-        topics.extend(holders.read.iter().cloned());
         Ok(())
     }
 
     /// Returns whether every topic that may reference the object with this key was read.
-    pub(super) fn covers(&self, key: &str) -> bool {
-        self.covered.contains(prefix_of(key))
+    pub(super) fn covers(&self, store: StoreKind, key: &str) -> bool {
+        let prefix = prefix_of(key);
+        self.covered.contains(prefix)
+            && !(store == StoreKind::Age && self.without_tickets.contains_key(prefix))
     }
 
     /// Lists this cluster's objects of these topics, or of all topics if none is given, leaving out markers and trial
@@ -235,7 +247,7 @@ impl References {
         let empty = if self.uses_reference_store && !used.contains(&StoreKind::Reference) {
             Some(StoreKind::Reference)
         } else {
-            used.is_empty().then_some(StoreKind::Age)
+            (used.is_empty() && !self.tickets.hashes.is_empty()).then_some(StoreKind::Age)
         };
         doubts.extend(empty.map(|kind| Doubt::EmptyStore {
             key: kind.config_key(),
@@ -340,9 +352,5 @@ impl ReferencedKeys {
             self.hashes.insert(hash(key));
         }
         has_keys
-    }
-
-    fn add_unreadable(&mut self, batches: u64) {
-        self.unreadable_batches = self.unreadable_batches.saturating_add(batches);
     }
 }

@@ -7,7 +7,7 @@ use sizegate_cluster::{Cluster, ReadError, TopicReader};
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::claims::keys::SeenTicket;
 use sizegate_protocol::batch::RecordParts;
-use sizegate_protocol::codec::Decoders;
+
 use sizegate_protocol::text::first_chars;
 use sizegate_ticket::{
     Keys, Location, Namespace, OpenBatch, Rejection, RejectionCause, Ticket, Verifier,
@@ -130,17 +130,13 @@ impl Sampler<'_> {
         (from, end): (i64, i64),
         wants_first: bool,
     ) -> Result<Option<Sample>, ReadError> {
-        let mut decoders = Decoders::new();
-        let mut batches = reader.batches(partition, from, end);
+        let mut scan = reader.scan_range(partition, from..end, MAX_BATCH_BYTES.into());
         let (mut last, mut bytes) = (None, 0_usize);
         while bytes < MAX_WINDOW_BYTES
-            && let Some(stored) = batches.next().await?
+            && let Some(scanned) = scan.next().await?
         {
-            bytes = bytes.saturating_add(stored.bytes.len());
-            let Ok(batch) = OpenBatch::open(&stored.bytes, MAX_BATCH_BYTES.into(), &mut decoders)
-            else {
-                continue;
-            };
+            bytes = bytes.saturating_add(scanned.stored.bytes.len());
+            let Ok(batch) = scanned.opened else { continue };
             let samples = batch
                 .parts()
                 .filter_map(|(_, parts)| self.ticket(&batch, &parts, partition));

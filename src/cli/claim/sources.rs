@@ -34,7 +34,7 @@ pub(super) struct Selection<'a> {
 
 /// The topics to read.
 pub(super) struct Sources {
-    /// Existing topics whose objects may be classified once the topics in `read` have been read.
+    /// Existing or hidden topics whose objects may be classified once the topics in `read` have been read.
     pub owners: BTreeSet<String>,
     /// Topics that have objects and that the broker confirms do not exist.
     pub deleted: BTreeSet<String>,
@@ -42,6 +42,8 @@ pub(super) struct Sources {
     pub read: BTreeSet<String>,
     /// Reasons to believe that `read` is incomplete.
     pub doubts: Vec<Doubt>,
+    /// The topics that the doubts are about.
+    pub unread: BTreeSet<String>,
 }
 
 impl Sources {
@@ -68,9 +70,10 @@ impl Sources {
         check_named(selection, &holders.absent, &stored)?;
         Ok(Self {
             deleted: owners.intersection(&holders.absent).cloned().collect(),
-            owners: owners.intersection(&holders.read).cloned().collect(),
+            owners: owners.difference(&holders.absent).cloned().collect(),
             read: holders.read,
             doubts: holders.doubts,
+            unread: holders.unread,
         })
     }
 }

@@ -13,11 +13,11 @@ use sizegate_cluster::Cluster;
 use sizegate_config::duration_text;
 use sizegate_policy::findings::Commands;
 use sizegate_protocol::batch::{Headers, RecordParts};
-use sizegate_protocol::codec::Decoders;
+
 use sizegate_protocol::text::{grouped, rfc3339, row, table};
 use sizegate_store::{Failure, ObjectInfo};
 use sizegate_ticket::{
-    FailureClass, OpenBatch, OpenBatchError, Rejection, StoreKind, TICKET_HEADER, VerifiedTicket,
+    FailureClass, OpenBatch, Rejection, StoreKind, TICKET_HEADER, Ticket, VerifiedTicket,
 };
 
 use super::{
@@ -108,7 +108,7 @@ pub(super) struct StoredRecord {
 
 pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let found = find(&args.record, context, cluster, commands).await?;
+        let found = find((&args.record, ""), context, cluster, commands).await?;
         let object = match &found.ticket {
             Some(Ok(verified)) => match context.locate(verified).await {
                 Err(failure) if failure.class != FailureClass::Missing => {
@@ -128,7 +128,7 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
         output: Format::Table,
     };
     with_context(&common, async |context, cluster, commands| {
-        let found = find(&args.record, context, cluster, commands).await?;
+        let found = find((&args.record, ""), context, cluster, commands).await?;
         let no_value = |why: String| CommandOutput {
             text: String::new(),
             json: json!({"error": why}),
@@ -157,6 +157,13 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
                 Err(failure) => return Err(store_error(verified.location.store)(failure)),
             },
         };
+        if let (None, Ok(ticket)) = (&found.ticket, Ticket::from_json(&value)) {
+            return Ok(no_value(format!(
+                "the value is a ticket for {:?}, but its {TICKET_HEADER} header was removed, as in a share group's \
+                 dead-letter topic, so it cannot be verified. Redeem the original record, or read that object",
+                ticket.uri
+            )));
+        }
         write(args.out.as_deref(), &value)?;
         Ok(CommandOutput {
             text: String::new(),
@@ -182,9 +189,9 @@ fn write(out: Option<&Path>, value: &Bytes) -> Result<(), String> {
     std::fs::write(path, value).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Reads a record and verifies its ticket.
+/// Reads a record and verifies its ticket. `advice` is appended to the error if Kafka has no such record.
 pub(super) async fn find(
-    wanted: &Record,
+    (wanted, advice): (&Record, &str),
     context: &ClaimContext<'_>,
     cluster: &Cluster,
     commands: &Commands,
@@ -202,23 +209,28 @@ pub(super) async fn find(
         .map_err(describe_error)?;
     if !(start..end).contains(offset) {
         return Err(format!(
-            "the offset is out of range: {topic}-{partition} starts at offset {start} and ends before {end}"
+            "the offset is out of range: {topic}-{partition} starts at offset {start} and ends before {end}{advice}"
         ));
     }
-    let mut batches = reader.batches(*partition, *offset, offset.saturating_add(1));
-    let batch = batches.next().await.map_err(describe_error)?;
+    let mut scan = reader.scan_range(
+        *partition,
+        *offset..offset.saturating_add(1),
+        MAX_DECODED_BATCH_BYTES,
+    );
     let gone = || {
         format!(
-            "{topic}-{partition} has no record at offset {offset}: it was removed by compaction, or the offset was \
-             never used"
+            "{topic}-{partition} has no record at offset {offset}: it was removed by compaction, or the offset is a \
+             transaction marker{advice}"
         )
     };
-    let batch = batch.ok_or_else(gone)?;
-    let open = OpenBatch::open(&batch.bytes, MAX_DECODED_BATCH_BYTES, &mut Decoders::new());
-    let batch = open.map_err(|why| match why {
-        OpenBatchError::Control => format!("offset {offset} is a transaction marker"),
-        why => format!("the batch at offset {offset} cannot be read: {why}"),
-    })?;
+    let batch = scan
+        .next()
+        .await
+        .map_err(describe_error)?
+        .ok_or_else(gone)?
+        .opened;
+    let batch =
+        batch.map_err(|why| format!("the batch at offset {offset} cannot be read: {why}"))?;
     let found = batch
         .parts()
         .find(|(_, parts)| batch.offset(parts) == Some(*offset));

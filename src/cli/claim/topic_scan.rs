@@ -3,9 +3,8 @@
 use memchr::memmem::Finder;
 use sizegate_cluster::{Cluster, ReadError};
 use sizegate_protocol::batch::RecordParts;
-use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::text::grouped;
-use sizegate_ticket::{OpenBatch, OpenBatchError, Ticket};
+use sizegate_protocol::count::Count as _;
+use sizegate_ticket::{OpenBatch, Ticket};
 
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
@@ -40,7 +39,7 @@ impl ScannedRecord<'_> {
     }
 }
 
-/// Reads each partition up to the end offset that it has when its scan starts. That includes aborted transactions, and
+/// Reads every record that the partitions' leaders have when the scan starts. That includes aborted transactions, and
 /// the overwritten records that the log cleaner has not removed yet. Returns the number of unreadable batches.
 pub(super) async fn scan_topic(
     (cluster, cluster_id): (&Cluster, &str),
@@ -63,25 +62,16 @@ pub(super) async fn scan_topic(
             "the bootstrap servers belong to two clusters, {cluster_id} and {other}"
         )));
     }
-    let mut decoders = Decoders::new();
-    let mut unreadable_batches = 0u64;
     for partition in reader.partitions() {
-        let (from, end) = reader.start_and_end(partition).await?;
-        let mut batches = reader.batches(partition, from, end);
-        while let Some(stored) = batches.next().await? {
-            match OpenBatch::open(&stored.bytes, MAX_DECODED_BATCH_BYTES, &mut decoders) {
-                Ok(batch) => visit_batch(&batch, partition, &mut visit),
-                Err(OpenBatchError::Control | OpenBatchError::NoRecords) => {}
-                Err(_) => unreadable_batches = unreadable_batches.saturating_add(1),
-            }
-            progress.update(|| {
-                format!(
-                    "{topic}-{partition}: offset {} of {}",
-                    grouped(stored.last_offset.unsigned_abs()),
-                    grouped(end.unsigned_abs()),
-                )
-            });
+        reader.await_replication(partition).await?;
+    }
+    let (mut scan, mut unreadable_batches) = (reader.scan(MAX_DECODED_BATCH_BYTES), 0u64);
+    while let Some(batch) = scan.next().await? {
+        match &batch.opened {
+            Ok(opened) => visit_batch(opened, batch.partition, &mut visit),
+            Err(_) => unreadable_batches.increment(),
         }
+        progress.update(|| scan.progress());
     }
     Ok(unreadable_batches)
 }

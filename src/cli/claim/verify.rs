@@ -1,5 +1,6 @@
 //! `sizegate claim verify`: checks that every ticket of a topic has an object with the right size and checksum.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -7,14 +8,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::json;
-use sizegate_cluster::{ReadError, TopicReader};
-use sizegate_protocol::codec::Decoders;
+use sizegate_cluster::{ReadError, ScannedBatch, TopicReader};
+use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
-use sizegate_ticket::{FailureClass, OpenBatch, OpenBatchError, RejectionCause, VerifiedTicket};
+use sizegate_ticket::{FailureClass, OpenBatch, RejectionCause, TicketVerifyError, VerifiedTicket};
 
 use super::progress::ProgressLine;
-use super::tickets::MAX_DECODED_BATCH_BYTES;
+use super::tickets::{MAX_DECODED_BATCH_BYTES, key_id_of, mark_of};
 use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, read_error, with_context};
 
 /// The maximum number of objects that are read concurrently.
@@ -34,7 +35,8 @@ Examples:
   sizegate claim verify scans --sizes-only --output json -c sizegate.yaml
 
 Unless --sizes-only is given, every object is downloaded and hashed, which incurs the store's read charges. Records \
-produced while the command runs are not checked. Erased values are counted, but are not a problem.
+produced while the command runs are not checked. Erased values are counted, but are not a problem. The output also counts the tickets of each \
+signing key.
 
 A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
 `untrusted_origin` if it names another cluster or topic that the configuration does not trust here.
@@ -74,6 +76,10 @@ struct Tally {
     corrupt: u64,
     erased: u64,
     forged: u64,
+    /// The tickets whose key is not configured.
+    unknown_key: u64,
+    /// The number of tickets that name each key.
+    tickets_by_key: BTreeMap<String, u64>,
     /// The genuine tickets whose store is not configured.
     unknown_store: u64,
     /// The tickets that name another cluster or topic, which is not trusted.
@@ -105,10 +111,7 @@ pub(super) fn run(args: &VerifyArgs) -> ExitCode {
             tally: Tally::default(),
             progress: ProgressLine::new(),
         };
-        for partition in reader.partitions() {
-            let read = check.partition(&mut reader, partition).await;
-            read.map_err(describe_error)?;
-        }
+        check.read(&mut reader).await.map_err(describe_error)?;
         let tally = std::mem::take(&mut check.tally);
         drop(check);
         Ok(outcome(&args.topic, &tally))
@@ -132,20 +135,21 @@ struct TicketCheck {
 }
 
 impl TopicCheck<'_> {
-    async fn partition(
-        &mut self,
-        reader: &mut TopicReader,
-        partition: i32,
-    ) -> Result<(), ReadError> {
-        let (from, end) = reader.start_and_end(partition).await?;
+    async fn read(&mut self, reader: &mut TopicReader) -> Result<(), ReadError> {
         let context = self.context;
         let sizes_only = self.args.sizes_only;
         let mut in_flight = FuturesUnordered::new();
         let mut in_flight_bytes = 0u64;
-        let mut decoders = Decoders::new();
-        let mut batches = reader.batches(partition, from, end);
-        while let Some(batch) = batches.next().await? {
-            for (offset, verified) in self.tickets(&batch.bytes, partition, &mut decoders) {
+        let mut scan = reader.scan(MAX_DECODED_BATCH_BYTES);
+        while let Some(ScannedBatch {
+            partition, opened, ..
+        }) = scan.next().await?
+        {
+            let Ok(batch) = opened else {
+                self.tally.unreadable_batches.increment();
+                continue;
+            };
+            for (offset, verified) in self.tickets(&batch, partition) {
                 let bytes = if sizes_only { 0 } else { verified.ticket.size };
                 while !in_flight.is_empty()
                     && (in_flight.len() >= MAX_CONCURRENT_READS
@@ -165,16 +169,7 @@ impl TopicCheck<'_> {
                     }
                 });
             }
-            let (tally, topic, at) = (&self.tally, &self.args.topic, batch.last_offset);
-            self.progress.update(|| {
-                format!(
-                    "{topic}-{partition}: offset {} of {}, {} checked, {} missing or corrupt",
-                    grouped(at.unsigned_abs()),
-                    grouped(end.unsigned_abs()),
-                    counted(tally.tickets, "ticket"),
-                    grouped(tally.missing.saturating_add(tally.corrupt))
-                )
-            });
+            self.progress.update(|| scan.progress());
         }
         while let Some(check) = in_flight.next().await {
             self.take(Some(check));
@@ -183,30 +178,23 @@ impl TopicCheck<'_> {
     }
 
     /// Returns the valid tickets of a batch with their offsets, and counts the others.
-    fn tickets(
-        &mut self,
-        batch: &bytes::Bytes,
-        partition: i32,
-        decoders: &mut Decoders,
-    ) -> Vec<(i64, VerifiedTicket)> {
-        let batch = match OpenBatch::open(batch, MAX_DECODED_BATCH_BYTES, decoders) {
-            Ok(batch) => batch,
-            // A control batch, or one that compaction has emptied.
-            Err(OpenBatchError::Control | OpenBatchError::NoRecords) => return Vec::new(),
-            Err(_) => {
-                self.tally.unreadable_batches = self.tally.unreadable_batches.saturating_add(1);
-                return Vec::new();
-            }
-        };
+    fn tickets(&mut self, batch: &OpenBatch, partition: i32) -> Vec<(i64, VerifiedTicket)> {
         let (topic, tally) = (&self.args.topic, &mut self.tally);
         let mut sound = Vec::new();
         for (_, parts) in batch.parts() {
             tally.records = tally.records.saturating_add(1);
-            let Some(verdict) = self.context.verify(&self.cluster_id, topic, &batch, &parts) else {
+            let Some(verdict) = self.context.verify(&self.cluster_id, topic, batch, &parts) else {
                 continue;
             };
             tally.tickets = tally.tickets.saturating_add(1);
             let offset = batch.offset(&parts).unwrap_or(-1);
+            let key_id = mark_of(batch, &parts)
+                .and_then(key_id_of)
+                .unwrap_or_default();
+            let keys = &mut tally.tickets_by_key;
+            if keys.len() < MAX_KEPT || keys.contains_key(key_id) {
+                keys.entry(key_id.to_owned()).or_default().increment();
+            }
             let rejection = match verdict {
                 Ok(verified) => {
                     sound.push((offset, verified));
@@ -218,6 +206,9 @@ impl TopicCheck<'_> {
                 RejectionCause::UnknownStore(_) => ("unknown_store", &mut tally.unknown_store),
                 RejectionCause::UntrustedOrigin(_) => {
                     ("untrusted_origin", &mut tally.untrusted_origin)
+                }
+                _ if rejection.why == TicketVerifyError::UnknownKey => {
+                    ("unknown_key", &mut tally.unknown_key)
                 }
                 RejectionCause::Invalid | RejectionCause::Signature(_) => {
                     ("forged", &mut tally.forged)
@@ -286,12 +277,16 @@ async fn check_object(
 }
 
 fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
-    let bad = tally
-        .missing
-        .saturating_add(tally.corrupt)
-        .saturating_add(tally.forged)
-        .saturating_add(tally.unknown_store)
-        .saturating_add(tally.untrusted_origin);
+    let bad: u64 = [
+        tally.missing,
+        tally.corrupt,
+        tally.forged,
+        tally.unknown_key,
+        tally.unknown_store,
+        tally.untrusted_origin,
+    ]
+    .iter()
+    .sum();
     let exit = exit_code(bad > 0, tally.unknown > 0 || tally.unreadable_batches > 0);
     let mut text = table(&[
         row(["records", &grouped(tally.records)]),
@@ -301,11 +296,18 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
         row(["corrupt", &grouped(tally.corrupt)]),
         row(["erased", &grouped(tally.erased)]),
         row(["forged", &grouped(tally.forged)]),
+        row(["unknown key", &grouped(tally.unknown_key)]),
         row(["unknown store", &grouped(tally.unknown_store)]),
         row(["untrusted origin", &grouped(tally.untrusted_origin)]),
         row(["unknown", &grouped(tally.unknown)]),
         row(["unreadable batches", &grouped(tally.unreadable_batches)]),
     ]);
+    for (key, tickets) in tally.tickets_by_key.iter().take(MAX_SHOWN) {
+        text.push_str(&format!(
+            "Key {key:?} is needed for {}.\n",
+            counted(*tickets, "ticket")
+        ));
+    }
     if !tally.bad.is_empty() {
         let mut rows = vec![row(["PARTITION", "OFFSET", "CLASS", "REASON"])];
         rows.extend(tally.bad.iter().take(MAX_SHOWN).map(|bad| {

@@ -22,7 +22,7 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsRequest, DescribeConfigsResponse,
     MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader,
-    ResponseHeader, TopicName,
+    ResponseHeader, ShareFetchResponse, TopicName, share_fetch_response as share,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -392,6 +392,20 @@ impl Request {
         RequestHeader::decode(&mut body, R::header_version(self.version)).unwrap();
         R::decode(&mut body, self.version).unwrap()
     }
+}
+
+/// Returns a ShareFetch response that acquires the first record of partition 0 for 30 seconds.
+pub fn acquired(topic: &Topic, records: Bytes, delivery_count: i16) -> ShareFetchResponse {
+    let range = share::AcquiredRecords::default().with_delivery_count(delivery_count);
+    let partition = share::PartitionData::default()
+        .with_records(Some(records))
+        .with_acquired_records(vec![range]);
+    let topic = share::ShareFetchableTopicResponse::default()
+        .with_topic_id(topic.id)
+        .with_partitions(vec![partition]);
+    ShareFetchResponse::default()
+        .with_acquisition_lock_timeout_ms(30_000)
+        .with_responses(vec![topic])
 }
 
 /// What a sound broker answers; `None` is nothing (acks 0).

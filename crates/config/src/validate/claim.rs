@@ -11,6 +11,7 @@ use crate::interpolate::read_secret_file;
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
+    RawRedeemSection,
 };
 use crate::scalars::{Interval, Size, TopicTemplate};
 use crate::{Secret, StoreOptionCheck, defaults, trim_secret};
@@ -258,6 +259,20 @@ pub(super) fn offload(
     let raw = raw.section();
     let redeem = match raw.redeem {
         Field::Valid(RawRedeem::Word(false)) => Redeem::Nobody,
+        Field::Valid(RawRedeem::Section(RawRedeemSection {
+            except: Field::Valid(except),
+            clients,
+            ..
+        })) => {
+            let path = child_path(&child_path(path, "redeem"), "except");
+            if !clients.is_absent() {
+                report.add(
+                    &path,
+                    "cannot be combined with `clients`: remove one of them",
+                );
+            }
+            Redeem::Except(super::clients(except, &path, report))
+        }
         Field::Valid(RawRedeem::Section(section)) => {
             let path = child_path(&child_path(path, "redeem"), "clients");
             match section.clients {

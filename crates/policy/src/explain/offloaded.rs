@@ -32,6 +32,9 @@ pub(super) fn estimate(
     limits: &[GateLimit],
     record: &EstimatedRecord,
 ) -> Option<OffloadedBatch> {
+    if obstacle(facts, policy, record).is_some() {
+        return None;
+    }
     let with_ticket = question_with_tickets(question, facts, policy, limits, record)?;
     let ticket = EstimatedRecord::of(&with_ticket);
     let above_bytes = policy.offload.as_ref()?.above_bytes;
@@ -61,6 +64,17 @@ pub(super) fn estimate(
             offloaded: record.records,
         },
     })
+}
+
+/// Returns the reason why an offloading rule cannot open the batch.
+pub(super) fn obstacle(
+    facts: &ExplainInputs<'_>,
+    policy: &TopicPolicy,
+    record: &EstimatedRecord,
+) -> Option<String> {
+    policy.offload.as_ref().filter(|_| record.is_compressed)?;
+    let max_bytes = facts.config.memory_plan().budget_bytes / 4;
+    (record.size_at(Gate::Uncompressed) > max_bytes).then(|| crate::too_large_to_offload(max_bytes))
 }
 
 /// Restates the question with every value replaced by a ticket. Returns `None` if nothing is offloaded.

@@ -217,6 +217,21 @@ fn short_retention(
     }
 }
 
+/// Reports the dead-letter topics of share groups, if there are any.
+pub fn share_dead_letters(topics: Vec<String>) -> Option<Finding> {
+    (!topics.is_empty()).then(|| Finding {
+        severity: Severity::Warning,
+        rule: FindingRule::ClaimShareDeadLetters,
+        topics,
+        values: Vec::new(),
+        why: "With errors.deadletterqueue.copy.record.enable, the broker copies a rejected record's ticket here and replaces \
+              its headers. Consumers of the copy receive the ticket instead of the value."
+            .to_owned(),
+        fix: "Read the original record at the position in the copy's headers, with a consumer or `sizegate claim redeem`".to_owned(),
+        also: None,
+    })
+}
+
 /// Formats a duration as whole days, rounded up.
 pub fn format_days(time: Duration) -> String {
     format!("{}d", time.as_secs().div_ceil(86_400))

@@ -265,7 +265,7 @@ impl Policy {
         let rule = match self.redeeming_rule(topic) {
             None => TicketRule::Absent,
             Some((_, Redeem::Nobody)) => TicketRule::RedeemsForNobody,
-            Some((_, Redeem::All | Redeem::Clients(_))) => TicketRule::Redeems,
+            Some((_, Redeem::All | Redeem::Clients(_) | Redeem::Except(_))) => TicketRule::Redeems,
         };
         Some(TicketPolicy {
             claims: Arc::clone(claims),
@@ -300,6 +300,7 @@ impl Policy {
             Redeem::All => true,
             Redeem::Nobody => false,
             Redeem::Clients(_) => self.clients.redeems(index, client),
+            Redeem::Except(_) => !self.clients.redeems(index, client),
         };
         is_for_client.then(|| Arc::clone(claims))
     }

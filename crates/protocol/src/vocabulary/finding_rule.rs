@@ -56,6 +56,8 @@ labelled! {
         ClaimFallbackMissing = "claim_fallback_missing",
         /// A topic is offloaded and redeemed, but its retry or dead-letter topic is not offloaded.
         ClaimMemberInline = "claim_member_inline",
+        /// Brokers may copy tickets into a share group's dead-letter topic, where they cannot be redeemed.
+        ClaimShareDeadLetters = "claim_share_dead_letters",
         /// A topic holds tickets, but the configuration has no `claim_check`.
         ClaimCheckMissing = "claim_check_missing",
         /// Tickets were signed with a key that is no longer configured.

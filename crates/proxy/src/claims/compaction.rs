@@ -1,21 +1,19 @@
-//! Tracks which topics are compacted, for share sessions, which need an answer without waiting for the cluster.
-//!
-//! A topic is looked up in the background while share groups request it. Its previous answer applies meanwhile.
+//! Tracks which topics are compacted. A topic is looked up while it is in use, and its previous answer applies meanwhile.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sizegate_cluster::Cluster;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 use uuid::Uuid;
-
-use super::ClaimTopic;
 
 /// The age at which an answer is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay after a failed lookup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// A topic may be evicted once its refresh is overdue by this much, because no group has requested it.
+/// A topic may be evicted once its refresh is overdue by this much, because nothing has asked for it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The state of a topic's `cleanup.policy`.
@@ -41,18 +39,19 @@ struct Entry {
     is_logged: bool,
 }
 
-/// A cache of the [`Compaction`] of the topics that share groups request.
+/// A cache of the [`Compaction`]  of topics.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionCache {
     /// Serializes lookups, because each one opens a connection.
     lookup: tokio::sync::Mutex<()>,
     entries: Mutex<HashMap<TopicKey, Entry>>,
+    refreshed: Notify,
 }
 
 impl CompactionCache {
-    /// Returns the latest answer for a topic, and starts a lookup if one is due.
-    pub(crate) fn get(self: &Arc<Self>, cluster: &Cluster, topic: &ClaimTopic) -> Compaction {
-        let (key, now) = ((Arc::clone(&topic.name), topic.id), Instant::now());
+    /// Returns the latest answer for a topic without waiting, and starts a lookup if one is due.
+    pub(crate) fn get(self: &Arc<Self>, cluster: &Cluster, key: TopicKey) -> Compaction {
+        let now = Instant::now();
         let mut entries = self.entries();
         if !entries.contains_key(&key) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < IDLE_TIMEOUT;
@@ -69,10 +68,26 @@ impl CompactionCache {
         entry.compaction
     }
 
+    /// Like [`CompactionCache::get`], and waits for the lookup.
+    pub(crate) async fn current(self: &Arc<Self>, cluster: &Cluster, key: TopicKey) -> Compaction {
+        self.get(cluster, key.clone());
+        loop {
+            let refreshed = self.refreshed.notified();
+            match self.entries().get(&key) {
+                Some(Entry {
+                    refresh_at: None, ..
+                }) => {}
+                entry => return entry.map_or(Compaction::Pending, |entry| entry.compaction),
+            }
+            refreshed.await;
+        }
+    }
+
     async fn refresh(self: Arc<Self>, cluster: Cluster, key: TopicKey) {
         let _lookup = self.lookup.lock().await;
         let answer = cluster.is_compacted(&key.0).await;
         let mut entries = self.entries();
+        self.refreshed.notify_waiters();
         let Some(entry) = entries.get_mut(&key) else {
             return;
         };
@@ -91,7 +106,7 @@ impl CompactionCache {
             Err(_) if entry.is_logged => {}
             Err(error) => {
                 entry.is_logged = true;
-                tracing::warn!(target: "sizegate::redeem", topic = &*key.0, "share groups acquire nothing from the topic until its cleanup.policy can be read: {error}");
+                tracing::warn!(target: "sizegate::redeem", topic = &*key.0, "share groups acquire nothing from the topic, and no lost value is skipped, until its cleanup.policy can be read: {error}");
             }
         }
     }

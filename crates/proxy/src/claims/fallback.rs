@@ -4,29 +4,32 @@
 //!
 //! * A record counts as written only once all in-sync replicas have acknowledged it, or it was found in the fallback
 //!   topic. Consumers advance past it only then, so a crash can cause a duplicate but never a gap.
-//! * This process writes a record once, however many consumers reach it, for as long as it remembers the record. A
-//!   record that the previous process wrote recently is not written again (`written`).
-//! * Records of a compacted topic are never written (`compacted`), unless their value was erased.
+//! * A record is written once, however many consumers reach it. After [`LOSS_TTL`] or a restart, it is written again unless
+//!   it is still among the fallback topic's newest records.
+//! * Records of a compacted topic are never written , unless their value was erased.
 //! * An erased record blocks only share groups, whose acknowledgement is final. Its marker in the store is durable, so
 //!   other consumers advance after [`ERASED_WAIT`] even if the write has not been acknowledged.
 //! * A write continues after the response that started it has been sent.
 
-mod compacted;
-mod written;
+mod copies;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use sizegate_cluster::{Cluster, NewRecord, Producer};
+use sizegate_cluster::{Cluster, NewRecord, Producer, ReadError};
 use sizegate_protocol::backoff::Backoff;
 use sizegate_store::{Failure, StoreHandle, WantedValue};
+use sizegate_telemetry::ClaimCounts;
 use sizegate_telemetry::log::RedeemLog;
-use sizegate_ticket::Digest;
+use sizegate_ticket::fallback_record::FallbackOrigin;
+use sizegate_ticket::{Digest, StoreKind};
 use tokio::sync::{OnceCell, watch};
+use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use self::compacted::CompactedTopics;
+use super::{Compaction, CompactionCache};
 
 /// The producer's buffer for pending records, which are tickets of about a kilobyte each.
 const BUFFER_BYTES: u32 = 16 * 1024 * 1024;
@@ -40,6 +43,10 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 const LOSS_TTL: Duration = Duration::from_secs(600);
 /// The timeout for reading the existing records of a fallback topic.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for which those records are assumed to be there still.
+const EXISTING_TTL: Duration = Duration::from_secs(60);
+/// The maximum uncompressed size of a batch that sizegate writes.
+const MAX_BATCH_BYTES: u64 = 16 << 20;
 /// A pending write is abandoned once no consumer has waited for it for this long.
 const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
@@ -115,8 +122,10 @@ struct State {
     records: HashMap<RecordId, Arc<WriteTask>>,
     /// The written records, oldest first.
     written: VecDeque<RecordId>,
-    /// The records that each fallback topic contained before this process first wrote to it.
-    existing: HashMap<Arc<str>, ExistingRecords>,
+    /// The records that each fallback topic contained at some time.
+    existing: HashMap<Arc<str>, (Instant, ExistingRecords)>,
+    /// The records that were copied for share groups.
+    copied: HashSet<RecordId>,
 }
 
 /// The existing records of a fallback topic. They are read once, and concurrent writes wait for that read.
@@ -128,19 +137,27 @@ pub struct FallbackWriter {
     background: StoreHandle,
     cluster: Cluster,
     producer: Producer,
-    compacted: CompactedTopics,
+    compaction: Arc<CompactionCache>,
+    /// The tasks that protect records of share groups. Shutdown waits for them.
+    pub(crate) protecting: TaskTracker,
     log: Arc<RedeemLog>,
     state: Mutex<State>,
 }
 
 impl FallbackWriter {
     /// Creates a writer that produces through the control plane.
-    pub(crate) fn new(background: StoreHandle, cluster: &Cluster, log: Arc<RedeemLog>) -> Self {
+    pub(crate) fn new(
+        background: StoreHandle,
+        cluster: &Cluster,
+        compaction: Arc<CompactionCache>,
+        log: Arc<RedeemLog>,
+    ) -> Self {
         Self {
             background,
             cluster: cluster.clone(),
             producer: cluster.producer(BUFFER_BYTES),
-            compacted: CompactedTopics::default(),
+            compaction,
+            protecting: TaskTracker::new(),
             log,
             state: Mutex::default(),
         }
@@ -170,7 +187,7 @@ impl FallbackWriter {
         let Some(until) = until.filter(|_| !is_for_share_group) else {
             return completion(progress).await;
         };
-        let written = tokio::time::timeout_at(until.into(), completion(progress)).await;
+        let written = tokio::time::timeout_at(until, completion(progress)).await;
         written.unwrap_or_else(|_| {
             self.log
                 .log_erased_unrecorded((&id.topic, id.partition, id.offset), &fallback_topic);
@@ -218,7 +235,12 @@ impl FallbackWriter {
 
     fn begin(self: &Arc<Self>, write: FallbackWrite) -> Arc<WriteTask> {
         let mut state = lock(&self.state);
-        if let Some(task) = state.records.get(&write.id).cloned() {
+        let is_current = |task: &&Arc<WriteTask>| {
+            task.written_at
+                .get()
+                .is_none_or(|at| at.elapsed() < LOSS_TTL)
+        };
+        if let Some(task) = state.records.get(&write.id).filter(is_current).cloned() {
             drop(state);
             self.forget_lost(&write);
             task.touch();
@@ -248,17 +270,21 @@ impl FallbackWriter {
 
     async fn run_write(&self, write: FallbackWrite, task: &WriteTask) {
         let FallbackWrite { id, failure, .. } = &write;
-        if let Some(held) = self
-            .compacted
-            .hold_reason(&self.cluster, &id.topic, write.wanted.store, failure)
-            .await
-        {
+        if let Some(held) = self.hold_reason(&write).await {
             lock(&self.state).records.remove(id);
             task.progress.send_replace(WriteState::Held(held));
             return;
         }
         self.forget_lost(&write);
-        if !self.was_written(&write).await && !self.write_while_wanted(&write, task).await {
+        let on_error = |error| {
+            task.progress.send_replace(WriteState::Retrying(error));
+        };
+        let counted = (&*write.wanted.counts, failure.label());
+        if !self.was_written(&write).await
+            && !self
+                .retry(&write.record, counted, on_error, || task.is_abandoned())
+                .await
+        {
             lock(&self.state).records.remove(id);
             return;
         }
@@ -272,53 +298,113 @@ impl FallbackWriter {
         task.progress.send_replace(WriteState::Acknowledged);
     }
 
-    /// Retries a write until all in-sync replicas acknowledge it. Returns `false` once no consumer is waiting for it.
-    async fn write_while_wanted(&self, write: &FallbackWrite, task: &WriteTask) -> bool {
-        let counts = &write.wanted.counts;
+    /// Returns the reason why a lost record must not be skipped, regardless of the rule. If sizegate may not describe the topic,
+    /// it is assumed to be compacted only if its objects are in the reference store.
+    async fn hold_reason(
+        &self,
+        FallbackWrite {
+            id,
+            wanted,
+            failure,
+            ..
+        }: &FallbackWrite,
+    ) -> Option<Failure> {
+        if failure.is_erased() {
+            return None;
+        }
+        let (code, why) = match self
+            .compaction
+            .current(&self.cluster, (Arc::clone(&id.topic), id.topic_id))
+            .await
+        {
+            Compaction::Disabled => return None,
+            Compaction::Unknown if wanted.store == StoreKind::Age => return None,
+            Compaction::Unknown => (
+                "CompactedUnknown",
+                "the topic may be compacted: allow cluster.admin to describe its configs, or restore or erase the value",
+            ),
+            Compaction::Pending => (
+                "CompactedUnknown",
+                "the topic's cleanup.policy is not known yet",
+            ),
+            Compaction::Enabled => (
+                "CompactedTopic",
+                "the topic is compacted, and skipping a record would change the latest value of its key; choose hold or \
+                 pass, restore the object, or give it up with `sizegate claim erase`",
+            ),
+        };
+        Some(Failure::new(
+            failure.class,
+            code,
+            format_args!("{why} ({failure})"),
+        ))
+    }
+
+    /// Retries a write until all in-sync replicas acknowledge it. Returns `false` once it is abandoned.
+    async fn retry(
+        &self,
+        record: &NewRecord,
+        (counts, class): (&ClaimCounts, &'static str),
+        on_error: impl Fn(String),
+        is_abandoned: impl Fn() -> bool,
+    ) -> bool {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
-        loop {
-            let Err(error) = self.producer.write(write.record.clone()).await else {
-                counts.count_fallback(write.failure.label());
-                return true;
-            };
+        while let Err(error) = self.producer.write(record.clone()).await {
             counts.fallback_failures.inc();
-            task.progress
-                .send_replace(WriteState::Retrying(error.to_string()));
+            on_error(error.to_string());
             tokio::time::sleep(backoff.next_delay()).await;
-            if task.is_abandoned() {
+            if is_abandoned() {
                 return false;
             }
         }
+        counts.count_fallback(class);
+        true
     }
 
-    /// Returns whether an earlier process wrote the record. An unreadable topic counts as empty, because a duplicate
-    /// does less harm than a missing record.
+    /// Returns whether the fallback topic has the record. An unreadable topic counts as empty, because a duplicate does less
+    /// harm than a missing record.
     async fn was_written(&self, write: &FallbackWrite) -> bool {
         let topic = &write.record.topic;
-        let existing = Arc::clone(
-            lock(&self.state)
-                .existing
-                .entry(Arc::clone(topic))
-                .or_default(),
-        );
+        let existing = lock(&self.state).existing(topic);
         let read = existing.get_or_init(|| async {
-            self.read_written(topic).await.unwrap_or_else(|error| {
-                tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read, so records that an earlier process wrote to it may be written \
-                 again: {error}");
-                HashSet::new()
-            })
+            let error = match tokio::time::timeout(READ_TIMEOUT, self.read_written(topic)).await {
+                Ok(Ok(found)) => return found,
+                Ok(Err(error)) => error.to_string(),
+                Err(elapsed) => elapsed.to_string(),
+            };
+            tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read, so records that an earlier process wrote to it may be written \
+             again: {error}");
+            HashSet::new()
         });
         read.await.contains(&write.id)
     }
 
-    /// Reads the most recent records of a fallback topic.
-    async fn read_written(&self, topic: &str) -> Result<HashSet<RecordId>, String> {
-        let (cluster, topic) = (self.cluster.clone(), topic.to_owned());
-        // The reader borrows its connections to the leaders and cannot move between threads, so it gets its own.
-        let read =
-            move || written::read_blocking(&cluster, &topic, MAX_REMEMBERED_RECORDS, READ_TIMEOUT);
-        let read = tokio::task::spawn_blocking(read).await;
-        read.map_err(|_| "the process is shutting down".to_owned())?
+    /// Reads the newest records of a fallback topic, except those without the id of their original topic.
+    async fn read_written(&self, topic: &str) -> Result<HashSet<RecordId>, ReadError> {
+        let mut reader = self.cluster.reader(topic).await?;
+        let (mut scan, mut found) = (
+            reader.scan(MAX_BATCH_BYTES).newest(MAX_REMEMBERED_RECORDS),
+            HashSet::new(),
+        );
+        while let Some(scanned) = scan.next().await? {
+            // A batch that cannot be opened was not written by sizegate.
+            let Ok(batch) = scanned.opened else { continue };
+            let origins = batch
+                .parts()
+                .filter_map(|(_, parts)| FallbackOrigin::read(&batch, &parts));
+            found.extend(
+                origins
+                    .filter(|origin| !origin.topic_id.is_nil())
+                    .map(|origin| RecordId {
+                        topic: origin.topic.into(),
+                        topic_id: origin.topic_id,
+                        partition: origin.partition,
+                        offset: origin.offset,
+                        sha256: origin.sha256,
+                    }),
+            );
+        }
+        Ok(found)
     }
 }
 
@@ -338,6 +424,13 @@ async fn completion(mut progress: watch::Receiver<WriteState>) -> Result<(), Fai
 }
 
 impl State {
+    fn existing(&mut self, topic: &Arc<str>) -> ExistingRecords {
+        self.existing
+            .retain(|_, (read_at, _)| read_at.elapsed() < EXISTING_TTL);
+        let entry = self.existing.entry(Arc::clone(topic));
+        Arc::clone(&entry.or_insert_with(|| (Instant::now(), Arc::default())).1)
+    }
+
     fn remember(&mut self, id: RecordId) {
         self.written.push_back(id);
         if self.written.len() > MAX_REMEMBERED_RECORDS
@@ -350,4 +443,19 @@ impl State {
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fallback_topic_is_read_again_once_its_snapshot_has_expired() {
+        let (mut state, topic) = (State::default(), "scans.claim.missing".into());
+        state.existing(&topic).set(HashSet::new()).unwrap();
+        tokio::time::advance(EXISTING_TTL - Duration::from_millis(1)).await;
+        assert!(state.existing(&topic).initialized());
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert!(!state.existing(&topic).initialized());
+    }
 }

@@ -1,6 +1,6 @@
 //! Decides how the claim check treats one topic.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use sizegate_policy::{ClaimRules, TicketRule, TopicPolicy};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
@@ -61,6 +61,7 @@ pub(crate) struct ClaimTopic {
     pub expects_tickets: bool,
     /// The topic's id; nil if it is unknown.
     pub id: Uuid,
+    pub logs_share_refusal: Once,
     metrics: Arc<ClaimMetrics>,
     counts: OnceLock<Arc<ClaimCounts>>,
 }
@@ -83,6 +84,7 @@ impl ClaimTopic {
             id: known.map_or_else(Uuid::nil, |known| known.id),
             metrics: Arc::clone(metrics),
             counts: OnceLock::new(),
+            logs_share_refusal: Once::new(),
         }))
     }
 

@@ -25,6 +25,7 @@ use super::state::{
     Access, ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload,
     Step, ToDivert, ToOffload, Work,
 };
+use crate::claims::Claims;
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
 use crate::shared::Shared;
@@ -36,8 +37,7 @@ const PRODUCE_KEY: i16 = 0;
 const MAX_STEPS: usize = 16;
 /// The transactional flag in a batch's attributes.
 const TRANSACTIONAL: u8 = 0x10;
-/// The maximum uncompressed size of a batch whose offload is planned. A dry run has no offload memory to derive it
-/// from.
+/// The maximum uncompressed size of a batch that is split for diverting.
 const MAX_PLANNED_BYTES: u64 = 256 << 20;
 
 /// The predicted verdict on a batch.
@@ -240,7 +240,7 @@ impl DryRun {
                 frame,
                 &wanted,
                 namespace,
-                MAX_PLANNED_BYTES,
+                claims.map_or(0, Claims::max_offloaded_bytes),
                 self.scratch.decoders(),
             );
             if let OffloadState::Planned(planned) = &state {

@@ -1,9 +1,9 @@
 //! Periodically compares the retention of stored objects with the time that their tickets can remain on the broker, and
 //! exports the margin as a metric.
 //!
-//! Invariant: an unknown margin is not exported. A topic whose objects all have `lifetime: reference` has no margin.
+//! Invariant: an unknown margin is not exported. A topic without objects that expire has no margin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,11 +26,15 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     if shared.claims.is_none() {
         return;
     }
+    let mut short = BTreeSet::new();
     loop {
-        let interval = match update(&shared).await {
-            Some(()) => CHECK_INTERVAL,
-            None => RETRY_INTERVAL,
+        let Some(updated) = shutdown
+            .run_until_cancelled(update(&shared, &mut short))
+            .await
+        else {
+            return;
         };
+        let interval = updated.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(interval) => {}
@@ -38,36 +42,65 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Updates the margins once. Returns `None` if no topic is known or the cluster could not be read.
-async fn update(shared: &Shared) -> Option<()> {
-    let policy = shared.policy.load_full();
+/// Updates the margins once, and logs the topics that join `short`. Returns `None` if no topic is known or the cluster could
+/// not be read.
+async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
+    let (policy, claims) = (shared.policy.load_full(), shared.claims.as_ref()?);
     let topics = shared.cluster.topics();
     topics.first()?;
-    let holders = topics
-        .iter()
-        .filter(|topic| policy.expiring_tickets(&topic.name).is_some());
-    let names: Vec<String> = holders
-        .take(MAX_TOPICS)
-        .map(|topic| topic.name.to_string())
-        .collect();
-    if names.is_empty() {
-        shared.metrics.claims().set_margins(BTreeMap::new());
-        return Some(());
+    let mut names = Vec::new();
+    for topic in topics.iter().map(|topic| &*topic.name) {
+        // Existing objects keep expiring after their rule has changed.
+        let has_objects = async || match claims
+            .namespace(&shared.cluster)
+            .filter(|_| shared.holds_tickets(topic))
+        {
+            Some(namespace) => {
+                claims
+                    .handle()
+                    .store()
+                    .has_values(&namespace.prefix(topic))
+                    .await
+                    == Ok(true)
+            }
+            None => false,
+        };
+        if names.len() < MAX_TOPICS
+            && (policy.expiring_tickets(topic).is_some() || has_objects().await)
+        {
+            names.push(topic.to_owned());
+        }
     }
-    let commands = Commands::default();
-    let read = shared
-        .cluster
-        .survey(TopicSelection::Named(&names), &commands);
-    let facts = read.await.ok()?;
-    let margins = facts.topics.iter().filter_map(|topic| {
-        let (_, objects) = policy.expiring_tickets(&topic.name)?;
-        let need = required_retention(&topic.kept, Duration::ZERO, objects)?;
-        // Without a margin in seconds, a ticket can remain indefinitely.
-        let seconds = need
-            .margin_seconds()
-            .map_or(f64::NEG_INFINITY, |seconds| seconds as f64);
-        Some((topic.name.to_string(), seconds))
-    });
-    shared.metrics.claims().set_margins(margins.collect());
+    let mut margins = BTreeMap::new();
+    if !names.is_empty() {
+        let commands = Commands::default();
+        let facts = shared
+            .cluster
+            .survey(TopicSelection::Named(&names), &commands)
+            .await
+            .ok()?;
+        margins.extend(facts.topics.iter().filter_map(|topic| {
+            let need = required_retention(
+                &topic.kept,
+                Duration::ZERO,
+                policy.claim_rules()?.retention(),
+            )?;
+            // Without a margin in seconds, a ticket can remain indefinitely.
+            let seconds = need
+                .margin_seconds()
+                .map_or(f64::NEG_INFINITY, |seconds| seconds as f64);
+            Some((topic.name.to_string(), seconds))
+        }));
+    }
+    let now_short = margins
+        .iter()
+        .filter(|(_, seconds)| **seconds < 0.0)
+        .map(|(topic, _)| topic.clone());
+    let now_short: BTreeSet<String> = now_short.collect();
+    for topic in now_short.difference(short) {
+        tracing::warn!(target: "sizegate::redeem", topic, "the topic is compacted or keeps tickets longer than claim_check.retention, so values that expire by age can be lost: run `sizegate claim retention-check`");
+    }
+    *short = now_short;
+    shared.metrics.claims().set_margins(margins);
     Some(())
 }

@@ -126,10 +126,18 @@ impl Upkeep {
         let topics = &self.topics;
         while let Some((shared, namespace)) = self.context().await {
             let mut marked = shared.cluster.topics();
+            let rules = shared.policy.load().claim_rules().cloned();
             drop(shared);
             marked.retain(|topic| topics.contains(&namespace, &topic.name));
             for topic in marked {
-                if let Err(failure) = topics.renew(&namespace, &topic.name).await {
+                let renewed = match rules
+                    .as_ref()
+                    .is_some_and(|rules| rules.accepts_copies(&topic.name))
+                {
+                    true => topics.adopt(&namespace, &topic.name).await,
+                    false => topics.renew(&namespace, &topic.name).await,
+                };
+                if let Err(failure) = renewed {
                     tracing::debug!(target: "sizegate::proxy::claims::upkeep", topic = &*topic.name, %failure, "could not renew the topic marker");
                 }
             }

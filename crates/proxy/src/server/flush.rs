@@ -35,6 +35,19 @@ pub(super) fn log_summaries(shared: &Shared) {
     shared.redeem_log.summarise();
 }
 
+/// Waits until the tickets that share groups may miss are in the fallback topic.
+pub(super) async fn finish_share_copies(shared: &Shared, remaining: Duration) {
+    let Some(claims) = &shared.claims else { return };
+    let tasks = &claims.fallbacks().protecting;
+    tasks.close();
+    if timeout(remaining.max(FLUSH_TIMEOUT), tasks.wait())
+        .await
+        .is_err()
+    {
+        tracing::error!(target: "sizegate::redeem", "the drain timeout expired before tickets that a share group may miss were copied to the fallback topic");
+    }
+}
+
 /// Waits briefly for running uploads. Their sessions have ended, so the objects will get no tickets.
 pub(super) async fn finish_uploads(shared: &Arc<Shared>) {
     if shared.claims.is_some() {

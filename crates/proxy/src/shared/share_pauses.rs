@@ -2,14 +2,22 @@
 //! cannot be delivered yet. All of the group's consumers on this replica observe a pause.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sizegate_protocol::wire::share_fetch::SharePartition;
 
+use tokio::time::Instant;
+
 use crate::claims::ClaimTopic;
+
+/// A pause ends when its group has not requested the partition for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// A pause also ends if the group opens a session after this long without a request. Its offsets may have been reset, which is
+/// possible only while it has no members.
+const RESET_TIME: Duration = Duration::from_secs(3);
 
 /// A share group's id and a partition.
 pub(crate) type PauseKey = (Arc<[u8]>, SharePartition);
@@ -27,6 +35,7 @@ pub(crate) struct SharePauses {
 pub(crate) struct Pause {
     /// The topic with the rules of the group's latest request, and the time of that request.
     latest: Mutex<(Arc<ClaimTopic>, Instant)>,
+    is_ended: AtomicBool,
 }
 
 /// Counts records towards [`SharePauses::kept_bytes`] until it is dropped.
@@ -41,18 +50,34 @@ impl SharePauses {
         }
         pauses.retain(|_, pause| pause.strong_count() > 0);
         let latest = Mutex::new((Arc::clone(topic), Instant::now()));
-        let pause = Arc::new(Pause { latest });
+        let pause = Arc::new(Pause {
+            latest,
+            is_ended: AtomicBool::new(false),
+        });
         pauses.insert(key.clone(), Arc::downgrade(&pause));
         pause
     }
 
     /// Returns whether a partition is paused, and if so records that the group still wants it.
-    pub(crate) fn is_paused(&self, key: &PauseKey, topic: &Arc<ClaimTopic>) -> bool {
-        let Some(pause) = lock(&self.pauses).get(key).and_then(Weak::upgrade) else {
+    pub(crate) fn is_paused(
+        &self,
+        key: &PauseKey,
+        topic: &Arc<ClaimTopic>,
+        is_opening: bool,
+    ) -> bool {
+        let mut pauses = lock(&self.pauses);
+        let Some(pause) = pauses.get(key).and_then(Weak::upgrade) else {
             return false;
         };
-        *lock(&pause.latest) = (Arc::clone(topic), Instant::now());
-        true
+        let (_, requested_at) = std::mem::replace(
+            &mut *lock(&pause.latest),
+            (Arc::clone(topic), Instant::now()),
+        );
+        if is_opening && requested_at.elapsed() >= RESET_TIME {
+            pause.is_ended.store(true, Relaxed);
+            pauses.remove(key);
+        }
+        !pause.is_over()
     }
 
     /// Accounts for records that are kept in memory for a pause.
@@ -68,10 +93,14 @@ impl SharePauses {
 }
 
 impl Pause {
-    /// Returns the topic with its latest rules, and the time since the group last requested the partition.
-    pub(crate) fn latest(&self) -> (Arc<ClaimTopic>, Duration) {
-        let latest = lock(&self.latest);
-        (Arc::clone(&latest.0), latest.1.elapsed())
+    /// Returns the topic with its latest rules.
+    pub(crate) fn topic(&self) -> Arc<ClaimTopic> {
+        Arc::clone(&lock(&self.latest).0)
+    }
+
+    /// Returns whether the group has left.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_ended.load(Relaxed) || lock(&self.latest).1.elapsed() >= IDLE_TIMEOUT
     }
 }
 
@@ -83,4 +112,46 @@ impl Drop for KeptRecords {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claims::Redemption;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_ends_when_its_group_has_left_or_returns_after_a_possible_reset() {
+        let store = tempfile::tempdir().unwrap();
+        let shared = crate::testing::shared(&format!(
+            "claim_check: {{store: 'file://{}', keys: [{{id: k, secret: '{}'}}]}}",
+            store.path().display(),
+            "s".repeat(32)
+        ));
+        let policy = shared.policy.load().for_topic("t");
+        let topic = ClaimTopic::new(
+            (&"t".into(), None),
+            &policy,
+            Redemption::Always,
+            shared.metrics.claims(),
+        )
+        .unwrap();
+        let (pauses, key) = (
+            &shared.share_pauses,
+            (Arc::from(&b"group"[..]), ([0; 16], 0)),
+        );
+        let (tick, advance) = (Duration::from_millis(1), tokio::time::advance);
+
+        let pause = pauses.pause(&key, &topic);
+        advance(RESET_TIME - tick).await;
+        assert!(pauses.is_paused(&key, &topic, true));
+        advance(IDLE_TIMEOUT - tick).await;
+        assert!(!pause.is_over() && pauses.is_paused(&key, &topic, false));
+        advance(RESET_TIME).await;
+        assert!(!pauses.is_paused(&key, &topic, true) && pause.is_over());
+
+        let pause = pauses.pause(&key, &topic);
+        assert!(!pause.is_over());
+        advance(IDLE_TIMEOUT).await;
+        assert!(pause.is_over());
+    }
 }

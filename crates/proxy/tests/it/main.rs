@@ -25,3 +25,4 @@ mod memory;
 mod passing;
 mod pieces;
 mod same_shape;
+mod share_groups;

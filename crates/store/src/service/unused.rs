@@ -29,6 +29,12 @@ impl UnusedUploads {
         known.extend(uploads.into_iter().take(room));
     }
 
+    pub(super) fn contains(&self, place: &ObjectKey) -> bool {
+        self.lock()
+            .get(place)
+            .is_some_and(|started| is_recent(*started))
+    }
+
     /// Removes an object, and returns the time of its upload if that can still be used.
     pub(super) fn take(&self, place: &ObjectKey) -> Option<SystemTime> {
         let started = self.lock().remove(place);

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use sizegate_protocol::codec::{Encoder, Encoding};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
 use sizegate_ticket::{
-    ContentType, Digest, FailureClass, Issuer, ObjectForm, ObjectKey, SignedTicket,
+    ContentType, Digest, FailureClass, Issuer, KeyLayout, ObjectForm, ObjectKey, SignedTicket,
 };
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
@@ -29,6 +29,9 @@ use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent uploads. More would only queue at the store.
 pub(super) const MAX_REQUESTS: usize = 128;
+
+/// The number of names that are checked for one value. The next is used without a check, as when markers cannot be read.
+const MAX_NAMES: usize = 3;
 
 /// The maximum number of values being hashed and compressed at once.
 const MAX_PREPARING: usize = 4;
@@ -178,10 +181,20 @@ impl Uploader {
             form,
         } = prepared;
         let now = SystemTime::now();
-        let name = (&digest, event_id(record, &digest));
-        let place = issuer
-            .namespace
-            .key_for_event(&issuer.topic, issuer.layout, form, name, now);
+        let name = |layout, event| {
+            issuer
+                .namespace
+                .key_for_event(&issuer.topic, layout, form, (&digest, event), now)
+        };
+        let mut event = event_id(record, &digest);
+        let mut place = name(issuer.layout, event);
+        for _ in 0..MAX_NAMES {
+            if self.is_writable(&place).await? {
+                break;
+            }
+            event = event_id(event.as_bytes(), &digest);
+            place = name(KeyLayout::Event, event);
+        }
         let object_bytes = object.len() as u64;
         let transfer = Transfer {
             place: place.clone(),
@@ -192,8 +205,7 @@ impl Uploader {
             started: now,
             _lease: lease,
         };
-        let ((put, new_object), now) = self.store(transfer).await?;
-        finished.lock().push((place.clone(), now));
+        let ((put, new_object), now) = self.store(transfer, finished).await?;
         let ticket = issuer.ticket(
             &place,
             digest,
@@ -213,12 +225,35 @@ impl Uploader {
         })
     }
 
+    /// Returns whether a key is known not to be erased. Writing an erased key would make its records readable again.
+    async fn is_writable(&self, place: &ObjectKey) -> Result<bool, Failure> {
+        // An earlier attempt has checked the key, and this one writes nothing.
+        if self.unused.contains(place) || self.lock_writing().contains_key(place) {
+            return Ok(true);
+        }
+        let _permit = self.requests.acquire().await;
+        let started = Instant::now();
+        match self.topics.store().erased_through(place).await {
+            Err(failure) if failure.class == FailureClass::Transient => {
+                self.metrics
+                    .store_request("put", failure.class.label(), started.elapsed());
+                Err(failure)
+            }
+            marker => Ok(marker == Ok(None)),
+        }
+    }
+
     /// Makes sure that the object is stored. Also returns the time for its ticket.
-    async fn store(self: &Arc<Self>, transfer: Transfer) -> Result<(Written, SystemTime), Failure> {
+    async fn store(
+        self: &Arc<Self>,
+        transfer: Transfer,
+        finished: &Finished<'_>,
+    ) -> Result<(Written, SystemTime), Failure> {
         let (place, started) = (transfer.place.clone(), transfer.started);
         let mut permits = None;
         let (running_for, result) = loop {
             if let Some(earlier) = self.unused.take(&place) {
+                finished.lock().push((place, earlier));
                 return Ok(((PutOutcome::There, None), earlier));
             }
             let (sender, result) = oneshot::channel();
@@ -248,8 +283,14 @@ impl Uploader {
         let written = result.await;
         let written =
             written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?;
-        if running_for >= SETTLING_TIME {
-            self.confirm_exists(&place).await?;
+        finished.lock().push((place.clone(), started));
+        if running_for >= SETTLING_TIME
+            || (written.0 != PutOutcome::There
+                && started.elapsed().is_ok_and(|time| time >= SETTLING_TIME))
+        {
+            self.confirm_not_erased(&place)
+                .await
+                .inspect_err(|_| finished.lock().retain(|(key, _)| *key != place))?;
         }
         Ok((written, started))
     }
@@ -296,17 +337,22 @@ impl Uploader {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks that an object was not erased while the response to its upload was delayed. Credentials that may only
-    /// write cannot tell.
-    async fn confirm_exists(&self, place: &ObjectKey) -> Result<(), Failure> {
-        match self.topics.store().head(place).await {
-            Ok(None) => Err(Failure::new(
-                FailureClass::Transient,
-                "DeletedDuringUpload",
-                "the object was deleted during its upload; a retry writes it again",
-            )),
+    /// Checks that an object was not erased during a slow upload, and otherwise deletes it again.
+    async fn confirm_not_erased(&self, place: &ObjectKey) -> Result<(), Failure> {
+        let store = self.topics.store();
+        match store.erased_through(place).await {
+            Ok(Some(_)) => {
+                let text =
+                    "the object was erased during its upload; a retry writes it under another name";
+                store.delete(place).await?;
+                Err(Failure::new(
+                    FailureClass::Transient,
+                    "DeletedDuringUpload",
+                    text,
+                ))
+            }
             Err(failure) if failure.class == FailureClass::Transient => Err(failure),
-            Ok(Some(_)) | Err(_) => Ok(()),
+            Ok(None) | Err(_) => Ok(()),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use sizegate_ticket::FailureClass;
+use sizegate_ticket::{FailureClass, Namespace};
 
 use super::{ObjectInfo, Store};
 use crate::failure::Failure;
@@ -27,7 +27,7 @@ impl Store {
         let mut open = None;
         let mut last: Option<Path> = None;
         // Resuming an unordered listing (a directory, S3 Express) would skip objects.
-        let mut is_ordered = !self.is_local;
+        let mut is_ordered = !self.is_local();
         loop {
             let next = self.retry_policy.run(0, || {
                 let objects = open.take().or_else(|| match &last {
@@ -48,6 +48,24 @@ impl Store {
             is_ordered &= last.is_none_or(|last| last < object.location);
             last = Some(object.location);
         }
+    }
+
+    /// Returns whether there is an object other than a marker below a prefix.
+    ///
+    /// # Errors
+    /// The store could not be listed.
+    pub async fn has_values(&self, prefix: &str) -> Result<bool, Failure> {
+        let (client, prefix) = (self.client(), self.path(prefix));
+        let is_value =
+            |object| std::future::ready(!Namespace::is_marker(&self.listed(&object).key));
+        let search = || async {
+            client
+                .list(Some(&prefix))
+                .try_any(is_value)
+                .await
+                .map_err(|error| Failure::of(&error))
+        };
+        self.retry_policy.run(0, search).await
     }
 
     /// Returns the names of the folders directly below a prefix.

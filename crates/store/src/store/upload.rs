@@ -53,7 +53,7 @@ impl Store {
             renew_after,
             checks_first: AtomicBool::new(object.len() > MAX_BLIND_PUT_BYTES),
         };
-        let unobserved_bytes = match self.is_local {
+        let unobserved_bytes = match self.is_local() {
             true => object.len(),
             false => object.len().min(SOCKET_BUFFER_BYTES),
         };
@@ -68,6 +68,25 @@ impl Store {
         let write = || async {
             let written = self.write(&path, object, PutMode::Overwrite).await;
             written.map_err(|error| Failure::of(&error))
+        };
+        self.retry_policy.run(object.len(), write).await
+    }
+
+    /// Writes an object only if the store confirms that it does not exist.
+    pub(crate) async fn create(
+        &self,
+        key: &ObjectKey,
+        object: &Bytes,
+    ) -> Result<PutOutcome, Failure> {
+        let path = self.path(key.key());
+        let write = || async {
+            match self.write(&path, object, PutMode::Create).await {
+                Ok(()) => Ok(PutOutcome::Created),
+                Err(error) => match Failure::of(&error) {
+                    failure if failure.is_already_stored(&error) => Ok(PutOutcome::There),
+                    failure => Err(failure),
+                },
+            }
         };
         self.retry_policy.run(object.len(), write).await
     }

@@ -195,8 +195,11 @@ impl Circuit {
         }
     }
 
-    /// Opens the circuit, or doubles its delay if it is already open.
+    /// Opens the circuit, or doubles its delay after a failed probe. Reads that began before it opened change nothing.
     fn trip(&mut self, failure: &Failure, now: Instant) {
+        if self.open.as_ref().is_some_and(|open| !open.is_probing) {
+            return;
+        }
         let mut backoff = match self.open.take() {
             Some(open) => open.backoff,
             None => Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),

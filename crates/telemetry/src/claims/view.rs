@@ -27,6 +27,8 @@ pub struct ClaimsView {
     pub cache_hits: u64,
     /// Redeemed topics whose fallback topic does not exist; at most 100.
     pub missing_fallback_topics: Vec<MissingFallbackView>,
+    /// Topics that can keep tickets for longer than their objects; at most 100.
+    pub short_retention_topics: Vec<String>,
 }
 
 /// A redeemed topic whose fallback topic does not exist.
@@ -136,6 +138,12 @@ impl ClaimMetrics {
             cache_bytes: self.cache_bytes.get(),
             cache_hits: self.cache_hits.get(),
             missing_fallback_topics: locked(&self.missing_fallback_topics).clone(),
+            short_retention_topics: locked(&self.margins)
+                .iter()
+                .filter(|(_, seconds)| **seconds < 0.0)
+                .map(|(topic, _)| topic.clone())
+                .take(MAX_LISTED)
+                .collect(),
         }
     }
 

@@ -145,7 +145,7 @@ impl ErasureReport<'_> {
         let mut all = vec![
             "the record's key, headers and ticket in Kafka".to_owned(),
             match self.keeps_versions {
-                true => "old versions of the object: the store has version ids, so delete them with its own tools",
+                true => "old versions or soft-deleted copies of the object, which this store may keep: delete them with its own tools",
                 false => "backups and replicas of the store",
             }
             .to_owned(),

@@ -10,7 +10,7 @@ use crate::cli::claim::{CommandOutput, exit_code};
 
 /// The result of a run.
 pub(super) struct GcReport<'a> {
-    /// The reasons why nothing was trashed or removed.
+    /// The reasons why objects were skipped.
     pub doubts: Vec<String>,
     pub counts: Counts,
     pub read: &'a References,
@@ -98,11 +98,14 @@ impl GcReport<'_> {
             .fold(0, u64::saturating_add);
         if unreadable > 0 {
             push_paragraph(format!(
-                "{} could not be read and may contain tickets, so nothing is trashed or removed.",
+                "{} could not be read and may contain tickets, so the objects that they could reference were skipped.",
                 counted(unreadable, "batch")
             ));
         } else if !self.doubts.is_empty() {
-            push_paragraph("Nothing is trashed or removed, because it is uncertain which objects are still needed.".to_owned());
+            push_paragraph(
+                "Objects were skipped wherever it is uncertain whether they are still needed."
+                    .to_owned(),
+            );
         } else if left > 0 && !args.restore {
             push_paragraph(format!(
                 "Skipped {} of topics whose tickets were not read. Pass these topics as arguments, or use \

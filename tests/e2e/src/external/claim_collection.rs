@@ -2,13 +2,17 @@
 //! set-up.
 
 mod compaction;
+mod doubts;
 mod erasure;
 mod mirrors;
+mod procedures;
+mod released;
 mod trust;
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
@@ -17,7 +21,8 @@ use sizegate_test_support::command::{Ran, sizegate};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::files_below;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, admin, batch, eventually, unique,
+    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin, batch,
+    eventually, unique,
 };
 
 use crate::external::claim_consume::{Ask, Folder, open, seen, sha256};
@@ -82,6 +87,17 @@ impl Deployment {
         self.age_objects();
         claim(yaml, &[&["gc", "--apply"], flags].concat(), 0)
     }
+}
+
+/// Returns the cluster that holds copies. `gc` reads all of its topics, so only these tests use it.
+fn mirror_cluster() -> &'static Kafka {
+    static MIRROR: LazyLock<Kafka> = LazyLock::new(|| {
+        Kafka::start(
+            "4.3.0",
+            KafkaOptions::default().cluster_id("bWlycm9yIG9mIHRlc3RzLg"),
+        )
+    });
+    &MIRROR
 }
 
 fn cluster(kafka: &Kafka) -> String {

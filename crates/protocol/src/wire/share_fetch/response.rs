@@ -117,7 +117,8 @@ impl ShareResponse {
         let topics = by_topic(entries.into_iter());
 
         let mut pieces = SpliceBuilder::default();
-        pieces.push_original(api::PREFIX_BYTES..self.array.start);
+        pieces.push_original(api::PREFIX_BYTES..self.array.start.saturating_sub(size_of::<i32>()));
+        pieces.push_written(|w| w.int32(self.lock_timeout_ms));
         pieces.push_written(|w| w.count(true, topics.len()));
         for (id, entries) in topics {
             pieces.push_written(|w| {

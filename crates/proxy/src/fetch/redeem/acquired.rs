@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sizegate_cluster::NewRecord;
+
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::wire::Malformed;
 use sizegate_store::Failure;
@@ -124,6 +124,10 @@ fn split(job: &Job, partition: &ChosenPartition) -> Option<Split> {
     let (delivered, withheld_offsets) = offsets.split(&spans);
     let is_delivered = |ticket: &ChosenTicket| delivery(ticket).is_some();
     report::count_deliveries(&job.shared, partition, is_delivered);
+    let is_blocked = report::update_holds(&job.shared, partition, is_delivered);
+    if is_blocked {
+        copy_at_risk(job, partition, &withheld_offsets);
+    }
     Some(Split {
         entry: opened.entry,
         records,
@@ -133,7 +137,7 @@ fn split(job: &Job, partition: &ChosenPartition) -> Option<Split> {
             records: withheld.concat().into(),
             offsets: withheld_offsets,
         }),
-        is_blocked: report::update_holds(&job.shared, partition, is_delivered),
+        is_blocked,
         value_bytes: opened.value_bytes,
     })
 }
@@ -175,37 +179,30 @@ fn only(batch: &TicketBatch, kept: &[RecordAt]) -> Result<Vec<Bytes>, RewriteErr
     deliver(&batch.batch, u32::MAX, &deliveries)
 }
 
-/// The state of acquired records that no consumer is waiting for.
-pub(crate) struct Prospect {
-    /// Whether a consumer that acquired them again would receive values.
-    pub is_deliverable: bool,
-    /// The offset and the fallback record of each ticket that the broker may archive instead of delivering it again.
-    pub at_risk: Vec<(i64, NewRecord)>,
-}
-
-/// Resolves the candidates' tickets without delivering them.
-pub(crate) async fn check_acquired(mut job: Job) -> Prospect {
+/// Resolves the tickets of records that no consumer is waiting for, and copies those that are at risk. Returns whether a
+/// consumer that acquired them again would receive values.
+pub(crate) async fn check_acquired(mut job: Job) -> bool {
     let chosen = run::resolve_tickets(&mut job).await;
     run::trim_cache(&job);
     let is_resolved = |ticket: &ChosenTicket| delivery(ticket).is_some();
-    let mut prospect = Prospect {
-        is_deliverable: true,
-        at_risk: Vec::new(),
-    };
+    let mut is_deliverable = true;
     for partition in &chosen {
         let is_blocked = report::update_holds(&job.shared, partition, is_resolved);
-        prospect.is_deliverable &= !is_blocked
+        is_deliverable &= !is_blocked
             && !partition.tickets.is_empty()
             && partition.tickets.iter().all(is_resolved);
-        prospect.at_risk.extend(at_risk(partition));
+        if let Requested::Acquired(offsets) = &partition.opened.requested {
+            copy_at_risk(&job, partition, offsets);
+        }
     }
-    prospect
+    is_deliverable
 }
 
-fn at_risk(partition: &ChosenPartition) -> Vec<(i64, NewRecord)> {
+/// Copies the tickets at these offsets to the fallback topic, if the broker may archive them instead of delivering them again.
+fn copy_at_risk(job: &Job, partition: &ChosenPartition, offsets: &AcquiredOffsets) {
     let opened = &partition.opened;
-    let (Some(topic), Requested::Acquired(offsets)) = (&opened.topic, &opened.requested) else {
-        return Vec::new();
+    let (Some(topic), Some(claims)) = (&opened.topic, &job.shared.claims) else {
+        return;
     };
     let is_skipped = |offset: i64| {
         let at = partition
@@ -240,9 +237,11 @@ fn at_risk(partition: &ChosenPartition) -> Vec<(i64, NewRecord)> {
                 );
                 let copy =
                     resolve::fallback_copy(topic, (&batch.batch, Some(&parts)), &id, &failure);
-                copies.push((id.offset, copy));
+                copies.push((id, copy));
             }
         }
     }
-    copies
+    claims
+        .fallbacks()
+        .copy(topic, copies, &job.shared.share_pauses);
 }

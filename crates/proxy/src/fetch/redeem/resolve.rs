@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use sizegate_cluster::NewRecord;
 use sizegate_config::UnredeemedAction;
-use sizegate_protocol::batch::{Headers, RecordParts};
+use sizegate_protocol::batch::RecordParts;
 use sizegate_store::{Failure, PendingValue, ValuePin, WantedValue};
 use sizegate_ticket::{FailureClass, OpenBatch, fallback_record};
 
@@ -236,7 +236,7 @@ pub(super) fn fallback_copy(
         Some(parts) => (
             parts.key.clone().map(|range| copied(records, range)),
             parts.value.clone().map(|range| copied(records, range)),
-            headers(records, parts),
+            fallback_record::headers(batch, parts),
         ),
         None => (None, None, Vec::new()),
     };
@@ -277,14 +277,4 @@ fn fallback_resolution(written: Result<(), Failure>) -> Resolution {
 
 fn copied(records: &Bytes, range: std::ops::Range<usize>) -> Bytes {
     Bytes::copy_from_slice(records.get(range).unwrap_or_default())
-}
-
-fn headers(records: &Bytes, parts: &RecordParts) -> Vec<(String, Option<Bytes>)> {
-    let all = Headers::of(parts, records);
-    let copy = |range: &std::ops::Range<usize>| Bytes::copy_from_slice(all.bytes(range));
-    let header =
-        |name: &std::ops::Range<usize>| String::from_utf8_lossy(all.bytes(name)).into_owned();
-    all.clone()
-        .map(|entry| (header(&entry.name), entry.value.as_ref().map(copy)))
-        .collect()
 }

@@ -291,8 +291,10 @@ fn verify_tickets<'a>(
 ) -> impl Iterator<Item = (u32, TicketStatus)> + 'a {
     let verifier = &topic.rules.verifier;
     let checked = verifier.tickets(namespace.cluster(), &topic.name, batch, first);
+    let mut may_be_unknown = !topic.expects_tickets || topic.rules.accepts_copies(&topic.name);
     checked.map(move |(record, checked)| {
-        if checked.is_ok() && !topic.expects_tickets {
+        // A topic with copies has no marker yet, and must stay inspected if it loses its trust.
+        if checked.is_ok() && std::mem::take(&mut may_be_unknown) {
             shared.learn_ticket_topic(&topic.name);
         }
         (record, TicketStatus::of(checked, topic))

@@ -94,6 +94,13 @@ impl Backlog {
         records.collect()
     }
 
+    /// Returns the time for which a partition's records have been locked.
+    pub(super) fn locked_for(&self, partition: &SharePartition) -> Duration {
+        self.partitions
+            .get(partition)
+            .map_or(Duration::ZERO, |entry| entry.acquired_at.elapsed())
+    }
+
     /// Returns the memory that the withheld records use.
     pub(super) fn bytes(&self) -> usize {
         let bytes = |withheld: &Withheld| withheld.acquired.records.len();
@@ -128,6 +135,7 @@ impl Backlog {
         self.partitions.insert(key.1, entry);
         let shared = Arc::clone(shared);
         let timeout = lock_timeout.checked_div(2).unwrap_or_default();
+        let token = (shared.claims.as_ref()).map(|claims| claims.fallbacks().protecting.token());
         tokio::spawn(async move {
             let _ = tokio::time::timeout(timeout, dropped).await;
             let (Some(withheld), Some(topic)) = (lock(&withheld).take(), topic) else {
@@ -135,7 +143,7 @@ impl Backlog {
             };
             let pause = withheld.pause;
             let pause = pause.unwrap_or_else(|| shared.share_pauses.pause(&key, &topic));
-            abandoned::protect(shared, key, pause, withheld.acquired).await;
+            abandoned::protect(shared, key.1, pause, withheld.acquired, token).await;
         });
     }
 

@@ -85,7 +85,7 @@ impl TrackedShareFetch {
     /// # Errors
     /// Fails if the response is malformed.
     pub(crate) fn rewrite(self, frame: Bytes, ctx: &mut Context) -> Result<Rewrite, Malformed> {
-        let response = ShareResponse::read(&frame)?;
+        let mut response = ShareResponse::read(&frame)?;
         let shared = Arc::clone(&ctx.shared);
         if response.error_code != 0 {
             // The client opens a new session.
@@ -103,6 +103,17 @@ impl TrackedShareFetch {
                 .iter()
                 .flat_map(|entry| entry.acquired.iter().copied());
             let acquired = AcquiredOffsets::new(acquired.collect()).count();
+            // The consumer must know how much of the oldest lock remains.
+            let locked_for = redeemed
+                .values()
+                .map(|it| self.backlog.lock().locked_for(&it.partition))
+                .max();
+            let locked_ms =
+                i32::try_from(locked_for.unwrap_or_default().as_millis()).unwrap_or(i32::MAX);
+            if response.lock_timeout_ms > 0 {
+                response.lock_timeout_ms =
+                    response.lock_timeout_ms.saturating_sub(locked_ms).max(1);
+            }
             let (mut changed, value_bytes) = self.settle(&shared, redeemed, splits);
             (self.backlog.lock()).resize_window(acquired, value_bytes, response_bytes);
             let refused = self.refused.iter();

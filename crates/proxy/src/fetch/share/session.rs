@@ -138,7 +138,7 @@ impl ShareSession {
         self.forget(&request.forgotten);
         self.look_up_unknown(&ctx.shared);
 
-        let acquisition = self.acquisition(&tracked.group, ctx);
+        let acquisition = self.acquisition(&tracked.group, request.epoch == INITIAL_EPOCH, ctx);
         let limits = self.limits(request.limits, &acquisition, ctx);
         if !(acquisition.paused.is_empty() && tracked.refused.is_empty()) {
             let wait = u64::try_from(request.limits.max_wait_ms).unwrap_or(0);
@@ -204,7 +204,7 @@ impl ShareSession {
     }
 
     /// Decides which partitions are paused for a request of `group`.
-    fn acquisition(&self, group: &Arc<[u8]>, ctx: &mut Context) -> Acquisition {
+    fn acquisition(&self, group: &Arc<[u8]>, is_opening: bool, ctx: &mut Context) -> Acquisition {
         let backlog = self.backlog.lock();
         // Further tickets would only wait behind the withheld ones while their locks run out.
         let are_tickets_paused = backlog.is_draining() || !can_redeem(ctx);
@@ -218,7 +218,11 @@ impl ShareSession {
                 .is_some_and(|it| compaction(it, &ctx.shared) != Compaction::Disabled);
             for partition in topic.partitions.iter().map(|index| (id, *index)) {
                 let is_paused_for_group = claim_topic.as_ref().is_some_and(|topic| {
-                    (ctx.shared.share_pauses).is_paused(&(Arc::clone(group), partition), topic)
+                    (ctx.shared.share_pauses).is_paused(
+                        &(Arc::clone(group), partition),
+                        topic,
+                        is_opening,
+                    )
                 });
                 if is_paused_for_group
                     || is_undecided
@@ -338,14 +342,19 @@ fn refusal(id: TopicId, ctx: &mut Context) -> Option<ShareRefusal<'static>> {
         Err(unknown) => return Some(unknown),
     };
     let actions = [topic.rules.on_missing, topic.rules.on_corrupt];
-    if actions.contains(&UnredeemedAction::Hold) {
-        return Some(HOLDS_LOST_VALUES);
-    }
-    match compaction(&topic, &ctx.shared) {
-        Compaction::Enabled => Some(COMPACTED),
-        Compaction::Unknown => Some(MAY_BE_COMPACTED),
-        Compaction::Pending | Compaction::Disabled => None,
-    }
+    let refusal = match actions.contains(&UnredeemedAction::Hold) {
+        true => HOLDS_LOST_VALUES,
+        false => match compaction(&topic, &ctx.shared) {
+            Compaction::Enabled => COMPACTED,
+            Compaction::Unknown => MAY_BE_COMPACTED,
+            Compaction::Pending | Compaction::Disabled => return None,
+        },
+    };
+    // Clients show only the error code.
+    topic.logs_share_refusal.call_once(|| {
+        tracing::warn!(target: "sizegate::redeem", topic = &*topic.name, client = %ctx.client.address, "refused a share consumer with TOPIC_AUTHORIZATION_FAILED (29): {}", refusal.text);
+    });
+    Some(refusal)
 }
 
 /// Returns a topic's compaction, or `Disabled` if that does not matter because none of its values could be skipped.

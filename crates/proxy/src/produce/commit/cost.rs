@@ -96,7 +96,7 @@ impl Evaluator {
         );
         let refusal = (self.shared)
             .refusal(
-                topic,
+                (topic, None),
                 *facts,
                 violation.clone(),
                 partition,

@@ -85,6 +85,7 @@ impl Evaluator {
             None
             | Some(
                 OffloadState::Unchanged
+                | OffloadState::TooLarge
                 | OffloadState::Forged(..)
                 | OffloadState::Planned(_)
                 | OffloadState::Abandoned

@@ -2,7 +2,7 @@
 //!
 //! A broker that has no state for a producer accepts any sequence number. If later batches were forwarded, the broker
 //! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Later
-//! batches therefore get the same error until the failed batch is sent again or the producer's epoch increases.
+//! batches therefore get the same error until the failed batch is sent again or the producer gives up on it.
 //!
 //! State per connection is enough: on a new connection, a client starts with its oldest unacknowledged batch. The
 //! retry may also have gone to another broker, while that was the leader. A connection is therefore closed if a later

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use sizegate_policy::{
     CodecRule, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size, TopicPartition,
-    Violation, is_record_at_fault, producer_codec_setting,
+    Violation, is_record_at_fault, producer_codec_setting, too_large_to_offload,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -239,7 +239,17 @@ impl Evaluator {
             Some(rule) if violation.limit.gate == Gate::Codec => rule,
             _ => {
                 let shared = &self.shared;
-                return shared.refusal(topic, *facts, violation, partition, enforcement, client);
+                let remedy = self
+                    .offload_remedy(measured, &violation)
+                    .filter(|_| enforcement == Enforcement::Refused);
+                return shared.refusal(
+                    (topic, remedy),
+                    *facts,
+                    violation,
+                    partition,
+                    enforcement,
+                    client,
+                );
             }
         };
         let place = TopicPartition {
@@ -260,6 +270,30 @@ impl Evaluator {
             remedy: &remedy,
         };
         rule.refusal(violation, refused)
+    }
+
+    /// Returns the remedy for a batch that its rule would offload, if the reason why that did not help is known.
+    fn offload_remedy(&self, measured: &Measured, violation: &Violation) -> Option<String> {
+        measured.topic.policy.offload.as_ref()?;
+        if measured.is_too_large_to_offload {
+            return Some(too_large_to_offload(
+                self.shared.claims.as_ref()?.max_offloaded_bytes(),
+            ));
+        }
+        let record = violation.record.or(measured
+            .facts
+            .largest
+            .filter(|_| measured.facts.records == 1))?;
+        let cause = if record.key_bytes >= record.headers_bytes {
+            "key"
+        } else {
+            "headers"
+        };
+        let is_cause =
+            record.key_bytes.saturating_add(record.headers_bytes) > violation.limit.value / 2;
+        (is_cause && violation.limit.gate.is_reduced_by_offloading()).then(|| format!(
+            "Only values are offloaded, and the record is too large because of its {cause}. Move that data into the value."
+        ))
     }
 
     /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.

@@ -25,6 +25,11 @@ impl RequestOffload {
         let undone = |undone| Outcome::OffloadError(Arc::clone(topic), undone);
         match (self.states.get(&partition_entry), outcome) {
             (None | Some(OffloadState::Unchanged | OffloadState::Done { .. }), outcome) => outcome,
+            (Some(OffloadState::TooLarge), Outcome::Over(mut measured, violation)) => {
+                measured.is_too_large_to_offload = true;
+                Outcome::Over(measured, violation)
+            }
+            (Some(OffloadState::TooLarge), outcome) => outcome,
             (Some(OffloadState::Forged(record, reason)), _) => {
                 undone(OffloadError::Forged(*record, *reason))
             }
@@ -68,7 +73,7 @@ impl Evaluator {
         let to_offload = self.evaluated.iter().filter_map(|evaluated| {
             let (measured, violation) = evaluated.outcome.violation()?;
             let topic = &measured.topic;
-            topic.policy.offload.as_ref()?;
+            let store = topic.policy.offload.as_ref()?.store;
             if topic.policy.action == Action::Observe {
                 return None;
             }
@@ -87,7 +92,8 @@ impl Evaluator {
             Some(ToOffload {
                 partition_entry: evaluated.partition_entry,
                 records: entry.records.clone()?,
-
+                partition: entry.index,
+                store,
                 topic: Arc::clone(topic),
                 fit: OffloadLimits {
                     value_bytes: inside.value_bytes,

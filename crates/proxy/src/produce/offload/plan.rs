@@ -13,10 +13,11 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_store::Failure;
 use sizegate_ticket::{
-    FailureClass, Issuer, Namespace, OpenBatch, PlanOutcome, offload, plan_offload_with,
+    FailureClass, Issuer, Namespace, OpenBatch, OpenBatchError, PlanOutcome, StoreKind, offload,
+    plan_offload_with,
 };
 
-use crate::claims::Claims;
+use crate::claims::{Claims, Compaction};
 use crate::cpu::{CpuError, CpuShare, Role};
 use crate::produce::deadline::deadline;
 use crate::produce::permissions::ACCESS_UNKNOWN;
@@ -38,7 +39,7 @@ pub(crate) async fn plan(
     shared: &Shared,
     cpu: &CpuShare,
     pending: &mut PendingProduce,
-    candidates: Vec<ToOffload>,
+    mut candidates: Vec<ToOffload>,
 ) {
     let mut layout = ProduceLayout::default();
     // The frame has been parsed before, so this cannot fail.
@@ -51,7 +52,13 @@ pub(crate) async fn plan(
     let failure_modes: Vec<(usize, StoreFailureAction)> = failure_modes.collect();
     // After the cluster has been replaced, a producer can reconnect and send without asking for metadata.
     let confirming = shared.cluster.confirm_cluster_id(None, MAX_CLUSTER_ID_AGE);
-    let _ = tokio::time::timeout_at(deadline.into(), confirming).await;
+    let looking_up = async {
+        tokio::join!(
+            confirming,
+            keep_compacted_by_reference(shared, &mut candidates)
+        )
+    };
+    let _ = tokio::time::timeout_at(deadline.into(), looking_up).await;
     let plans = match claims_and_namespace(shared) {
         _ if candidates
             .iter()
@@ -103,6 +110,39 @@ pub(crate) async fn plan(
     pending.inputs.forget_inspected();
 }
 
+/// Chooses the reference store for compacted topics, whatever their rule says, because their tickets never expire.
+async fn keep_compacted_by_reference(shared: &Shared, candidates: &mut [ToOffload]) {
+    let has_store = |claims: &&Claims| {
+        claims
+            .handle()
+            .topics_by_store()
+            .get(StoreKind::Reference)
+            .is_ok()
+    };
+    let Some(claims) = shared.claims.as_ref().filter(has_store) else {
+        return;
+    };
+    for batch in candidates
+        .iter_mut()
+        .filter(|batch| batch.store == StoreKind::Age)
+    {
+        let name = &batch.topic.name;
+        let id = shared
+            .cluster
+            .topic(name)
+            .map(|topic| topic.id)
+            .unwrap_or_default();
+        if claims
+            .compaction
+            .current(&shared.cluster, (Arc::clone(name), id))
+            .await
+            == Compaction::Enabled
+        {
+            batch.store = StoreKind::Reference;
+        }
+    }
+}
+
 fn claims_and_namespace(shared: &Shared) -> Option<(&Claims, Arc<Namespace>)> {
     let claims = shared.claims.as_ref()?;
     Some((claims, claims.namespace(&shared.cluster)?))
@@ -130,8 +170,7 @@ async fn reserve_and_plan(
     candidates: Vec<ToOffload>,
     deadline: Instant,
 ) -> Result<Plans, Failure> {
-    // The pool must hold a decompressed batch as well as its objects and the rewritten frames.
-    let max_bytes = claims.offload_pool_bytes() / 2;
+    let max_bytes = claims.max_offloaded_bytes();
     let ranges = candidates.iter().map(|batch| batch.records.clone());
     let bytes = estimate_memory(cpu, &pending.frame, ranges.collect(), max_bytes).await;
     let bytes = bytes.map_err(no_memory)?;
@@ -230,11 +269,13 @@ pub(crate) fn plan_batch(
     let is_plain = BatchHeader::read(batch).is_ok_and(|header| header.codec() == Some(Codec::None));
     let max_bytes = if is_plain { u64::MAX } else { max_bytes };
     let batch = frame.slice_ref(batch);
-    let Ok(batch) = OpenBatch::open(&batch, max_bytes, decoders) else {
-        return OffloadState::Unchanged;
+    let batch = match OpenBatch::open(&batch, max_bytes, decoders) {
+        Ok(batch) => batch,
+        Err(OpenBatchError::TooLarge) => return OffloadState::TooLarge,
+        Err(_) => return OffloadState::Unchanged,
     };
     let verifier = &offloading.claims.verifier;
-    let Some(address) = verifier.address(offloading.store) else {
+    let Some(address) = verifier.address(candidate.store) else {
         return OffloadState::Unchanged;
     };
     let issuer = Arc::new(Issuer {
@@ -254,6 +295,8 @@ pub(crate) fn plan_batch(
     match offload(&batch, &plan, &plan.placeholders(&issuer)) {
         Ok(placeholders) => OffloadState::Planned(Box::new(PlannedBatch {
             topic: Arc::clone(topic),
+            partition: candidate.partition,
+            store: candidate.store,
             batch,
             plan,
             issuer,

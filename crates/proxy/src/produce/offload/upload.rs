@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use sizegate_config::StoreFailureAction;
 use sizegate_store::{Failure, NewObject, Upload};
-use sizegate_ticket::{FailureClass, SignedTicket, StoreKind, offload};
+use sizegate_ticket::{FailureClass, SignedTicket, offload};
 
 use crate::claims::Claims;
 use crate::cpu::{CpuShare, Role};
@@ -99,13 +99,16 @@ fn upload_batch(
     original: &Original,
 ) -> impl Future<Output = (usize, Box<PlannedBatch>, Tickets)> + use<> {
     let offloading = planned.topic.policy.offload.as_ref();
-    let (store, renew_after) = offloading.map_or((StoreKind::Age, Duration::ZERO), |offload| {
-        (offload.store, offload.claims.renew_after)
-    });
+    let renew_after = offloading.map_or(Duration::ZERO, |offload| offload.claims.renew_after);
     let header = planned.batch.header().write();
     let uploads = planned.plan.claims.iter().map(|claim| {
         // A client resends a batch with the same header, which includes its timestamps, sequence and CRC.
-        let record = [&header[..], &claim.record.to_be_bytes()].concat();
+        let record = [
+            &header[..],
+            &planned.partition.to_be_bytes(),
+            &claim.record.to_be_bytes(),
+        ]
+        .concat();
         let upload = Upload {
             issuer: Arc::clone(&planned.issuer),
             value: planned.batch.records().slice(claim.value.clone()),
@@ -116,7 +119,9 @@ fn upload_batch(
         };
         (upload, record)
     });
-    let started = claims.handle().offload_batch(store, uploads.collect());
+    let started = claims
+        .handle()
+        .offload_batch(planned.store, uploads.collect());
     let deadline = original.deadline;
     async move {
         let all = tokio::time::timeout_at(deadline.into(), started).await;

@@ -32,6 +32,8 @@ struct Failed {
     sequence: i32,
     error_code: i16,
     at: Instant,
+    /// The sequence number of the first later batch that was held back.
+    held: Option<i32>,
 }
 
 impl FailedBatches {
@@ -70,15 +72,18 @@ impl FailedBatches {
 
     /// Returns the error for a batch that would overtake a failed one, and forgets a failed batch that is resolved.
     pub(crate) fn check(&mut self, key: &Key, batch: &BatchHeader) -> Option<i16> {
-        let failed = *self.batches.get(key)?;
+        let failed = self.batches.get_mut(key)?;
         let is_same_epoch = batch.producer_epoch == failed.epoch;
-        if batch.producer_epoch > failed.epoch
-            || (is_same_epoch && batch.base_sequence == failed.sequence)
-        {
+        // Clients retry in order, so one that resends a later batch first has given up on the failed one.
+        let is_resent = [Some(failed.sequence), failed.held].contains(&Some(batch.base_sequence));
+        if batch.producer_epoch > failed.epoch || (is_same_epoch && is_resent) {
             self.batches.remove(key);
             return None;
         }
         let would_overtake = is_same_epoch && is_later(batch.base_sequence, failed.sequence);
+        failed.held = failed
+            .held
+            .or(would_overtake.then_some(batch.base_sequence));
         self.is_retry_overdue |= would_overtake && failed.at.elapsed() > RETRY_TIMEOUT;
         would_overtake.then_some(failed.error_code)
     }
@@ -89,6 +94,7 @@ impl FailedBatches {
             sequence: batch.base_sequence,
             error_code,
             at: Instant::now(),
+            held: None,
         };
         let is_full = self.batches.len() >= MAX_FAILED_BATCHES;
         match self.batches.get_mut(&key) {
@@ -112,6 +118,27 @@ const fn is_later(sequence: i32, other: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_later_batch_passes_once_it_is_resent_before_the_failed_one() {
+        use sizegate_test_support::inspect::make::{batch, value};
+        let bytes = batch(sizegate_protocol::vocabulary::Codec::None, &[value("a")]);
+        let header = |base_sequence| BatchHeader {
+            base_sequence,
+            ..BatchHeader::read(&bytes).unwrap()
+        };
+        for (sequences, errors) in [
+            ([1, 2, 1, 2], [Some(19), Some(19), None, None]),
+            ([1, 2, 2, 0], [Some(19), Some(19), Some(19), None]),
+        ] {
+            let (mut failed, key) = (FailedBatches::default(), (7, 0, OwnedKey::FIRST));
+            failed.insert(key.clone(), &header(0), 19);
+            assert_eq!(
+                sequences.map(|sequence| failed.check(&key, &header(sequence))),
+                errors
+            );
+        }
+    }
 
     #[test]
     fn sequence_numbers_are_ordered_across_the_wrap() {

@@ -29,6 +29,8 @@ pub(crate) struct RequestOffload {
 pub(crate) enum OffloadState {
     /// Nothing is offloaded, and the batch is evaluated unchanged.
     Unchanged,
+    /// Like `Unchanged`, because the decompressed batch does not fit into the memory for offloading.
+    TooLarge,
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
     /// The frame contains placeholders.
@@ -60,6 +62,7 @@ impl OffloadState {
         match self {
             Self::Done { created, .. } => *created,
             Self::Unchanged
+            | Self::TooLarge
             | Self::Forged(..)
             | Self::Planned(_)
             | Self::Abandoned
@@ -83,6 +86,10 @@ impl OffloadState {
 pub(crate) struct PlannedBatch {
     /// The batch's topic.
     pub topic: Arc<TopicHandle>,
+    /// The batch's partition.
+    pub partition: i32,
+    /// The store for its values.
+    pub store: sizegate_ticket::StoreKind,
     /// The original batch.
     pub batch: OpenBatch,
     /// The values to offload.

@@ -66,6 +66,8 @@ pub(crate) struct Measured {
     pub also: Vec<Violation>,
     /// An allowed codec and the percentage that it saved on a sample, if the `codec` gate tried it.
     pub gain: Option<(Codec, u64)>,
+    /// A rule would offload the batch, but there is not enough memory to decompress it.
+    pub is_too_large_to_offload: bool,
 }
 
 impl Outcome {
@@ -173,6 +175,7 @@ impl Measured {
             uncompressed_bytes: None,
             also: Vec::new(),
             gain: None,
+            is_too_large_to_offload: false,
         }
     }
 

@@ -96,6 +96,10 @@ pub(crate) struct ToOffload {
     pub records: Range<usize>,
     /// The batch's topic.
     pub topic: Arc<TopicHandle>,
+    /// The batch's partition.
+    pub partition: i32,
+    /// The store for its values.
+    pub store: sizegate_ticket::StoreKind,
     /// The limits that the batch must meet after offloading.
     pub fit: OffloadLimits,
 }

@@ -31,7 +31,7 @@ impl Mirrored {
         }
         let tickets = (0..3).map(|offset| stored(source.kafka, &topic, offset));
         let tickets: Vec<Record> = tickets.collect();
-        let target = Kafka::shared("4.3.0");
+        let target = super::mirror_cluster();
         let copy = target.create_topic(&format!("east.{}", topic.name), 1, 1, &[]);
         send(&target.bootstrap(), &copy, tickets[0].clone());
         Self {
@@ -95,7 +95,7 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
 
     // The mirror's own runs never touch the source's prefix.
     let arguments = ["gc", &copy.name, "--apply", "--gone-topics"];
-    let report = claim(&mirrored.target_yaml(), &arguments, 2);
+    let report = claim(&mirrored.target_yaml(), &arguments, 0);
     assert_eq!(report["topics"], json!([]));
     assert_holds(&source.reference, &[1, 2, 3], &[]);
 
@@ -103,9 +103,11 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     assert_eq!(diagnosed(&yaml, "mirrors")[0]["verdict"], "fine");
     assert_eq!(claim(&yaml, &["orphans"], 1)["topics"][0]["orphans"], 1);
     let report = source.collect(&yaml, &[]);
-    let read =
-        json!([{"cluster_id": cluster_id(mirrored.target), "tickets_read_from": [copy.name]}]);
-    assert_eq!(report["mirrors"], read);
+    assert_eq!(
+        report["mirrors"][0]["cluster_id"],
+        cluster_id(mirrored.target)
+    );
+    assert_mentions(&report["mirrors"][0]["tickets_read_from"], &copy.name);
     assert_holds(&source.reference, &[1, 3], &[2]);
 
     // The mirror's proxy redeems the tickets for consumers, but not for `gc`.

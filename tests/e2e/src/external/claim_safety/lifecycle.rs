@@ -128,6 +128,8 @@ struct Model {
     deleted: Vec<(String, String)>,
     /// The ids of the records whose values were erased.
     erased: BTreeSet<String>,
+    /// The value of the next record, if it repeats an earlier one.
+    next_value: Option<String>,
 }
 
 /// Returns the name of the folder that each store has after this many moves.
@@ -173,6 +175,7 @@ impl Model {
             lost: BTreeSet::new(),
             deleted: Vec::new(),
             erased: BTreeSet::new(),
+            next_value: None,
         };
         for rule in [Rule::Action("offload"), Rule::Absent] {
             let settings = Settings {
@@ -322,7 +325,10 @@ impl Model {
         let mut ids = Vec::new();
         let records = records.iter().map(|(key, size)| {
             let id = format!("record-{}", self.values.len());
-            let value = format!("{id:>16}").repeat(size / 16);
+            let value = self
+                .next_value
+                .take()
+                .unwrap_or_else(|| format!("{id:>16}").repeat(size / 16));
             self.values.insert(id.clone(), value.clone());
             self.keys.insert(id.clone(), (*key).to_owned());
             ids.push(id.clone());
@@ -425,7 +431,10 @@ impl Model {
                 self.run(replica, &["erase", name, "0", &offset, "--apply"]),
                 0
             );
+            // The same bytes in another record must be readable, and must not bring the erased one back.
+            self.next_value = Some(self.values[&id].clone());
             self.erased.insert(id);
+            self.offload(replica, topic);
         }
         self.run(replica, &["gc", "--restore", "--apply"]);
     }

@@ -8,7 +8,9 @@ impl Prometheus {
     fn numbers(&self, query: &Query) -> Vec<f64> {
         let data = self.ask("query", &[("query", &query.expr)]);
         let samples = data["result"].as_array().unwrap().iter();
-        samples.map(|sample| sample["value"][1].as_str().unwrap().parse().unwrap()).collect()
+        samples
+            .map(|sample| sample["value"][1].as_str().unwrap().parse().unwrap())
+            .collect()
     }
 }
 
@@ -21,10 +23,14 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     let all = DASHBOARDS.map(|dashboard| queries(dashboard, &topic.name, "batch"));
     let all: Vec<&Query> = all.iter().flatten().collect();
     let shows = |panel: &str, expected: f64| {
-        let query = all.iter().find(|query| query.place.contains(panel)).unwrap();
+        let query = all
+            .iter()
+            .find(|query| query.place.contains(panel))
+            .unwrap();
         eventually(PATIENCE, &format!("{panel} shows {expected}"), || {
             let numbers = prometheus.numbers(query);
-            matches!(numbers[..], [found] if (found - expected).abs() <= expected * 1e-9).then_some(())
+            matches!(numbers[..], [found] if (found - expected).abs() <= expected * 1e-9)
+                .then_some(())
         });
     };
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -34,7 +40,10 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     };
 
     // A value of 270,000 bytes makes a batch of 270,072.
-    let median = all.iter().find(|query| query.place.contains("\"Batch size and limit\" (\"A")).unwrap();
+    let median = all
+        .iter()
+        .find(|query| query.place.contains("\"Batch size and limit\" (\"A"))
+        .unwrap();
     eventually(PATIENCE, "the histogram has a rate", || {
         assert_eq!(send(270_000), 0);
         std::thread::sleep(std::time::Duration::from_millis(200));
@@ -46,18 +55,38 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     shows("Topics closest to the batch limit", 270_072.0 / 300_000.0);
     shows("\"Average batch size\" (\"A", 270_072.0);
     shows("\"Control plane up", 1.0);
-    let refusals = ["overview: \"Refused\"", "gate: \"Violations\"", "\"Topics with violations\""];
-    let others = ["Would be refused", "\"Misaligned\"", "Near the limit", "Lost values", "Blocked partitions\"", "Forged tickets"];
-    refusals.iter().chain(&others).for_each(|panel| shows(panel, 0.0));
+    let refusals = [
+        "overview: \"Refused\"",
+        "gate: \"Violations\"",
+        "\"Topics with violations\"",
+    ];
+    let others = [
+        "Would be refused",
+        "\"Misaligned\"",
+        "Near the limit",
+        "Lost values",
+        "Blocked partitions\"",
+        "Forged tickets",
+    ];
+    refusals
+        .iter()
+        .chain(&others)
+        .for_each(|panel| shows(panel, 0.0));
 
     assert_eq!(send(310_000), 10);
     refusals.iter().for_each(|panel| shows(panel, 1.0));
     shows("Topics with the most refusals", 1.0);
     shows("Topics closest to the batch limit", 270_072.0 / 300_000.0);
 
-    eventually(PATIENCE, "the topic is quiet", || prometheus.numbers(median).is_empty().then_some(()));
+    eventually(PATIENCE, "the topic is quiet", || {
+        prometheus.numbers(median).is_empty().then_some(())
+    });
     for query in all {
         let numbers = prometheus.numbers(query);
-        assert!(numbers.iter().all(|number| number.is_finite()), "{}: {numbers:?}", query.place);
+        assert!(
+            numbers.iter().all(|number| number.is_finite()),
+            "{}: {numbers:?}",
+            query.place
+        );
     }
 }

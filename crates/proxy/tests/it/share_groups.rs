@@ -1,0 +1,109 @@
+//! Share consumers whose tickets cannot be read yet, in front of a scripted broker.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+use std::fs;
+use std::path::PathBuf;
+
+use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, GroupId, ShareFetchRequest, ShareFetchResponse};
+use sizegate_test_support::client::text;
+use sizegate_test_support::fixtures::tickets::{Issued, PATIENCE, TOPIC, values};
+use sizegate_test_support::scripted::{Broker, Step, acquired};
+use sizegate_test_support::{Connection, batch, eventually};
+
+use crate::claim_elsewhere::redeems;
+use crate::inside::Inside;
+
+/// A consumer that has acquired one ticket, whose object cannot be read.
+struct Blocked {
+    issued: Issued,
+    object: PathBuf,
+    broker: Broker,
+    proxy: Inside,
+    connection: Connection,
+    epoch: i32,
+}
+
+impl Blocked {
+    fn start(delivery_count: i16) -> Self {
+        let issued = Issued::new();
+        let object = PathBuf::from(issued.ticket().uri.trim_start_matches("file://"));
+        // A link to itself is an error other than "not found".
+        fs::remove_file(&object).unwrap();
+        std::os::unix::fs::symlink(&object, &object).unwrap();
+        let records = batch([issued.record(&issued.ticket())]).build();
+        let broker = Broker::start(&[(TOPIC, 1, 1 << 20)], move |request, cluster| {
+            let asked: ShareFetchRequest =
+                (request.api_key == ApiKey::ShareFetch as i16).then(|| request.decode())?;
+            let mut response = acquired(&cluster.topics[0].topic, records.clone(), delivery_count);
+            response.responses.retain(|_| !asked.topics.is_empty());
+            Some(vec![Step::Send(request.response(&response))])
+        });
+        let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
+        let mut blocked = Self {
+            connection: proxy.connect(),
+            issued,
+            object,
+            broker,
+            proxy,
+            epoch: 0,
+        };
+        eventually(PATIENCE, "the ticket is blocked", || {
+            blocked.poll();
+            (blocked.proxy.metric("claim_held_partitions", &[]) == 1.0).then_some(())
+        });
+        blocked
+    }
+
+    fn poll(&mut self) -> ShareFetchResponse {
+        let topic = FetchTopic::default()
+            .with_topic_id(self.broker.topic(TOPIC).id)
+            .with_partitions(vec![FetchPartition::default()]);
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(GroupId(text("group"))))
+            .with_share_session_epoch(self.epoch)
+            .with_max_wait_ms(50)
+            .with_max_records(10)
+            .with_topics(Vec::from_iter((self.epoch == 0).then_some(topic)));
+        self.epoch += 1;
+        self.connection.ask(&request, 1)
+    }
+}
+
+#[test]
+fn a_redelivered_ticket_is_copied_at_its_first_failed_read() {
+    let blocked = Blocked::start(2);
+    // The broker has no fallback topic, so the copy shows as a failed write. Half of the lock would take 15 s.
+    let limit = std::time::Duration::from_secs(14);
+    eventually(limit, "the copy is attempted", || {
+        (blocked.proxy.metric("claim_fallback_failures_total", &[]) > 0.0).then_some(())
+    });
+}
+
+#[test]
+fn a_withheld_record_arrives_with_the_time_that_remains_of_its_lock() {
+    let mut blocked = Blocked::start(1);
+    let since = std::time::Instant::now();
+    blocked.poll();
+    let withheld_ms = since.elapsed().as_millis() as i32;
+    fs::remove_file(&blocked.object).unwrap();
+    fs::write(&blocked.object, &blocked.issued.value).unwrap();
+    let (lock_ms, records) = eventually(PATIENCE, "the record is delivered", || {
+        let response = blocked.poll();
+        let records = response.responses.first()?.partitions[0]
+            .records
+            .clone()
+            .filter(|records| !records.is_empty())?;
+        Some((response.acquisition_lock_timeout_ms, records))
+    });
+    assert_eq!(values(&records), [&blocked.issued.value[..]]);
+    assert!(
+        (1..=30_000 - withheld_ms.max(1)).contains(&lock_ms),
+        "{lock_ms}"
+    );
+    assert_eq!(
+        blocked.proxy.metric("claim_fallback_failures_total", &[]),
+        0.0
+    );
+}

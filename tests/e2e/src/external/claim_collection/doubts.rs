@@ -1,0 +1,131 @@
+//! `claim gc` keeps every object whose ticket it may not have seen, and collects the others.
+
+use std::fs;
+
+use serde_json::json;
+use sizegate_test_support::command::sizegate;
+use sizegate_test_support::{
+    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, admin, batch, unique,
+};
+
+use super::{
+    Deployment, Folder, assert_holds, assert_mentions, claim, claim_check, claim_text, cluster,
+    cluster_id, rules, send, stored, value,
+};
+
+#[test]
+fn a_ticket_above_the_high_watermark_protects_its_object() {
+    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default());
+    let follower = kafka.add_broker();
+    let mut topics = (0..)
+        .map(|n| kafka.create_topic(&format!("t-age{n}"), 1, 2, &[("min.insync.replicas", "2")]));
+    let topic = topics
+        .find(|topic| admin::leader(&kafka.bootstrap(), &topic.name, 0) == kafka.node(1))
+        .unwrap();
+    let (age, reference) = (Folder::new(), Folder::new());
+    let yaml = rules("t").replace("t-age*", &topic.name) + &claim_check(&age, &reference);
+    let proxy = Sizegate::start(&kafka, &yaml);
+    kafka.kill(follower);
+    let part = Part::new(&topic, batch([Record::value(value(1))]).build());
+    assert_eq!(
+        Connection::open(proxy.node(1)).produce(9, 1, &[part])[0].code,
+        0
+    );
+
+    super::set_modified(&age.object_of(&value(1)), std::time::SystemTime::UNIX_EPOCH);
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\n{yaml}",
+        kafka.node(1)
+    );
+    assert_mentions(
+        &claim(&yaml, &["gc", "--apply"], 2)["doubts"],
+        "the high watermark does not advance",
+    );
+    assert_holds(&age, &[1], &[]);
+}
+
+#[test]
+fn an_empty_store_is_success_and_a_doubt_affects_only_its_topic() {
+    let deployment = Deployment::start();
+    let (address, yaml) = (deployment.kafka.bootstrap(), deployment.yaml());
+    let [doubted, other] = ["age", "age2"].map(|name| deployment.topic(name, &[]));
+    assert_eq!(deployment.collect(&yaml, &[])["doubts"], json!([]));
+
+    for (topic, seed) in [(&doubted, 1), (&other, 2)] {
+        deployment.produce(topic, "key", seed);
+        admin::delete_records(&address, &topic.name, 1);
+    }
+    send(&address, &doubted, Record::value(value(3)));
+    deployment.age_objects();
+    assert_mentions(
+        &claim(&yaml, &["gc", "--apply"], 2)["doubts"],
+        &doubted.name,
+    );
+    assert_holds(&deployment.age, &[1], &[2]);
+}
+
+#[test]
+fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_object() {
+    let deployment = Deployment::start();
+    let (kafka, yaml) = (deployment.kafka, deployment.yaml());
+    // The finding concerns the whole cluster, so the other tests' broker must not have such a topic.
+    let kafka = &Kafka::start(kafka.version(), KafkaOptions::default());
+    let yaml = yaml.replace(&cluster(deployment.kafka), &cluster(kafka));
+    let proxy = Sizegate::start(kafka, &yaml.replace(&cluster(kafka), ""));
+    let topic = kafka.create_topic(&format!("{}-age", deployment.stem), 1, 1, &[]);
+    let queue = kafka.create_topic(
+        "rejected",
+        1,
+        1,
+        &[("errors.deadletterqueue.group.enable", "true")],
+    );
+    for seed in [1, 2] {
+        send(&proxy.bootstrap(), &topic, Record::value(value(seed)));
+    }
+    send(
+        &kafka.bootstrap(),
+        &queue,
+        Record::value(stored(kafka, &topic, 0).value.unwrap()),
+    );
+    admin::delete_records(&kafka.bootstrap(), &topic.name, 2);
+
+    deployment.collect(&yaml, &[]);
+    assert_holds(&deployment.age, &[1], &[2]);
+    let redeemed = claim_text(&yaml, &["redeem", &queue.name, "0", "0"], 1);
+    assert_eq!(redeemed.out, "");
+    assert_mentions(&redeemed.err, "header was removed");
+    assert_mentions(
+        &sizegate(&["check", "--cluster"], &yaml).out,
+        "claim_share_dead_letters",
+    );
+}
+
+#[test]
+fn a_ticket_that_a_mirror_does_not_trust_protects_its_object() {
+    let source = Deployment::start();
+    let topic = source.topic("age", &[]);
+    (1..=2).for_each(|seed| source.produce(&topic, "key", seed));
+    let target = super::mirror_cluster();
+    let copy = target.create_topic(&unique("untrusted"), 1, 1, &[]);
+    send(&target.bootstrap(), &copy, stored(source.kafka, &topic, 0));
+    admin::delete_records(&source.kafka.bootstrap(), &topic.name, 2);
+
+    let files = Folder::new();
+    let file = files.0.join("mirror.yaml");
+    let trust = format!(
+        "  trusted_origins: [{{cluster_id: '{}', topics: [other]}}]\n",
+        cluster_id(source.kafka)
+    );
+    fs::write(
+        &file,
+        cluster(target) + &claim_check(&source.age, &source.reference) + &trust,
+    )
+    .unwrap();
+    let mirrors = format!(
+        "  mirrors: [{{cluster_id: '{}', config_file: '{}'}}]\n",
+        cluster_id(target),
+        file.display()
+    );
+    source.collect(&(source.yaml() + &mirrors), &[]);
+    assert_holds(&source.age, &[1], &[2]);
+}
