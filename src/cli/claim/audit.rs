@@ -167,14 +167,16 @@ fn suspects(
     comparison: &Comparison<'_>,
     marked: &BTreeSet<String>,
 ) -> (Vec<String>, BTreeSet<String>) {
-    let is_likely = |topic: &String| {
+    let is_own = |topic: &String| {
         marked.contains(topic)
             || accepts_copies(comparison, topic)
             || redeem_settings(comparison, topic).is_some()
-            || comparison
-                .topic(&format!("{topic}{DEFAULT_FALLBACK_SUFFIX}"))
-                .is_some()
     };
+    let has_fallback = |topic: &String| {
+        let fallback = format!("{topic}{DEFAULT_FALLBACK_SUFFIX}");
+        comparison.topic(&fallback).is_some()
+    };
+    let is_likely = |topic: &String| is_own(topic) || has_fallback(topic);
     let topics = comparison
         .facts
         .topics
@@ -190,7 +192,10 @@ fn suspects(
             && (policy.rule_for(topic).is_some()
                 || policy.rules_for_some_clients(topic).next().is_some())
     });
-    (likely.iter().cloned().chain(with_rule).collect(), likely)
+    let suspects = likely.iter().cloned().chain(with_rule).collect();
+    // With a store to ask, any other topic belongs to another deployment.
+    let is_reported = |topic: &String| comparison.config.claim_check.is_none() || is_own(topic);
+    (suspects, likely.into_iter().filter(is_reported).collect())
 }
 
 /// Warns that producers can store values that a default librdkafka consumer cannot read.

@@ -30,7 +30,7 @@ Examples:
   sizegate claim fallback scans invoices --output json -c sizegate.yaml
 
 Exit codes:
-  0   The fallback topics hold no records of these topics, except erased and redriven ones
+  0   The fallback topics hold only erased or redriven records of these topics
   1   Records with missing or corrupt values were found
   2   The command could not be completed
   64  Invalid configuration or usage")]

@@ -46,8 +46,9 @@ pub static KEYS: LazyLock<Vec<Key>> = LazyLock::new(collect);
 const LIVE_MARK: &str = "[live]";
 
 /// Sections that repeat the keys of another section, which has their descriptions.
-const REPEATED_SECTIONS: [(&str, &str); 2] = [
+const REPEATED_SECTIONS: [(&str, &str); 3] = [
     ("rules[].limits.", "limits."),
+    ("rules[].offload.redeem.except.", "rules[].clients."),
     ("rules[].offload.redeem.clients.", "rules[].clients."),
 ];
 

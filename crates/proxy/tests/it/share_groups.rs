@@ -33,7 +33,9 @@ impl Blocked {
         fs::remove_file(&object).unwrap();
         std::os::unix::fs::symlink(&object, &object).unwrap();
         let records = batch([issued.record(&issued.ticket())]).build();
-        let broker = Broker::start(&[(TOPIC, 1, 1 << 20)], move |request, cluster| {
+        let fallback = format!("{TOPIC}.claim.missing");
+        let topics = [(TOPIC, 1, 1 << 20), (&*fallback, 1, 1 << 20)];
+        let broker = Broker::start(&topics, move |request, cluster| {
             let asked: ShareFetchRequest =
                 (request.api_key == ApiKey::ShareFetch as i16).then(|| request.decode())?;
             let mut response = acquired(&cluster.topics[0].topic, records.clone(), delivery_count);
@@ -74,10 +76,10 @@ impl Blocked {
 #[test]
 fn a_redelivered_ticket_is_copied_at_its_first_failed_read() {
     let blocked = Blocked::start(2);
-    // The broker has no fallback topic, so the copy shows as a failed write. Half of the lock would take 15 s.
+    // Half of the lock would take 15 s.
     let limit = std::time::Duration::from_secs(14);
-    eventually(limit, "the copy is attempted", || {
-        (blocked.proxy.metric("claim_fallback_failures_total", &[]) > 0.0).then_some(())
+    eventually(limit, "the ticket is copied", || {
+        (blocked.proxy.metric("claim_fallback_records_total", &[]) > 0.0).then_some(())
     });
 }
 
@@ -103,7 +105,7 @@ fn a_withheld_record_arrives_with_the_time_that_remains_of_its_lock() {
         "{lock_ms}"
     );
     assert_eq!(
-        blocked.proxy.metric("claim_fallback_failures_total", &[]),
+        blocked.proxy.metric("claim_fallback_records_total", &[]),
         0.0
     );
 }

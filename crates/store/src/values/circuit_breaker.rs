@@ -284,8 +284,10 @@ mod tests {
 
     #[test]
     fn a_paused_prefix_does_not_keep_the_probe_slot_of_the_store() {
-        let (breaker, now) = (CircuitBreaker::default(), Instant::now());
+        let (breaker, mut now) = (CircuitBreaker::default(), Instant::now());
         for n in 0..20 {
+            now += MAX_BACKOFF;
+            assert_eq!(breaker.check(&key("a", n), now), None);
             breaker.record(&key("a", n), Some(&failure("AccessDenied")), now);
         }
         breaker.record(&key("b", 1), Some(&failure("InvalidAccessKeyId")), now);

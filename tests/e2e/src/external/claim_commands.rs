@@ -281,14 +281,11 @@ fn what_is_long_says_at_a_terminal_how_far_it_has_come() {
         .unwrap();
     let out = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{out}");
-    let said = format!("\r{}-0: offset ", topic.name);
-    assert!(
-        out.contains(&said) && out.contains(" tickets checked, 0 missing or corrupt"),
-        "{out}"
-    );
+    let said = format!("\r{}-0 at offset ", topic.name);
+    assert!(out.contains(&said) && out.contains(" of 12"), "{out}");
     let (_, table) = out.rsplit_once('\r').unwrap();
     assert!(
-        out.contains("intact") && !table.contains("checked"),
+        out.contains("intact") && !table.contains("at offset"),
         "{out}"
     );
     let _ = std::fs::remove_dir_all(&dir);

@@ -181,13 +181,9 @@ fn a_health_check_asks_the_running_proxy_and_says_why_it_is_not_ready() {
     let mut command = Command::new(program());
     command.arg("run").envs(env.clone());
     let _process = Supervised::spawn(&command, &new_dir("lonely"));
-    let said = eventually(PATIENCE, "a proxy without its brokers", || {
+    eventually(PATIENCE, "a proxy without its brokers", || {
         let output = check(&["--ready"], &env);
-        (output.status.code() == Some(1))
-            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        let is_explained = output.stdout.starts_with(b"not ready: no broker is reachable");
+        (output.status.code() == Some(1) && is_explained).then_some(())
     });
-    assert!(
-        said.starts_with("not ready: no broker is reachable"),
-        "{said}"
-    );
 }

@@ -98,11 +98,12 @@ fn what_is_off_in_the_reference_can_be_switched_on() {
             || mistake.contains("password_file: cannot be combined with `password`")
             || mistake.contains("secret_file: cannot be combined with `secret`")
             || mistake.contains("divert: has no effect with `action: offload`")
+            || mistake.contains("except: cannot be combined with `clients`")
             || mistake.contains("listener.sni: cannot be combined with `node_ports`")
             || mistake.contains("has no effect with `mechanism: SCRAM-SHA-512`");
         assert!(expected, "{mistake}");
     }
-    assert_eq!(mistakes.len(), 18, "{}", mistakes.join("\n"));
+    assert_eq!(mistakes.len(), 19, "{}", mistakes.join("\n"));
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn a_large_inline_value_does_not_stop_collection_after_the_last_ticket_is_gone()
 }
 
 #[test]
-fn one_run_collects_both_stores_unless_the_reference_store_is_wrong() {
+fn a_wrong_reference_store_protects_only_its_own_objects() {
     let deployment = Deployment::start();
     let yaml = deployment.yaml();
     let by_age = deployment.topic("age", &[]);
@@ -94,7 +94,8 @@ fn one_run_collects_both_stores_unless_the_reference_store_is_wrong() {
     let not_copied = format!("{moved}  earlier_reference_stores: ['{reference}']\n");
     let report = claim(&not_copied, &["gc", "--apply"], 2);
     assert_mentions(&report["doubts"], "claim_check.reference_store is wrong");
-    assert_holds(&deployment.age, &[1, 2], &[]);
+    assert_holds(&deployment.age, &[2], &[1]);
+    assert_holds(&deployment.reference, &[3, 4], &[]);
 
     deployment.collect(&yaml, &[]);
     assert_holds(&deployment.age, &[2], &[1]);

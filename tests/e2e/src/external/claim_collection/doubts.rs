@@ -15,7 +15,7 @@ use super::{
 
 #[test]
 fn a_ticket_above_the_high_watermark_protects_its_object() {
-    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default());
+    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default().apart([2]));
     let follower = kafka.add_broker();
     let mut topics = (0..)
         .map(|n| kafka.create_topic(&format!("t-age{n}"), 1, 2, &[("min.insync.replicas", "2")]));

@@ -176,9 +176,8 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     let verified = claim(&yaml, &["verify", &topic.name], 0);
     assert_eq!(verified["counts"]["erased"], 1);
 
-    // The same value is produced again, and is moved to the trash two days later.
-    deployment.produce(&topic, "key", 1);
-    fs::rename(&object, in_trash(&object)).unwrap();
+    // A replica of 0.2.0 writes the same key again, and the object is moved to the trash two days later.
+    fs::write(in_trash(&object), value(1)).unwrap();
     let later = SystemTime::now() + Duration::from_secs(2 * 86_400);
     set_modified(&in_trash(&object), later);
     claim(&yaml, &["gc", "--apply"], 0);
@@ -261,5 +260,5 @@ fn erase_reports_old_versions_and_other_copies_of_the_value() {
     let proxy = Sizegate::start(kafka, &section("day"));
     send(&proxy.bootstrap(), &topic, record(3));
     let erased = claim_text(&yaml, &["erase", &topic.name, "0", "2", "--apply"], 0);
-    assert_mentions(&erased.out, "old versions of the object");
+    assert_mentions(&erased.out, "old versions or soft-deleted copies");
 }

@@ -68,7 +68,7 @@ fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read
     // The key's marker shows that a changed secret has signed tickets.
     let changed = yaml.replace("a secret of", "another secret of");
     assert!(
-        diagnosed(&changed, "keys")
+        diagnosed(&changed, "tickets")
             .iter()
             .any(|check| check["verdict"] != "fine")
     );

@@ -114,7 +114,11 @@ fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_valu
     produce(&proxy, &topic, 0, &values[..1]);
     assert_eq!(first_from(&proxy, &topic, 2).sha256, sha256(&values[0]));
 
-    store.delete(&key);
+    // The erased key is never written again.
+    let mut keys = store.keys();
+    keys.retain(|other| !other.contains(&sha256(&values[1])));
+    assert!(keys.len() == 1 && keys[0] != key, "{keys:?}");
+    store.delete(&keys[0]);
     proxy.replace(&config);
     assert_eq!(first_from(&proxy, &topic, 0).offset, 1);
     let mut connection = Connection::open(proxy.bootstrap());

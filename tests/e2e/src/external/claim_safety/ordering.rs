@@ -152,7 +152,7 @@ fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
     producer.id = first_id;
 
     link.set(Condition::Up);
-    assert_eq!(producer.send(0, 1, 10), 19);
+    assert_eq!(producer.send(0, 2, 10), 19);
     assert_eq!(producer.send(0, 0, 100_000), 0);
     assert_eq!(producer.send(0, 1, 10), 0);
     let expected = [100_000, 10].map(|bytes| sha256(&Record::of_a(bytes).value.unwrap()));
