@@ -44,6 +44,7 @@ soak: ## Run clients for an hour while brokers and proxies fail and limits chang
 
 compatibility: ## Test many client versions and update the table in docs/compatibility.md
 	@scripts/compatibility.sh
+	@for kafka in 2.8.2 3.9.1; do scripts/compatibility.sh --zookeeper $$kafka kafka-clients librdkafka franz-go || exit; done
 
 compat: ## Type-check the main.rs, tests and benches of earlier releases against the library
 	@scripts/compat.sh

@@ -1,15 +1,21 @@
 #!/usr/bin/env bash
-# compatibility.sh [CLIENT...]   runs real clients through sizegate and writes the table in docs/compatibility.md
+# compatibility.sh [--errors | --zookeeper VERSION] [CLIENT...]   runs real clients through sizegate and writes the table in docs/compatibility.md
 #
 # Each client sends a valid record, an oversized one and another valid one, and must read back exactly the valid ones.
 # It then reads compressed batches that mix ordinary and offloaded values, in every codec, and must return every byte.
 # A codec counts as unsupported only if the client also fails on a control topic that bypasses sizegate.
 # The run takes a few minutes and downloads additional clients. With CLIENT arguments, only those clients run and the
 # table is not rewritten. Set SIZEGATE_BIN to test an existing binary instead of building one.
+# --errors saves the clients' size errors in tests/data/errors instead. --zookeeper uses that release of Kafka with ZooKeeper.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
-broker=4.4.0
+broker=4.4.0 mode=table provoking=()
+case ${1:-} in
+  --errors) mode=errors && shift ;;
+  --zookeeper) mode=zookeeper broker=$2 && shift 2 ;;
+esac
+. tests/compatibility/errors.sh
 dir=$(mktemp -d)
 python=$(scripts/python-env.sh)
 
@@ -38,6 +44,31 @@ read_codecs() {
   done
 }
 
+# create_topic NAME [KEY=VALUE]
+create_topic() {
+  "$python" - "127.0.0.1:$port" "$@" <<'PYTHON'
+import sys
+from confluent_kafka.admin import AdminClient, NewTopic
+admin = AdminClient({"bootstrap.servers": sys.argv[1]})
+config = dict(pair.split("=") for pair in sys.argv[3:])
+admin.create_topics([NewTopic(sys.argv[2], 1, 1, config=config)])[sys.argv[2]].result(60)
+PYTHON
+}
+
+# Turns the broker's properties into those of a broker with ZooKeeper, and starts both.
+start_with_zookeeper() {
+  local java=(java @scripts/kafka/jvm.options -Xmx512m -cp "$(scripts/kafka-libs.sh "$broker" zookeeper)/*")
+  printf 'dataDir=%s\nclientPort=%s\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n' \
+    "$dir/zookeeper" $((port + 1)) >"$dir/zookeeper.properties"
+  "${java[@]}" org.apache.zookeeper.server.ZooKeeperServerMain "$dir/zookeeper.properties" >"$dir/zookeeper.log" 2>&1 </dev/null &
+  zookeeper=$!
+  sed -i -e '/^process.roles\|^controller\./d' -e 's/,CONTROLLER:.*//' -e 's/^node.id/broker.id/' "$dir/kafka/server.properties"
+  echo "zookeeper.connect=127.0.0.1:$((port + 1))" >>"$dir/kafka/server.properties"
+  "${java[@]}" kafka.Kafka "$dir/kafka/server.properties" >"$dir/kafka.log" 2>&1 </dev/null &
+  kafka=$!
+  wait_for_line "$dir/kafka.log" "id=1] started" "$kafka"
+}
+
 # one NAME VERSION COMMAND...   runs a client and records its result
 # If `consumer_jars` names a folder, the Java consumer in it reads the compressed batches instead of COMMAND.
 wanted=("$@")
@@ -45,13 +76,10 @@ one() {
   local name=$1 version=$2 topic out decoded through='' code=0
   shift 2
   if [ ${#wanted[@]} -gt 0 ] && [[ " ${wanted[*]} " != *" $name "* ]]; then return; fi
-  topic=compatibility-$(tr 'A-Z' 'a-z' <<<"$name-$version" | tr -c 'a-z0-9\n' -)
-  "$python" - "$bootstrap" "$topic" <<'PYTHON'
-import sys
-from confluent_kafka.admin import AdminClient, NewTopic
-admin = AdminClient({"bootstrap.servers": sys.argv[1]})
-admin.create_topics([NewTopic(sys.argv[2], 1, 1)])[sys.argv[2]].result(60)
-PYTHON
+  topic=$(tr 'A-Z' 'a-z' <<<"$name-$version" | tr -c 'a-z0-9\n' -)
+  if [ $mode = errors ]; then provoke "$topic" "$@" && return; fi
+  topic=compatibility-$topic
+  create_topic "$topic"
   out=$(timeout 300 "$@" "bootstrap=$bootstrap" "topic=$topic" 2>"$dir/error" </dev/null) || code=$?
   echo "$name $version: $code $out" >&2
   [ $code = 0 ] || tail -40 "$dir/error" >&2
@@ -98,11 +126,16 @@ framework client >/dev/null
 cargo build --locked --quiet --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir target/compatibility </dev/null
 
 port=$(free_ports 6)
-trap 'end_process "${sizegate:-}" 2>/dev/null; end_process "${kafka:-}" 2>/dev/null; rm -rf "$dir"' EXIT
+trap 'end_process "${sizegate:-}" 2>/dev/null; end_process "${kafka:-}" 2>/dev/null; end_process "${zookeeper:-}" 2>/dev/null; rm -rf "$dir"' EXIT
 scripts/kafka-properties.sh "$dir/kafka" "$port"
-scripts/kafka-node.sh "$broker" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
-kafka=$!
-wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka"
+if [ $mode = errors ]; then echo socket.request.max.bytes=500000 >>"$dir/kafka/server.properties"; fi
+if [ $mode = zookeeper ]; then
+  start_with_zookeeper
+else
+  scripts/kafka-node.sh "$broker" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
+  kafka=$!
+  wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka"
+fi
 bootstrap=127.0.0.1:$((port + 2))
 mkdir "$dir/store"
 head -c 32 /dev/urandom | base64 >"$dir/key"
@@ -113,14 +146,22 @@ admin: {bind: "127.0.0.1:$((port + 4))"}
 claim_check: {store: "file://$dir/store", keys: [{id: k1, secret_file: "$dir/key"}]}
 rules:
   - {name: small, topics: ["compatibility-*", "a.compatibility-*"], limits: {record_bytes: 64KiB}}
+  - {name: codec, topics: ["codec-*"], codecs: {allow: [zstd], above: 16KiB, unless_incompressible: false}}
+  - {name: forwarded, topics: ["forwarded-*"], limits: {batch_bytes: none}}
   - {name: mixed, topics: ["mixed-*"], limits: {record_bytes: 64KiB}, action: offload, offload: {above: 64KiB}}
 YAML
 "$SIZEGATE_BIN" run --config "$dir/sizegate.yaml" >"$dir/sizegate.log" 2>&1 </dev/null &
 sizegate=$!
 wait_for_line "$dir/sizegate.log" "$bootstrap" "$sizegate"
-codecs=$("$python" tests/compatibility/python/mixed.py "$bootstrap" "127.0.0.1:$port" "$dir/expected")
+if [ $mode = errors ]; then
+  mkdir -p "$errors_dir"
+else
+  codecs=$("$python" tests/compatibility/python/mixed.py "$bootstrap" "127.0.0.1:$port" "$dir/expected")
+fi
 
-for version in 3.9.1 4.1.1 4.3.0 4.4.0; do java_client "$version"; done
+versions=(3.9.1 4.1.1 4.3.0 4.4.0)
+[ $mode = table ] || versions=(4.4.0)
+for version in "${versions[@]}"; do java_client "$version"; done
 one librdkafka "$(version_of confluent-kafka tests/clients/python/requirements.txt)" \
   "$python" tests/compatibility/python/client.py client=confluent
 one kafka-python "$(version_of kafka-python tests/compatibility/python/kafka-python-3.txt)" \
@@ -148,4 +189,12 @@ consumer_jars=$(scripts/kafka-libs.sh 4.3.0 mirror) \
   one "MirrorMaker 2" 4.3.0 "$python" tests/compatibility/python/connect.py client=mirrormaker2 \
   "jars=$(scripts/kafka-libs.sh 4.3.0 mirror)" "direct=127.0.0.1:$port" "port=$((port + 5))"
 
-python3 tests/compatibility/table.py "$dir/results" "$broker" $([ ${#wanted[@]} -gt 0 ] || echo docs/compatibility.md)
+case $mode in
+  errors) provoke_others ;;
+  zookeeper)
+    "$SIZEGATE_BIN" check --config "$dir/sizegate.yaml" --cluster --fail-on error --ignore claim_fallback_missing \
+      --ignore claim_retention_short | tail -1
+    python3 tests/compatibility/table.py "$dir/results" "$broker"
+    ;;
+  table) python3 tests/compatibility/table.py "$dir/results" "$broker" $([ ${#wanted[@]} -gt 0 ] || echo docs/compatibility.md) ;;
+esac

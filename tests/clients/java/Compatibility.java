@@ -11,7 +11,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
  * What a client does through the proxy: it sends a record and reads it back, has one refused, and sends another
- * (tests/compatibility). {@code bootstrap= topic=}. One line.
+ * (tests/compatibility). {@code bootstrap= topic=}. One line. With {@code bytes=N}, it sends one record of that size, and fails
+ * with the error.
  */
 public final class Compatibility {
     public static void main(String[] args) throws Exception {
@@ -21,6 +22,10 @@ public final class Compatibility {
         try (var producer = new KafkaProducer<>(
                 cli.client("delivery.timeout.ms", 30000, "request.timeout.ms", 10000, "linger.ms", 0),
                 new ByteArraySerializer(), new ByteArraySerializer())) {
+            if (cli.getInt("bytes", 0) > 0) {
+                producer.send(new ProducerRecord<>(topic, 0, null, new byte[cli.getInt("bytes", 0)])).get();
+                return;
+            }
             producer.send(new ProducerRecord<>(topic, 0, null, "first".getBytes())).get();
             try {
                 producer.send(new ProducerRecord<>(topic, 0, null, new byte[100_000])).get();

@@ -2,13 +2,16 @@
 //
 // client=franz|sarama|kafka-go bootstrap= topic=. One JSON line: the refusal's text, the values read.
 // With values=FILE, the client only reads, and writes each value and a newline to FILE.
+// With bytes=N, it sends one record of that size, and fails with the error.
 package main
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,6 +29,7 @@ type client struct {
 	read    []string
 	file    string
 	values  []byte
+	bytes   int
 }
 
 // took notes a value; true: it was the last.
@@ -40,6 +44,10 @@ func (c *client) sent(send func(value []byte) error) string {
 	if c.file != "" {
 		return ""
 	}
+	if c.bytes > 0 {
+		must(send(noise(c.bytes)))
+		os.Exit(0)
+	}
 	must(send([]byte("first")))
 	refusal := ""
 	if err := send(tooLarge); err != nil {
@@ -47,6 +55,14 @@ func (c *client) sent(send func(value []byte) error) string {
 	}
 	must(send([]byte("last")))
 	return refusal
+}
+
+// noise returns bytes that no codec shrinks.
+func noise(bytes int) []byte {
+	value := make([]byte, bytes)
+	_, err := rand.Read(value)
+	must(err)
+	return value
 }
 
 func must(err error) {
@@ -131,6 +147,7 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	c := &client{brokers: strings.Split(options["bootstrap"], ","), topic: options["topic"], ctx: ctx, file: options["values"]}
+	c.bytes, _ = strconv.Atoi(options["bytes"])
 	clients := map[string]func() string{"franz": c.franz, "sarama": c.sarama, "kafka-go": c.kafkaGo}
 	refusal := clients[options["client"]]()
 	if c.file != "" {

@@ -2,6 +2,7 @@
 //
 // client=kafkajs|platformatic bootstrap= topic=. One JSON line: the refusal's text, the values read.
 // With values=FILE, the client only reads, and writes each value and a newline to FILE.
+// With bytes=N, it sends one record of that size, and fails with the error.
 import { writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 
@@ -33,6 +34,12 @@ async function refusalOf(sending) {
   }
 }
 
+async function provoke(send) {
+  if (!options.bytes) return;
+  await send(Buffer.alloc(Number(options.bytes)));
+  process.exit(0);
+}
+
 async function kafkajs() {
   const { CompressionCodecs, CompressionTypes, Kafka, logLevel } = require('kafkajs');
   // kafkajs includes only gzip. Its usual lz4 and zstd packages need a native build, so JavaScript decoders replace them.
@@ -46,6 +53,7 @@ async function kafkajs() {
     const producer = kafka.producer();
     const send = (value) => producer.send({ topic, messages: [{ partition: 0, value }] });
     await producer.connect();
+    await provoke(send);
     await send('first');
     refusal = await refusalOf(send(Buffer.alloc(100_000)));
     await send('last');
@@ -74,6 +82,7 @@ async function platformatic() {
   if (!options.values) {
     const producer = new Producer({ clientId: 'platformatic', bootstrapBrokers: brokers, retries: 2 });
     const send = (value) => producer.send({ messages: [{ topic, partition: 0, value: Buffer.from(value) }], acks: -1 });
+    await provoke(send);
     await send('first');
     refusal = await refusalOf(send('x'.repeat(100_000)));
     await send('last');

@@ -2,6 +2,7 @@
 
 client=confluent|kafka-python|aiokafka bootstrap= topic=. One JSON line: the refusal's text, the values read, whether the
 last record took a new producer. With values=FILE, the client only reads, and writes each value and a newline to FILE.
+With bytes=N, it sends one record of that size, and fails with the error.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ BOOTSTRAP, TOPIC = OPTIONS["bootstrap"], OPTIONS["topic"]
 VALUES = OPTIONS.get("values")
 TOO_LARGE = b"x" * 100_000
 SECONDS = 30
+PROVOKING = b"x" * int(OPTIONS.get("bytes", 0))
 
 
 def say(refusal, read, is_dead=False):
@@ -30,6 +32,10 @@ def confluent():
     refusal = ""
     if not VALUES:
         producer, errors = Producer({"bootstrap.servers": BOOTSTRAP, "message.timeout.ms": SECONDS * 1000}), []
+        if PROVOKING:
+            producer.produce(TOPIC, PROVOKING, partition=0, on_delivery=lambda error, _: errors.append(error))
+            producer.flush(2 * SECONDS)
+            sys.exit(str(errors[0]))
         for value in (b"first", TOO_LARGE, b"last"):
             producer.produce(TOPIC, value, partition=0, on_delivery=lambda error, _: errors.append(error))
             producer.flush(SECONDS)
@@ -52,6 +58,9 @@ def kafka_python():
     refusal, is_dead = "", False
     if not VALUES:
         producer = KafkaProducer(bootstrap_servers=BOOTSTRAP)
+        if PROVOKING:
+            producer.send(TOPIC, PROVOKING, partition=0).get(SECONDS)
+            return
         producer.send(TOPIC, b"first", partition=0).get(SECONDS)
         try:
             producer.send(TOPIC, TOO_LARGE, partition=0).get(SECONDS)
@@ -83,6 +92,12 @@ async def aiokafka():
     if not VALUES:
         producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP)
         await producer.start()
+        if PROVOKING:
+            try:
+                await producer.send_and_wait(TOPIC, PROVOKING, partition=0)
+                return
+            finally:
+                await producer.stop()
         await producer.send_and_wait(TOPIC, b"first", partition=0)
         try:
             await producer.send_and_wait(TOPIC, TOO_LARGE, partition=0)

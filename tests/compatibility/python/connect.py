@@ -2,6 +2,7 @@
 
 client=connect|mirrormaker2 jars=FOLDER direct=BROKER port= bootstrap= topic=. One JSON line: the refusal's text, the values
 read, and what it takes to go on. First as they come, then with what the documents say.
+With bytes=N, the refused record has that size, and the program only prints the error.
 """
 
 import json
@@ -19,7 +20,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 OPTIONS = dict(arg.split("=", 1) for arg in sys.argv[1:])
 BOOTSTRAP, DIRECT, TOPIC = OPTIONS["bootstrap"], OPTIONS["direct"], OPTIONS["topic"]
 SECONDS = 60
-LINES = ["first", "x" * 100_000, "last"]
+LINES = ["first", "x" * int(OPTIONS.get("bytes", 100_000)), "last"]
 
 
 class Java:
@@ -95,7 +96,9 @@ def refusal_in(text):
 
 
 def connect(folder):
-    create(TOPIC + "-default")
+    stopping = TOPIC if "bytes" in OPTIONS else TOPIC + "-default"
+    if stopping != TOPIC:
+        create(stopping)
     path = lambda name: os.path.join(folder, name)
     with open(path("in.txt"), "w", encoding="utf-8") as out:
         out.write("\n".join(LINES[:2]) + "\n")
@@ -106,7 +109,7 @@ def connect(folder):
     source = {"connector_class": "org.apache.kafka.connect.file.FileStreamSourceConnector", "file": path("in.txt")}
     with Java(
         folder, "worker", "org.apache.kafka.connect.cli.ConnectStandalone", worker,
-        properties(folder, "stops", name="stops", topic=TOPIC + "-default", **source),
+        properties(folder, "stops", name="stops", topic=stopping, **source),
         properties(folder, "goes-on", name="goes-on", topic=TOPIC, errors_tolerance="all", errors_log_enable="true", **source),
         properties(folder, "sink", name="sink", topics=TOPIC, file=path("out.txt"),
                    connector_class="org.apache.kafka.connect.file.FileStreamSinkConnector",
@@ -124,6 +127,9 @@ def connect(folder):
             read = open(path("out.txt"), encoding="utf-8").read().split() if os.path.exists(path("out.txt")) else []
             return "last" in read and read
 
+        if "bytes" in OPTIONS:
+            print(eventually("the task fails", trace))
+            return None
         refusal = refusal_in(eventually("the task fails", trace)) or ""
         eventually("the one that goes on says it in the log", lambda: refusal_in(java.said()))
         # Not in one batch with the large one: Java cannot take the two apart when the second has but some bytes.
@@ -146,6 +152,10 @@ def mirrormaker2(folder):
     # As it comes: the task fails. What was on its way behind the record is there, once more after each restart.
     produce(TOPIC, *LINES[:2])
     with mirror(folder, "stops", TOPIC) as java:
+        if "bytes" in OPTIONS:
+            error = r"(?s)[^\n]*failed to send record.*?Exception: [^\n]*\n"
+            print(eventually("its error", lambda: re.search(error, java.said())).group())
+            return None
         refusal = eventually("its refusal", lambda: refusal_in(java.said()))
         produce(TOPIC, "next")
         eventually("it stops", lambda: "Unrecoverable exception from producer send callback" in java.said())
@@ -168,5 +178,7 @@ def mirrormaker2(folder):
 
 
 with tempfile.TemporaryDirectory() as work:
-    text, values, after = {"connect": connect, "mirrormaker2": mirrormaker2}[OPTIONS["client"]](work)
-print(json.dumps({"refusal": text, "read": " ".join(value[:9] for value in values), "after": after}))
+    result = {"connect": connect, "mirrormaker2": mirrormaker2}[OPTIONS["client"]](work)
+if result:
+    text, values, after = result
+    print(json.dumps({"refusal": text, "read": " ".join(value[:9] for value in values), "after": after}))

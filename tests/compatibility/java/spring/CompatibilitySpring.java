@@ -17,6 +17,7 @@ import org.springframework.kafka.listener.MessageListener;
  * What an application of Spring Kafka does through the proxy: its template sends a record, has one refused, sends another; its
  * listener reads. {@code bootstrap= topic=}. One line.
  * With {@code values=FILE}, it only saves the topic's values, like CompatibilityValues.
+ * With {@code bytes=N}, it sends one record of that size, and fails with the error.
  */
 public final class CompatibilitySpring {
     public static void main(String[] args) throws Exception {
@@ -33,6 +34,10 @@ public final class CompatibilitySpring {
         var producers = new DefaultKafkaProducerFactory<>(Map.of("bootstrap.servers", cli.get("bootstrap")),
             new ByteArraySerializer(), new ByteArraySerializer());
         var template = new KafkaTemplate<>(producers);
+        if (cli.getInt("bytes", 0) > 0) {
+            template.send(topic, new byte[cli.getInt("bytes", 0)]).get();
+            return;
+        }
         template.send(topic, "first".getBytes()).get();
         try {
             template.send(topic, new byte[100_000]).get();

@@ -29,6 +29,7 @@ import org.apache.kafka.streams.kstream.Produced;
  * What an application of Kafka Streams does through the proxy: of three records it makes three, of which the second is refused.
  * Runs with the default handler, then with one that skips the record. {@code bootstrap= topic=}. One line.
  * With {@code values=FILE}, it only saves the topic's values, like CompatibilityValues.
+ * With {@code bytes=N}, the refused record has that size, and the application only prints what stops it.
  */
 public final class CompatibilityStreams {
     /** Goes on without what was refused. */
@@ -64,6 +65,10 @@ public final class CompatibilityStreams {
         var stopped = new CompletableFuture<String>();
         try (KafkaStreams streams = application(given, state, "default")) {
             streams.setUncaughtExceptionHandler(thrown -> {
+                if (cli.getInt("bytes", 0) > 0) {
+                    thrown.printStackTrace();
+                    Runtime.getRuntime().halt(1);
+                }
                 Throwable cause = thrown;
                 while (cause.getCause() != null) {
                     cause = cause.getCause();
@@ -105,7 +110,7 @@ public final class CompatibilityStreams {
     private static KafkaStreams application(String given, Path state, String id, Object... more) {
         StreamsBuilder builder = new StreamsBuilder();
         builder.stream(given, Consumed.with(Serdes.String(), Serdes.String()))
-            .mapValues(value -> value.equals("large") ? "x".repeat(100_000) : value)
+            .mapValues(value -> value.equals("large") ? "x".repeat(cli.getInt("bytes", 100_000)) : value)
             .to(cli.get("topic"), Produced.with(Serdes.String(), Serdes.String()));
         var properties = cli.client("application.id", cli.get("topic") + "-" + id, "auto.offset.reset", "earliest",
             "state.dir", state, "commit.interval.ms", 100, "replication.factor", 1);

@@ -2,6 +2,7 @@
 //!
 //! `bootstrap= topic=`. One JSON line: the refusal's text, the values read.
 //! With `values=FILE`, the client only reads, and writes each value and a newline to `FILE`.
+//! With `bytes=N`, it sends one record of that size, and fails with the error.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
@@ -40,6 +41,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .produce(vec![record], Compression::NoCompression)
             .await
     };
+    if let Some(bytes) = options.get("bytes") {
+        let sent = send(vec![b'x'; bytes.parse()?]).await;
+        return sent.map(drop).map_err(|error| error.to_string().into());
+    }
     let file = options.get("values");
     let mut refusal = String::new();
     if file.is_none() {
