@@ -25,6 +25,13 @@ cluster:
   # `SASL_SSL://` is accepted if it agrees with `tls`. The flag `--bootstrap-servers` overrides this key.
   bootstrap_servers: [localhost:9092]
 
+  # Replaces the addresses of brokers that are behind a tunnel or a private endpoint. TLS still verifies the advertised name.
+  #broker_addresses:
+    # Required. The address that a broker advertises.
+    #- advertised: kafka-1.internal:9092
+      # Required. The address that sizegate connects to instead.
+      #connect: localhost:29092
+
   # Enables TLS to the brokers. `tls: {}` trusts the system's CAs. Omit the section for plaintext.
   #tls:
     # A PEM file of CAs to trust instead of the system's.
@@ -70,6 +77,8 @@ cluster:
         #client_secret: ${KAFKA_PASSWORD}
         # The scope to request.
         #scope: kafka
+        # `true` form-encodes the id and the secret, as RFC 6749 specifies. Defaults to `false`, as in Kafka's client.
+        #urlencode: true
         # A PEM file of CAs to trust for the token endpoint instead of the system's.
         #ca_file: /etc/sizegate/login-ca.pem
       # A file that contains a token. It is read for each login, so another program can replace it.
@@ -144,6 +153,8 @@ listener:
   #proxy_protocol:
     # Required. The load balancers' networks or addresses. A header from any other peer closes the connection.
     #trusted_networks: [10.0.0.0/24]
+    # `true` also closes a trusted peer's connection if it has no header. Defaults to `false`.
+    #required: true
 
   # The `frame` gate: the maximum size of a whole request. The default matches Kafka's default
   # `socket.request.max.bytes`. It must not exceed an explicit `memory.budget`.

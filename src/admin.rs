@@ -6,6 +6,7 @@
 //! * A slow or greedy peer holds one of a few connections for a bounded time, and memory is bounded (see `renderer`).
 
 mod access;
+mod explain;
 mod exposition;
 mod page;
 mod renderer;
@@ -22,7 +23,7 @@ use serde::Serialize;
 pub use server::serve;
 pub(crate) use server::serve_with;
 use sizegate_policy::Limit;
-use sizegate_policy::explain::{BadQuestion, Explanation, Question};
+use sizegate_policy::explain::{Answer, BadQuestion, Explanation, Question};
 use sizegate_protocol::vocabulary::{Action, Gate, Histograms, LimitSource};
 pub use sizegate_proxy::{FamilyView, FixView, GapView, MemberView, Readiness};
 use sizegate_telemetry::{
@@ -32,6 +33,9 @@ pub use status::{ControlPlaneView, ReloadView, StatusView};
 
 /// The handler of `POST /api/v1/explain`.
 pub type Explain = dyn Fn(&Question) -> Result<Explanation, BadQuestion> + Send + Sync;
+
+/// Like [`Explain`], with the changes that the record needs.
+pub(crate) type Answerer = dyn Fn(&Question) -> Result<Answer, BadQuestion> + Send + Sync;
 
 /// The data sources of the admin server. The callbacks are called again for each request.
 #[derive(Clone)]
@@ -78,6 +82,10 @@ pub(crate) struct AdminOptions {
     pub working_bytes: Option<u64>,
     /// Degraded states that have no field of their own in [`StatusView`], one sentence each.
     pub warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    /// Replaces [`AdminState::explain`].
+    pub answer: Option<Arc<Answerer>>,
+    /// The arguments that point a command at this proxy's configuration, each preceded by a space.
+    pub command_arguments: String,
     /// The features that are off because the control plane cannot log in.
     pub degradation: Arc<dyn Fn() -> Option<sizegate_cluster::Degradation> + Send + Sync>,
 }
@@ -86,6 +94,8 @@ impl Default for AdminOptions {
     fn default() -> Self {
         Self {
             working_bytes: None,
+            answer: None,
+            command_arguments: String::new(),
             access: Arc::new(Access::default),
             warnings: Arc::new(Vec::new),
             degradation: Arc::new(|| None),

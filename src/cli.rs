@@ -66,6 +66,7 @@ pub struct Cli {
 
 /// The commands of `sizegate`.
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one command")]
 pub enum Command {
     /// Run the proxy
     Run(run::RunArgs),
@@ -75,7 +76,7 @@ pub enum Command {
     Suggest(suggest::SuggestArgs),
     /// Raise the limits of retry and dead-letter topics to fit their main topics
     Align(align::AlignArgs),
-    /// Show a topic's limits and predict whether a record would be refused
+    /// Explain a size error, or predict who would refuse a record, and show what to change
     Explain(explain::ExplainArgs),
     /// Inspect and maintain the claim check's tickets and object store
     Claim(claim::ClaimArgs),
@@ -264,5 +265,31 @@ pub(crate) fn advice(config: &Config) -> Vec<String> {
         .chain(config.memory_plan().warning())
         .chain(sizegate_net::expired_certificates(config))
         .chain(unknown)
+        .chain(ignored_aws_settings(config))
+        .collect()
+}
+
+/// Warns of the AWS variables that the SDKs read and the S3 client does not.
+fn ignored_aws_settings(config: &Config) -> Vec<String> {
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let stores = config.claim_check.iter().flat_map(|claim| {
+        claim
+            .reference_store
+            .iter()
+            .map(|store| &store.uri)
+            .chain([&claim.store])
+    });
+    let uses_s3 = stores
+        .into_iter()
+        .any(|store| store.scheme() == sizegate_ticket::Scheme::S3);
+    let ignored = ["AWS_PROFILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN"]
+        .into_iter()
+        .filter(|_| uses_s3)
+        .filter(is_set);
+    ignored
+        .map(|name| format!(
+            "{name} is set, but the S3 store does not use it: give the store its credentials in \
+             claim_check.store_options or AWS_ACCESS_KEY_ID, or use the IAM role of a pod, task or instance"
+        ))
         .collect()
 }

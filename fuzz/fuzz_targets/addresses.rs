@@ -20,10 +20,10 @@ fuzz_target!(|input: (u8, u8, u8, &[u8])| {
     let (kind, version, host_bytes, bytes) = input;
     let map = Fixed(usize::from(host_bytes));
     let version = i16::from(version % 14);
-    let keys = [api::FIND_COORDINATOR, api::DESCRIBE_CLUSTER, api::DESCRIBE_QUORUM, api::SHARE_ACKNOWLEDGE];
+    let keys = [api::FIND_COORDINATOR, api::DESCRIBE_CLUSTER,  api::SHARE_ACKNOWLEDGE];
     match kind % 8 {
-        at @ 0..4 => drop(addresses::rewrite(bytes, keys[usize::from(at)], version, &map)),
-        4 => drop(addresses::rewrite_metadata_head(bytes, version, &map)),
+        at @ 0..3 => drop(addresses::rewrite(bytes, keys[usize::from(at)], version, &map)),
+                3 | 4 => drop(addresses::rewrite_metadata_head(bytes, version, &map)),
         5 => drop(api_versions::clamp(&mut bytes.to_vec(), version)),
         at => {
             let kind = if at == 6 { TailKind::Fetch } else { TailKind::ShareFetch };

@@ -1,31 +1,29 @@
 //! The admin server's routes and handlers. Paths under `/api/v1/` return JSON.
 //!
-//! All routes use GET (and HEAD), except for `/api/v1/explain`, which uses POST because it takes a body. It changes
+//! All routes use GET (and HEAD), except for those of `explain`, which use POST because they take a body. They change
 //! nothing either.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::rejection::JsonRejection;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Query, Request, State};
+use axum::extract::{FromRequestParts, Query, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state, map_response};
 use axum::response::{Html, IntoResponse, Json, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use axum::{Extension, Router};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use sizegate_policy::explain::{BadQuestion, Question};
+
 use sizegate_protocol::vocabulary::{Gate, Histograms};
 use sizegate_telemetry::RefusalQuery;
-use tokio::sync::Semaphore;
 
 use super::access::authorize;
-use super::renderer::{RenderError, Renderer, blocking};
+use super::renderer::{RenderError, Renderer};
 use super::replicas::{INSTANCE, merge_peers};
-use super::{AdminOptions, AdminState, StatusView, exposition, page};
+use super::{AdminOptions, AdminState, StatusView, explain, exposition, page};
 
 /// The Content Security Policy of every response except the page: nothing may be executed, loaded or framed.
 const DEFAULT_CSP: &str =
@@ -46,12 +44,6 @@ const SECURITY_HEADERS: [(HeaderName, &str); 5] = [
 pub(super) const METRICS: &str = "/metrics";
 const LIVEZ: &str = "/livez";
 const READYZ: &str = "/readyz";
-
-/// The maximum body size of an `explain` request, which holds a topic name and a few numbers.
-const MAX_QUESTION_BYTES: usize = 4096;
-
-/// The maximum number of explanations that are computed at once.
-const MAX_EXPLANATIONS: usize = 4;
 
 /// Returns whether a path is a health check, which is answered however busy the server is.
 pub(super) fn is_health_check(path: &str) -> bool {
@@ -79,13 +71,8 @@ pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool
         .route("/api/v1/fetch", get(fetch))
         .route("/api/v1/claims", get(claims))
         .route("/api/v1/config", get(config))
-        .route(
-            "/api/v1/explain",
-            post(explain).layer((
-                DefaultBodyLimit::max(MAX_QUESTION_BYTES),
-                Extension(Arc::new(Semaphore::new(MAX_EXPLANATIONS))),
-            )),
-        )
+        .route("/api/v1/explain", explain::explain_route())
+        .route("/api/v1/diagnose", explain::diagnose_route())
         .fallback(not_found)
         .with_state(state)
         .layer(from_fn_with_state(replicas, merge_peers))
@@ -155,6 +142,8 @@ struct StatusResponse {
     warnings: Vec<String>,
     /// The features that are off because the control plane cannot log in; `None` if all are on.
     degraded: Option<sizegate_cluster::Degradation>,
+    /// The arguments that point a command at this proxy's configuration.
+    command_arguments: String,
 }
 
 async fn status(
@@ -166,6 +155,7 @@ async fn status(
         notes: (state.notes)(),
         warnings: (options.warnings)(),
         degraded: (options.degradation)(),
+        command_arguments: options.command_arguments.trim_start().to_owned(),
     })
 }
 
@@ -232,7 +222,7 @@ async fn metrics(
 }
 
 /// An extractor of query parameters that reports errors as JSON, like everything under `/api/v1/`.
-struct Params<T>(T);
+pub(super) struct Params<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     type Rejection = Response;
@@ -379,30 +369,6 @@ async fn config(
     Extension(renderer): Extension<Renderer>,
 ) -> Response {
     renderer.json(move || (state.config)()).await
-}
-
-/// Answers an `explain` request. Every kind of malformed request gets a 400 response that describes the problem.
-async fn explain(
-    State(state): State<AdminState>,
-    Extension(permits): Extension<Arc<Semaphore>>,
-    question: Result<Json<Question>, JsonRejection>,
-) -> Result<Response, RenderError> {
-    let question = match question {
-        Ok(Json(question)) => question,
-        Err(rejection) => return Ok(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
-    };
-    let permit = permits
-        .acquire_owned()
-        .await
-        .map_err(RenderError::because)?;
-    let (explained, _permit) = blocking(move || ((state.explain)(&question), permit)).await?;
-    Ok(match explained {
-        Ok(explanation) => Json(explanation).into_response(),
-        Err(error @ BadQuestion::UnknownTopic(_)) => {
-            json_error(StatusCode::NOT_FOUND, error.to_string())
-        }
-        Err(error) => json_error(StatusCode::BAD_REQUEST, error.to_string()),
-    })
 }
 
 /// Responds with 404, as JSON for API paths.

@@ -74,6 +74,9 @@ struct Applied {
     /// With `--apply`, the value that was read back for each change.
     in_force: Option<Vec<Option<u64>>>,
     unseen: Vec<sizegate_policy::findings::UnreadFact>,
+    /// The settings that the service does not offer.
+    omitted: Vec<String>,
+    has_families: bool,
     /// The cycles among the families. If there are any, nothing is planned.
     circles: Vec<String>,
 }
@@ -139,6 +142,8 @@ async fn align(
         plan,
         in_force,
         unseen: facts.unseen.clone(),
+        omitted: facts.omitted.clone(),
+        has_families: !comparison.policy.families().all().is_empty(),
         circles: Vec::new(),
     })
 }
@@ -259,7 +264,8 @@ impl Applied {
             all.any(|(change, value)| value.is_none_or(|value| value < change.to))
         });
         let is_planned = !self.plan.changes.is_empty() && self.in_force.is_none();
-        if self.is_incomplete() || is_not_applied {
+        let is_not_offered = self.unseen.is_empty() && !self.omitted.is_empty();
+        if self.is_incomplete() && !is_not_offered || is_not_applied {
             FAILED
         } else if is_planned || self.is_held_back() {
             FINDINGS
@@ -272,7 +278,11 @@ impl Applied {
         let mut text = String::new();
         let plan = &self.plan;
         if plan.changes.is_empty() && !self.is_held_back() && !self.is_incomplete() {
-            text.push_str(if plan.detected.is_empty() {
+            text.push_str(if !self.has_families {
+                "No family was found, so nothing was checked. Declare families in families.members.\n"
+            } else if !self.unseen.is_empty() {
+                "The families that could be read need no change.\n"
+            } else if plan.detected.is_empty() {
                 "All families are aligned. No changes are needed.\n"
             } else {
                 "No configured family needs a change.\n"
@@ -341,6 +351,11 @@ impl Applied {
                 plan.unread.join(", ")
             );
         }
+        text.extend(
+            self.omitted
+                .iter()
+                .map(|what| format!("not checked: {what}\n")),
+        );
         for unseen in &self.unseen {
             let _ = writeln!(text, "incomplete: {}", unseen.what);
             if let Some(grant) = &unseen.grant {
@@ -375,6 +390,7 @@ impl Applied {
                 "missing": self.plan.missing,
             },
             "unseen": self.unseen,
+            "omitted": self.omitted,
         })
     }
 }

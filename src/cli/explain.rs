@@ -1,50 +1,68 @@
-//! `sizegate explain`: shows a topic's limits, and which component would refuse a record of given sizes.
+//! `sizegate explain`: says who refuses a record and what to change, starting from its sizes or from an error message.
 
 mod files;
 mod set;
+mod source;
 
-use std::collections::BTreeSet;
+use std::io::Read as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use sizegate_cluster::{Cluster, TopicSelection};
-use sizegate_config::Config;
-use sizegate_policy::Policy;
-use sizegate_policy::explain::{BadQuestion, ExplainInputs, Explanation, Question, explain};
-use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
+use serde_json::{Value, json};
+use sizegate_policy::explain::{BadQuestion, NOT_RECOGNISED, Question, diagnose};
 use sizegate_protocol::vocabulary::Codec;
 
 use self::files::Content;
+use self::source::{Failure, Reply};
 use super::check::Format;
-use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, fail, fail_on_config_errors, print};
+use super::{ConfigArgs, FAILED, FINDINGS, USAGE, fail, fail_on_config_errors, print};
+
+/// The most that `--error -` reads.
+const MAX_ERROR_BYTES: u64 = 16 << 20;
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  sizegate explain --error 'The message is 2000088 bytes when serialized which is larger than 1048576'
+  sizegate explain --error - --proxy http://localhost:9644 < producer.log
   sizegate explain orders -c sizegate.yaml
-  sizegate explain orders --bootstrap-servers localhost:9092 --value-bytes 2MiB
+  sizegate explain orders --proxy http://localhost:9644 --value-bytes 2MiB
   sizegate explain orders --value-bytes 1880000 --compressed-bytes 513774
-  sizegate explain orders --value-bytes 2000000 --max-request-size 1000000
-  sizegate explain orders --value-bytes 1000000 --client librdkafka
+  sizegate explain orders --value-bytes 2000000 --client connect --details
   sizegate explain orders --value-file order.json --compression zstd
-  sizegate explain orders --value-bytes 2000000 --client connect
   sizegate explain orders --set max.message.bytes=20971520
 
-Examples without -c or --bootstrap-servers assume that SIZEGATE_CONFIG is set.
+The last four examples assume that SIZEGATE_CONFIG is set.
 
 Exit codes:
   0   The record or change is accepted, or only the limits were requested
-  1   The client, the proxy or the broker would refuse it
-  2   The topic's limits could not be read
+  1   The client, the proxy or the broker would refuse it, or --error recognised the error
+  2   The topic's limits could not be read, or --error found no size error
   64  Invalid configuration or usage")]
 pub struct ExplainArgs {
-    /// Topic name
-    #[arg(value_name = "TOPIC")]
+    /// Topic name; optional with --error
+    #[arg(value_name = "TOPIC", default_value = "", hide_default_value = true)]
     pub topic: String,
+    /// An exception, stack trace or log line to explain, or - to read it from standard input. Works offline
+    #[arg(
+        long,
+        value_name = "TEXT",
+        allow_hyphen_values = true,
+        conflicts_with = "set"
+    )]
+    pub error: Option<String>,
+    /// Admin URL of a running proxy to ask, instead of reading a configuration and the cluster
+    #[arg(long, value_name = "URL", conflicts_with_all = ["set", "bootstrap_servers"])]
+    pub proxy: Option<String>,
+    /// File that contains the admin token, for a proxy that requires one
+    #[arg(long, value_name = "FILE", requires = "proxy")]
+    pub token_file: Option<PathBuf>,
+    /// Also show every limit and check, and the steps to find the cause
+    #[arg(long)]
+    pub details: bool,
     /// The configuration arguments.
     #[command(flatten)]
     pub config: ConfigArgs,
@@ -78,8 +96,8 @@ pub struct ExplainArgs {
     /// The Java producer's buffer.memory; defaults to 33554432
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub buffer_memory: Option<u64>,
-    /// Client library; defaults to java
-    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(sizegate_policy::explain::client_names()))]
+    /// Client library or framework, or a software name from sizegate's log; defaults to java
+    #[arg(long, value_name = "NAME", long_help = client_help())]
     pub client: Option<String>,
     /// The producer's client.id, which counts towards the request size; defaults to the client's default
     #[arg(long, value_name = "ID")]
@@ -96,27 +114,108 @@ pub struct ExplainArgs {
     pub output: Format,
 }
 
+fn client_help() -> String {
+    format!(
+        "Client library or framework: {}. A software name from sizegate's log works too; defaults to java",
+        sizegate_policy::explain::client_names().join(", ")
+    )
+}
+
 /// Prints the explanation.
 pub fn run(args: ExplainArgs) -> ExitCode {
     let is_json = args.output == Format::Json;
-    let config = match args.config.load() {
-        Ok(config) => config,
-        Err(errors) => return fail_on_config_errors(is_json, &errors),
-    };
-    let ops = match set::ops(&args.set) {
-        Ok(ops) => ops,
-        Err(error) => {
-            eprintln!("sizegate: {error}");
-            return ExitCode::from(USAGE);
-        }
-    };
-    let content = match content(&args) {
-        Ok(content) => content,
+    let question = match question(&args) {
+        Ok(question) => question,
         Err(error) => return fail(is_json, USAGE, &error),
     };
+    let result = match &args.error {
+        Some(error) => explain_error(&args, error, &question),
+        None if !args.set.is_empty() => {
+            return set::run(&args).unwrap_or_else(|failure| report(is_json, failure));
+        }
+        None => source::ask(&args, &question),
+    };
+    match result {
+        Ok(Reply { json, code, .. }) if is_json => {
+            print(&format!("{json:#}\n"));
+            ExitCode::from(code)
+        }
+        Ok(Reply { text, code, .. }) => {
+            print(&text);
+            ExitCode::from(code)
+        }
+        Err(failure) => report(is_json, failure),
+    }
+}
+
+fn report(is_json: bool, failure: Failure) -> ExitCode {
+    match failure {
+        Failure::Config(errors) => fail_on_config_errors(is_json, &errors),
+        Failure::Other(code, text) => fail(is_json, code, &text),
+    }
+}
+
+/// Diagnoses an error message and, with a cluster or a proxy, continues to the complete answer.
+fn explain_error(args: &ExplainArgs, error: &str, given: &Question) -> Result<Reply, Failure> {
+    let mut bytes = Vec::new();
+    if error == "-" {
+        let read = std::io::stdin()
+            .take(MAX_ERROR_BYTES)
+            .read_to_end(&mut bytes);
+        read.map_err(|error| Failure::Other(FAILED, format!("standard input: {error}")))?;
+    } else {
+        bytes = error.into();
+    }
+    let diagnosis = diagnose(&String::from_utf8_lossy(&bytes), given)
+        .ok_or_else(|| Failure::Other(FAILED, NOT_RECOGNISED.to_owned()))?;
+    let has_cluster = args.proxy.is_some()
+        || args.config.config.is_some()
+        || args.config.bootstrap_servers.is_some();
+    let (mut json, mut code) = (json!({}), FINDINGS);
+    let text = match (has_cluster && diagnosis.is_answerable)
+        .then(|| source::ask(args, &diagnosis.question))
+    {
+        None => diagnosis.text(),
+        Some(Ok(reply)) => {
+            json = reply.json;
+            match (reply.code, diagnosis.refused_by) {
+                (FINDINGS, Some(_)) => format!(
+                    "{}\nWith the current settings:\n{}",
+                    diagnosis.headline(),
+                    reply.text
+                ),
+                (FINDINGS, None) => reply.text,
+                // The settings have changed since, or the error depends on something that the question lacks.
+                _ => format!(
+                    "{}\nThe current settings do not reproduce the error:\n{}",
+                    diagnosis.text(),
+                    reply.text
+                ),
+            }
+        }
+        Some(Err(Failure::Other(failed, error))) => {
+            eprintln!("sizegate: {error}");
+            (json, code) = (json!({ "error": error }), failed);
+            diagnosis.text()
+        }
+        Some(Err(failure)) => return Err(failure),
+    };
+    if let Value::Object(fields) = &mut json {
+        fields.insert("diagnosis".to_owned(), json!(diagnosis));
+    }
+    Ok(Reply {
+        text: text + &diagnosis.next_step(has_cluster),
+        json,
+        code,
+    })
+}
+
+/// Builds and validates the question that the arguments describe.
+fn question(args: &ExplainArgs) -> Result<Question, String> {
+    let content = content(args)?;
     let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map(|bytes| bytes.len() as u64);
     let mut question = Question {
-        topic: args.topic,
+        topic: args.topic.clone(),
         value_bytes: args.value_bytes.or(size(&content.value)),
         key_bytes: args.key_bytes.or(size(&content.key)),
         headers_bytes: args.headers_bytes,
@@ -124,71 +223,20 @@ pub fn run(args: ExplainArgs) -> ExitCode {
         compressed_bytes: args.compressed_bytes,
         max_request_size: args.max_request_size,
         buffer_memory: args.buffer_memory,
-        client: args.client,
-        client_id: args.client_id,
+        client: args.client.clone(),
+        client_id: args.client_id.clone(),
         records: args.records,
     };
-    if let Err(error) = validate(&question) {
-        return fail(is_json, USAGE, &error);
+    question.check_record().map_err(|error| as_flag(&error))?;
+    if args.error.is_none() {
+        validate(&question)?;
     }
     if let Some(codec) = args.compression.as_deref().and_then(Codec::from_label) {
         let records = question.records.unwrap_or(1);
-        match files::compressed_bytes(&content, records, codec, question.library()) {
-            Ok(bytes) => question.compressed_bytes = bytes,
-            Err(error) => return fail(is_json, USAGE, &error),
-        }
+        question.compressed_bytes =
+            files::compressed_bytes(&content, records, codec, question.library())?;
     }
-    let read = super::with_cluster(&config, async |cluster: &Cluster, commands: &Commands| {
-        // The family's members and their limits are part of the explanation.
-        let topics = cluster
-            .list_topics()
-            .await
-            .map_err(|error| error.to_string())?;
-        let mut topics = topics;
-        if !args.set.is_empty() {
-            // With `--set`, the topic may not exist yet.
-            topics.push(question.topic.as_str().into());
-        }
-        let relatives = relatives(&config, &topics, &question.topic);
-        let survey = cluster
-            .survey(TopicSelection::Named(&relatives), commands)
-            .await;
-        survey.map_err(|error| error.to_string())
-    });
-    let facts = match read {
-        Ok(facts) => facts,
-        Err(error) => {
-            let text = format!("the cluster could not be read: {error}");
-            return fail(is_json, FAILED, &text);
-        }
-    };
-    if !ops.is_empty() {
-        return set::run(&config, &facts, &question.topic, ops, args.output);
-    }
-    if facts.absent.contains(&question.topic) {
-        let text = format!("the cluster has no topic {}", question.topic);
-        return fail(is_json, FAILED, &text);
-    }
-    match explained(&config, &facts, &question) {
-        Ok(explanation) => {
-            match args.output {
-                Format::Table => print(&explanation.text()),
-                Format::Json => print(&format!(
-                    "{:#}\n",
-                    serde_json::to_value(&explanation).unwrap_or_default()
-                )),
-            }
-            let seen = facts
-                .topic(&question.topic)
-                .and_then(TopicFacts::batch_limit);
-            ExitCode::from(match explanation.passes {
-                Some(false) => FINDINGS,
-                _ if seen.is_none() => FAILED,
-                _ => FINE,
-            })
-        }
-        Err(error) => fail(is_json, USAGE, &error),
-    }
+    Ok(question)
 }
 
 fn codec_names() -> Vec<&'static str> {
@@ -203,8 +251,11 @@ fn content(args: &ExplainArgs) -> Result<Content, String> {
     })
 }
 
-/// Validates a question, naming the flags in the error. Flags that describe a record further require one of its sizes.
+/// Requires a topic, and one of the record's sizes for the flags that describe it further.
 fn validate(question: &Question) -> Result<(), String> {
+    if question.topic.is_empty() {
+        return Err("name a topic, or pass an error message with --error".to_owned());
+    }
     let has_record = [
         question.value_bytes,
         question.key_bytes,
@@ -227,62 +278,12 @@ fn validate(question: &Question) -> Result<(), String> {
             ));
         }
     }
-    question.check().map_err(|error| {
-        let text = error.to_string();
-        match error {
-            BadQuestion::NoTopic | BadQuestion::UnknownTopic(_) => text,
-            // These messages start with the name of a field, which is a flag here.
-            BadQuestion::TooLarge(_)
-            | BadQuestion::Impossible(_)
-            | BadQuestion::UnknownClient(_) => {
-                let (field, rest) = text.split_once(' ').unwrap_or((&text, ""));
-                format!("--{} {rest}", field.replace('_', "-"))
-            }
-        }
-    })
+    Ok(())
 }
 
-/// Returns the topic, its side topics, the main topics of its families, and all their direct and indirect members.
-fn relatives(config: &Config, topics: &[Arc<str>], topic: &str) -> Vec<String> {
-    let families = config.families.among(topics);
-    let mut names = BTreeSet::from([topic.to_owned()]);
-    let mains = families.of_member(topic);
-    names.extend(mains.map(|family| family.main.to_string()));
-    let mut open: Vec<String> = names.iter().cloned().collect();
-    while let Some(main) = open.pop() {
-        for member in families
-            .of_main(&main)
-            .iter()
-            .flat_map(|family| &family.members)
-        {
-            if names.insert(member.topic.to_string()) {
-                open.push(member.topic.to_string());
-            }
-        }
-    }
-    // A configuration that has been loaded always compiles.
-    names.extend(
-        Policy::compile(config)
-            .iter()
-            .flat_map(|policy| policy.side_topics(topic)),
-    );
-    names.into_iter().collect()
-}
-
-fn explained(
-    config: &Config,
-    facts: &ClusterFacts,
-    question: &Question,
-) -> Result<Explanation, String> {
-    let comparison = Comparison::new(config, facts)?;
-    let batch_limit_of = |topic: &str| Some(comparison.topic(topic)?.batch_limit()?.0);
-    let known = ExplainInputs {
-        config,
-        policy: &comparison.policy,
-        topic: facts.topic(&question.topic),
-        brokers: &facts.brokers,
-        batch_limit_of: &batch_limit_of,
-        unseen: facts.unseen.clone(),
-    };
-    explain(question, &known).map_err(|error| error.to_string())
+/// Returns the message of an error with the flag in place of the field that it starts with.
+fn as_flag(error: &BadQuestion) -> String {
+    let text = error.to_string();
+    let (field, rest) = text.split_once(' ').unwrap_or((&text, ""));
+    format!("--{} {rest}", field.replace('_', "-"))
 }

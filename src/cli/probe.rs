@@ -19,7 +19,7 @@ use sizegate_config::{Advertise, ClientTls, Config, HostPort};
 use sizegate_net::Connector;
 use sizegate_protocol::error_code::error_name;
 use sizegate_protocol::text::{grouped, row, table};
-use sizegate_protocol::vocabulary::Gate;
+use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 use sizegate_proxy::Shared;
 
 use self::ladder::Step;
@@ -125,6 +125,7 @@ fn through(args: &ProbeArgs, config: &Config) -> Result<Config, String> {
     };
     let mut config = config.clone();
     config.cluster.bootstrap_servers = vec![address];
+    config.cluster.broker_addresses.clear();
     config.cluster.tls = config.listener.tls.is_some().then(|| ClientTls {
         ca_file: args.ca_file.clone(),
         identity: config.control_plane().tls.and_then(|tls| tls.identity),
@@ -160,6 +161,7 @@ struct ProbeReport {
     is_scratch: bool,
     /// The topic's rule offloads, so the running proxy may have stored objects for it.
     may_leave_objects: bool,
+    action: Action,
     left_behind: Option<String>,
     steps: Vec<(Step, SendOutcome, SendOutcome)>,
 }
@@ -184,13 +186,10 @@ async fn probe_topic(
     } else {
         None
     };
+    let policy = shared.policy.load().for_topic(&topic.name);
     Ok(ProbeReport {
-        may_leave_objects: shared
-            .policy
-            .load()
-            .for_topic(&topic.name)
-            .offload
-            .is_some(),
+        may_leave_objects: policy.offload.is_some(),
+        action: policy.action,
         topic: topic.name,
         like: args.like.clone(),
         is_scratch: topic.is_scratch,
@@ -234,7 +233,9 @@ async fn send_steps(
         let through = match shared.cluster.probe(name, &batch).await {
             Ok(response) => SendOutcome::Response(response),
             Err(error) if results.is_empty() => {
-                return Err(format!("cannot reach the proxy: {error}"));
+                return Err(format!(
+                    "cannot reach the proxy, or the proxy cannot reach the broker (`sizegate check --cluster` tests that): {error}"
+                ));
             }
             Err(error) => SendOutcome::Unreachable(error.to_string()),
         };
@@ -313,7 +314,31 @@ impl SendOutcome {
     }
 }
 
+/// The marks of a result that needs a comment, each with its explanation.
+const OBSERVED: (&str, &str) = (
+    "over the limit",
+    "sizegate only observes this topic. Enforcing would act on these records.",
+);
+const UNEXPECTED: (&str, &str) = (
+    "unexpected",
+    "This configuration would refuse these records. Check that --through names sizegate and not a broker, and that the \
+     proxy runs with this configuration.",
+);
+
 impl ProbeReport {
+    /// Returns the mark of a step that exceeds its limit although sizegate did not refuse it.
+    fn mark(&self, step: &Step, through: &SendOutcome) -> Option<(&'static str, &'static str)> {
+        // Compression brings a batch within the limit on its wire size.
+        let is_over = step.size_bytes > step.limit_bytes
+            && (step.gate != Gate::Batch || step.codec == Codec::None);
+        match (self.action, through.refused_by()) {
+            _ if !is_over => None,
+            (Action::Observe, "nobody") => Some(OBSERVED),
+            (Action::Reject, "nobody" | "broker") => Some(UNEXPECTED),
+            _ => None,
+        }
+    }
+
     fn text(&self) -> String {
         let mut rows = vec![row([
             "GATE",
@@ -329,7 +354,10 @@ impl ProbeReport {
                 &grouped(step.size_bytes),
                 &format!("{} ({})", grouped(step.limit_bytes), step.source),
                 step.codec.label(),
-                &through.summary(),
+                &match self.mark(step, through) {
+                    Some((mark, _)) => format!("{} ({mark})", through.summary()),
+                    None => through.summary(),
+                },
                 &direct.summary(),
             ]));
         }
@@ -347,6 +375,13 @@ impl ProbeReport {
             }
         }
         text.extend(error_lines);
+        if let Some((mark, meaning)) = self
+            .steps
+            .iter()
+            .find_map(|(step, through, _)| self.mark(step, through))
+        {
+            text.push_str(&format!("\n{mark}: {meaning}\n"));
+        }
         if let Some(error) = &self.left_behind {
             text.push_str(&format!(
                 "\nThe topic {} could not be deleted: {error}\n",
@@ -368,6 +403,7 @@ impl ProbeReport {
                 "gate": step.gate.label(), "size_bytes": step.size_bytes, "limit_bytes": step.limit_bytes,
                 "source": step.source.label(), "codec": step.codec.label(),
                 "through": through.to_json(), "past": direct.to_json(),
+                "is_unexpected": self.mark(step, through) == Some(UNEXPECTED),
             })
         });
         json!({

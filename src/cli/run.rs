@@ -37,7 +37,12 @@ pub struct RunArgs {
 }
 
 /// Runs the proxy until a signal ends it.
-pub fn run(args: RunArgs) -> ExitCode {
+pub fn run(mut args: RunArgs) -> ExitCode {
+    // The commands that the proxy advises name this file, and are run from other directories.
+    args.config.config = args
+        .config
+        .config
+        .map(|path| std::path::absolute(&path).unwrap_or(path));
     allocator::set_thresholds(&args.config);
     let config_content = args.config.config.as_deref().and_then(content_of);
     let config = match args.config.load() {

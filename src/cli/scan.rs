@@ -95,10 +95,23 @@ pub fn run(args: ScanArgs) -> ExitCode {
             let tally = scan(shared, topic, &args, &mut pacer).await?;
             tallies.push((topic.clone(), tally));
         }
-        Ok(tallies)
+        let mut gaps = Vec::new();
+        if config.origin.file.is_none() && !shared.policy.load().is_governed() {
+            gaps.push("no configuration was loaded, so sizegate's rules were not checked; add --config FILE".to_owned());
+        }
+        let is_unread = |topic: &&String| {
+            shared
+                .cluster
+                .topic(topic)
+                .is_none_or(|known| known.batch_limit().is_none())
+        };
+        gaps.extend(args.topic.iter().filter(is_unread).map(|topic| {
+            format!("the limits of topic {topic} could not be read, so they were not checked")
+        }));
+        Ok((tallies, gaps))
     });
-    let tallies = match scanned {
-        Ok(tallies) => tallies,
+    let (tallies, gaps) = match scanned {
+        Ok(scanned) => scanned,
         Err(error) => return fail(is_json, FAILED, &error),
     };
     let measured: BTreeMap<_, _> = tallies
@@ -116,10 +129,14 @@ pub fn run(args: ScanArgs) -> ExitCode {
                 .iter()
                 .map(|(topic, tally)| table::text(topic, tally))
                 .collect();
+            text.extend(gaps.iter().map(|gap| format!("incomplete: {gap}\n\n")));
             text.push_str(&suggested.yaml);
             print(&text);
         }
-        Format::Json => print(&format!("{:#}\n", to_json(&tallies, &suggested.json))),
+        Format::Json => print(&format!(
+            "{:#}\n",
+            to_json(&tallies, &gaps, &suggested.json)
+        )),
     }
     ExitCode::from(if tallies.iter().any(|(_, tally)| tally.refuses()) {
         FINDINGS
@@ -128,7 +145,7 @@ pub fn run(args: ScanArgs) -> ExitCode {
     })
 }
 
-fn to_json(tallies: &[(String, TopicTally)], suggested: &Value) -> Value {
+fn to_json(tallies: &[(String, TopicTally)], gaps: &[String], suggested: &Value) -> Value {
     let topics = tallies.iter().map(|(topic, tally)| {
         let mut json = tally.to_json();
         if let Value::Object(fields) = &mut json {
@@ -136,7 +153,7 @@ fn to_json(tallies: &[(String, TopicTally)], suggested: &Value) -> Value {
         }
         json
     });
-    json!({"topics": topics.collect::<Vec<_>>(), "suggested": suggested["topics"]})
+    json!({"topics": topics.collect::<Vec<_>>(), "suggested": suggested["topics"], "incomplete": gaps})
 }
 
 /// Scans a topic: this task reads it while the pool's workers evaluate the batches.

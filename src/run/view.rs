@@ -6,8 +6,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use sizegate_cluster::Topic;
 use sizegate_config::{Codecs, Config, TopicConfig};
 use sizegate_policy::explain;
-use sizegate_policy::explain::{BadQuestion, ExplainInputs, Explanation, Question};
-use sizegate_policy::findings::UnreadFact;
+use sizegate_policy::explain::{Answer, BadQuestion, ExplainInputs, Question};
+use sizegate_policy::findings::{Commands, UnreadFact};
 use sizegate_proxy::{Shared, instance_name};
 
 use crate::admin::{
@@ -51,7 +51,9 @@ pub(super) fn admin_state(
         status: Arc::new(status),
         notes: Arc::new(move || notes(&for_notes)),
         topics: Arc::new(move || topic_views(&for_topics)),
-        explain: Arc::new(move |question| explain(&for_explain, &explained.load(), question)),
+        explain: Arc::new(move |question| {
+            Ok(answer(&for_explain, &explained.load(), question)?.explanation)
+        }),
         replicas,
         families: Arc::new(move || for_families.family_views()),
         config: Arc::new(move || config.load().to_json()),
@@ -62,7 +64,15 @@ pub(super) fn admin_state(
 pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>) -> AdminOptions {
     let (config, shared) = (Arc::clone(config), Arc::clone(shared));
     let cluster = shared.cluster.clone();
+    let (for_answer, answered) = (Arc::clone(&shared), Arc::clone(&config));
+
     AdminOptions {
+        answer: Some(Arc::new(move |question| {
+            answer(&for_answer, &answered.load(), question)
+        })),
+        command_arguments: Commands::new(&config.load())
+            .sizegate_arguments()
+            .to_owned(),
         working_bytes: shared.memory.working_bytes,
         degradation: Arc::new(move || cluster.degradation()),
         access: Arc::new(move || {
@@ -160,13 +170,9 @@ fn status_view(
 }
 
 /// Answers an `explain` request from cached state, without contacting the cluster.
-fn explain(
-    shared: &Shared,
-    config: &Config,
-    question: &Question,
-) -> Result<Explanation, BadQuestion> {
-    let topic = shared.cluster.topic(&question.topic);
-    let facts = topic.map(|topic| shared.cluster.known_facts(&topic));
+fn answer(shared: &Shared, config: &Config, question: &Question) -> Result<Answer, BadQuestion> {
+    let topic_facts = |name: &str| Some(shared.cluster.known_facts(&*shared.cluster.topic(name)?));
+    let facts = topic_facts(&question.topic);
     let mut unseen: Vec<UnreadFact> = Vec::new();
     let status = shared.cluster.status();
     // If all topics are visible, an unknown topic does not exist.
@@ -197,7 +203,7 @@ fn explain(
         batch_limit_of: &|topic| Some(shared.cluster.topic(topic)?.batch_limit()?.0),
         unseen,
     };
-    explain::explain(question, &known)
+    explain::answer(question, &known, &topic_facts)
 }
 
 fn topic_view(shared: &Shared, topic: &Topic) -> TopicView {

@@ -27,6 +27,13 @@ impl Cluster {
         self.0.control_plane.client_address(node_id)
     }
 
+    /// Returns the id of the broker whose address for clients is `address`.
+    pub fn node_id_at(&self, address: &HostPort) -> Option<i32> {
+        self.node_ids()
+            .into_iter()
+            .find(|id| self.node_address(*id).as_ref() == Some(address))
+    }
+
     /// Returns whether only the responses on clients' connections reveal the addresses for those connections.
     pub fn learns_addresses_from_clients(&self) -> bool {
         self.0.control_plane.client_listener.is_some() || self.is_degraded()

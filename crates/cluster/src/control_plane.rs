@@ -246,6 +246,7 @@ impl ControlPlane {
         let own = self.connector.own();
         let mut found = Vec::new();
         for (node_id, address) in nodes {
+            let address = self.connector.reachable_address(address);
             let mut key = own.key_of(address);
             // Resolve the name only if the proxy listens on that port.
             if key.is_none() && own.has_port(address.port) {

@@ -60,7 +60,13 @@ pub(crate) async fn describe(
     let request = DescribeConfigsRequest::default()
         .with_include_synonyms(true)
         .with_resources(topics.iter().map(|topic| resource(topic)).collect());
-    let response = link.call(&request, deadline).await?;
+    let response = match link.call(&request, deadline).await {
+        // Some services do not offer DescribeConfigs. Their limits stay unknown.
+        Err(CallError::Unsupported { .. }) => {
+            return Ok(vec![DescribeOutcome::Failed; topics.len()]);
+        }
+        response => response?,
+    };
     let mut by_name: HashMap<&str, &DescribeConfigsResult> = response
         .results
         .iter()

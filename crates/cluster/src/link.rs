@@ -30,6 +30,7 @@ const MIN_TOKEN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 /// An authenticated connection to one broker, with one request in flight at a time.
 #[derive(Debug)]
 pub struct Link {
+    connector: Connector,
     connection: Connection,
     /// Whether the broker accepts the password without its byte order mark and line ends; see [`Link::open`].
     trims_password: bool,
@@ -64,6 +65,7 @@ impl Link {
         deadline: Instant,
     ) -> Result<Self, CallError> {
         let mut link = Self {
+            connector: connector.clone(),
             connection: Connection::open(connector, to, sasl, deadline).await?,
             trims_password,
             reauthenticate_at: None,
@@ -169,10 +171,25 @@ impl Link {
     }
 
     async fn reauthenticate_when_due(&mut self, deadline: Instant) -> Result<(), CallError> {
-        match self.reauthenticate_at {
-            Some(at) if at <= Instant::now() => self.authenticate(deadline).await,
-            _ => Ok(()),
+        if self.reauthenticate_at.is_none_or(|at| at > Instant::now()) {
+            return Ok(());
         }
+        let result = self.authenticate(deadline).await;
+        // A connection cannot change its principal, but a new token may have another subject.
+        if !matches!(result, Err(CallError::Authentication { .. })) {
+            return result;
+        }
+        let sasl = Arc::clone(&self.connection.sasl);
+        let (peer, credentials) = (self.connection.peer.clone(), sasl.load_full());
+        let link = Box::pin(Self::open(
+            &self.connector,
+            &peer,
+            credentials.as_deref(),
+            deadline,
+        ))
+        .await?;
+        *self = link.with_credentials(&sasl);
+        Ok(())
     }
 
     /// Runs the SASL exchange, which is the same for re-authentication (KIP-368).

@@ -20,7 +20,8 @@ use sizegate_policy::findings::{
     AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, UnreadFact,
 };
 use sizegate_protocol::error_code::{
-    CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
+    CLUSTER_AUTHORIZATION_FAILED, INVALID_REQUEST, TOPIC_AUTHORIZATION_FAILED,
+    UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
 };
 use sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES;
 use tokio::task::JoinSet;
@@ -43,6 +44,9 @@ const RESOURCE_BROKER: i8 = 4;
 /// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are reported as they are.
 pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
     [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
+
+/// The errors with which a service says that it does not offer a request.
+const NOT_OFFERED_ERRORS: [i16; 2] = [INVALID_REQUEST, UNSUPPORTED_VERSION];
 
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]
@@ -93,7 +97,7 @@ impl Cluster {
             what: own.to_string(),
             grant: None,
         }));
-        facts.brokers = describe_brokers(control_plane, nodes, &mut facts.unseen, commands).await;
+        describe_brokers(control_plane, nodes, &mut facts, commands).await;
         Ok(facts)
     }
 
@@ -274,6 +278,7 @@ async fn describe_topics(
 ) -> Result<(), CallError> {
     let all = facts.topics.len();
     let (mut forbidden, mut failed, mut deleted) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut not_offered = None;
     for page in facts.topics.chunks_mut(TOPICS_PER_REQUEST) {
         let resources = page
             .iter()
@@ -299,11 +304,15 @@ async fn describe_topics(
                     deleted.insert(topic.name.clone());
                 }
                 code if AUTHORIZATION_ERRORS.contains(&code) => forbidden.push(topic.name.clone()),
+                code if NOT_OFFERED_ERRORS.contains(&code) => not_offered = failure_name(code),
                 code => failed.push((topic.name.clone(), failure_name(code).unwrap_or_default())),
             }
         }
     }
     facts.topics.retain(|topic| !deleted.contains(&topic.name));
+    facts.omitted.extend(not_offered.map(|error| {
+        format!("the limits and retention of topics, which this service does not report ({error})")
+    }));
     if let Some(first) = forbidden.first() {
         let one = forbidden.len() == 1;
         let which = if one {
@@ -336,9 +345,16 @@ async fn describe_topics(
 async fn describe_brokers(
     control_plane: &Arc<ControlPlane>,
     nodes: Nodes,
-    unseen: &mut Vec<UnreadFact>,
+    facts: &mut ClusterFacts,
     commands: &Commands,
-) -> Vec<BrokerFacts> {
+) {
+    let ClusterFacts {
+        brokers,
+        unseen,
+        omitted,
+        unreachable,
+        ..
+    } = facts;
     let mut requests = JoinSet::new();
     for (node_id, address) in nodes {
         let control_plane = Arc::clone(control_plane);
@@ -351,12 +367,11 @@ async fn describe_brokers(
                 }
                 Err(error) => Err(error),
             };
-            (node_id, response)
+            (node_id, address, response)
         });
     }
-    let mut brokers = Vec::new();
-    let mut forbidden = Vec::new();
-    while let Some(Ok((node_id, response))) = requests.join_next().await {
+    let (mut forbidden, mut not_offered) = (Vec::new(), None);
+    while let Some(Ok((node_id, address, response))) = requests.join_next().await {
         let mut broker = BrokerFacts {
             node_id,
             ..BrokerFacts::default()
@@ -365,6 +380,13 @@ async fn describe_brokers(
             Ok(Some(result)) if result.error_code == 0 => BROKER.fill(&mut broker, &result.configs),
             Ok(Some(result)) if AUTHORIZATION_ERRORS.contains(&result.error_code) => {
                 forbidden.push(node_id)
+            }
+            // Azure Event Hubs takes the broker's id for a topic name.
+            Ok(Some(result))
+                if NOT_OFFERED_ERRORS.contains(&result.error_code)
+                    || result.error_code == UNKNOWN_TOPIC_OR_PARTITION =>
+            {
+                not_offered = failure_name(result.error_code);
             }
             Ok(result) => unseen.push(UnreadFact {
                 what: format!(
@@ -375,15 +397,24 @@ async fn describe_brokers(
                 ),
                 grant: None,
             }),
-            Err(error) => unseen.push(UnreadFact {
-                what: format!("broker {node_id} could not be reached: {error}"),
-                grant: None,
-            }),
+            Err(error) => {
+                if matches!(error, CallError::Connect(_)) {
+                    unreachable.push((node_id, address));
+                }
+                unseen.push(UnreadFact {
+                    what: format!("broker {node_id} could not be reached: {error}"),
+                    grant: None,
+                });
+            }
         }
         brokers.push(broker);
     }
     brokers.sort_by_key(|broker| broker.node_id);
     forbidden.sort_unstable();
+    unreachable.sort_by_key(|(node_id, _)| *node_id);
+    omitted.extend(not_offered.map(|error| {
+        format!("the settings of the brokers, which this service does not report ({error})")
+    }));
     if !forbidden.is_empty() {
         unseen.push(UnreadFact {
             what: format!(
@@ -393,7 +424,6 @@ async fn describe_brokers(
             grant: Some(commands.allow(&["DescribeConfigs"], AclResource::Cluster)),
         });
     }
-    brokers
 }
 
 /// Reads a broker's `socket.request.max.bytes` from that broker. Returns `None` if it does not report the value.
@@ -432,6 +462,16 @@ async fn describe(
     let request = DescribeConfigsRequest::default()
         .with_include_synonyms(true)
         .with_resources(resources);
-    let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
-    Ok(response.results)
+    let unsupported = |resource: &DescribeConfigsResource| {
+        DescribeConfigsResult::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone())
+            .with_error_code(UNSUPPORTED_VERSION)
+    };
+    match link.call(&request, deadline_in(REQUEST_TIMEOUT)).await {
+        Err(CallError::Unsupported { .. }) => {
+            Ok(request.resources.iter().map(unsupported).collect())
+        }
+        response => Ok(response?.results),
+    }
 }

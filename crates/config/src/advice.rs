@@ -3,13 +3,13 @@
 
 mod redundant_limits;
 
-use sizegate_protocol::vocabulary::BATCHING_BYTES;
+use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES};
 use url::{Host, Url};
 
 use self::redundant_limits::redundant_limits;
 use crate::{
-    Advertise, BatchLimit, ClaimCheck, Config, NamePattern, Rule, SaslMechanism, TokenSource,
-    TopicPattern, size_text,
+    Advertise, BatchLimit, ClaimCheck, Config, NamePattern, Redeem, Rule, SaslMechanism,
+    TokenSource, TopicPattern, size_text, trim_secret,
 };
 
 /// The smallest value worth offloading. Smaller values are cheaper to keep in Kafka.
@@ -27,6 +27,8 @@ impl Config {
         self.advise_on_small_values(&mut advice);
         self.advise_on_shared_bucket(&mut advice);
         self.advise_on_redeeming(&mut advice);
+        self.advise_on_split_subjects(&mut advice);
+        self.advise_on_padded_keys(&mut advice);
         advice
     }
 
@@ -66,6 +68,56 @@ impl Config {
                 first.name, rule.name
             )));
         }
+    }
+
+    /// Advises on a certificate subject that YAML, or a list in one string, has split at its commas.
+    fn advise_on_split_subjects(&self, advice: &mut Vec<String>) {
+        for rule in &self.rules {
+            let redeem = rule
+                .offload
+                .iter()
+                .filter_map(|offload| match &offload.redeem {
+                    Redeem::Clients(clients) | Redeem::Except(clients) => Some(clients),
+                    _ => None,
+                });
+            for clients in rule.clients.iter().chain(redeem) {
+                let names: Vec<String> = clients.principals.iter().map(NamePattern::text).collect();
+                let attribute = |name: &str| {
+                    Some(
+                        name.split_once('=')
+                            .filter(|_| !name.contains(','))?
+                            .0
+                            .to_ascii_uppercase(),
+                    )
+                };
+                let is_split = |pair: &[String]| match pair {
+                    [first, second] => attribute(first)
+                        .zip(attribute(second))
+                        .is_some_and(|(first, second)| first != second),
+                    _ => false,
+                };
+                if names.windows(2).any(is_split) {
+                    advice.push(format!(
+                        "rule `{}` has {} separate principals, which look like the parts of a certificate's subject: put \
+                         each subject in quotes inside the brackets, as in `principals: [\"{}\"]`",
+                        rule.name,
+                        names.len(),
+                        names.join(",")
+                    ));
+                }
+            }
+        }
+    }
+
+    fn advise_on_padded_keys(&self, advice: &mut Vec<String>) {
+        let keys = self.claim_check.iter().flat_map(|claim| &claim.keys);
+        advice.extend(keys.filter(|key| trim_secret(&key.secret).trim() != trim_secret(&key.secret)).map(|key| {
+            format!(
+                "the secret of claim_check key `{}` starts or ends with a space, which is part of the key: every replica \
+                 needs the same spaces, and removing them invalidates the tickets that it has signed",
+                key.id
+            )
+        }));
     }
 
     fn advise_on_address(&self, advice: &mut Vec<String>) {
@@ -215,18 +267,24 @@ impl Config {
         let limits = self
             .rules
             .iter()
-            .map(|rule| (format!("rule `{}`", rule.name), &rule.limits));
-        for (owner, limits) in std::iter::once(("`limits`".to_owned(), &self.limits)).chain(limits)
+            .map(|rule| (format!("rule `{}`", rule.name), &rule.limits, rule.action));
+        for (owner, limits, action) in
+            std::iter::once(("`limits`".to_owned(), &self.limits, Action::Reject)).chain(limits)
         {
+            let large = match action {
+                Action::Offload | Action::Divert => "",
+                _ => {
+                    ", and set the client's own size limit (librdkafka: message.max.bytes) or action: offload so that a \
+                     large record does not fail its batch"
+                }
+            };
             let small = match limits.batch_bytes {
                 Some(BatchLimit::Bytes(bytes)) if bytes < BATCHING_BYTES => bytes,
                 _ => continue,
             };
             advice.push(format!(
                 "{owner} has batch_bytes {}: librdkafka, franz-go, kafka-go and sarama build batches of up to about 1 \
-                 MiB and lose the whole batch when it is refused; use record_bytes, and set the client's own size \
-                 limit (librdkafka: message.max.bytes) or action: offload so that a large record does not fail its \
-                 batch",
+                 MiB and lose the whole batch when it is refused; use record_bytes{large}",
                 size_text(small)
             ));
         }

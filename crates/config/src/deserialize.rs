@@ -145,6 +145,10 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         let list = match &self.value.kind {
             ValueKind::Array(list) => list.iter().map(Cow::Borrowed).collect(),
             ValueKind::String(_) => self.split(&visitor)?,
+            // Every entry is commented out. Other lists must not be empty, or mean something else if they are.
+            ValueKind::Nil if matches!(&*self.path, "rules" | "ignore" | "families.members") => {
+                Vec::new()
+            }
             _ => return Err(self.wrong_type(&"a list")),
         };
         let split_from = match &self.value.kind {

@@ -58,8 +58,13 @@ section! {
     }
     RawCluster {
         bootstrap_servers: List<Text<CommaList<BootstrapServer>>>,
+        broker_addresses: List<RawBrokerAddress>,
         tls: Field<RawClientTls>,
         admin: Field<RawClusterAdmin>,
+    }
+    RawBrokerAddress {
+        advertised: Key<HostPort>,
+        connect: Key<HostPort>,
     }
     RawClientTls {
         ca_file: Key<PathBuf>,
@@ -100,6 +105,7 @@ section! {
         client_secret: Key<Secret>,
         client_secret_file: Key<PathBuf>,
         scope: Key<OneLine<1024>>,
+        urlencode: Key<bool>,
         ca_file: Key<PathBuf>,
     }
     RawMskIam {
@@ -126,6 +132,7 @@ section! {
     }
     RawProxyProtocol {
         trusted_networks: List<Text<CommaList<IpNet>>>,
+        required: Key<bool>,
     }
     RawSni {
         bootstrap: Key<HostName>,

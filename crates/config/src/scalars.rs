@@ -76,7 +76,8 @@ macro_rules! impl_scalar_by_label {
             }
 
             fn read(text: &str) -> Result<Self, String> {
-                Self::from_label(text).ok_or_else(String::new)
+                let mut words = Self::ALL.iter().copied();
+                words.find(|word| word.label().eq_ignore_ascii_case(text)).ok_or_else(String::new)
             }
         })+
     };
@@ -88,10 +89,10 @@ impl Scalar for Action {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        match text {
+        match &*text.to_ascii_lowercase() {
             // Messages say "refuse", so users write it too. Output and labels always use `reject`.
             "refuse" => Ok(Self::Reject),
-            _ => Self::from_label(text).ok_or_else(String::new),
+            text => Self::from_label(text).ok_or_else(String::new),
         }
     }
 }

@@ -117,6 +117,7 @@ fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, ControlPlane) {
     };
     let cluster = Cluster {
         bootstrap_servers,
+        broker_addresses: servers::broker_addresses(raw.broker_addresses, report),
         tls: raw
             .tls
             .valid()

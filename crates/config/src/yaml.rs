@@ -35,7 +35,7 @@ pub(crate) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value>
     match reader.document() {
         Ok(root) => Some(root),
         Err(YamlError { line, text: reason }) => {
-            let quote = unquoted_variable(text, line);
+            let quote = unquoted_variable(text, line).or_else(|| unquoted_pattern(text, line));
             let quote = quote.map_or_else(String::new, |it| format!("; quote it: [\"{it}\"]"));
             let text = format!("{reason}{quote}");
             reader.report.add_at(format!("{file}:{line}"), "", text);
@@ -68,6 +68,19 @@ fn unquoted_variable(text: &str, line: usize) -> Option<&str> {
     } else {
         Some("${…}")
     }
+}
+
+/// Finds an unquoted topic pattern that starts with `*` or `{main}`, which YAML reads as an alias or a mapping.
+fn unquoted_pattern(text: &str, line: usize) -> Option<&str> {
+    let line = text.lines().nth(line.checked_sub(1)?)?;
+    let is_about_topics = ["topics", "main", "retry", "dead_letter", "- "]
+        .iter()
+        .any(|key| line.contains(key));
+    let mut words = line.split(['[', ']', ',', ' ']).filter(|_| is_about_topics);
+    let is_pattern = |c: char| c.is_ascii_alphanumeric() || "*?._-{}".contains(c);
+    words.find(|word| {
+        (word.starts_with('*') || word.contains("{main}")) && word.chars().all(is_pattern)
+    })
 }
 
 /// An error that stops parsing.

@@ -87,7 +87,8 @@ impl Acceptor {
         }
         keepalive::enable(tcp);
         let idle_timeout = self.tls.as_ref().map_or(idle_timeout, |_| ACCEPT_TIMEOUT);
-        proxy_protocol::read_source(tcp, idle_timeout, ACCEPT_TIMEOUT).await
+        let is_required = settings.is_some_and(|settings| settings.is_required());
+        proxy_protocol::read_source(tcp, idle_timeout, ACCEPT_TIMEOUT, is_required).await
     }
 
     /// Sets up an accepted connection and completes its TLS handshake, within 10 s.

@@ -27,6 +27,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 pub struct Connector {
     tls: Option<Arc<ArcSwap<BrokerTls>>>,
     own: Arc<SelfConnectionGuard>,
+    /// `cluster.broker_addresses`
+    addresses: Arc<[(HostPort, HostPort)]>,
     /// The configuration key of the presented certificate, for error messages.
     certificate_key: &'static str,
     /// Whether `cluster.admin.tls` overrides more than the certificate, for error messages.
@@ -43,6 +45,7 @@ impl Connector {
         Ok(Self {
             tls,
             own: SelfConnectionGuard::new(None),
+            addresses: cluster.broker_addresses.clone().into(),
             certificate_key: TlsPeer::Broker.certificate_key(),
             has_overrides: false,
         })
@@ -82,6 +85,17 @@ impl Connector {
         &self.own
     }
 
+    /// Returns the address at which a broker that advertises `advertised` is reached.
+    pub fn reachable_address<'a>(&'a self, advertised: &'a HostPort) -> &'a HostPort {
+        let is_same = |known: &HostPort| {
+            known.port == advertised.port && known.host.eq_ignore_ascii_case(&advertised.host)
+        };
+        self.addresses
+            .iter()
+            .find(|(known, _)| is_same(known))
+            .map_or(advertised, |(_, reachable)| reachable)
+    }
+
     /// Reloads the PEM files for future connections. On an error, the previous files stay in effect.
     pub fn reload(&self, cluster: &Cluster) -> Result<(), TlsConfigError> {
         if let (Some(client), Some(tls)) = (&self.tls, &cluster.tls) {
@@ -103,9 +117,18 @@ impl Connector {
     /// still does.
     pub async fn connect_ignoring_loops(&self, to: &HostPort) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
-        let tcp = connect_tcp(to, deadline, &self.own)
-            .await
-            .map_err(|error| with_context(to, "connect", error))?;
+        let reachable = self.reachable_address(to);
+        let tcp =
+            connect_tcp(reachable, deadline, &self.own)
+                .await
+                .map_err(|error| match reachable == to {
+                    true => with_context(to, "connect", error),
+                    false => with_context(
+                        to,
+                        &format!("connect {reachable} (cluster.broker_addresses) for"),
+                        error,
+                    ),
+                })?;
         let registration = self.own.opened(tcp.local_addr()?, tcp.peer_addr()?);
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(tcp, Some(registration)));

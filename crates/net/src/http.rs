@@ -1,4 +1,4 @@
-//! Bounded HTTP requests: a GET for `check --ready`, `suggest` and the admin server's requests to other replicas, and a
+//! Bounded HTTP requests: requests to an admin server for `check --ready`, `suggest`, `explain` and the admin server's requests to other replicas, and a
 //! request for the control plane's credentials.
 //!
 //! Invariants:
@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hyper::ext::ReasonPhrase;
-use reqwest::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap};
+use reqwest::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap};
 use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect, retry};
 use rustls::{ClientConfig, RootCertStore};
 use sizegate_config::Secret;
@@ -98,26 +98,43 @@ impl Get<'_> {
     /// The kind is [`io::ErrorKind::TimedOut`] after either timeout, and [`io::ErrorKind::FileTooLarge`] if the body
     /// exceeds the limit.
     pub async fn send(&self) -> io::Result<HttpResponse> {
+        self.send_with(None).await
+    }
+
+    async fn send_with(&self, json: Option<String>) -> io::Result<HttpResponse> {
         // Plain HTTP must work on a machine without CA certificates.
         let roots = match self.server {
             Server::Host(Scheme::Https, _) => system_roots()?,
             Server::Host(Scheme::Http, _) | Server::Address(_) => RootCertStore::empty(),
         };
-        self.send_trusting(roots).await
+        self.send_trusting(roots, json).await
     }
 
     /// Runs [`Get::send`] on a runtime of its own. Must not be called from async code.
     pub fn send_blocking(&self) -> io::Result<HttpResponse> {
+        self.block_on(None)
+    }
+
+    /// Like [`Get::send_blocking`], but sends a POST request with a JSON body.
+    pub fn post_blocking(&self, json: String) -> io::Result<HttpResponse> {
+        self.block_on(Some(json))
+    }
+
+    fn block_on(&self, json: Option<String>) -> io::Result<HttpResponse> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let response = runtime.block_on(self.send());
+        let response = runtime.block_on(self.send_with(json));
         // Dropping the runtime would wait for a name lookup that has timed out.
         runtime.shutdown_background();
         response
     }
 
-    async fn send_trusting(&self, roots: RootCertStore) -> io::Result<HttpResponse> {
+    async fn send_trusting(
+        &self,
+        roots: RootCertStore,
+        json: Option<String>,
+    ) -> io::Result<HttpResponse> {
         let client = client(roots, self.idle_timeout, self.total_timeout)?;
         let (client, url, host) = match self.server {
             Server::Address(address) => {
@@ -132,10 +149,14 @@ impl Get<'_> {
             Server::Host(scheme, host) => (client, url(scheme, host, self.path)?, host.to_owned()),
         };
         let client = client.build().map_err(to_io_error)?;
-        let mut request = client
-            .get(url)
-            .header(HOST, host)
-            .header(CONNECTION, "close");
+        let request = match json {
+            Some(json) => client
+                .post(url)
+                .header(CONTENT_TYPE, "application/json")
+                .body(json),
+            None => client.get(url),
+        };
+        let mut request = request.header(HOST, host).header(CONNECTION, "close");
         if let Some(token) = self.token {
             request = request.bearer_auth(token.expose());
         }
@@ -469,10 +490,11 @@ mod tests {
 
         let mut roots = RootCertStore::empty();
         roots.add(identity.cert.der().clone()).unwrap();
-        let (response, _) = tokio::join!(get.send_trusting(roots), serve());
+        let (response, _) = tokio::join!(get.send_trusting(roots, None), serve());
         assert_eq!(response.unwrap().body, "ok");
 
-        let (response, request) = tokio::join!(get.send_trusting(RootCertStore::empty()), serve());
+        let (response, request) =
+            tokio::join!(get.send_trusting(RootCertStore::empty(), None), serve());
         let error = response.unwrap_err().to_string();
         assert!(error.contains("UnknownIssuer"), "{error}");
         assert_eq!(request, None);

@@ -23,6 +23,9 @@ pub enum ProxyHeaderError {
     /// The header began, but did not end in time.
     #[error("it was incomplete after {} s", .0.as_secs())]
     Incomplete(Duration),
+    /// The connection does not start with a header, although one is required.
+    #[error("it is missing, and listener.proxy_protocol.required is set")]
+    Missing,
     /// The peer sent nothing in time.
     #[error("no data arrived")]
     Silent,
@@ -37,13 +40,15 @@ pub(crate) async fn read_source(
     tcp: &mut TcpStream,
     idle_timeout: Duration,
     header_timeout: Duration,
+    is_required: bool,
 ) -> Result<Option<SocketAddr>, ProxyHeaderError> {
     let mut first = [0];
     let peeked = timeout(idle_timeout, tcp.peek(&mut first)).await;
-    peeked.map_err(|_| ProxyHeaderError::Silent)??;
+    let peeked = peeked.map_err(|_| ProxyHeaderError::Silent)??;
     // At the end of the stream the byte stays 0, and the next reader sees that end too.
     let [first] = first;
     let read = match Version::starting_with(first) {
+        None if is_required && peeked > 0 => return Err(ProxyHeaderError::Missing),
         None => return Ok(None),
         Some(Version::V1) => timeout(header_timeout, read_v1(tcp)).await,
         Some(Version::V2) => timeout(header_timeout, read_v2(tcp)).await,
@@ -110,7 +115,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         });
-        let source = read_source(&mut tcp, LONG, LONG).await;
+        let source = read_source(&mut tcp, LONG, LONG, false).await;
         let source = source.map_err(|error| error.to_string())?;
         let mut rest = Vec::new();
         tcp.read_to_end(&mut rest).await.unwrap();
@@ -156,10 +161,10 @@ mod tests {
     #[tokio::test]
     async fn waiting_for_a_header_is_bounded() {
         let (mut peer, mut tcp) = pair().await;
-        let silent = read_source(&mut tcp, SHORT, LONG).await;
+        let silent = read_source(&mut tcp, SHORT, LONG, false).await;
         assert!(matches!(silent, Err(ProxyHeaderError::Silent)));
         peer.write_all(b"PROXY TCP4").await.unwrap();
-        let incomplete = read_source(&mut tcp, LONG, SHORT).await;
+        let incomplete = read_source(&mut tcp, LONG, SHORT, false).await;
         assert!(matches!(
             incomplete,
             Err(ProxyHeaderError::Incomplete(SHORT))

@@ -71,6 +71,7 @@ impl Certs {
 
 fn cluster(tls: Option<ClientTls>) -> Cluster {
     Cluster {
+        broker_addresses: Vec::new(),
         bootstrap_servers: Vec::new(),
         tls,
         admin_sasl: None,

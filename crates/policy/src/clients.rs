@@ -76,6 +76,14 @@ impl ClientMatchers {
         self.names_clients
     }
 
+    pub(crate) fn names_principals(&self) -> bool {
+        self.rules
+            .iter()
+            .chain(&self.redeem)
+            .flatten()
+            .any(|matcher| matcher.principals.is_some())
+    }
+
     pub(crate) fn rules_for(&self, client: Client<'_>) -> ClientRules {
         let is_match = |matcher: &Option<Matcher>| {
             matcher

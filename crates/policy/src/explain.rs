@@ -3,23 +3,31 @@
 //! result.
 //!
 //! `record` computes the sizes, `offloaded` recomputes them with tickets, and `limits` lists the limits in force.
-//! `checks` compares the two, using `clients` and `consumer` for the limits of client libraries. `triage` advises what
-//! to change, and `text` renders the result.
+//! `checks` compares the two, using `clients` and `consumer` for the limits of client libraries. `changes` finds the
+//! changes that let the record pass, `answer` summarises them, and `triage` and `text` give the details. `diagnosis` derives
+//! a question from an error message.
 //!
 //! Invariant: sizes are computed as Kafka computes them and are exact for the question asked. An unknown limit is
 //! reported as unknown, never as a pass.
 
+mod answer;
+mod changes;
 mod checks;
 mod clients;
 mod consumer;
+mod diagnosis;
 mod limits;
 mod offloaded;
 mod record;
 mod text;
 mod triage;
+mod wrap;
 
+pub use answer::{Answer, answer};
+pub use changes::{Change, with_margin};
 pub use checks::{Check, CheckOutcome, Party};
 pub use consumer::LIBRDKAFKA_RECEIVE_BYTES;
+pub use diagnosis::{Cause, Diagnosis, NOT_RECOGNISED, diagnose};
 pub use limits::{Candidate, CandidateRole, GateLimit};
 pub use record::EstimatedRecord;
 use serde::{Deserialize, Serialize};
@@ -32,7 +40,7 @@ use crate::findings::{BrokerFacts, TopicFacts, UnreadFact};
 use crate::{Framework, Library, Policy};
 
 /// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the limits are explained.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Question {
     /// The topic.
@@ -81,7 +89,7 @@ pub enum BadQuestion {
 
 /// Returns the names of the libraries whose limits are known, followed by the frameworks, which use the Java producer.
 pub fn client_names() -> Vec<&'static str> {
-    let libraries = clients::KNOWN.iter().map(|library| library.label());
+    let libraries = Library::ALL.iter().map(|library| library.label());
     let frameworks = Framework::ALL.iter().map(|framework| framework.label());
     libraries.chain(frameworks).collect()
 }
@@ -95,16 +103,19 @@ impl Question {
     /// Returns the library that `client` names or, without one, that the client id or the framework implies.
     fn known_library(&self) -> Option<Library> {
         let named = match &self.client {
-            Some(client) => Library::from_label(client),
-            None => Library::of(None, self.client_id.as_deref())
-                .filter(|library| clients::KNOWN.contains(library)),
+            Some(client) => clients::label_of(client).and_then(Library::from_label),
+            None => Library::of(None, self.client_id.as_deref()),
         };
         named.or_else(|| self.framework().map(|_| Library::Java))
     }
 
     /// Returns the framework that `client` names or that the client id implies. Frameworks use the Java producer.
     pub fn framework(&self) -> Option<Framework> {
-        let named = self.client.as_deref().and_then(Framework::from_label);
+        let named = self
+            .client
+            .as_deref()
+            .and_then(clients::label_of)
+            .and_then(Framework::from_label);
         let by_id = self.client_id.as_deref().and_then(Framework::of);
         let is_history =
             by_id == Some(Framework::DebeziumHistory) || Framework::is_schema_history(&self.topic);
@@ -124,6 +135,14 @@ impl Question {
         if self.topic.is_empty() {
             return Err(BadQuestion::NoTopic);
         }
+        self.check_record()
+    }
+
+    /// Validates everything except the topic.
+    ///
+    /// # Errors
+    /// The client is unknown, or no record can have these sizes.
+    pub fn check_record(&self) -> Result<(), BadQuestion> {
         for (name, bytes) in [
             ("value_bytes", self.value_bytes),
             ("key_bytes", self.key_bytes),
@@ -136,13 +155,10 @@ impl Question {
                 return Err(BadQuestion::TooLarge(name));
             }
         }
-        if let Some(client) = &self.client {
-            let library = Library::from_label(client);
-            let is_known = library.is_some_and(|library| clients::KNOWN.contains(&library))
-                || Framework::from_label(client).is_some();
-            if !is_known {
-                return Err(BadQuestion::UnknownClient(client.clone()));
-            }
+        if let Some(client) = &self.client
+            && clients::label_of(client).is_none()
+        {
+            return Err(BadQuestion::UnknownClient(client.clone()));
         }
         if self.headers == Some(0) && self.headers_bytes.is_some_and(|bytes| bytes > 0) {
             return Err(BadQuestion::Impossible(
@@ -250,7 +266,13 @@ pub fn explain(question: &Question, facts: &ExplainInputs<'_>) -> Result<Explana
         .find(|check| check.outcome == CheckOutcome::Refuses);
     let verdict = match &record {
         Some(record) => {
-            let verdict = text::verdict(question, record, &checks, offloaded.is_some());
+            let verdict = text::verdict(
+                question,
+                record,
+                &checks,
+                offloaded.is_some(),
+                facts.unseen.is_empty(),
+            );
             match first.and_then(|_| offloaded::obstacle(facts, &policy, record)) {
                 Some(obstacle) => format!("{verdict} {obstacle}"),
                 None => verdict,

@@ -64,11 +64,14 @@ impl Framework {
         }
     }
 
-    /// Returns the prefix of the producer's settings, or nothing if it depends on how the framework is deployed.
+    /// Returns the prefix of the producer's settings in the framework's usual deployment.
     pub(crate) const fn settings_prefix(self) -> &'static str {
         match self {
+            Self::Connect | Self::Debezium => "producer.override.",
+            Self::MirrorMaker => "TARGET.producer.",
+            Self::Streams | Self::RestProxy => "producer.",
+            Self::Spring => "spring.kafka.producer.properties.",
             Self::DebeziumHistory => HISTORY_PREFIX,
-            _ => "",
         }
     }
 
@@ -100,8 +103,8 @@ impl Framework {
                 "In Kafka Connect, set producer.override.{setting} in the connector's configuration"
             ),
             Self::MirrorMaker => format!(
-                "In MirrorMaker 2, set TARGET.producer.{setting} in mm2.properties (as a connector: \
-                 producer.override.{setting})"
+                "In MirrorMaker 2, set TARGET.producer.{setting} in mm2.properties, where TARGET is the target cluster's \
+                 alias (as a connector: producer.override.{setting})"
             ),
             Self::Streams => {
                 format!(

@@ -24,6 +24,12 @@ labelled! {
         Sarama = "sarama",
         /// segmentio/kafka-go
         KafkaGo = "kafka-go",
+        /// `@platformatic/kafka`
+        Platformatic = "platformatic",
+        /// rskafka
+        Rskafka = "rskafka",
+        /// The OpenTelemetry Collector's Kafka exporter, which has its own names for the settings of franz-go.
+        OtelCollector = "otel-collector",
     }
 }
 
@@ -38,6 +44,8 @@ const NAMES: &[(&str, Library)] = &[
     ("kgo", Library::FranzGo),
     ("sarama", Library::Sarama),
     ("kafka-go", Library::KafkaGo),
+    ("platformatic", Library::Platformatic),
+    ("rskafka", Library::Rskafka),
 ];
 
 impl Library {
@@ -51,6 +59,9 @@ impl Library {
 
     /// Recognises a library by its software name and version or, failing that, by the client id.
     pub fn of(software: Option<(&str, &str)>, client_id: Option<&str>) -> Option<Self> {
+        if client_id == Some(Self::OtelCollector.label()) {
+            return Some(Self::OtelCollector);
+        }
         let by_software = software.and_then(|(name, version)| {
             by_name(name).or_else(|| is_on_librdkafka(version).then_some(Self::Librdkafka))
         });
@@ -73,14 +84,19 @@ impl Library {
 
     /// Returns whether the library sends incompressible data uncompressed, regardless of the configured codec.
     pub const fn compresses_what_shrinks(self) -> bool {
-        matches!(self, Self::Librdkafka | Self::KafkaPython | Self::FranzGo)
+        matches!(
+            self,
+            Self::Librdkafka | Self::KafkaPython | Self::FranzGo | Self::OtelCollector
+        )
     }
 
     /// Returns advice on putting fewer records into a batch.
     pub const fn fewer_records(self) -> &'static str {
         match self {
             Self::Java | Self::Librdkafka => "Lower the producer's batch.size",
-            Self::Kafkajs => "Split the messages over more send() calls",
+            Self::Kafkajs | Self::Platformatic => "Split the messages over more send() calls",
+            Self::Rskafka => "Split the records over more produce() calls",
+            Self::OtelCollector => "Lower the exporter's producer.max_message_bytes",
             Self::KafkaPython => "Lower the producer's batch_size",
             Self::Aiokafka => "Lower the producer's max_batch_size",
             Self::FranzGo => "Lower the producer's ProducerBatchMaxBytes",
@@ -97,7 +113,7 @@ impl Library {
             Self::KafkaPython => "Lower the producer's max_request_size or batch_size",
             Self::Aiokafka => "Lower the producer's max_request_size or max_batch_size",
             Self::Sarama => "Lower the producer's MaxMessageBytes or Flush.MaxMessages",
-            Self::Kafkajs | Self::FranzGo | Self::KafkaGo => self.fewer_records(),
+            _ => self.fewer_records(),
         }
     }
 
@@ -109,7 +125,11 @@ impl Library {
             Self::Aiokafka => Some("max_request_size"),
             Self::FranzGo => Some("ProducerBatchMaxBytes"),
             Self::Sarama => Some("Producer.MaxMessageBytes"),
-            Self::Java | Self::KafkaPython | Self::Kafkajs | Self::KafkaGo => None,
+            Self::KafkaGo => Some("BatchBytes"),
+            Self::OtelCollector => Some("producer.max_message_bytes"),
+            Self::Java | Self::KafkaPython | Self::Kafkajs | Self::Platformatic | Self::Rskafka => {
+                None
+            }
         }
     }
 
@@ -198,6 +218,11 @@ mod tests {
             (None, Some("kafkajs"), Some(Library::Kafkajs)),
             (None, Some("aiokafka-producer-1"), Some(Library::Aiokafka)),
             (None, Some("sarama"), Some(Library::Sarama)),
+            (
+                Some(("kgo", "v1.22.0")),
+                Some("otel-collector"),
+                Some(Library::OtelCollector),
+            ),
             (None, Some("orders"), None),
             (Some(("orders-service", "1.0")), Some("orders"), None),
             (None, None, None),

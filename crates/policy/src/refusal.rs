@@ -6,6 +6,7 @@
 
 mod cause;
 mod cost;
+mod others;
 mod remedy;
 mod sentence;
 mod tail;
@@ -13,6 +14,7 @@ mod tail;
 use std::sync::Arc;
 
 pub use cost::{collateral_records, describe_cost, is_record_at_fault};
+pub use others::describe_other_limits;
 pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;

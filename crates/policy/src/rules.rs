@@ -147,6 +147,11 @@ impl Policy {
         self.clients.names_clients()
     }
 
+    /// Returns whether any rule depends on the client's principal.
+    pub fn names_principals(&self) -> bool {
+        self.clients.names_principals()
+    }
+
     /// Matches a client against the `clients` settings of all rules.
     pub fn client_rules(&self, client: Client<'_>) -> ClientRules {
         self.clients.rules_for(client)

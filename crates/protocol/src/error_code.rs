@@ -33,6 +33,8 @@ pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 pub const ILLEGAL_SASL_STATE: i16 = 34;
 /// The request version is not supported. An ApiVersions response with this code always has version 0.
 pub const UNSUPPORTED_VERSION: i16 = 35;
+/// `INVALID_REQUEST`
+pub const INVALID_REQUEST: i16 = 42;
 /// The request violates a policy of the cluster's operator.
 pub const POLICY_VIOLATION: i16 = 44;
 /// A batch's sequence number is not the one that the broker expects.

@@ -46,6 +46,8 @@ pub struct Metrics {
     pub memory_budget_bytes: IntGauge,
     /// The number of times that a session stopped reading because the budget was exhausted.
     pub memory_waits: IntCounter,
+    /// The number of logins whose principal is unknown although rules depend on principals.
+    pub unnamed_logins: IntCounter,
     refusal_records: IntCounterVec,
     claims: Arc<ClaimMetrics>,
     live_state: Arc<OnceLock<Weak<dyn LiveState>>>,
@@ -153,6 +155,10 @@ impl Metrics {
             memory_waits: counter(
                 "memory_waits_total",
                 "Times a connection had to wait because the memory budget was exhausted.",
+            )?,
+            unnamed_logins: counter(
+                "unnamed_logins_total",
+                "SASL logins that do not reveal their principal, while rules depend on principals.",
             )?,
             refusal_records: counters(
                 "refusal_records_total",

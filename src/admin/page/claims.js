@@ -58,15 +58,17 @@ export function troubles({ claims }) {
   return found;
 }
 
-export function body({ claims }) {
+export function body({ claims, state }) {
+  // The commands must find the proxy's configuration wherever they are pasted on its host.
+  const command = (words) => copyable(`sizegate claim ${words} ${state.status?.command_arguments ?? ""}`.trim());
   if (!claims.topics.length && !claims.store.length) {
     return el("p", { class: "empty" }, "No values have been offloaded or redeemed since startup.");
   }
   return [
     saved(claims),
     section("topics", "By topic", "Offloaded values by topic", topics(claims), "No values have been offloaded or redeemed."),
-    section("held", "Blocked partitions", "Blocked partitions", held(claims), "No consumer is waiting for a value."),
-    section("fallback", "Fallback topics", "Records sent to fallback topics", fallback(claims), "No records have been sent to a fallback topic."),
+    section("held", "Blocked partitions", "Blocked partitions", held(claims, command), "No consumer is waiting for a value."),
+    section("fallback", "Fallback topics", "Records sent to fallback topics", fallback(claims, command), "No records have been sent to a fallback topic."),
     section("store", "Object store", "Object store operations", store(claims), "No requests have been sent to the object store."),
   ];
 }
@@ -102,28 +104,28 @@ function topics(claims) {
         topic.forged || topic.orphans ? null : el("span", { class: "quiet" }, "none")],
     ],
   }));
-  return [["Topic", { label: "Offloaded", kind: "num" }, { label: "Log size", kind: "num" }, { label: "Redeemed", kind: "num" }, "Redeem failures", "Forged or orphaned"], rows];
+  return [["Topic", { label: "Offloaded", kind: "num" }, { label: "Log size", kind: "num" }, { label: "Redeemed", kind: "num" }, "Failed attempts to redeem", "Forged or orphaned"], rows];
 }
 
-function held(claims) {
+function held(claims, command) {
   const rows = claims.held.map((held) => ({
     key: `${held.topic} ${held.partition} ${held.offset}`,
     cells: [[topicLink(held.topic, `-${held.partition}`), whose(held)], number(held.offset), el("span", { class: "overtext" }, lasting(held.seconds)),
-      command(`sizegate claim inspect ${held.topic} ${held.partition} ${held.offset}`)],
+      command(`inspect ${held.topic} ${held.partition} ${held.offset}`)],
   }));
   return [["Partition", { label: "Offset", kind: "num" }, { label: "Blocked for", kind: "num" }, { label: "Inspect the ticket", kind: "third" }], rows];
 }
 
-function fallback(claims) {
+function fallback(claims, command) {
   const rows = fellBack(claims).map((topic) => ({
     key: topic.topic,
     cells: [topicLink(topic.topic), byClass(topic.fallback_records), topic.fallback_age_seconds === null ? "" : ago(topic.fallback_age_seconds),
-      [command(`sizegate claim fallback ${topic.topic}`), command(`sizegate claim redrive ${topic.topic}`)]],
+      [command(`fallback ${topic.topic}`), command(`redrive ${topic.topic}`)]],
   }));
   return [["Topic", "Records by cause", { label: "Latest", kind: "num" }, { label: "List or redrive the records", kind: "third" }], rows];
 }
 
-const command = (text) => el("p", { class: "command" }, el("code", {}, text), " ", copyButton(text, "the command"));
+const copyable = (text) => el("p", { class: "command" }, el("code", {}, text), " ", copyButton(text, "the command"));
 
 function store(claims) {
   const rows = claims.store.map((operation) => ({

@@ -1,6 +1,7 @@
-// "Explain": sizes are typed; everyone on the record's way says what would become of it, and who refuses first.
+// The Explain tab: takes an error message or sizes, and shows who refuses the record and what to change.
 
 import { ask, Missing } from "./ask.js";
+import { copyButton } from "./copy.js";
 import { el, linked, prose, show, table } from "./dom.js";
 import { number, parseSize } from "./words.js";
 
@@ -14,7 +15,7 @@ const FIELDS = [
   ["headers_bytes", "Headers", "Total of all names and values"],
   ["compressed_bytes", "Compressed batch", "Leave empty if uncompressed"],
   ["records", "Records in the batch", "Default: 1"],
-  ["max_request_size", "max.request.size", "Default: 1 MiB"],
+  ["max_request_size", "max.request.size", "Default: the client’s default"],
 ];
 
 const WHO = { client: "the client", sizegate: "sizegate", broker: "the broker", consumer: "a consumer" };
@@ -30,22 +31,26 @@ export function toolbar(params, choose) {
     el("span", { id: `hint-${name}`, class: "hint" }, hint));
   const topics = el("datalist", { id: "topics" });
   const form = el("form", { class: "form" },
+    el("p", { class: "wide" }, el("label", { for: "error" }, "Error message"),
+      el("textarea", { id: "error", name: "error", rows: 3, spellcheck: "false", "aria-describedby": "hint-error" }),
+      el("span", { id: "hint-error", class: "hint" }, "Optional: paste an exception, stack trace or log line. The fields below add what it lacks.")),
     el("p", { class: "wide" }, el("label", { for: "topic" }, "Topic"),
       el("input", { id: "topic", name: "topic", list: "topics", value: params.get("topic") ?? "", autocomplete: "off", spellcheck: "false", required: true }), topics),
     FIELDS.map(input),
+    input(["client", "Client", "Such as librdkafka or connect. Default: java"]),
     el("p", { class: "wide" }, el("button", { type: "submit", class: "primary" }, "Explain"),
       el("span", { class: "hint beside" }, "Enter sizes such as 70000, 64KiB or 1.5 MiB.")));
+  form.elements.error.addEventListener("input", () => {
+    form.elements.topic.required = !form.elements.error.value.trim();
+  });
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
     const question = read(form);
     if (!question) return;
-    choose(Object.fromEntries(["topic", ...FIELDS.map(([name]) => name)].map((name) => [name, form.elements[name].value.trim() || null])));
+    choose(Object.fromEntries(["topic", "client", ...FIELDS.map(([name]) => name)].map((name) => [name, form.elements[name].value.trim() || null])));
     show(result, el("p", { class: "quiet" }, "Checking…"));
-    try {
-      show(result, explained(await ask.post("/api/v1/explain", question)));
-    } catch (error) {
-      show(result, el("p", { class: "outcome over" }, error instanceof Missing ? "This version of sizegate does not support Explain." : prose(error.message)));
-    }
+    const error = form.elements.error.value.trim();
+    show(result, await (error ? diagnose(error, question) : answer(question)));
   });
   ask.path("/api/v1/topics").then((response) => {
     if (!(response instanceof Error)) show(topics, response.topics.map(({ topic }) => el("option", { value: topic })));
@@ -55,12 +60,33 @@ export function toolbar(params, choose) {
     form, result);
 }
 
+/** Returns the message for a failed request. The server answers 404 for a topic that does not exist. */
+const failure = (error, topic) => el("p", { class: "outcome over" }, error instanceof Missing ? `The cluster has no topic ${topic}.` : prose(error.message));
+
+const answer = (question) => ask.post("/api/v1/explain", question).then(explained, (error) => failure(error, question.topic));
+
+/** Shows the meaning of an error message and, if it has enough facts, the complete answer. */
+async function diagnose(error, question) {
+  const found = await ask.post("/api/v1/diagnose", { error, question }).catch((failed) => failed);
+  if (found instanceof Error) return failure(found, question.topic);
+  return [
+    el("div", { class: "outcome over" },
+      el("p", {}, prose(found.verdict)),
+      el("ul", { class: "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && !found.is_answerable ? pasted(change) : null))),
+      found.missing.length ? el("p", {}, `The message does not give the ${found.missing.join(" or the ")}. Add what you know above.`) : null),
+    found.is_answerable ? await answer(found.question) : null,
+  ];
+}
+
+const pasted = ({ text, paste }) => [el("p", {}, prose(text)), paste ? [el("pre", {}, paste), copyButton(paste, "the change")] : null];
+
 /** There is nothing to keep up to date below the form. */
 export const body = () => [];
 
 /** The question, or null after saying which field is wrong. */
 function read(form) {
   const question = { topic: form.elements.topic.value.trim() };
+  if (form.elements.client.value.trim()) question.client = form.elements.client.value.trim();
   let wrong = null;
   for (const [name] of FIELDS) {
     const field = form.elements[name];
@@ -79,15 +105,17 @@ function read(form) {
 }
 
 function explained(explanation) {
-  const { verdict, checks, remedy, limits, unseen, passes } = explanation;
+  const { verdict, checks, remedy, limits, unseen, passes, changes = [], notes = [] } = explanation;
   return [
     el("div", { class: passes === false ? "outcome over" : "outcome" },
       el("p", {}, prose(verdict || "No sizes were entered. The effective limits are listed below.")),
       el("p", {}, explanation.rule ? `Rule “${explanation.rule}”` : "No matching rule", `, action ${explanation.action}.`),
-      explanation.rules_for_some_clients?.length ? el("p", {}, `Client-specific rules were not evaluated: ${explanation.rules_for_some_clients.join(", ")}.`) : null),
+      notes.map((note) => el("p", {}, prose(note)))),
+    changes.length ? el("section", { "aria-labelledby": "h-changes" }, el("h2", { id: "h-changes" }, "Changes to make"),
+      el("ol", { class: "changes" }, changes.map((change) => el("li", {}, pasted(change))))) : null,
     explanation.after_offload ? el("section", { "aria-labelledby": "h-ticket" }, el("h2", { id: "h-ticket" }, "Sizes before and after offloading"), ticket(explanation)) : null,
     checks.length ? el("section", { "aria-labelledby": "h-way" }, el("h2", { id: "h-way" }, "Size checks"), way(checks)) : null,
-    remedy.length ? el("section", { "aria-labelledby": "h-steps" }, el("h2", { id: "h-steps" }, "Recommended steps"), steps(remedy)) : null,
+    remedy.length ? el("section", { "aria-labelledby": "h-steps" }, el("h2", { id: "h-steps" }, "Steps to find the cause"), steps(remedy)) : null,
     el("section", { "aria-labelledby": "h-limits" }, el("h2", { id: "h-limits" }, "Effective limits"), origins(limits)),
     unseen.length ? el("section", { "aria-labelledby": "h-unseen" }, el("h2", { id: "h-unseen" }, "Information that could not be read"),
       el("ul", {}, unseen.map(({ what, grant }) => el("li", {}, prose(what), grant ? [" ", el("code", {}, grant)] : null)))) : null,
@@ -126,7 +154,7 @@ function way(checks) {
 
 function steps(remedy) {
   return el("ol", { class: "steps" }, remedy.map(({ step, state, text, command }) => el("li", {},
-    el("p", {}, el("strong", {}, step), " ", el("span", { class: STATES[state] ?? "quiet" }, STATE_LABELS[state] ?? state)),
+    el("p", {}, el("strong", {}, step === "side topics" ? "family members" : step), " ", el("span", { class: STATES[state] ?? "quiet" }, STATE_LABELS[state] ?? state)),
     el("p", {}, linked(text)),
     command ? el("pre", {}, command) : null)));
 }

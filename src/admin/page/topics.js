@@ -45,7 +45,8 @@ export function follow(params) {
 
 export function body({ topics, state }, { params }) {
   const nearShare = state.status?.near_limit ?? 0.8;
-  const all = topics.topics.map((topic) => ({ ...topic, gates: gates(topic, nearShare) }));
+  const blocked = new Set(state.claims?.held.map(({ topic }) => topic));
+  const all = topics.topics.map((topic) => ({ ...topic, isBlocked: blocked.has(topic.topic), gates: gates(topic, nearShare) }));
   const found = all.filter(matches(params)).sort(order(params.get("order")));
   const pages = Math.max(1, Math.ceil(found.length / PAGE));
   const page = Math.min(pages, Math.max(1, Number(params.get("page")) || 1));
@@ -56,7 +57,7 @@ export function body({ topics, state }, { params }) {
       found.length === all.length ? count(all.length, "topic") : `${number(found.length)} of ${count(all.length, "topic")}`,
       pages > 1 ? `, showing ${number((page - 1) * PAGE + 1)} to ${number((page - 1) * PAGE + shown.length)}` : ""),
     rows.length
-      ? table("Topics", ["Topic", { label: "Largest forwarded size as a share of each limit", kind: "grow" }, { label: "Forwarded", kind: "num" }, { label: "Refused", kind: "num" }], rows)
+      ? table("Topics", ["Topic", { label: "Largest forwarded size as a share of each limit", kind: "grow" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
       : el("p", { class: "empty" }, all.length ? "No topics match." : "No topics have been loaded yet."),
     pages > 1 ? pager(page, pages, params) : null,
   ];
@@ -67,6 +68,7 @@ function cells(topic, nearShare) {
   const observed = batches?.observed ?? 0;
   return [
     [link(`topics/${encodeURIComponent(topic.topic)}`, { class: "name" }, topic.topic),
+      topic.isBlocked ? el("span", { class: "overtext block" }, "a partition is blocked") : null,
       topic.rule ? el("span", { class: "quiet block" }, `rule “${topic.rule}”`, topic.action === "reject" ? "" : `, ${topic.action}`) : null, whose(topic)],
     topic.gates.length
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
@@ -101,11 +103,11 @@ function order(by) {
   return (a, b) => number(b) - number(a) || byName(a, b);
 }
 
-/** Refused first, then by the nearest gate; topics nobody wrote to last. */
+/** Ranks blocked topics first, then those with refusals, then by the nearest gate. Topics without traffic come last. */
 function urgency(topic) {
   const refused = (topic.batches?.refused ?? 0) + (topic.batches?.observed ?? 0);
   const nearest = Math.max(0, ...topic.gates.map((gate) => Math.min(1, gate.share ?? 0)));
-  return (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
+  return (topic.isBlocked ? 100 : 0) + (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
 }
 
 function pager(page, pages, params) {

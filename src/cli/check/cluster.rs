@@ -46,6 +46,12 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         let ignored = acknowledge(&mut findings, &config.ignore);
         let mut advice = advice(config, &ignored);
         advice.extend(tickets.notes);
+        advice.extend(
+            facts
+                .omitted
+                .iter()
+                .map(|what| format!("not checked: {what}")),
+        );
         Ok((findings, ignored, advice, facts))
     });
     let (findings, ignored, advice, facts) = match found {
@@ -143,8 +149,12 @@ fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
             entry.reason
         )
     });
+    let without_file = config.origin.file.is_none().then(|| {
+        "no configuration file was loaded, so no rules or declared families were checked".to_owned()
+    });
     crate::cli::advice(config)
         .into_iter()
+        .chain(without_file)
         .chain(unused)
         .collect()
 }
@@ -179,13 +189,17 @@ fn text(
         }
         text.push('\n');
     }
+    let gaps = match facts.unseen.is_empty() && facts.omitted.is_empty() {
+        true => "",
+        false => " Some settings could not be read, so there may be more.",
+    };
     let acknowledged = match ignored.len() {
         0 => String::new(),
         count => format!(", {} ignored", grouped(count as u64)),
     };
     let _ = writeln!(
         text,
-        "Checked {} and {}: {}, {}{acknowledged}.",
+        "Checked {} and {}: {}, {}{acknowledged}.{gaps}",
         counted(facts.topics.len() as u64, "topic"),
         counted(facts.brokers.len() as u64, "broker"),
         counted(errors as u64, "error"),

@@ -54,7 +54,7 @@ enum Diagnosis {
     Warning,
     /// The claim check cannot work.
     Error,
-    /// An earlier error prevented the check.
+    /// An earlier error, or a service that lacks an API, prevented the check.
     Skipped,
 }
 
@@ -243,7 +243,15 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
         let said = format!("{}: {}", finding.topics.join(" "), finding.why);
         checks.push(name, finding.severity.into(), said, Some(finding.fix));
     }
-    for holder in held.iter().filter(|holder| holder.need.is_none()) {
+    let facts = comparison.facts;
+    for what in &facts.omitted {
+        checks.add("cluster", Diagnosis::Skipped, what);
+    }
+    let is_not_offered = facts.unseen.is_empty() && !facts.omitted.is_empty();
+    for holder in held
+        .iter()
+        .filter(|holder| holder.need.is_none() && !is_not_offered)
+    {
         let grant = commands.allow(
             &["DescribeConfigs"],
             sizegate_policy::findings::AclResource::Topic(&holder.holder),
@@ -276,6 +284,7 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
         "\nThis command cannot read the store's lifecycle rules. Make sure that they retain objects for at least {}.\n",
         sizegate_config::duration_text(context.claim.retention)
     );
+    text.push_str("It does not look for lost objects. To find the cause of a blocked partition, run `sizegate claim verify TOPIC`.\n");
     let reference_store = context.rules.verifier.address(StoreKind::Reference);
     if let Some(address) = reference_store {
         let _ = writeln!(

@@ -96,9 +96,13 @@ fn outcome(
         .iter()
         .any(|holder| holder.need.is_none() && !holder.is_kept_by_reference());
     let unseen = facts.unseen.iter().map(|unseen| &unseen.what);
-    let exit = if unread {
+    let is_not_offered = facts.unseen.is_empty() && !facts.omitted.is_empty();
+    let exit = if unread && !is_not_offered {
         FAILED
-    } else if !holders.iter().all(TicketHolder::is_covered) {
+    } else if holders
+        .iter()
+        .any(|holder| holder.need.is_some() && !holder.is_covered())
+    {
         FINDINGS
     } else {
         FINE
@@ -120,6 +124,13 @@ fn outcome(
     for unseen in unseen.clone().filter(|_| unread) {
         text.push_str(&format!("\nincomplete: {unseen}\n"));
     }
+    text.extend(
+        facts
+            .omitted
+            .iter()
+            .filter(|_| unread)
+            .map(|what| format!("\nnot checked: {what}\n")),
+    );
     CommandOutput {
         text,
         json: json!({

@@ -17,14 +17,16 @@ use sizegate_policy::{
 };
 use sizegate_protocol::vocabulary::Action;
 
+use super::ExplainArgs;
+use super::source::{self, Failure};
 use crate::cli::check::Format;
-use crate::cli::{FAILED, FINDINGS, FINE, print};
+use crate::cli::{FAILED, FINDINGS, FINE, USAGE, print};
 
 /// The requested changes by config name.
-pub(super) type Ops = Vec<(String, ConfigOp)>;
+type Ops = Vec<(String, ConfigOp)>;
 
 /// Parses `KEY=VALUE` arguments. An empty value deletes the config.
-pub(super) fn ops(set: &[String]) -> Result<Ops, String> {
+fn ops(set: &[String]) -> Result<Ops, String> {
     let one = |text: &String| {
         let (key, value) = text
             .split_once('=')
@@ -66,13 +68,10 @@ impl Outcome {
 }
 
 /// Evaluates the change and prints the verdict.
-pub(super) fn run(
-    config: &Config,
-    facts: &ClusterFacts,
-    topic: &str,
-    ops: Ops,
-    output: Format,
-) -> ExitCode {
+pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
+    let ops = ops(&args.set).map_err(|error| Failure::Other(USAGE, error))?;
+    let (topic, output) = (&*args.topic, args.output);
+    let (config, facts) = &source::read(args, topic)?;
     let is_new = facts.absent.iter().any(|absent| absent == topic);
     let change = ConfigChange {
         name: topic.into(),
@@ -91,14 +90,25 @@ pub(super) fn run(
         .iter()
         .filter_map(|(key, op)| Some((RetentionKey::from_label(key)?, op.clone())))
         .collect();
-    let policy = match compile(config, facts, &change) {
-        Ok(policy) => policy,
-        Err(error) => {
-            eprintln!("sizegate: {error}");
-            return ExitCode::from(FAILED);
-        }
-    };
-    let outcome = judge(&policy, facts, &change, &retention_ops);
+    let policy = compile(config, facts, &change).map_err(|error| Failure::Other(FAILED, error))?;
+    let mut outcome = judge(&policy, facts, &change, &retention_ops);
+    if let Some(text) = ops.iter().find_map(invalid_value) {
+        outcome = ConfigVerdict {
+            verdict: Outcome::Refused,
+            text: Some(text),
+        };
+    }
+    let mut gaps: Vec<&str> = facts
+        .unseen
+        .iter()
+        .map(|unseen| &*unseen.what)
+        .chain(facts.omitted.iter().map(String::as_str))
+        .collect();
+    if source::lacks_rules(config, &policy) {
+        gaps.push(
+            "no configuration was loaded, so sizegate's rules were not checked; add --config FILE",
+        );
+    }
     let governs_retention = lifetime::is_governed(&policy, topic);
     let ungoverned: Vec<&str> = ops
         .iter()
@@ -115,13 +125,18 @@ pub(super) fn run(
                 "verdict": outcome.verdict.label(),
                 "text": outcome.text,
                 "not_governed": ungoverned,
+                "incomplete": gaps,
             })
         )),
         Format::Table => {
             let mut text = match &outcome.text {
                 Some(text) => format!("{}: {text}\n", outcome.verdict.label()),
-                None => "passes: the change violates no rule or family.\n".to_owned(),
+                None if gaps.is_empty() => {
+                    "passes: the change violates no rule or family.\n".to_owned()
+                }
+                None => "passes: the change violates no known rule or family.\n".to_owned(),
             };
+            text.extend(gaps.iter().map(|gap| format!("incomplete: {gap}\n")));
             if !ungoverned.is_empty() {
                 text.push_str(&format!(
                     "not checked by sizegate for this topic: {}\n",
@@ -131,11 +146,44 @@ pub(super) fn run(
             print(&text);
         }
     }
-    ExitCode::from(if outcome.verdict == Outcome::Refused {
+    Ok(ExitCode::from(if outcome.verdict == Outcome::Refused {
         FINDINGS
     } else {
         FINE
-    })
+    }))
+}
+
+/// Returns the reason why the broker would refuse the value of a size or retention config (`LogConfig`).
+fn invalid_value((key, op): &(String, ConfigOp)) -> Option<String> {
+    let ConfigOp::Set(value) = op else {
+        return None;
+    };
+    let int = i64::from(i32::MAX);
+    let range = match &**key {
+        "max.message.bytes" => 0..=int,
+        "max.decompressed.message.bytes" | "segment.bytes" => 1..=int,
+        "retention.ms" => -1..=i64::MAX,
+        "segment.ms" => 1..=i64::MAX,
+        _ => return None,
+    };
+    if value
+        .trim()
+        .parse()
+        .is_ok_and(|number| range.contains(&number))
+    {
+        return None;
+    }
+    let plain = sizegate_config::parse_size(value)
+        .ok()
+        .filter(|bytes| key.ends_with(".bytes") && *bytes <= int.unsigned_abs());
+    let hint = plain
+        .map(|bytes| format!(" Write {key}={bytes}."))
+        .unwrap_or_default();
+    Some(format!(
+        "the broker would answer INVALID_CONFIG (40): {key} must be a plain number from {} to {}.{hint}",
+        range.start(),
+        range.end()
+    ))
 }
 
 /// Compiles the policy with the families that would exist after the change.

@@ -54,7 +54,18 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
         line(&mut out, format_args!("    {values}, {bytes}"));
     }
     if !tally.refuses() && tally.batches > 0 {
-        line(&mut out, format_args!("  nothing would be refused"));
+        let is_observed = tally
+            .found
+            .iter()
+            .any(|(finding, _)| finding.kind == FindingKind::Observed);
+        let conclusion = match (is_observed, tally.unevaluated_batches) {
+            (true, _) => {
+                "nothing is refused while observing, but enforcing would act on the batches that are over a limit"
+            }
+            (false, 0) => "nothing would be refused",
+            (false, _) => "none of the checked batches would be refused",
+        };
+        line(&mut out, format_args!("  {conclusion}"));
     }
     for (count, noun, reason) in [
         (

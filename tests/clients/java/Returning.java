@@ -49,6 +49,7 @@ public final class Returning {
                 case "seek", "rewind" -> seekBack(mode);
                 case "restart", "fresh" -> restart(mode);
                 case "deserialize" -> deserialize(mode);
+                case "halt" -> halt();
                 case "groups" -> together(mode, true);
                 case "mirrors" -> together(mode, false) + together(mode, false);
                 case "slow" -> slow(mode);
@@ -164,6 +165,21 @@ public final class Returning {
             }
         }
         return failed;
+    }
+
+    /** Ends the process at the large record, with the default client id and automatic commits. */
+    private static int halt() {
+        Properties properties = cli.client("group.id", topic, "group.instance.id", "only", "auto.offset.reset", "earliest");
+        try (var consumer = new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.subscribe(List.of(topic));
+            while (true) {
+                for (var record : poll(consumer)) {
+                    if (record.value().length > largest) {
+                        Runtime.getRuntime().halt(0);
+                    }
+                }
+            }
+        }
     }
 
     private static int deserialize(String mode) {

@@ -78,7 +78,7 @@ const TOKEN_CHANGES: [(&str, &str); 3] = [
     ("client_secret_file: DIR/a", "client_secret_file: DIR/b"),
     (
         "'https://a', client_id: a, client_secret_file: DIR/a}",
-        "'https://b', client_id: b, client_secret: b, scope: b, ca_file: DIR/cert}, extensions: {b: b}",
+        "'https://b', client_id: b, client_secret: b, scope: b, urlencode: true, ca_file: DIR/cert}, extensions: {b: b}",
     ),
     (
         "keys:",
@@ -92,6 +92,7 @@ const CHANGED: [&str; 4] = [
     "
 cluster:
   bootstrap_servers: [b:9092]
+  broker_addresses: [{advertised: 'b:1', connect: 'c:1'}]
   tls: {}
   admin:
     bootstrap_servers: [b:9093]
@@ -102,7 +103,7 @@ listener:
   bind: 127.0.0.1:1
   sni: {bootstrap: b, node: 'b{node_id}'}
   tls: {cert_file: DIR/cert, key_file: DIR/key}
-  proxy_protocol: {trusted_networks: [10.0.0.0/8]}
+  proxy_protocol: {trusted_networks: [10.0.0.0/8], required: true}
   frame_bytes: 9MiB
   max_connections: 1
   idle_timeout: 1s

@@ -117,6 +117,11 @@ async fn from_container(env: &Environment) -> Result<Option<Arc<AwsCredential>>,
     let settings = if let Some(uri) = env.get("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
         vec![(Key::ContainerCredentialsRelativeUri, uri)]
     } else if let Some(uri) = env.get(FULL_URI) {
+        if env.get(TOKEN_FILE).is_none() && env.get("AWS_CONTAINER_AUTHORIZATION_TOKEN").is_some() {
+            return Err(TokenError::permanent(format!(
+                "AWS_CONTAINER_AUTHORIZATION_TOKEN is not supported: write the token to a file, and name it in {TOKEN_FILE}"
+            )));
+        }
         let token_file = env.require(TOKEN_FILE, FULL_URI)?;
         check_readable(TOKEN_FILE, token_file).await?;
         vec![

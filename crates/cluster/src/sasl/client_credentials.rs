@@ -16,7 +16,14 @@ use super::token::{InvalidToken, Token, TokenError};
 pub(super) async fn request_token(client: &ClientCredentials) -> Result<Token, TokenError> {
     let secret = client.client_secret.expose();
     // Kafka does not URL-encode the id and the secret by default, and some servers do not decode them.
-    let basic = STANDARD.encode(format!("{}:{secret}", client.client_id));
+    let basic = STANDARD.encode(match client.urlencode {
+        true => format!(
+            "{}:{}",
+            percent::encode(&client.client_id),
+            percent::encode(secret)
+        ),
+        false => format!("{}:{secret}", client.client_id),
+    });
     let mut form = vec![("grant_type", "client_credentials")];
     form.extend(client.scope.as_deref().map(|scope| ("scope", scope)));
     let request = CredentialRequest {
@@ -41,7 +48,10 @@ pub(super) async fn request_token(client: &ClientCredentials) -> Result<Token, T
     if matches!(response.status, 200 | 201) {
         token_from(&body, url)
     } else {
-        let explanation = redact(&error_text(&body), &[secret, &basic]);
+        let explanation = redact(
+            &error_text(&body),
+            &[secret, &percent::encode(secret), &basic],
+        );
         Err(refusal(&response, &explanation, url, &client.client_id))
     }
 }
@@ -84,7 +94,7 @@ fn refusal(response: &HttpResponse, explanation: &str, url: &str, client_id: &st
     match response.status {
         400 | 401 | 403 => TokenError::permanent(format!(
             "the token endpoint {url} refused client {client_id:?} with {status}; check the client id, secret and \
-             scope in cluster.admin.sasl.oauth"
+             scope in cluster.admin.sasl.oauth, and try urlencode: true if the secret contains + or %"
         )),
         // Redirects are not followed, because they would send the secret to another server.
         300..=407 | 409..=415 | 501 | 505 => TokenError::permanent(format!(

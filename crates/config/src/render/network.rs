@@ -23,6 +23,13 @@ pub(super) fn cluster(config: &Config) -> Value {
     ]);
     section([
         ("bootstrap_servers", texts(&cluster.bootstrap_servers)),
+        (
+            "broker_addresses",
+            (!cluster.broker_addresses.is_empty()).then(|| {
+                let pairs = cluster.broker_addresses.iter();
+                pairs.map(|(from, to)| json!({"advertised": from.to_string(), "connect": to.to_string()})).collect()
+            }),
+        ),
         ("tls", cluster.tls.as_ref().map(client_tls)),
         ("admin", Some(admin)),
     ])
@@ -57,6 +64,7 @@ fn sasl(sasl: &Sasl) -> Value {
                 ("client_id", Some(json!(oauth.client_id))),
                 ("client_secret", Some(json!(HIDDEN))),
                 ("scope", oauth.scope.as_ref().map(|scope| json!(scope))),
+                ("urlencode", oauth.urlencode.then_some(json!(true))),
                 ("ca_file", oauth.ca_file.as_deref().map(path)),
             ]),
         ),
@@ -152,10 +160,12 @@ pub(super) fn listener(listener: &Listener) -> Value {
         ("tls", listener.tls.as_ref().map(server_tls)),
         (
             "proxy_protocol",
-            listener
-                .proxy_protocol
-                .as_ref()
-                .map(|it| section([("trusted_networks", texts(&it.trusted_networks))])),
+            listener.proxy_protocol.as_ref().map(|it| {
+                section([
+                    ("trusted_networks", texts(&it.trusted_networks)),
+                    ("required", it.is_required.then_some(json!(true))),
+                ])
+            }),
         ),
         (
             "frame_bytes",

@@ -18,6 +18,13 @@ impl Scalar for SocketAddr {
     }
 
     fn read(text: &str) -> Result<Self, String> {
+        let text = match text.rsplit_once(':') {
+            Some(("", port)) => &format!("0.0.0.0:{port}"),
+            Some((host, port)) if host.eq_ignore_ascii_case("localhost") => {
+                &format!("127.0.0.1:{port}")
+            }
+            _ => text,
+        };
         match text.parse::<Self>() {
             Ok(address) if address.port() == 0 => {
                 Err("the port must be between 1 and 65535".to_owned())

@@ -140,15 +140,24 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a non-zero size on the command line, in the syntax of the configuration file. Returns bytes.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    argument::<Size<1>>(text).map(|size| size.0)
+    argument::<Size<1>>(&ungrouped(text)).map(|size| size.0)
 }
 
 /// Like [`parse_size`], but also accepts 0.
 pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
-    argument::<Size<0>>(text).map(|size| size.0)
+    argument::<Size<0>>(&ungrouped(text)).map(|size| size.0)
 }
 
 /// Parses the value of a command-line flag.
+/// Removes the thousands separators from a number as sizegate prints it. Any other comma stays, and is an error.
+fn ungrouped(text: &str) -> String {
+    let digits = text.replace(',', "");
+    match digits.parse().is_ok_and(|number| grouped(number) == text) {
+        true => digits,
+        false => text.to_owned(),
+    }
+}
+
 fn argument<T: Scalar>(text: &str) -> Result<T, String> {
     T::read(text).map_err(|reason| match reason.as_str() {
         "" => format!("not {}", T::allowed()),

@@ -13,6 +13,8 @@ use super::Sasl;
 pub struct Cluster {
     /// The bootstrap addresses, tried in order.
     pub bootstrap_servers: Vec<HostPort>,
+    /// Pairs of an address that a broker advertises and the address to connect to instead.
+    pub broker_addresses: Vec<(HostPort, HostPort)>,
     /// TLS towards the brokers; `None` means plaintext.
     pub tls: Option<ClientTls>,
     /// The credentials for the control plane's own connections.
@@ -127,9 +129,15 @@ pub struct Listener {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ProxyProtocol {
     pub(crate) trusted_networks: Vec<IpNet>,
+    pub(crate) is_required: bool,
 }
 
 impl ProxyProtocol {
+    /// Returns whether a trusted peer must send a header.
+    pub const fn is_required(&self) -> bool {
+        self.is_required
+    }
+
     /// Returns whether a header from this peer is accepted.
     pub fn trusts(&self, peer: IpAddr) -> bool {
         // A listener on `[::]` sees IPv4 peers as mapped addresses.

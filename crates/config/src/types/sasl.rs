@@ -78,6 +78,8 @@ pub struct ClientCredentials {
     pub client_secret: Secret,
     /// The scope to request.
     pub scope: Option<String>,
+    /// Whether the id and the secret are form-encoded in the `Authorization` header, as RFC 6749 specifies.
+    pub urlencode: bool,
     /// The CAs to trust for the endpoint; `None` means those of the platform.
     pub ca_file: Option<PathBuf>,
 }

@@ -116,6 +116,7 @@ fn proxy_protocol(raw: RawProxyProtocol, report: &mut Report) -> ProxyProtocol {
     }
     ProxyProtocol {
         trusted_networks: raw.trusted_networks.flattened(),
+        is_required: raw.required.or(false),
     }
 }
 

@@ -142,6 +142,7 @@ fn oauth(raw: RawOAuth, report: &mut Report) -> Option<TokenSource> {
         client_id: raw.client_id.value()?.0,
         client_secret: Secret::new(trim_secret(secret?.expose())),
         scope: raw.scope.value().map(|scope| scope.0),
+        urlencode: raw.urlencode.or(false),
         ca_file,
     }))
 }

@@ -1,8 +1,8 @@
-//! Validates the lists of bootstrap servers, including the security protocol that an entry may name.
+//! Validates the brokers' addresses, including the security protocol that a bootstrap server may name.
 
 use crate::HostPort;
 use crate::mistakes::Report;
-use crate::raw::{Field, List, Text};
+use crate::raw::{Field, List, RawBrokerAddress, Text};
 use crate::scalars::{BootstrapServer, CommaList};
 
 const KEY: &str = "cluster.bootstrap_servers";
@@ -64,4 +64,41 @@ pub(super) fn control_plane_servers(
         report.add(KEY, text);
     }
     servers.into_iter().map(|server| server.address).collect()
+}
+
+/// Returns the pairs of an advertised address and its replacement.
+pub(super) fn broker_addresses(
+    raw: List<RawBrokerAddress>,
+    report: &mut Report,
+) -> Vec<(HostPort, HostPort)> {
+    let mut pairs: Vec<(HostPort, HostPort)> = Vec::new();
+    for (at, entry) in raw.valid().into_iter().flatten().enumerate() {
+        let Some(entry) = entry.valid() else { continue };
+        let key = |name: &str| format!("cluster.broker_addresses[{at}].{name}");
+        if entry.advertised.is_absent() {
+            report.missing(
+                &key("advertised"),
+                "write the HOST:PORT that the broker advertises",
+            );
+        }
+        if entry.connect.is_absent() {
+            report.missing(
+                &key("connect"),
+                "write the HOST:PORT at which sizegate can reach the broker",
+            );
+        }
+        let Some((mut advertised, connect)) = entry.advertised.value().zip(entry.connect.value())
+        else {
+            continue;
+        };
+        advertised.host.make_ascii_lowercase();
+        if pairs.iter().any(|(known, _)| *known == advertised) {
+            report.add(
+                &key("advertised"),
+                format!("`{advertised}` is already listed"),
+            );
+        }
+        pairs.push((advertised, connect));
+    }
+    pairs
 }

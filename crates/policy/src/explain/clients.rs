@@ -1,20 +1,34 @@
 //! Models the size check that each client library makes before it sends, and the error messages that it shows.
 //!
-//! Each model is tested against the real library, at its limit and one byte above (the `explain_clients` tests).
+//! The `explain_clients` tests compare the models with the real libraries, at the limit and one byte above, except for
+//! kafka-go and the OpenTelemetry Collector.
 
 use super::EstimatedRecord;
-use crate::Library;
+use crate::{Framework, Library};
 
-/// The libraries whose limits are modelled.
-pub(super) const KNOWN: [Library; 7] = [
-    Library::Java,
-    Library::Librdkafka,
-    Library::Kafkajs,
-    Library::KafkaPython,
-    Library::Aiokafka,
-    Library::FranzGo,
-    Library::Sarama,
+/// Other names of clients, as the compatibility table and Kafka's documentation write them.
+const ALIASES: [(&str, &str); 8] = [
+    ("kafka-clients", "java"),
+    ("kcat", "librdkafka"),
+    ("@platformatic/kafka", "platformatic"),
+    ("spring-kafka", "spring"),
+    ("kafka-streams", "streams"),
+    ("kafka-connect", "connect"),
+    ("mirrormaker", "mirrormaker2"),
+    ("mirrormaker-2", "mirrormaker2"),
 ];
+
+/// Returns the label of the library or framework that has this name. The name may also be a software name as the log
+/// shows it, with or without a version.
+pub(super) fn label_of(name: &str) -> Option<&'static str> {
+    let name = name.trim().to_ascii_lowercase().replace(' ', "-");
+    let alias = ALIASES.iter().find(|(alias, _)| *alias == name);
+    let name = alias.map_or(&*name, |(_, label)| label);
+    let library = || Library::from_label(name).or_else(|| Library::of(Some((name, name)), None));
+    Framework::from_label(name)
+        .map(Framework::label)
+        .or_else(|| library().map(Library::label))
+}
 
 /// The size check that a producer makes before it sends anything.
 #[derive(Debug, Clone, Copy)]
@@ -97,7 +111,22 @@ pub(super) fn client_limit(library: Library, record: &EstimatedRecord) -> Option
                 "a batch with only this record, including the length prefix, before compression",
             )
         },
-        Library::Kafkajs | Library::KafkaGo => return None,
+        Library::OtelCollector => ClientLimit {
+            setting: "producer.max_message_bytes",
+            default_bytes: 1_000_000,
+            default_origin: "the exporter's default",
+            ..client_limit(Library::FranzGo, record)?
+        },
+        Library::KafkaGo => limit(
+            "BatchBytes",
+            1_048_576,
+            content
+                .saturating_add(record.encoded_headers_bytes)
+                .saturating_add(23),
+            "kafka-go's default",
+            "one record's key, value and headers plus 23 bytes, before compression",
+        ),
+        Library::Kafkajs | Library::Platformatic | Library::Rskafka => return None,
     })
 }
 
@@ -116,7 +145,7 @@ pub(super) fn own_error_text(library: Library, record: &EstimatedRecord, limit: 
         Library::Librdkafka => {
             "Unable to produce message: Broker: Message size too large".to_owned()
         }
-        Library::FranzGo => format!(
+        Library::FranzGo | Library::OtelCollector => format!(
             "MESSAGE_TOO_LARGE: The request included a message larger than the max message size the server will accept \
              (uncompressed_bytes={})",
             record
@@ -129,7 +158,7 @@ pub(super) fn own_error_text(library: Library, record: &EstimatedRecord, limit: 
             "kafka: invalid configuration (Attempt to produce message larger than configured Producer.MaxMessageBytes: \
              {size} > {limit})"
         ),
-        Library::Kafkajs | Library::KafkaGo => String::new(),
+        _ => error_text(library, SendError::TooLarge).to_owned(),
     }
 }
 
@@ -201,19 +230,19 @@ pub(super) const fn error_text(library: Library, error: SendError) -> &'static s
             "This record has failed the validation on broker and hence be rejected"
         }
         (Library::Kafkajs, SendError::Closed) => "Closed connection",
-        (Library::FranzGo, SendError::TooLarge) => {
+        (Library::FranzGo | Library::OtelCollector, SendError::TooLarge) => {
             "MESSAGE_TOO_LARGE: The request included a message larger than the max message size the server will accept"
         }
-        (Library::FranzGo, SendError::AboveSegment) => {
+        (Library::FranzGo | Library::OtelCollector, SendError::AboveSegment) => {
             "RECORD_LIST_TOO_LARGE: The request included message batch larger than the configured segment size on the server."
         }
-        (Library::FranzGo, SendError::Policy) => {
+        (Library::FranzGo | Library::OtelCollector, SendError::Policy) => {
             "POLICY_VIOLATION: Request parameters do not satisfy the configured policy."
         }
-        (Library::FranzGo, SendError::Invalid) => {
+        (Library::FranzGo | Library::OtelCollector, SendError::Invalid) => {
             "INVALID_RECORD: This record has failed the validation on the broker and hence been rejected."
         }
-        (Library::FranzGo, SendError::Closed) => {
+        (Library::FranzGo | Library::OtelCollector, SendError::Closed) => {
             "records have timed out before they were able to be produced"
         }
         (Library::Sarama, SendError::TooLarge) => {
@@ -228,20 +257,30 @@ pub(super) const fn error_text(library: Library, error: SendError) -> &'static s
         (Library::Sarama, SendError::Invalid) => {
             "kafka server: This record has failed the validation on broker and hence will be rejected"
         }
-        (Library::Sarama, SendError::Closed) => "EOF",
-        (Library::Java | Library::KafkaGo, SendError::TooLarge) => {
+        (Library::Sarama | Library::KafkaGo, SendError::Closed) => "EOF",
+        (Library::KafkaGo, SendError::TooLarge) => "[10] Message Size Too Large",
+        (Library::KafkaGo, SendError::AboveSegment) => "[18] Record List Too Large",
+        (Library::KafkaGo, SendError::Policy) => "[44] Policy Violation",
+        (Library::KafkaGo, SendError::Invalid) => "[87] Invalid Record",
+        (Library::Rskafka, SendError::TooLarge) => "Server error MessageTooLarge",
+        (Library::Rskafka, SendError::AboveSegment) => "Server error RecordListTooLarge",
+        (Library::Rskafka, SendError::Policy) => "Server error PolicyViolation",
+        (Library::Rskafka, SendError::Invalid) => "Server error InvalidRecord",
+        (Library::Rskafka, SendError::Closed) => "Connection error",
+        (Library::Platformatic, SendError::Closed) => "Connection closed",
+        (Library::Java | Library::Platformatic, SendError::TooLarge) => {
             "The request included a message larger than the max message size the server will accept."
         }
-        (Library::Java | Library::KafkaGo, SendError::AboveSegment) => {
+        (Library::Java | Library::Platformatic, SendError::AboveSegment) => {
             "The request included message batch larger than the configured segment size on the server."
         }
-        (Library::Java | Library::KafkaGo, SendError::Policy) => {
+        (Library::Java | Library::Platformatic, SendError::Policy) => {
             "Request parameters do not satisfy the configured policy."
         }
-        (Library::Java | Library::KafkaGo, SendError::Invalid) => {
+        (Library::Java | Library::Platformatic, SendError::Invalid) => {
             "This record has failed the validation on broker and hence will be rejected."
         }
-        (Library::Java | Library::KafkaGo, SendError::Closed) => {
+        (Library::Java, SendError::Closed) => {
             "… ms has passed since batch creation. The request has not been sent, or no server response has been received yet."
         }
     }
@@ -274,6 +313,9 @@ const fn request_defaults(library: Library) -> (i16, &'static str) {
         Library::FranzGo => (13, "kgo"),
         Library::Sarama => (9, "sarama"),
         Library::KafkaGo => (8, ""),
+        Library::Platformatic => (11, ""),
+        Library::Rskafka => (7, "rskafka"),
+        Library::OtelCollector => (13, "otel-collector"),
     }
 }
 

@@ -9,14 +9,14 @@ use super::triage::{Advice, AdviceState};
 const MAX_PARTITION_FETCH_BYTES: u64 = 1_048_576;
 
 /// librdkafka's limit for a whole response. It is a hard limit: a larger response closes the connection.
-const RECEIVE_SETTING: &str = "receive.message.max.bytes";
+pub(super) const RECEIVE_SETTING: &str = "receive.message.max.bytes";
 /// The default of [`RECEIVE_SETTING`].
 pub const LIBRDKAFKA_RECEIVE_BYTES: u64 = 100_000_000;
 
 /// The smallest Fetch response without its batch: header, topic id and partition fields (`FetchResponse.json`, v16).
 const MIN_ENVELOPE_BYTES: u64 = 70;
 /// Room that the advised limit leaves for the other partitions of a response.
-const ADVISED_MARGIN_BYTES: u64 = 1 << 20;
+pub(super) const ADVISED_MARGIN_BYTES: u64 = 1 << 20;
 
 /// Compares a batch of this size, as the consumer receives it.
 pub(super) fn check(batch_bytes: u64) -> Check {

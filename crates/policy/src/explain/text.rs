@@ -7,6 +7,7 @@ use sizegate_protocol::vocabulary::Gate;
 
 use super::checks::{Check, CheckOutcome, NOT_DIVERTED, Party};
 use super::consumer::is_unreadable;
+use super::triage::MEMBERS_STEP;
 use super::{EstimatedRecord, Explanation, Question};
 
 /// Summarises the result in a sentence or two.
@@ -15,6 +16,7 @@ pub(super) fn verdict(
     record: &EstimatedRecord,
     checks: &[Check],
     is_offloaded: bool,
+    is_all_read: bool,
 ) -> String {
     let what = if record.records == 1 {
         "the record".to_owned()
@@ -43,7 +45,13 @@ pub(super) fn verdict(
         let is_certain = checks
             .iter()
             .all(|check| check.outcome != CheckOutcome::MayRefuse || is_unreadable(check));
-        let mut text = if is_certain && checks.iter().any(is_unreadable) {
+        let is_unknown = |check: &Check| check.outcome == CheckOutcome::Unknown;
+        let mut text = if is_certain && (!is_all_read || checks.iter().any(is_unknown)) {
+            format!(
+                "No known limit is exceeded, but some limits of {} could not be read.",
+                question.topic
+            )
+        } else if is_certain && checks.iter().any(is_unreadable) {
             format!(
                 "{} accepts {what}, but not every consumer can read it.",
                 question.topic
@@ -114,7 +122,7 @@ pub(super) fn verdict(
     text
 }
 
-const fn party_name(party: Party) -> &'static str {
+pub(super) const fn party_name(party: Party) -> &'static str {
     match party {
         Party::Client => "The client",
         Party::Sizegate => "sizegate",
@@ -318,7 +326,9 @@ fn write_remedy(explanation: &Explanation, text: &mut String) {
         let _ = writeln!(
             text,
             "{number}. {} [{}]: {}",
-            advice.step, advice.state, advice.text
+            advice.step.replace(MEMBERS_STEP, "family members"),
+            advice.state,
+            advice.text
         );
         if let Some(command) = &advice.command {
             for line in command.lines() {

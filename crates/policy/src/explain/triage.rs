@@ -40,6 +40,9 @@ pub struct Advice {
     pub command: Option<String>,
 }
 
+/// The name of the step about a family's members. The JSON output keeps it, although side topics are something else.
+pub(super) const MEMBERS_STEP: &str = "side topics";
+
 /// The inputs that all steps share.
 struct Triage<'a> {
     question: &'a Question,
@@ -82,7 +85,7 @@ pub(super) fn steps(
         triage.topic(),
         triage.broker(),
         triage.compression(),
-        triage.side_topics(),
+        triage.members(),
     ];
     steps.extend(super::consumer::advice(checks));
     steps

@@ -46,7 +46,45 @@ pub(super) fn find(comparison: &Comparison<'_>, facts: &AccessFacts, found: &mut
         None => outside_node_ids(comparison),
     });
     found.extend(host_acls(facts));
+    found.extend(unreachable_brokers(comparison));
     found.extend(clients_cannot_connect(facts, has_admin_listener));
+}
+
+fn unreachable_brokers(comparison: &Comparison<'_>) -> Option<Finding> {
+    let unreachable = &comparison.facts.unreachable;
+    let address = |address: &HostPort| printable(address.to_string().as_bytes());
+    let values = unreachable.iter().map(|(id, at)| {
+        ComparedValue::new(
+            format!("broker {id}"),
+            "advertised.listeners",
+            address(at),
+            "Metadata",
+        )
+    });
+    let entries: Vec<String> = unreachable
+        .iter()
+        .map(|(_, at)| {
+            format!(
+                "{{advertised: \"{}\", connect: \"HOST:PORT\"}}",
+                address(at)
+            )
+        })
+        .collect();
+    (!unreachable.is_empty()).then(|| Finding {
+        severity: Severity::Error,
+        rule: FindingRule::BrokerUnreachable,
+        topics: Vec::new(),
+        values: values.collect(),
+        why: "The bootstrap address works, but sizegate cannot connect to these brokers, so clients cannot reach their \
+              partitions."
+            .to_owned(),
+        fix: format!(
+            "If the brokers are behind a tunnel or a private endpoint, name the addresses that work from here: \
+             cluster.broker_addresses: [{}]",
+            entries.join(", ")
+        ),
+        also: Some("Otherwise, check that the brokers are running, and check their advertised.listeners".to_owned()),
+    })
 }
 
 fn clients_cannot_connect(facts: &AccessFacts, has_admin_listener: bool) -> Option<Finding> {

@@ -241,6 +241,11 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
     if let Some((topic, limit)) = largest {
         let needed = request_bytes(limit.value);
         if frame < needed {
+            let config = comparison.config;
+            let budget = match config.is_memory_budget_set && config.memory_budget_bytes < needed {
+                true => format!(" and memory.budget: {needed}"),
+                false => String::new(),
+            };
             found.push(Finding {
                 severity: Severity::Error,
                 rule: FindingRule::FrameBelowLimit,
@@ -249,8 +254,11 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
                 why: "A batch within the topic's limit can exceed sizegate's request size limit, so the frame gate refuses \
                  it."
                     .to_owned(),
-                fix: format!("Set {KEY}: {needed} (or more) in the configuration, and restart sizegate"),
-                also: None,
+                fix: format!("Set {KEY}: {needed} (or more){budget} in the configuration, and restart sizegate"),
+                also: Some(format!(
+                    "or lower the topic's limit to {}",
+                    frame.saturating_sub(REQUEST_OVERHEAD_BYTES)
+                )),
             });
         }
     }

@@ -46,6 +46,19 @@ impl Commands {
         }
     }
 
+    /// Creates a builder for a cluster whose address is unknown.
+    pub(crate) fn for_unknown_cluster() -> Self {
+        Self {
+            kafka_args: "--bootstrap-server BROKER:9092".to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the arguments that point a sizegate command at this cluster, each preceded by a space.
+    pub fn sizegate_arguments(&self) -> &str {
+        &self.sizegate_args
+    }
+
     /// Returns the command that aligns families.
     pub fn align(&self, detected: bool) -> String {
         let detected = if detected { " --detected" } else { "" };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sizegate_config::families::TopicIndex;
 use sizegate_config::{BatchLimit, Config, Limits, MAIN, Rule, TopicPattern};
 use sizegate_protocol::count::Count as _;
-use sizegate_protocol::vocabulary::BATCHING_BYTES;
+use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES};
 
 use super::topics::small_batch_warning;
 use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
@@ -13,9 +13,14 @@ use crate::Policy;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let config = comparison.config;
-    small_limits("limits", &config.limits, found);
+    small_limits("limits", &config.limits, false, found);
     for rule in &config.rules {
-        small_limits(&format!("rule {}", rule.name), &rule.limits, found);
+        small_limits(
+            &format!("rule {}", rule.name),
+            &rule.limits,
+            matches!(rule.action, Action::Offload | Action::Divert),
+            found,
+        );
     }
     shared_certificate(config, found);
     unused_rules(comparison, found);
@@ -82,7 +87,7 @@ fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     }
 }
 
-fn small_limits(of: &str, limits: &Limits, found: &mut Vec<Finding>) {
+fn small_limits(of: &str, limits: &Limits, is_handled: bool, found: &mut Vec<Finding>) {
     let small = match limits.batch_bytes {
         Some(BatchLimit::Bytes(bytes)) if bytes < BATCHING_BYTES => bytes,
         _ => return,
@@ -92,7 +97,7 @@ fn small_limits(of: &str, limits: &Limits, found: &mut Vec<Finding>) {
         rule: FindingRule::SmallBatchLimit,
         topics: Vec::new(),
         values: vec![ComparedValue::new(of, "batch_bytes", small, "config")],
-        why: small_batch_warning(),
+        why: small_batch_warning(is_handled),
         fix: format!(
             "Use record_bytes: {small} instead of batch_bytes in {of} of the configuration"
         ),

@@ -301,6 +301,10 @@ pub struct ClusterFacts {
     pub hidden: Vec<String>,
     /// The information that could not be read.
     pub unseen: Vec<UnreadFact>,
+    /// The information that the service does not offer to anyone. Unlike `unseen`, it is not a failure.
+    pub omitted: Vec<String>,
+    /// The brokers to which no connection could be opened, each with the address that it advertises.
+    pub unreachable: Vec<(i32, sizegate_config::HostPort)>,
 }
 
 impl ClusterFacts {

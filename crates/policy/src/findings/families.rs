@@ -120,7 +120,7 @@ fn too_small(
                 ComparedValue::limit(&*member.topic, &own),
                 ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
             ],
-            why: why_too_small(family, member, &gap, missing),
+            why: why_too_small(comparison.policy.observes(), family, member, &gap, missing),
             fix: fix_too_small(comparison, family, member, &gap, &own),
             also: None,
         });
@@ -240,8 +240,15 @@ fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> 
     limits.find(|limit| limit.gate == gate).cloned()
 }
 
-fn why_too_small(family: &Family, member: &Member, gap: &Gap, missing: u64) -> String {
-    let consequence = if family.alignment == Alignment::Enforce
+fn why_too_small(
+    is_observed: bool,
+    family: &Family,
+    member: &Member,
+    gap: &Gap,
+    missing: u64,
+) -> String {
+    let consequence = if !is_observed
+        && family.alignment == Alignment::Enforce
         && member.membership == Membership::Configured
     {
         format!(

@@ -1,14 +1,14 @@
 //! Compares a topic's settings with each other and with sizegate's limits.
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
 
 use super::{
     COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule,
     MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES, Severity,
     TopicFacts,
 };
-use crate::TopicPolicy;
+use crate::{Limit, TopicPolicy};
 
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
 const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;
@@ -23,6 +23,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             recompressed(comparison, topic, found);
             decompressed_below_limit(comparison, topic, &policy, found);
             small_limit(comparison, topic, &policy, found);
+            rule_above_topic(comparison, topic, found);
         }
     }
 }
@@ -45,14 +46,16 @@ fn override_above_broker(
     else {
         return;
     };
-    // An override that families or batching clients need is expected, and removing it would cause another finding.
+    // An override that families, batching clients or a rule need is expected, and removing it would cause another finding.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
     let by_clients = if inherited.value < BATCHING_BYTES {
         BATCHING_LIMIT_BYTES
     } else {
         0
     };
-    let needed = by_families.max(by_clients);
+    let needed = by_families
+        .max(by_clients)
+        .max(rule_batch_limit(comparison, topic).map_or(0, |limit| limit.value));
     if setting.value() <= needed {
         return;
     }
@@ -79,6 +82,52 @@ fn override_above_broker(
             "Keep the override and size the consumers' memory for it, or revert it: {revert}"
         ),
         also: None,
+    });
+}
+
+/// Returns the `batch_bytes` that a rule sets for the topic. A value in `limits` is a ceiling for all topics instead.
+fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<Limit> {
+    let policy = comparison.policy.base_policy(&topic.name);
+    policy
+        .total(Gate::Batch)
+        .filter(|limit| limit.name.as_deref() != Some(LIMITS) && limit.headroom_bytes == 0)
+        .cloned()
+}
+
+fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Finding>) {
+    let (Some(limit), Some(setting)) = (
+        rule_batch_limit(comparison, topic),
+        &topic.max_message_bytes,
+    ) else {
+        return;
+    };
+    if limit.value <= setting.value() {
+        return;
+    }
+    let is_segment_small = topic
+        .segment_bytes
+        .as_ref()
+        .is_some_and(|segment| segment.value() < limit.value);
+    let keys = [
+        Some(MAX_MESSAGE_BYTES),
+        is_segment_small.then_some(SEGMENT_BYTES),
+    ];
+    let configs: Vec<(&str, u64)> = keys
+        .into_iter()
+        .flatten()
+        .map(|key| (key, limit.value))
+        .collect();
+    found.push(Finding {
+        severity: Severity::Warning,
+        rule: FindingRule::RuleAboveTopic,
+        topics: vec![topic.name.to_string()],
+        values: vec![ComparedValue::limit(&*topic.name, &limit), ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, setting)],
+        why: format!(
+            "A rule cannot raise a topic's limit, so the broker still refuses batches above {} bytes.",
+            grouped(setting.value())
+        ),
+        fix: comparison.commands().set_topic(&topic.name, &configs),
+        also: Some("or remove batch_bytes from the rule".to_owned()),
     });
 }
 
@@ -227,7 +276,7 @@ fn small_limit(
         rule: FindingRule::SmallBatchLimit,
         topics: vec![topic.name.to_string()],
         values: vec![ComparedValue::limit(&*topic.name, &limit)],
-        why: small_batch_warning(),
+        why: small_batch_warning(policy.offload.is_some() || policy.side_topic.is_some()),
         fix: comparison
             .commands()
             .set_topic(&topic.name, &[(key, needed)]),
@@ -238,10 +287,18 @@ fn small_limit(
     });
 }
 
-pub(super) fn small_batch_warning() -> String {
-    "librdkafka, franz-go, kafka-go and sarama collect up to about 1 MiB of small records in a batch and lose all of \
-     them if it is refused; Java before 4.2 resends the batch indefinitely. A per-record limit (record_bytes) lets \
-     batches of small records pass. A large record still fails its batch, unless the client's own size limit \
-     (librdkafka: message.max.bytes) stops it first or the rule has action: divert or offload."
-        .to_owned()
+/// Describes the harm of a small batch limit. `is_handled` says that the rule already diverts or offloads large records.
+pub(super) fn small_batch_warning(is_handled: bool) -> String {
+    let large = match is_handled {
+        true => "",
+        false => {
+            " A large record still fails its batch, unless the client's own size limit (librdkafka: message.max.bytes) \
+             stops it first or the rule has action: divert or offload."
+        }
+    };
+    format!(
+        "librdkafka, franz-go, kafka-go and sarama collect up to about 1 MiB of small records in a batch and lose all of \
+         them if it is refused; Java before 4.2 resends the batch indefinitely. A per-record limit (record_bytes) lets \
+         batches of small records pass.{large}"
+    )
 }

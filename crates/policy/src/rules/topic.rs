@@ -314,7 +314,11 @@ impl TopicPolicy {
         self.smaller_bytes(self.total(Gate::Batch), own)
     }
 
-    fn smaller(&self, set: Option<&Limit>, learned: Option<LearnedBatchLimit>) -> Option<Limit> {
+    pub(crate) fn smaller(
+        &self,
+        set: Option<&Limit>,
+        learned: Option<LearnedBatchLimit>,
+    ) -> Option<Limit> {
         let learned = learned
             .filter(|learned| self.applies(learned))
             .map(|learned| {

@@ -15,5 +15,6 @@
 
 mod client_advice;
 mod config;
+mod diagnosis;
 mod explain;
 mod refusal_texts;

@@ -82,5 +82,9 @@ labelled! {
         DivertTopicUnusable = "divert_topic_unusable",
         /// A topic that diverts, or its side topic, is compacted.
         DivertCompacted = "divert_compacted",
+        /// A rule's `batch_bytes` is above the limit of one of its topics, which it cannot raise.
+        RuleAboveTopic = "rule_above_topic",
+        /// A broker cannot be reached at the address that it advertises.
+        BrokerUnreachable = "broker_unreachable",
     }
 }

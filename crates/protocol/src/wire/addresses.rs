@@ -1,7 +1,7 @@
 //! Rewrites the broker addresses in responses, so that clients keep connecting through the proxy.
 //!
 //! In the message definitions of Apache Kafka 4.4.0, addresses occur in Metadata, FindCoordinator, DescribeCluster and
-//! DescribeQuorum, and in the `NodeEndpoints` of Produce, Fetch, ShareFetch and ShareAcknowledge (KIP-951). Metadata is
+//! and in the `NodeEndpoints` of Produce, Fetch, ShareFetch and ShareAcknowledge (KIP-951). Metadata is
 //! rewritten only up to the end of its broker list, and Fetch and ShareFetch only in their tail. The other responses
 //! are rewritten whole.
 //!
@@ -46,7 +46,7 @@ pub fn rewrite(
     match api_key {
         api::FIND_COORDINATOR => find_coordinator(&mut copy, version)?,
         api::DESCRIBE_CLUSTER => describe_cluster(&mut copy, version)?,
-        api::DESCRIBE_QUORUM => describe_quorum(&mut copy, version)?,
+
         api::SHARE_ACKNOWLEDGE => share_acknowledge(&mut copy, version)?,
         _ => return Err(Malformed::new("api_key", MalformedReason::InvalidValue)),
     }
@@ -60,10 +60,7 @@ pub fn rewrite(
 pub const fn is_rewritten_whole(api_key: i16) -> bool {
     matches!(
         api_key,
-        api::FIND_COORDINATOR
-            | api::DESCRIBE_CLUSTER
-            | api::DESCRIBE_QUORUM
-            | api::SHARE_ACKNOWLEDGE
+        api::FIND_COORDINATOR | api::DESCRIBE_CLUSTER | api::SHARE_ACKNOWLEDGE
     )
 }
 
@@ -184,44 +181,6 @@ fn describe_cluster(copy: &mut FieldCopier<'_, '_>, version: i16) -> Result<(), 
             copy.take(1, "is_fenced")?;
         }
         copy.tags("broker_tags")?;
-    }
-    Ok(())
-}
-
-fn describe_quorum(copy: &mut FieldCopier<'_, '_>, version: i16) -> Result<(), Malformed> {
-    if version < 2 {
-        return Ok(());
-    }
-    copy.int16("error_code")?;
-    copy.string("error_message")?;
-    for _ in 0..copy.count("topics")? {
-        copy.string("topic_name")?;
-        for _ in 0..copy.count("partitions")? {
-            copy.take(4 + 2, "partition_index")?;
-            copy.string("error_message")?;
-            copy.take(4 + 4 + 8, "leader")?;
-            for _ in 0..2 {
-                for _ in 0..copy.count("replicas")? {
-                    copy.take(4 + 16 + 8 + 8 + 8, "replica")?;
-                    copy.tags("replica_tags")?;
-                }
-            }
-            copy.tags("partition_tags")?;
-        }
-        copy.tags("topic_tags")?;
-    }
-    for _ in 0..copy.count("nodes")? {
-        let node_id = copy.int32("node_id")?;
-        for _ in 0..copy.count("listeners")? {
-            copy.string("name")?;
-            copy.r.string(true, "host")?;
-            copy.r.int16("port")?;
-            let (host, port) = copy.map.address(node_id);
-            copy.w.string(true, Some(&host));
-            copy.w.int16((port as u16).cast_signed());
-            copy.tags("listener_tags")?;
-        }
-        copy.tags("node_tags")?;
     }
     Ok(())
 }

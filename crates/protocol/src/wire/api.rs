@@ -50,7 +50,7 @@ pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 /// proxy. All other APIs are forwarded in any version.
 ///
 /// Source: the message definitions of Apache Kafka 4.4.0.
-const MAX_VERSIONS: [(i16, i16); 13] = [
+const MAX_VERSIONS: [(i16, i16); 12] = [
     (PRODUCE, 13),
     (FETCH, 18),
     (METADATA, 13),
@@ -59,7 +59,6 @@ const MAX_VERSIONS: [(i16, i16); 13] = [
     (CREATE_TOPICS, 7),
     (ALTER_CONFIGS, 2),
     (INCREMENTAL_ALTER_CONFIGS, 1),
-    (DESCRIBE_QUORUM, 2),
     (DESCRIBE_CLUSTER, 2),
     (SHARE_FETCH, 2),
     (SHARE_ACKNOWLEDGE, 2),

@@ -75,13 +75,17 @@ pub fn claimed_name(
     version: i16,
     mechanism: Mechanism,
 ) -> Result<Option<String>, Malformed> {
-    let message = client_message(frame, version)?;
+    Ok(name_in(client_message(frame, version)?, mechanism))
+}
+
+/// Like [`claimed_name`], for the SASL message itself.
+pub fn name_in(message: &[u8], mechanism: Mechanism) -> Option<String> {
     let name = match mechanism {
         Mechanism::Plain => plain_name(message),
         Mechanism::Scram => scram_name(message),
         Mechanism::Other => None,
     };
-    Ok(name.filter(|name| is_usable_name(name)))
+    name.filter(|name| is_usable_name(name))
 }
 
 /// Returns whether a name may be logged and matched against rules.
@@ -116,12 +120,14 @@ pub fn is_authenticated(
     version: i16,
     mechanism: Mechanism,
 ) -> Result<bool, Malformed> {
-    let response = authenticate_response(frame, version)?;
-    let is_last = match mechanism {
-        Mechanism::Scram => response.message.starts_with(b"v="),
-        Mechanism::Plain | Mechanism::Other => true,
-    };
-    Ok(response.error_code == 0 && is_last)
+    Ok(authenticate_response(frame, version)?.confirms(mechanism))
+}
+
+impl AuthenticateResponse<'_> {
+    /// See [`is_authenticated`].
+    pub fn confirms(&self, mechanism: Mechanism) -> bool {
+        self.error_code == 0 && (mechanism != Mechanism::Scram || self.message.starts_with(b"v="))
+    }
 }
 
 /// Parses `authzid NUL authcid NUL password`. Kafka uses `authcid` as the name. `authzid` must be empty or equal to it.
@@ -131,7 +137,7 @@ fn plain_name(message: &[u8]) -> Option<String> {
     Some(std::str::from_utf8(name).ok()?.to_owned())
 }
 
-/// Parses `n,[a=authzid],n=name,r=nonce[,extensions]`. With a delegation token (`tokenauth=true`), the name is the
+/// Parses `n,[a=authzid],[m=reserved,]n=name,r=nonce[,extensions]`. With a delegation token (`tokenauth=true`), the name is the
 /// token's id and does not reveal its owner, so the result is `None`.
 fn scram_name(message: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(message).ok()?;
@@ -141,9 +147,15 @@ fn scram_name(message: &[u8]) -> Option<String> {
     if !matches!(binding, "n" | "y") && !binding.starts_with("p=") {
         return None;
     }
+    let mut parts = parts.peekable();
+    parts.next_if(|part| part.starts_with("m="));
     let name = parts.next()?.strip_prefix("n=")?;
     parts.next()?.strip_prefix("r=")?;
-    if parts.any(|extension| extension == "tokenauth=true") {
+    // Kafka takes the last value, in any letter case.
+    let token_auth = parts
+        .filter_map(|extension| extension.strip_prefix("tokenauth="))
+        .next_back();
+    if token_auth.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return None;
     }
     unescaped(name)

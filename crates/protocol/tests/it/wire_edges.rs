@@ -272,25 +272,6 @@ fn a_coordinator_gets_the_proxys_address_in_every_version() {
 }
 
 #[test]
-fn the_nodes_of_a_quorum_get_the_proxys_address_behind_its_replicas() {
-    use m::describe_quorum_response::{Listener, Node, PartitionData, TopicData};
-    assert_rewritten((api::DESCRIBE_QUORUM, 2), |host, port| {
-        let partition = PartitionData::default()
-            .with_current_voters(vec![Default::default(); 3])
-            .with_observers(vec![Default::default()]);
-        let listener = Listener::default().with_host(host).with_port(port as u16);
-        let node = Node::default()
-            .with_node_id(BrokerId(3))
-            .with_listeners(vec![listener; 2]);
-        m::DescribeQuorumResponse::default()
-            .with_topics(vec![
-                TopicData::default().with_partitions(vec![partition; 2]),
-            ])
-            .with_nodes(vec![node])
-    });
-}
-
-#[test]
 fn a_share_consumers_new_leader_gets_the_proxys_address() {
     use m::share_acknowledge_response::{NodeEndpoint, ShareAcknowledgeTopicResponse};
     assert_rewritten((api::SHARE_ACKNOWLEDGE, 1), |host, port| {

@@ -104,6 +104,7 @@ fn detail(close: &Close) -> Option<String> {
         | Close::ByBroker
         | Close::Idle
         | Close::Shutdown
+        | Close::PortReassigned
         | Close::AddressLearned => None,
         Close::Downstream(error) => tls_reason(error, TlsPeer::Client),
         Close::Upstream(error) => tls_reason(error, TlsPeer::Broker),
@@ -134,6 +135,7 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
         | Close::ByBroker
         | Close::Idle
         | Close::Shutdown
+        | Close::PortReassigned
         | Close::AddressLearned => {}
         Close::MalformedRequest(malformed) => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request does not follow the Kafka protocol");

@@ -16,7 +16,7 @@ use crate::handshake::{api_versions, login, metadata};
 use crate::pipeline::{Close, Context, Flow, Probe, Request};
 use crate::produce::ProduceHandler;
 
-/// The largest ApiVersions or SASL request that is parsed for the client's name. A larger one is only forwarded.
+/// The largest ApiVersions request that is parsed for the client's name. A larger one is only forwarded.
 const MAX_HANDSHAKE_BYTES: usize = 64 * 1024;
 
 /// The handler of an API.
@@ -62,10 +62,9 @@ impl Handler {
             api::API_VERSIONS => Self::ApiVersions,
             api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE => Self::Sasl,
             api::METADATA => Self::Metadata,
-            api::FIND_COORDINATOR
-            | api::DESCRIBE_CLUSTER
-            | api::DESCRIBE_QUORUM
-            | api::SHARE_ACKNOWLEDGE => Self::Addresses,
+            api::FIND_COORDINATOR | api::DESCRIBE_CLUSTER | api::SHARE_ACKNOWLEDGE => {
+                Self::Addresses
+            }
             _ => Self::Passthrough,
         }
     }
@@ -115,6 +114,8 @@ pub(super) enum Processed {
     Frame(Bytes),
     /// Send this response when it is ready.
     Rewritten(Rewrite),
+    /// Send nothing, because the request side sends this response later.
+    Withheld,
     /// Send nothing, because the request was a probe.
     Consumed,
 }
@@ -141,7 +142,14 @@ pub(super) fn plan_request(
     let is_small = head.frame_bytes() <= MAX_HANDSHAKE_BYTES;
     let is_buffered = match handler {
         Handler::ApiVersions if is_small => true,
-        Handler::Sasl if is_small && sasl::is_parsed(head) => true,
+        // A login that passed unread would have no name.
+        Handler::Sasl if head.frame_bytes() > sasl::MAX_MESSAGE_BYTES => {
+            return Err(Close::MalformedRequest(Malformed::new(
+                "sasl_message",
+                MalformedReason::TooLong,
+            )));
+        }
+        Handler::Sasl if sasl::is_parsed(head) => true,
         // Kafka also closes the connection on an unknown version. If only the broker knows the version, sizegate could
         // neither evaluate the request nor rewrite the response.
         _ if !is_supported => {
@@ -192,7 +200,7 @@ pub(super) struct Handlers {
     pub produce: ProduceHandler,
     pub fetch: FetchHandler,
     configs: ConfigsHandler,
-    sasl: SaslHandler,
+    pub sasl: SaslHandler,
 }
 
 impl Handlers {
@@ -260,8 +268,10 @@ impl Handlers {
                     .map(Processed::Rewritten);
             }
             Awaited::Sasl(identity) => {
-                sasl::on_response(&frame, version, identity, ctx);
-                frame
+                return Ok(self
+                    .sasl
+                    .on_response(frame, version, identity, ctx)
+                    .map_or(Processed::Withheld, Processed::Frame));
             }
             Awaited::Probe(purpose) => {
                 self.on_probe_response(&frame, version, *purpose, ctx)?;

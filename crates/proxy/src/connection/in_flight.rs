@@ -15,7 +15,7 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use crate::configs::ForwardedConfigs;
 use crate::fetch::ForwardedFetch;
-use crate::handshake::sasl::SaslIdentity;
+use crate::handshake::sasl::{SaslIdentity, TOKEN_HEAD};
 use crate::pipeline::{Orphans, Probe};
 use crate::produce::{ForwardedProduce, StoredTally};
 
@@ -45,6 +45,17 @@ pub(super) struct Expected {
 }
 
 impl Expected {
+    /// Returns whether the response is a raw SASL token.
+    const fn is_token(&self) -> bool {
+        match self.awaited {
+            Awaited::Token => true,
+            Awaited::Sasl(SaslIdentity::Password(..) | SaslIdentity::Bearer(_)) => {
+                self.api_key == TOKEN_HEAD.api_key
+            }
+            _ => false,
+        }
+    }
+
     pub(super) const fn new(head: &FrameHead, since: Instant, awaited: Awaited) -> Self {
         Self {
             correlation_id: head.correlation_id,
@@ -144,7 +155,7 @@ impl InFlight {
     /// Returns whether the next response is a raw token, which has no minimum length.
     pub(super) fn is_token_next(&self) -> bool {
         let next = self.expected.front();
-        next.is_some_and(|next| matches!(next.awaited, Awaited::Token))
+        next.is_some_and(Expected::is_token)
     }
 
     /// Estimates the memory of the queue and its contents.
@@ -229,7 +240,7 @@ impl InFlight {
     pub(super) fn pop_answered(&mut self, correlation_id: i32) -> Result<Expected, Malformed> {
         let next = self.expected.front().ok_or(UNEXPECTED)?;
         match next.awaited {
-            Awaited::Token => {}
+            _ if next.is_token() => {}
             Awaited::Reply(_) => return Err(UNEXPECTED),
             _ if next.correlation_id != correlation_id => {
                 return Err(Malformed::new(

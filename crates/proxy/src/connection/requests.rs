@@ -3,6 +3,7 @@
 //! [`State`] shows the steps. Invariant: requests reach the broker in the order of their arrival, and a request that has
 //! started to leave is completed before anything else is sent.
 
+mod admission;
 mod framing;
 mod input;
 mod state;
@@ -27,7 +28,7 @@ use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::{HEAD_TIMEOUT, MAX_BUFFERING_TIME, STALL_BYTES, STALL_TIMEOUT};
 use crate::budget::{Account, Lease};
 use crate::cpu::Turns;
-use crate::handshake::login::{self, Prerequisites};
+
 use crate::pipeline::{Close, Flow, Login, LoginCheck, Request};
 use crate::produce::{HeaderVerdict, OversizedFrame, StreamedProduce};
 
@@ -115,13 +116,19 @@ impl Requests {
                 self.start_buffering(frame_bytes, started, early, lease, link);
                 return Ok(true);
             }
+            State::AwaitingSasl if link.handlers.sasl.is_waiting() => return Ok(false),
+            State::AwaitingSasl => {
+                self.framing.expect(link.handlers.sasl.next_frame());
+                if !admission::complete_login(link) {
+                    self.state = State::AwaitingLogin;
+                    return Ok(true);
+                }
+                Flow::Continue
+            }
             State::AwaitingLogin => match (link.ctx.login_check, link.ctx.login) {
                 (LoginCheck::Probing, _) => return Ok(false),
                 (_, Login::Refused) => return Err(Close::Unauthenticated),
-                _ => link
-                    .upstream
-                    .confirm_broker(&link.ctx.shared)
-                    .map_or_else(Flow::Stop, |()| Flow::Continue),
+                _ => admission::on_probed(link).map_or_else(Flow::Stop, |()| Flow::Continue),
             },
             State::AwaitingHandler => {
                 let polled = link.handlers.poll_waiting(cx, &mut link.ctx, &mut link.out);
@@ -376,11 +383,14 @@ impl Requests {
                     (link.handlers).on_request(handler, request, &mut link.ctx, &mut link.out)
                 });
                 self.follow(flow, link)?;
+                if handler == Handler::Sasl && link.handlers.sasl.is_waiting() {
+                    self.state = State::AwaitingSasl;
+                }
             }
             RequestPlan::Buffer => return Ok(self.on_partial(handler, head, link)),
             RequestPlan::Stream => {
                 link.out.expect(&head, link.ctx.now, Awaited::Stateless);
-                self.framing.on_forwarded(&head);
+
                 if handler == Handler::Position {
                     link.handlers.fetch.begin_position_request(&head);
                 }
@@ -398,7 +408,7 @@ impl Requests {
 
     /// Returns the state in which a request must wait before it can start, if any.
     fn blocker(&self, handler: Handler, plan: RequestPlan, link: &mut Link) -> Option<State> {
-        if link.ctx.login_check != LoginCheck::Passed && !admit(handler, plan, link) {
+        if link.ctx.login_check != LoginCheck::Passed && !admission::admit(handler, plan, link) {
             return Some(State::AwaitingLogin);
         }
         let produce = &link.handlers.produce;
@@ -609,26 +619,6 @@ impl Requests {
         self.input.bytes = BytesMut::new();
         link.out.to_broker.set_more(false);
     }
-}
-
-/// Returns whether a request may start on a connection that is not admitted yet. If not, a probe is in flight.
-#[cold]
-fn admit(handler: Handler, plan: RequestPlan, link: &mut Link) -> bool {
-    if !handler.needs_login() {
-        return true;
-    }
-    let shared = &link.ctx.shared;
-    // The client is about to connect to a broker that the response names.
-    let names_brokers =
-        handler == Handler::Addresses && shared.cluster.learns_addresses_from_clients();
-    let is_inspected = plan != RequestPlan::Stream;
-    let request = Prerequisites {
-        is_inspected,
-        needs_brokers: !link.upstream.commit_to_broker(shared) || names_brokers,
-        serves_anonymous: is_inspected && link.upstream.serves_anonymous(shared),
-    };
-    link.out.hides_permissions = !shared.cluster.reports_permissions();
-    login::admit(request, &mut link.ctx, &mut link.out)
 }
 
 /// Status for the session's timers and accounting.

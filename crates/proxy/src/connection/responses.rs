@@ -471,6 +471,7 @@ impl Responses {
             .on_response(frame, &mut expected, &mut link.ctx)?
         {
             Processed::Frame(frame) => link.to_client.push(frame),
+            Processed::Withheld => {}
             Processed::Rewritten(Rewrite::Ready(pieces)) => {
                 send_rewritten(pieces, &expected, link);
             }

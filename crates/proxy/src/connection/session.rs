@@ -21,7 +21,7 @@ use super::responses::Responses;
 use super::timers::{STALL_TIMEOUT, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
-use crate::advertised::Route;
+use crate::advertised::{PortWatch, Route};
 use crate::budget::Account;
 use crate::client::ClientInfo;
 use crate::handshake::login;
@@ -40,6 +40,7 @@ pub(crate) struct Session {
     /// Wakes this task at shutdown. [`Shared::is_draining`] is the flag that is read.
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     is_draining: bool,
+    port_watch: Option<PortWatch>,
     /// While the client's socket is full: the bytes written to it, and since when that number has not changed.
     unread: Option<(u64, Instant)>,
 }
@@ -50,10 +51,11 @@ impl Session {
         shared: Arc<Shared>,
         stream: Stream,
         client: ClientInfo,
-        route: Route,
+        (route, port_watch): (Route, Option<PortWatch>),
         shutdown: CancellationToken,
     ) -> (ClientInfo, Close) {
         let mut session = Self::new(shared, stream, client, route, shutdown);
+        session.port_watch = port_watch;
         poll_fn(|cx| {
             // One poll is enough to register this task's waker.
             session.is_draining = session.shutdown.as_mut().poll(cx).is_ready();
@@ -96,11 +98,19 @@ impl Session {
             response_account: Account::for_responses(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             is_draining: false,
+            port_watch: None,
             unread: None,
         }
     }
 
     fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<Close> {
+        if self
+            .port_watch
+            .as_ref()
+            .is_some_and(PortWatch::is_reassigned)
+        {
+            return Poll::Ready(Close::PortReassigned);
+        }
         self.is_draining |= self.link.ctx.shared.is_draining.load(Ordering::Relaxed);
         self.requests.on_wake();
         self.responses.on_wake();

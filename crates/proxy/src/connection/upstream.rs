@@ -1,7 +1,8 @@
 //! Connects a session to the broker that its client has addressed.
 //!
 //! If neither the cache nor the control plane has that broker's address, the session connects to a bootstrap broker as a
-//! substitute. The client logs in there, and a probe then fetches the broker list. The session continues if the
+//! substitute. The client logs in there, and a probe fetches the broker list before the client sees the result.
+//! The session continues if the
 //! substitute is the right broker, and otherwise closes so that the client reconnects. A login is never replayed.
 //!
 //! Invariants: a broker is connected only when there are bytes to send, and this proxy never connects to itself. A
@@ -97,6 +98,14 @@ impl Upstream {
             self.is_committed = true;
         }
         Ok(())
+    }
+
+    /// Returns the id of the broker, if it is known.
+    pub(super) fn node_id(&self, shared: &Shared) -> Option<i32> {
+        match &self.address {
+            Some(address) => shared.cluster.node_id_at(address),
+            None => shared.advertised.resolve(self.route),
+        }
     }
 
     /// Returns the socket once the connection is open.

@@ -1,30 +1,68 @@
-//! Learns the client's principal from a SASL exchange, which is forwarded unchanged.
+//! Learns the client's principal from a SASL exchange.
 //!
-//! Invariant: a name is trusted only after the broker has accepted the exchange in which it was claimed. Each response is
-//! matched with the name that was claimed when its request was read, so pipelining cannot authenticate another name.
+//! After a SaslHandshake of version 0, the messages are raw tokens without a Kafka header (KIP-43). For PLAIN, SCRAM and
+//! OAUTHBEARER, no request is read until the broker has answered the last message, so the handler always knows what the broker
+//! expects next.
+//!
+//! Invariant: a name is trusted only after the broker has accepted the exchange in which it was claimed.
 
 mod bearer;
 mod host_bound;
 
 use std::sync::Arc;
 
-use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::sasl::{MAX_AUTHENTICATE_VERSION, Mechanism};
+use bytes::{Bytes, BytesMut};
+use sizegate_protocol::wire::api::{FrameHead, PREFIX_BYTES};
+use sizegate_protocol::wire::sasl::{AuthenticateResponse, MAX_AUTHENTICATE_VERSION, Mechanism};
 use sizegate_protocol::wire::{Malformed, api, sasl};
 
 use self::host_bound::{HostBound, HostBoundLogin};
 use crate::pipeline::{Context, Flow, Login, Outbox, Request};
 
-/// The state of the current SASL exchange. Each handshake starts a new one, also for re-authentication (KIP-368).
+/// The largest SASL message: twice the default of the brokers' `sasl.server.max.receive.size`.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 20;
+
+/// Stands in for the head of a raw token, which has none.
+pub(crate) const TOKEN_HEAD: FrameHead = FrameHead {
+    request_bytes: 0,
+    api_key: api::SASL_HANDSHAKE,
+    api_version: 0,
+    correlation_id: 0,
+};
+
+/// The SASL state of a connection.
 #[derive(Debug, Default)]
-pub(crate) enum SaslHandler {
+pub(crate) struct SaslHandler {
+    exchange: Exchange,
+    next: NextFrame,
+    /// Whether the next request must wait for the broker's response.
+    is_waiting: bool,
+    /// The response that completes the login, until the connection is known to lead to the right broker.
+    withheld: Option<Bytes>,
+    /// Whether the client has started a login that has given no name.
+    is_unnamed: bool,
+}
+
+/// The kind of frame that the broker expects next.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NextFrame {
+    #[default]
+    Request,
+    Token,
+    /// The mechanism is unknown, so there is no telling when its tokens end.
+    Either,
+}
+
+/// The state of the current exchange. Each handshake starts a new one, also for re-authentication (KIP-368).
+#[derive(Debug, Default)]
+enum Exchange {
     /// There was no handshake, or its mechanism is unknown.
     #[default]
     Opaque,
     /// PLAIN or SCRAM, before the first message.
     Password(Mechanism),
-    /// PLAIN or SCRAM, after a first message that claimed this name.
-    Named(Mechanism, Arc<str>),
+    /// PLAIN or SCRAM, after the first message, with the name that it claimed if that is readable.
+    Named(Mechanism, Option<Arc<str>>),
     /// OAUTHBEARER. A rejected token may be followed by another, so each message makes its own claim.
     Bearer,
     /// GSSAPI or `AWS_MSK_IAM`.
@@ -34,8 +72,10 @@ pub(crate) enum SaslHandler {
 /// The claim that a request makes, which the broker's response accepts or rejects.
 #[derive(Debug)]
 pub(crate) enum SaslIdentity {
+    /// A handshake of version 0, which is followed by raw tokens if the broker accepts it.
+    RawHandshake,
     /// A user name.
-    Password(Mechanism, Arc<str>),
+    Password(Mechanism, Option<Arc<str>>),
     /// A token, and its subject if that is readable.
     Bearer(Option<Arc<str>>),
     /// The handshake of a mechanism that is bound to the host name.
@@ -46,35 +86,62 @@ pub(crate) enum SaslIdentity {
 
 /// Returns whether this version of SaslHandshake or SaslAuthenticate is parsed.
 pub(crate) const fn is_parsed(head: &FrameHead) -> bool {
-    match head.api_key {
-        // Version 0 is followed by raw tokens, which are not parsed.
-        api::SASL_HANDSHAKE => head.api_version == 1,
-        _ => head.api_version >= 0 && head.api_version <= MAX_AUTHENTICATE_VERSION,
-    }
-}
-
-/// Returns whether the client follows this request with raw tokens that have no Kafka header (KIP-43).
-pub(crate) const fn starts_raw_tokens(head: &FrameHead) -> bool {
-    head.api_key == api::SASL_HANDSHAKE && head.api_version == 0
+    let max_version = match head.api_key {
+        api::SASL_HANDSHAKE => 1,
+        _ => MAX_AUTHENTICATE_VERSION,
+    };
+    head.api_version >= 0 && head.api_version <= max_version
 }
 
 impl SaslHandler {
-    /// Forwards a SaslHandshake or SaslAuthenticate request, and remembers the identity that it claims.
+    pub(crate) const fn next_frame(&self) -> NextFrame {
+        self.next
+    }
+
+    /// Returns whether the next request must wait for the broker's response.
+    pub(crate) const fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// Returns whether the response that completes the login has not been sent to the client.
+    pub(crate) const fn is_withholding(&self) -> bool {
+        self.withheld.is_some()
+    }
+
+    /// Takes the response that completes the login.
+    pub(crate) const fn release(&mut self) -> Option<Bytes> {
+        self.withheld.take()
+    }
+
+    /// Forwards a SaslHandshake, a SaslAuthenticate request or a raw token, and remembers the identity that it claims.
     pub(crate) fn on_request(
         &mut self,
-        request: Request,
+        mut request: Request,
         ctx: &Context,
         out: &mut impl Outbox<SaslIdentity>,
     ) -> Flow {
+        let version = request.head.api_version;
         // The broker answers an unreadable request itself, or closes the connection.
         let identity = match request.head.api_key {
-            api::SASL_HANDSHAKE => self.on_handshake(&request.frame, ctx),
-            _ => self.on_message(&request.frame, request.head.api_version),
+            _ if self.next == NextFrame::Token => {
+                let message = request.frame.slice(PREFIX_BYTES..);
+                Ok(self.on_message(&mut request.frame, &message))
+            }
+            api::SASL_HANDSHAKE => self.on_handshake(&request.frame, version, ctx),
+            _ => {
+                let message = sasl::client_message(&request.frame, version)
+                    .map(|message| request.frame.slice_ref(message));
+                message.map(|message| self.on_message(&mut request.frame, &message))
+            }
         };
         let identity = identity.unwrap_or_else(|malformed| {
             tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL request");
             None
         });
+        self.is_waiting = matches!(
+            identity,
+            Some(SaslIdentity::RawHandshake | SaslIdentity::Password(..) | SaslIdentity::Bearer(_))
+        );
         out.expect(&request.head, ctx.now, identity);
         out.send(request.frame);
         out.hold(request.lease);
@@ -84,79 +151,161 @@ impl SaslHandler {
     fn on_handshake(
         &mut self,
         frame: &[u8],
+        version: i16,
         ctx: &Context,
     ) -> Result<Option<SaslIdentity>, Malformed> {
         let name = sasl::mechanism_name(frame)?;
-        if let Some(mechanism) = HostBound::named(name) {
-            let login = Arc::new(HostBoundLogin::new(mechanism, ctx));
-            *self = Self::HostBound(Arc::clone(&login));
-            return Ok(Some(SaslIdentity::HostBoundHandshake(login)));
-        }
-        *self = match sasl::mechanism(frame)? {
-            Mechanism::Other if name == b"OAUTHBEARER" => Self::Bearer,
-            Mechanism::Other => Self::Opaque,
-            mechanism => Self::Password(mechanism),
+        self.is_unnamed = true;
+        self.exchange = match (
+            sasl::mechanism(frame)?,
+            HostBound::named(name).filter(|_| version > 0),
+        ) {
+            (_, Some(mechanism)) => {
+                Exchange::HostBound(Arc::new(HostBoundLogin::new(mechanism, ctx)))
+            }
+            (Mechanism::Other, _) if name == b"OAUTHBEARER" => Exchange::Bearer,
+            (Mechanism::Other, _) => Exchange::Opaque,
+            (mechanism, _) => Exchange::Password(mechanism),
         };
-        Ok(None)
+        Ok(match &self.exchange {
+            Exchange::HostBound(login) => Some(SaslIdentity::HostBoundHandshake(Arc::clone(login))),
+            _ => (version == 0).then_some(SaslIdentity::RawHandshake),
+        })
     }
 
-    fn on_message(
+    /// Returns the claim in `message`, which is a slice of `frame`.
+    fn on_message(&mut self, frame: &mut Bytes, message: &[u8]) -> Option<SaslIdentity> {
+        if let Exchange::Password(mechanism) = self.exchange {
+            self.exchange =
+                Exchange::Named(mechanism, sasl::name_in(message, mechanism).map(Arc::from));
+        }
+        match &self.exchange {
+            Exchange::Opaque | Exchange::Password(_) => None,
+            Exchange::Named(mechanism, name) => {
+                Some(SaslIdentity::Password(*mechanism, name.clone()))
+            }
+            Exchange::Bearer => {
+                rename_rival_keys(frame, message);
+                Some(SaslIdentity::Bearer(
+                    bearer::subject(message).map(Arc::from),
+                ))
+            }
+            Exchange::HostBound(login) => Some(SaslIdentity::HostBoundMessage(Arc::clone(login))),
+        }
+    }
+
+    /// Adopts the claimed identity if the broker's response accepts it. Returns the response, unless it completes the login
+    /// and is withheld.
+    pub(crate) fn on_response(
+        &mut self,
+        frame: Bytes,
+        version: i16,
+        identity: SaslIdentity,
+        ctx: &mut Context,
+    ) -> Option<Bytes> {
+        if !matches!(
+            identity,
+            SaslIdentity::HostBoundHandshake(_) | SaslIdentity::HostBoundMessage(_)
+        ) {
+            self.is_waiting = false;
+        }
+        match self.read_response(&frame, version, identity, ctx) {
+            Ok(false) => return Some(frame),
+            Ok(true) => self.withheld = Some(frame),
+            Err(malformed) => {
+                tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL response");
+                return Some(frame);
+            }
+        }
+        None
+    }
+
+    /// Returns whether the response completes a login.
+    fn read_response(
         &mut self,
         frame: &[u8],
         version: i16,
-    ) -> Result<Option<SaslIdentity>, Malformed> {
-        if let Self::Password(mechanism) = *self {
-            let name = sasl::claimed_name(frame, version, mechanism)?;
-            *self = name.map_or(Self::Opaque, |name| Self::Named(mechanism, name.into()));
-        }
-        Ok(match self {
-            Self::Opaque | Self::Password(_) => None,
-            Self::Named(mechanism, name) => {
-                Some(SaslIdentity::Password(*mechanism, Arc::clone(name)))
-            }
-            Self::Bearer => {
-                let subject = bearer::subject(sasl::client_message(frame, version)?);
-                Some(SaslIdentity::Bearer(subject.map(Arc::from)))
-            }
-            Self::HostBound(login) => Some(SaslIdentity::HostBoundMessage(Arc::clone(login))),
-        })
-    }
-}
-
-/// Adopts the claimed identity if the broker's response accepts it.
-pub(crate) fn on_response(frame: &[u8], version: i16, identity: SaslIdentity, ctx: &mut Context) {
-    if let Err(malformed) = read_response(frame, version, identity, ctx) {
-        tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL response");
-    }
-}
-
-fn read_response(
-    frame: &[u8],
-    version: i16,
-    identity: SaslIdentity,
-    ctx: &mut Context,
-) -> Result<(), Malformed> {
-    match identity {
-        SaslIdentity::Password(mechanism, name) => {
-            if sasl::is_authenticated(frame, version, mechanism)? {
-                accept(Some(name), ctx);
-            }
-        }
-        SaslIdentity::Bearer(subject) => {
+        identity: SaslIdentity,
+        ctx: &mut Context,
+    ) -> Result<bool, Malformed> {
+        let response = || match self.next {
+            // A broker that rejects a raw token closes the connection.
+            NextFrame::Token => Ok(AuthenticateResponse {
+                error_code: 0,
+                message: frame.get(PREFIX_BYTES..).unwrap_or_default(),
+            }),
+            _ => sasl::authenticate_response(frame, version),
+        };
+        let (is_accepted, name) = match identity {
+            SaslIdentity::Password(mechanism, name) => (response()?.confirms(mechanism), name),
             // A rejection has no error code either: it is a challenge that describes the error (RFC 7628, section 3.2.2).
-            let response = sasl::authenticate_response(frame, version)?;
-            if response.error_code == 0 && response.message.is_empty() {
-                accept(subject, ctx);
+            SaslIdentity::Bearer(subject) => (
+                matches!(
+                    response()?,
+                    AuthenticateResponse {
+                        error_code: 0,
+                        message: []
+                    }
+                ),
+                subject,
+            ),
+            SaslIdentity::RawHandshake => {
+                if sasl::handshake_error_code(frame)? == 0 {
+                    self.next = match self.exchange {
+                        Exchange::Opaque => NextFrame::Either,
+                        _ => NextFrame::Token,
+                    };
+                }
+                (false, None)
             }
+            SaslIdentity::HostBoundHandshake(login) => {
+                login.on_handshake(sasl::handshake_error_code(frame)?);
+                (false, None)
+            }
+            SaslIdentity::HostBoundMessage(login) => {
+                login.on_authenticate(&response()?);
+                (false, None)
+            }
+        };
+        if is_accepted {
+            (self.next, self.is_unnamed) = (NextFrame::Request, name.is_none());
+            accept(name, ctx);
         }
-        SaslIdentity::HostBoundHandshake(login) => {
-            login.on_handshake(sasl::handshake_error_code(frame)?);
+        Ok(is_accepted)
+    }
+
+    /// Logs and counts a login without a name, once, if rules depend on principals.
+    pub(crate) fn report_unnamed(&mut self, ctx: &Context) {
+        const REASON: &str = "unnamed_login";
+        let is_unnamed = ctx.login == Login::Accepted && std::mem::take(&mut self.is_unnamed);
+        if !is_unnamed || !ctx.shared.policy.load().names_principals() {
+            return;
         }
-        SaslIdentity::HostBoundMessage(login) => {
-            login.on_authenticate(&sasl::authenticate_response(frame, version)?);
+        ctx.shared.metrics.unnamed_logins.inc();
+        let (client, client_id) = (ctx.client.address, ctx.client.client_id_text());
+        ctx.shared.close_log.log_close(client, client_id, REASON, "", || {
+            tracing::warn!(target: "sizegate::proxy::session::sasl", %client, client_id, reason = REASON, "the client's login does not reveal its principal, so rules and redeem settings for principals do not apply to it: this happens with GSSAPI, AWS_MSK_IAM, delegation tokens and opaque OAuth tokens");
+        });
+    }
+}
+
+/// Turns the keys that compete with a message's token into extensions, which brokers ignore.
+fn rename_rival_keys(frame: &mut Bytes, message: &[u8]) {
+    let mut rivals = bearer::rival_keys(message).peekable();
+    if rivals.peek().is_none() {
+        return;
+    }
+    let start = message
+        .as_ptr()
+        .addr()
+        .saturating_sub(frame.as_ptr().addr());
+    let mut renamed = BytesMut::from(&**frame);
+    for at in rivals {
+        if let Some(letter) = renamed.get_mut(start.saturating_add(at)) {
+            *letter = b'x';
         }
     }
-    Ok(())
+    *frame = renamed.freeze();
 }
 
 /// Records that the broker has accepted a login. Its name replaces that of a client certificate.

@@ -39,6 +39,8 @@ pub(crate) enum Close {
     Unreachable(io::Error),
     /// The connection went to another broker in order to learn the address of the client's own. The client reconnects.
     AddressLearned,
+    /// The connection's port now stands for another broker. The client reconnects.
+    PortReassigned,
     /// There was no traffic for `idle_timeout`.
     Idle,
     /// A request's head did not arrive completely in time.
@@ -81,6 +83,7 @@ impl Close {
             Self::Unauthenticated => "unauthenticated",
             Self::Unreachable(_) => "broker_unreachable",
             Self::AddressLearned => "address_learned",
+            Self::PortReassigned => "port_reassigned",
             Self::Idle => "idle",
             Self::HeadLate => "head_late",
             Self::Stalled => "stalled",

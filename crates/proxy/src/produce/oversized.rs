@@ -209,7 +209,7 @@ pub(crate) fn refuse_oversized(
             violation,
             None,
             None,
-            (client.library(), client.framework()),
+            (client.advised_library(), client.framework()),
         );
         shared.report(&refusal, error_code, false, None, client);
         let mut result = PartitionResult::refused(partition, error_code, refusal.text, Vec::new());

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::advertised::Route;
+use crate::advertised::{PortWatch, Route};
 use crate::client::ClientInfo;
 use crate::connection::{Session, close_report};
 use crate::pipeline::Close;
@@ -206,6 +206,7 @@ async fn serve(
         Err(AcceptError::Io(error)) => return (client_info, Close::Downstream(error)),
     };
     client_info.principal = client.client_subject().map(Arc::from);
+    let port = route;
     let route = match route {
         Route::Node(_) => Some(route),
         // A port without a known broker is resolved again when the session connects.
@@ -221,11 +222,21 @@ async fn serve(
         };
         return (client_info, Close::NoTls(reason));
     };
+    let (shutdown, watch) = match port {
+        Route::Port(_) => {
+            let shutdown = shutdown.child_token();
+            (
+                shutdown.clone(),
+                Some(PortWatch::start(shared, port, route.node_id(), shutdown)),
+            )
+        }
+        Route::Bootstrap | Route::Node(_) => (shutdown, None),
+    };
     Box::pin(Session::serve(
         Arc::clone(shared),
         client,
         client_info,
-        route,
+        (route, watch),
         shutdown,
     ))
     .await

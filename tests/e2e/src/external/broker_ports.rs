@@ -157,6 +157,26 @@ fn findings(bootstrap: &str, node_ports: &str) -> Vec<Value> {
 }
 
 #[test]
+fn a_connection_is_closed_when_its_port_stands_for_another_broker() {
+    let mut fleet = Fleet::start(&[1001, 1002], true);
+    let sizegate = fleet.replica();
+    wait_until_port_leads_to(&sizegate, 1, 1001);
+    let [mut moved, mut kept] = [1, 2].map(|offset| Connection::open(port_at(&sizegate, offset)));
+    for connection in [&mut moved, &mut kept] {
+        connection.ask(&MetadataRequest::default(), 12);
+    }
+    // The lower id wins the port, while the other broker keeps running.
+    fleet.add(1);
+    assert_eq!(advertised(&sizegate)[0], (1, Some(1)));
+    assert!(moved.is_closed_within(PATIENCE));
+    assert_eq!(answering(&sizegate, 1), Some(1));
+    assert_eq!(
+        kept.ask(&MetadataRequest::default(), 12).controller_id.0,
+        1002
+    );
+}
+
+#[test]
 fn a_replacement_takes_over_the_port_on_a_replica_that_was_not_told() {
     for serves_control_plane in [true, false] {
         let mut fleet = Fleet::start(&[1001, 1002], serves_control_plane);

@@ -1,6 +1,7 @@
 //! The client's address behind a load balancer, its principal, and logins that cannot pass through a proxy.
 
 mod addresses;
+mod forms;
 pub(super) mod haproxy;
 mod host_bound;
 mod principals;

@@ -183,7 +183,9 @@ fn a_health_check_asks_the_running_proxy_and_says_why_it_is_not_ready() {
     let _process = Supervised::spawn(&command, &new_dir("lonely"));
     eventually(PATIENCE, "a proxy without its brokers", || {
         let output = check(&["--ready"], &env);
-        let is_explained = output.stdout.starts_with(b"not ready: no broker is reachable");
+        let is_explained = output
+            .stdout
+            .starts_with(b"not ready: no broker is reachable");
         (output.status.code() == Some(1) && is_explained).then_some(())
     });
 }

@@ -244,7 +244,11 @@ fn observe_mode_and_explain_predict_the_diversion() {
             "40000",
             "--client",
             client,
+            "--details",
         ])
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
     };
     let text = explained("sarama");
     assert!(

@@ -1,5 +1,8 @@
 //! `sizegate explain` compared with a real broker and a real Java client, and the same explanations over HTTP.
 
+mod changes;
+mod errors;
+
 use serde_json::{Value, json};
 use sizegate_test_support::command::Ran;
 use sizegate_test_support::{Kafka, Program, Sizegate, command, http};

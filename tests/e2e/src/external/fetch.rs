@@ -406,6 +406,29 @@ fn stuck_at(client_id: &str, offset: i64) -> (String, i64, i64) {
 }
 
 #[test]
+fn a_java_consumer_whose_process_ends_at_a_large_record_is_found() {
+    let kafka = Kafka::shared("4.4.0");
+    let sizegate = Sizegate::start(kafka, "");
+    let topic = kafka.topic("halting", 1, LARGE_TOPIC);
+    for value_bytes in [100, 1_900_000, 100] {
+        let part = Part::new(&topic, batch([Record::of_a(value_bytes)]).build());
+        assert_eq!(
+            Connection::open(kafka.bootstrap()).produce(9, -1, &[part])[0].code,
+            0
+        );
+    }
+    for _ in 0..4 {
+        Program::java("Returning", "4.4.0")
+            .arg("bootstrap", sizegate.bootstrap())
+            .arg("topic", &topic.name)
+            .arg("modes", "halt")
+            .spawn()
+            .finish();
+    }
+    assert_eq!(of(&sizegate, "stuck", &topic).len(), 1);
+}
+
+#[test]
 fn java_consumers_that_come_back_to_a_large_record_are_found_whatever_brings_them_back() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");

@@ -217,3 +217,79 @@ fn kfake_serves_producers_and_consumers_and_rules_refuse() {
         .collect();
     assert_eq!(sizes, [100, 200]);
 }
+
+/// A service without DescribeConfigs.
+const WITHOUT_CONFIGS: Versions = &[
+    (ApiKey::Produce, 7),
+    (ApiKey::Fetch, 6),
+    (ApiKey::ListOffsets, 2),
+    (ApiKey::Metadata, 5),
+];
+
+#[test]
+fn commands_say_what_a_service_does_not_offer_and_succeed() {
+    let relay = OldBrokers::start(&[kafka().node(1), kafka().node(2)], WITHOUT_CONFIGS);
+    let ((topic, _), store) = (topic_and_leader("less", &[]), Store::folder());
+    kafka().create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
+    let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
+    let config = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\n{yaml}",
+        relay.address(1)
+    );
+    for arguments in [
+        &["check", "--cluster", "--fail-on", "error"][..],
+        &["explain", &topic.name, "--value-bytes", "100"],
+        &["align"],
+        &["claim", "doctor"],
+        &["claim", "retention-check"],
+    ] {
+        let ran = command::sizegate(arguments, &config);
+        let text = ran.out.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            ran.code == 0 && text.contains("this service does not report"),
+            "{arguments:?}: {ran:?}"
+        );
+    }
+    for name in ["gc", "orphans"] {
+        let ran = command::sizegate(&["claim", name], &config);
+        assert_eq!(ran.code, 0, "{ran:?}");
+    }
+    let sizegate = Sizegate::before(&relay.address(1)).yaml(&yaml).start();
+    assert_eq!(
+        sizegate.json("/api/v1/status")["control_plane"]["is_up"],
+        true
+    );
+}
+
+#[test]
+fn a_broker_behind_a_tunnel_is_reported_and_then_reached_through_the_advised_setting() {
+    let relay = OldBrokers::start(&[kafka().node(1), kafka().node(2)], EVENT_HUBS);
+    let (topic, leader) = topic_and_leader("tunnel", &[]);
+    let tunnel = relay.address(leader);
+    relay.advertise(leader, free_ports(1));
+    let check = |setting: &str| {
+        let config = format!("cluster:\n  bootstrap_servers: ['{tunnel}']\n  {setting}");
+        let found = command::sizegate(&["check", "--cluster", "--output", "json"], &config).json();
+        found["findings"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|finding| finding["rule"] == "broker_unreachable")
+            .cloned()
+    };
+    let finding = check("").unwrap();
+    assert_eq!(finding["severity"], "error");
+    let setting = finding["fix"]
+        .as_str()
+        .unwrap()
+        .split_once("cluster.")
+        .unwrap()
+        .1
+        .replace("HOST:PORT", &tunnel);
+    assert_eq!(check(&setting), None);
+    let sizegate = Sizegate::before(&tunnel).cluster(&setting).start();
+    assert_eq!(
+        Connection::open(sizegate.node(leader)).produce(7, -1, &record(&topic, b"x"))[0].code,
+        0
+    );
+}

@@ -204,16 +204,91 @@ fn the_config_gate_accepts_only_explicit_values() {
     }
 }
 
+fn assert_closed_before_the_login_completes(address: &str) {
+    let mut connection = Connection::open(address);
+    connection.ask(
+        &SaslHandshakeRequest::default().with_mechanism(text("PLAIN")),
+        1,
+    );
+    let message = format!("\0{}\0{}", PLAIN_USER.0, PLAIN_USER.1);
+    connection.send(
+        &SaslAuthenticateRequest::default().with_auth_bytes(message.into()),
+        0,
+    );
+    assert!(connection.read_frame().is_err());
+}
+
+#[test]
+fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
+    let (user, password) = PLAIN_USER;
+    let python = |client, options: [(&str, &str); 4]| {
+        let program = Program::python("produce.py")
+            .arg("client", client)
+            .arg("acks", 0);
+        options.iter().fold(program, |program, (key, value)| {
+            program.arg(&format!("c.{key}"), value)
+        })
+    };
+    let underscored = [
+        ("security_protocol", "SASL_PLAINTEXT"),
+        ("sasl_mechanism", "PLAIN"),
+        ("sasl_plain_username", user),
+        ("sasl_plain_password", password),
+    ];
+    let dotted = [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", user),
+        ("sasl.password", password),
+    ];
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    let java = Program::java("SendSizes", "4.4.0")
+        .arg("p.acks", 0)
+        .arg("p.security.protocol", "SASL_PLAINTEXT")
+        .arg("p.sasl.mechanism", "PLAIN")
+        .arg(
+            "p.sasl.jaas.config",
+            format!("{module} required username=\"{user}\" password=\"{password}\";"),
+        );
+    for program in [
+        java,
+        python("confluent", dotted),
+        python("kafka-python", underscored),
+        python("aiokafka", underscored),
+    ] {
+        let (topic, leader) = topic_and_leader("burst", &[]);
+        // The client bootstraps from one replica, whose advertised ports belong to another that knows no broker yet.
+        let fresh = Sizegate::before(&sasl_address(3 - leader)).start();
+        let first_port = fresh
+            .node(1)
+            .rsplit(':')
+            .next()
+            .unwrap()
+            .parse::<u16>()
+            .unwrap();
+        let known = Sizegate::before(&sasl_address(leader))
+            .node_ports(&format!("node_ids: 1-5, advertised_first: {first_port}"))
+            .start();
+        let sent = program
+            .arg("bootstrap", known.bootstrap())
+            .arg("topic", &topic.name)
+            .arg("values", ["100"; 50].join(","))
+            .run();
+        assert_eq!(sent.where_is("ok", true).len(), 50, "{sent:?}");
+        eventually(PATIENCE, "all records are stored", || {
+            (kafka().latest_offset(&topic.name, 0) == 50).then_some(())
+        });
+        assert!(closes(&fresh, "address_learned") <= 2.0);
+    }
+}
+
 #[test]
 fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
     let (topic, leader) = topic_and_leader("reconnect", &[]);
     let sizegate = Sizegate::before(&sasl_address(3 - leader))
         .yaml(&limited(&topic))
         .start();
-    let mut first = logged_in(&sizegate.node(leader));
-    first.send_produce(9, -1, &record(&topic, b"first attempt"));
-    assert!(first.receive_produce(9).is_err());
-    drop(first);
+    assert_closed_before_the_login_completes(&sizegate.node(leader));
 
     let mut second = logged_in(&sizegate.node(leader));
     let stored = second
@@ -235,10 +310,7 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
             > 0.0
     );
 
-    let mut nowhere = logged_in(&sizegate.node(5));
-    nowhere.send_produce(9, -1, &record(&topic, b"x"));
-    assert!(nowhere.receive_produce(9).is_err());
-    drop(nowhere);
+    assert_closed_before_the_login_completes(&sizegate.node(5));
     sizegate.log_line(&["the cluster has no broker 5"]);
 }
 
@@ -379,9 +451,7 @@ fn clients_and_the_control_plane_each_keep_to_their_own_listener() {
         .cluster(&admin)
         .start();
     // The plaintext listener would reject this login.
-    let mut first = logged_in(&sizegate.node(leader));
-    first.send_produce(9, -1, &record(&topic, b"x"));
-    assert!(first.receive_produce(9).is_err());
+    assert_closed_before_the_login_completes(&sizegate.node(leader));
     let mut second = logged_in(&sizegate.node(leader));
     assert_eq!(second.produce(9, -1, &record(&topic, b"x"))[0].code, 0);
     // The limit is confirmed at the leader, which would close the connection on the SASL listener.

@@ -19,6 +19,7 @@ fn client(server: &Server) -> ClientCredentials {
         token_endpoint: format!("{}/token?key=k3y", server.url),
         client_id: uuid::Uuid::new_v4().to_string(),
         client_secret: Secret::new("s3cret+/"),
+        urlencode: false,
         scope: None,
         ca_file: None,
     }
@@ -66,6 +67,19 @@ async fn the_request_has_basic_authentication_and_a_form() {
     assert!(request.contains("content-type: application/x-www-form-urlencoded\r\n"));
     let form = "\r\n\r\ngrant_type=client_credentials&scope=api%3A%2F%2Fkafka%2F.default%20b";
     assert!(request.ends_with(form), "{request}");
+}
+
+#[tokio::test]
+async fn urlencode_encodes_the_id_and_the_secret() {
+    let server = Server::start(|_, number| issued(number, 60)).await;
+    let client = ClientCredentials {
+        client_id: "a:b".to_owned(),
+        urlencode: true,
+        ..client(&server)
+    };
+    request_token(&client).await.unwrap();
+    // `a%3Ab:s3cret%2B%2F`
+    assert!(server.requests()[0].contains("authorization: Basic YSUzQWI6czNjcmV0JTJCJTJG\r\n"));
 }
 
 #[tokio::test]

@@ -114,7 +114,7 @@ fn impossible_values_say_what_is_allowed() {
         ("limits: {headers_bytes: 0}", "limits.headers_bytes", format!("`0` is not `none` or {}", least_1)),
         ("rules: [{name: limits, topics: [a]}]", "rules[0].name", "`limits` is not a name of 1 to 100 letters, digits, `.`, `_` and `-`: the name `limits` is reserved for the default limits".into()),
         ("limits: {ratio: 1}", "limits.ratio", "`1` is not `none` or a number above 1, such as `100` (the maximum ratio of a batch's uncompressed size to its wire size)".into()),
-        ("listener: {bind: 'localhost:19092'}", "listener.bind", "`localhost:19092` is not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`".into()),
+        ("listener: {bind: 'kafka:19092'}", "listener.bind", "`kafka:19092` is not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`".into()),
         ("listener: {bind: '127.0.0.1:0'}", "listener.bind", "`127.0.0.1:0` is not an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`: the port must be between 1 and 65535".into()),
         ("listener: {node_ports: {first: 0}}", "listener.node_ports.first", "`0` is not a whole number from 1 to 65,535".into()),
         ("listener: {advertised_host: 'kafka:9092'}", "listener.advertised_host", "`kafka:9092` is not a host name or an IP address, without a port".into()),

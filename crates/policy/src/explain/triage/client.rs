@@ -102,7 +102,13 @@ impl Triage<'_> {
         let settings = self.refusals(Party::Client);
         let framework = self.question.framework();
         let prefix = framework.map_or("", Framework::settings_prefix);
-        let settings = settings.map(|check| format!("{prefix}{}={}", check.what, check.size_bytes));
+        let settings = settings.map(|check| {
+            format!(
+                "{prefix}{}={}",
+                check.what,
+                crate::explain::with_margin(check.size_bytes)
+            )
+        });
         let location = framework
             .map(|framework| format!(" {}.", framework.setting_location(check.what.as_str())));
         let location = location.unwrap_or_default();

@@ -14,8 +14,8 @@ use crate::{Limit, MemberLimit};
 
 impl Triage<'_> {
     /// Advises on the topics that the record goes to next: retry, dead-letter and changelog topics.
-    pub(super) fn side_topics(&self) -> Advice {
-        const STEP: &str = "side topics";
+    pub(super) fn members(&self) -> Advice {
+        const STEP: &str = super::MEMBERS_STEP;
         let families = self.facts.policy.families();
         let topic = &self.question.topic;
         if families.of_main(topic).is_none() {
@@ -217,11 +217,15 @@ struct MemberFit {
     producer_caveats: Option<String>,
 }
 
+/// Joins the distinct parts.
 fn joined(parts: impl Iterator<Item = String>) -> Option<String> {
-    parts.reduce(|all, part| {
-        let between = if all.ends_with('.') { " " } else { ", " };
-        all + between + &part
-    })
+    let mut seen = std::collections::HashSet::new();
+    parts
+        .filter(|part| seen.insert(part.clone()))
+        .reduce(|all, part| {
+            let between = if all.ends_with('.') { " " } else { ", " };
+            all + between + &part
+        })
 }
 
 fn describe_rule(name: &str) -> String {

@@ -20,9 +20,7 @@ impl Triage<'_> {
         if let Some(text) = self.many_records_advice() {
             return advice(STEP, AdviceState::Look, text, None);
         }
-        if let Some(text) = self.configured_limit_advice() {
-            return text;
-        }
+
         let mut configs = Vec::new();
         for check in self.refusals(Party::Broker) {
             match &*check.what {
@@ -37,7 +35,11 @@ impl Triage<'_> {
                 }
             }
         }
+        let configured = self.configured_limit_advice();
         if configs.is_empty() {
+            if let Some(configured) = configured {
+                return configured;
+            }
             let unknown = self
                 .checks
                 .iter()
@@ -71,12 +73,20 @@ impl Triage<'_> {
             "{topic} needs {}. The change takes effect immediately, without a restart.",
             requirements.join(" and ")
         );
-        advice(
-            STEP,
-            AdviceState::Change,
-            text,
-            Some(self.commands.set_topic(topic, &configs)),
-        )
+        let command = self.commands.set_topic(topic, &configs);
+        match configured {
+            Some(more) => {
+                let commands = [Some(command), more.command].into_iter().flatten();
+                let command = commands.collect::<Vec<_>>().join("\n");
+                advice(
+                    STEP,
+                    AdviceState::Change,
+                    format!("{text} {}", more.text),
+                    Some(command),
+                )
+            }
+            None => advice(STEP, AdviceState::Change, text, Some(command)),
+        }
     }
 
     /// Advises on a batch that is too large although none of its records is. The fix belongs in the producer, not the
@@ -143,7 +153,9 @@ impl Triage<'_> {
                 .filter(|limit| limit.source == Some(LimitSource::Family));
             for limit in kept.filter_map(|gate| self.family_limit(gate.gate)) {
                 let (part, align) = self.describe_family_limit(limit);
-                text.push_str(&part);
+                if !text.contains(&part) {
+                    text.push_str(&part);
+                }
                 command = command.or(align);
             }
         } else if first.gate == Gate::Frame && self.with_ticket.is_some() {
@@ -205,7 +217,13 @@ impl Triage<'_> {
                 ),
             ),
             Some(setting) => (
-                AdviceState::Fine,
+                match self
+                    .refusals(Party::Broker)
+                    .any(|check| check.what == MAX_MESSAGE_BYTES)
+                {
+                    true => AdviceState::Look,
+                    false => AdviceState::Fine,
+                },
                 format!(
                     "The topic inherits {} ({}). This default applies to every topic, so leave it unchanged and \
                      override it on this topic if necessary.",

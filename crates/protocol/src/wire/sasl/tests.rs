@@ -86,6 +86,17 @@ fn names_are_read_whole_or_not_at_all() {
         (Scram, "n,,n=b=2Co=3Db,r=x", Some("b,o=b")),
         (Scram, "n,,n=b=41b,r=x", None),
         (Scram, "n,,n=token-id,r=x,tokenauth=true", None),
+        (
+            Scram,
+            "n,,n=token-id,r=x,tokenauth=false,tokenauth=TRUE",
+            None,
+        ),
+        (
+            Scram,
+            "n,,n=bob,r=x,tokenauth=true,tokenauth=false",
+            Some("bob"),
+        ),
+        (Scram, "n,,m=x,n=bob,r=x", Some("bob")),
         (Scram, "c=biws,r=nonce,p=proof", None),
         (Scram, "c=biws,r=nonce,n=bob,r=x,p=proof", None),
         (Scram, "", None),

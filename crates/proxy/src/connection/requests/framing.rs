@@ -3,7 +3,7 @@
 use sizegate_protocol::wire::api::{self, FrameHead, MIN_REQUEST_BYTES, PREFIX_BYTES};
 
 use crate::connection::dispatch::Handler;
-use crate::handshake::sasl;
+use crate::handshake::sasl::{NextFrame, TOKEN_HEAD};
 use crate::pipeline::Close;
 
 /// The kinds of frames that the client is known to send.
@@ -13,27 +13,19 @@ pub(super) enum Framing {
     #[default]
     Unknown,
     Kafka,
-    /// After a SaslHandshake of version 0, the client sends raw tokens until it has authenticated (KIP-43).
+    /// The next frame is a raw token of a mechanism that sizegate reads.
+    Token,
+    /// Any frame may be a raw token of another mechanism.
     KafkaWithTokens,
 }
 
 /// The start of a frame.
 pub(super) enum FrameStart {
+    /// A request, or a raw token that is read like one.
     Request(FrameHead),
-    /// A raw token of this size, including its length prefix. `head` holds its first bytes, if it has enough of them.
-    Token {
-        head: FrameHead,
-        frame_bytes: usize,
-    },
+    /// An unread raw token of this size, including its length prefix. `head` holds its first bytes, if it has enough of them.
+    Token { head: FrameHead, frame_bytes: usize },
 }
-
-/// Stands in for the head of a token that is too short to have one.
-const SHORT_TOKEN_HEAD: FrameHead = FrameHead {
-    request_bytes: 0,
-    api_key: api::SASL_HANDSHAKE,
-    api_version: 0,
-    correlation_id: 0,
-};
 
 impl Framing {
     /// Returns the frame that `input` starts with, `None` if too little has arrived, or the reason to close the connection.
@@ -46,10 +38,17 @@ impl Framing {
             return Ok(None);
         };
         let length = i32::from_be_bytes(*prefix);
+        if self == Self::Token {
+            let request_bytes = length.cast_unsigned();
+            return Ok(Some(FrameStart::Request(FrameHead {
+                request_bytes,
+                ..TOKEN_HEAD
+            })));
+        }
         let has_tokens = self == Self::KafkaWithTokens;
         if has_tokens && (0..MIN_REQUEST_BYTES as i32).contains(&length) {
             return Ok(Some(FrameStart::Token {
-                head: SHORT_TOKEN_HEAD,
+                head: TOKEN_HEAD,
                 frame_bytes: PREFIX_BYTES.saturating_add(length as usize),
             }));
         }
@@ -87,11 +86,13 @@ impl Framing {
         }
     }
 
-    /// Records that a request is being forwarded without parsing.
-    pub(super) const fn on_forwarded(&mut self, head: &FrameHead) {
-        if sasl::starts_raw_tokens(head) {
-            *self = Self::KafkaWithTokens;
-        }
+    /// Follows the progress of a SASL exchange.
+    pub(super) const fn expect(&mut self, next: NextFrame) {
+        *self = match next {
+            NextFrame::Request => Self::Kafka,
+            NextFrame::Token => Self::Token,
+            NextFrame::Either => Self::KafkaWithTokens,
+        };
     }
 }
 

@@ -25,7 +25,7 @@ use crate::produce::{OversizedFrame, StreamedProduce};
 ///                       Buffering ───────────────────────────────────────────────┘
 ///                           │ frame is complete
 ///                           ▼      Flow::Wait
-///                        handler ◄────────────────► AwaitingHandler
+///                        handler ◄────────────────► AwaitingHandler, AwaitingSasl
 ///                           │ Flow::Continue
 ///                           ▼
 ///                         Head          any state ── end of input, error, Flow::Stop ──► Stopped
@@ -40,6 +40,8 @@ pub(super) enum State {
     },
     /// A probe will show whether the broker has accepted the client's login, and whether it is the right broker.
     AwaitingLogin,
+    /// The broker has not answered the last SASL message.
+    AwaitingSasl,
     /// The frame may not start until queued Produce requests have left.
     AwaitingQueue,
     /// A frame is forwarded without being buffered.
@@ -104,6 +106,7 @@ impl State {
         matches!(
             self,
             Self::AwaitingLogin
+                | Self::AwaitingSasl
                 | Self::AwaitingQueue
                 | Self::AwaitingMemory { .. }
                 | Self::AwaitingHandler

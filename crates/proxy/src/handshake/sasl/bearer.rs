@@ -4,40 +4,57 @@
 //! `authzid` is ignored: it is not signed, and a broker need not check it.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::alphabet::URL_SAFE;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use sizegate_protocol::wire::sasl;
 
-/// The claims that are read. A repeated `sub` is an error, because parsers disagree about which one counts.
-#[derive(serde::Deserialize)]
-struct Claims {
-    sub: String,
-}
+/// Decodes what Java's URL decoder does.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &URL_SAFE,
+    GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
 
-/// Returns the `sub` claim, or `None` if the token is opaque or encrypted, or has no usable subject.
+/// The start of the pair that holds the token, in `n,[a=authzid],^Aauth=Bearer TOKEN^A[key=value^A…]^A`.
+const AUTH: &[u8] = b"\x01auth=";
+
+/// Returns the `sub` claim, or `None` if the token is opaque or encrypted, or has no usable subject. Like Kafka, it takes the
+/// last token of a message and the last `sub` of a token.
 pub(super) fn subject(message: &[u8]) -> Option<String> {
-    let mut parts = token(message)?.split('.');
-    let (Some(_header), Some(claims), Some(_signature), None) =
-        (parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return None;
-    };
-    let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok()?;
-    let claims: Claims = serde_json::from_slice(&claims).ok()?;
-    Some(claims.sub).filter(|name| sasl::is_usable_name(name))
+    let value = message
+        .get(token_position(message)?..)?
+        .strip_prefix(AUTH)?
+        .split(|byte| *byte == 1)
+        .next()?;
+    let (scheme, token) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+    let mut parts = token.trim().trim_end_matches('.').split('.');
+    let claims = parts
+        .nth(1)
+        .filter(|_| scheme.eq_ignore_ascii_case("bearer") && parts.count() <= 1)?;
+    let claims: serde_json::Value = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
+    Some(
+        claims
+            .get("sub")?
+            .as_str()
+            .filter(|name| sasl::is_usable_name(name))?
+            .to_owned(),
+    )
 }
 
-/// Parses `n,[a=authzid],^Aauth=Bearer TOKEN^A[key=value^A…]^A`. A message with several tokens gives `None`, because the
-/// broker validates only one of them.
-fn token(message: &[u8]) -> Option<&str> {
-    let pairs = std::str::from_utf8(message).ok()?.split('\x01').skip(1);
-    let mut credentials = pairs
-        .filter_map(|pair| pair.split_once('='))
-        .filter(|(key, _)| key.trim().eq_ignore_ascii_case("auth"));
-    let (Some((_, value)), None) = (credentials.next(), credentials.next()) else {
-        return None;
-    };
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+fn token_position(message: &[u8]) -> Option<usize> {
+    message.windows(AUTH.len()).rposition(|start| start == AUTH)
+}
+
+/// Returns the positions of the other keys that a broker could take for `auth`. The caller renames them, because a broker that
+/// validated one of their tokens would let the client claim any name in the last one.
+pub(super) fn rival_keys(message: &[u8]) -> impl Iterator<Item = usize> {
+    let used = token_position(message);
+    let starts = message.windows(AUTH.len()).enumerate();
+    let rivals = starts.filter(move |(at, start)| {
+        start.eq_ignore_ascii_case(AUTH) && used.is_some_and(|used| used != *at)
+    });
+    rivals.map(|(at, _)| at.saturating_add(1))
 }
 
 #[cfg(test)]
@@ -45,11 +62,14 @@ mod tests {
     use super::*;
 
     fn jwt(claims: &str) -> String {
-        format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(claims))
+        format!(
+            "e30.{}.c2ln",
+            base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(claims)
+        )
     }
 
     #[test]
-    fn only_the_single_token_of_a_message_names_the_client() {
+    fn the_last_token_of_a_message_names_the_client() {
         let (ann, bob) = (jwt(r#"{"exp":1,"sub":"ann"}"#), jwt(r#"{"sub":"bob"}"#));
         for (message, expected) in [
             (format!("n,,|auth=Bearer {ann}||"), Some("ann")),
@@ -58,8 +78,14 @@ mod tests {
                 format!("n,,|auth=Bearer {ann}|x=auth=Bearer {bob}||"),
                 Some("ann"),
             ),
-            (format!("n,,|auth=Bearer {ann}|auth=Bearer {bob}||"), None),
-            (format!("n,,|auth=Bearer {ann}|AUTH=Bearer {bob}||"), None),
+            (
+                format!("n,,|auth=Bearer {ann}|auth=Bearer {bob}||"),
+                Some("bob"),
+            ),
+            (
+                format!("n,,|auth=Bearer {ann}|AUTH=Bearer {bob}||"),
+                Some("ann"),
+            ),
             (format!("n,,|auth=Basic {ann}||"), None),
             (format!("n,,|auth=Bearer {ann}.iv.tag||"), None),
             ("n,a=bob,|auth=Bearer opaque||".to_owned(), None),
@@ -71,6 +97,14 @@ mod tests {
     }
 
     #[test]
+    fn every_other_token_is_a_rival() {
+        let rivals =
+            |message: &str| rival_keys(message.replace('|', "\x01").as_bytes()).collect::<Vec<_>>();
+        assert!(rivals("n,,|auth=a|x=auth=b||").is_empty());
+        assert_eq!(rivals("n,,|auth=a|auth=b|Auth=c||"), [4, 18]);
+    }
+
+    #[test]
     fn a_subject_is_one_printable_string() {
         let of = |claims: &str| {
             subject(format!("n,,\x01auth=Bearer {}\x01\x01", jwt(claims)).as_bytes())
@@ -78,10 +112,10 @@ mod tests {
         let of_length = |bytes| of(&format!(r#"{{"sub":"{}"}}"#, "x".repeat(bytes)));
         assert_eq!(of_length(256), Some("x".repeat(256)));
         assert_eq!((of_length(0), of_length(257)), (None, None));
+        assert_eq!(of(r#"{"sub":"a","sub":"b"}"#).as_deref(), Some("b"));
         for claims in [
             r#"{"sub":7}"#,
             r#"{"sub":"a\nb"}"#,
-            r#"{"sub":"a","sub":"b"}"#,
             r#"{"act":{"sub":"a"}}"#,
             "not JSON",
         ] {

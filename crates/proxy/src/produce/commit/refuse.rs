@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use sizegate_policy::{
     CodecRule, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size, TopicPartition,
-    Violation, is_record_at_fault, producer_codec_setting, too_large_to_offload,
+    Violation, describe_other_limits, is_record_at_fault, producer_codec_setting,
+    too_large_to_offload,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -63,7 +64,14 @@ impl Evaluator {
         }
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
         let key = self.key_of_record(measured, &violation, batch);
+        let learned = topic.learned();
+        let others = describe_other_limits(
+            &topic.policy,
+            (&violation, &measured.facts),
+            [learned.own, learned.family],
+        );
         let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
+        let refusal = refusal.with_note(&others, NO_FIELD);
         let refusal = match obstacle.cloned().or_else(|| untried(measured)) {
             Some(reason) => refusal.with_note(
                 &format!("Nothing was diverted, because {reason}."),

@@ -131,3 +131,22 @@ fn a_loop_through_a_load_balancer_that_adds_a_header_is_detected() {
     let _haproxy = Haproxy::start(&[(port, format!("{} send-proxy-v2", sizegate.bootstrap()))]);
     sizegate.log_line(&["loop back to this sizegate"]);
 }
+
+#[test]
+fn a_required_header_must_be_sent() {
+    let kafka = sizegate_test_support::Kafka::shared("4.4.0");
+    let sizegate = Sizegate::before(&kafka.bootstrap())
+        .listener("proxy_protocol: {trusted_networks: [127.0.0.1/32], required: true}")
+        .start();
+    let request = kafka_protocol::messages::ApiVersionsRequest::default();
+    for (header, is_served) in [
+        ("", false),
+        ("PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n", true),
+    ] {
+        let mut connection = Connection::open(sizegate.bootstrap());
+        connection.send_bytes(header.as_bytes());
+        connection.send(&request, 0);
+        assert_eq!(connection.read_frame().is_ok(), is_served);
+    }
+    sizegate.log_line(&["listener.proxy_protocol.required"]);
+}

@@ -165,3 +165,34 @@ fn only_the_listed_subjects_receive_original_values() {
     assert!(fetch(&mut connect("billing"), &topic).len() > 100_000);
     assert!((1..2000).contains(&fetch(&mut connect("shipping"), &topic).len()));
 }
+
+#[test]
+fn the_control_plane_reconnects_if_its_token_gets_another_subject() {
+    use std::time::{Duration, Instant};
+    let (first, file) = (Client::unique("before"), new_dir("token").join("token"));
+    first.set_lifetime_seconds(6);
+    let expired = Instant::now() + Duration::from_secs(7);
+    std::fs::write(&file, first.token()).unwrap();
+    let admin = format!(
+        "admin: {{refresh_interval: 100ms, sasl: {{mechanism: OAUTHBEARER, token_file: '{}'}}}}",
+        file.display()
+    );
+    let sizegate = Sizegate::before(&oauth::kafka().sasl_bootstrap())
+        .cluster(&admin)
+        .start();
+    std::fs::write(&file, Client::unique("after").token()).unwrap();
+    sizegate_test_support::eventually(
+        Duration::from_secs(60),
+        "a refresh after the first token has expired",
+        || {
+            let is_late = Instant::now() > expired;
+            (is_late && sizegate.json("/api/v1/status")["control_plane"]["limits_age_seconds"] == 0)
+                .then_some(())
+        },
+    );
+    assert!(
+        !sizegate.log().contains("authentication failed"),
+        "{}",
+        sizegate.log()
+    );
+}

@@ -1,0 +1,152 @@
+//! `explain --error` on the errors that `scripts/compatibility.sh --errors` provoked in real clients.
+
+use sizegate_policy::explain::{Diagnosis, Question, diagnose};
+use sizegate_test_support::programs::repo;
+
+/// Returns the client, the cause and the text of each captured error.
+fn captured() -> Vec<(String, String, String)> {
+    let files = std::fs::read_dir(repo().join("tests/data/errors")).unwrap();
+    let errors = files.map(|file| {
+        let path = file.unwrap().path();
+        let (client, cause) = path
+            .file_stem()
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .split_once('.')
+            .unwrap();
+        (
+            client.to_owned(),
+            cause.to_owned(),
+            std::fs::read_to_string(&path).unwrap(),
+        )
+    });
+    errors.collect()
+}
+
+fn diagnosed(text: &str) -> Diagnosis {
+    diagnose(text, &Question::default()).unwrap_or_else(|| panic!("not recognised: {text}"))
+}
+
+#[test]
+fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
+    let errors = captured();
+    assert!(errors.len() > 80);
+    for (client, cause, text) in errors {
+        let (by, setting) = match &*cause {
+            "client" | "consumer" | "protocol" => (&*cause, None),
+            "rule" | "codec" => ("sizegate", None),
+            "topic" | "forwarded" => ("broker", Some("max.message.bytes")),
+            "segment" => ("broker", Some("segment.bytes")),
+            "socket" => ("broker", Some("socket.request.max.bytes")),
+            _ => panic!("{cause}"),
+        };
+        let found = diagnosed(&text);
+        let mut causes = found.causes.iter();
+        assert!(
+            causes.any(|cause| cause.by == by
+                && (setting.is_none() || cause.setting.as_deref() == setting)),
+            "{client}.{cause}: {found:#?}"
+        );
+        // kafka-go has one message for its own limit and the broker's.
+        let is_certain = text.contains("sizegate ")
+            || matches!(&*cause, "segment" | "consumer" | "protocol")
+            || cause == "client" && !client.starts_with("kafka-go");
+        assert!(
+            found.refused_by == Some(by) || found.refused_by.is_none() && !is_certain,
+            "{client}.{cause}: {found:#?}"
+        );
+        let output = found.text() + &found.next_step(false);
+        assert!(
+            output.lines().all(|line| line.chars().count() <= 80),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn the_client_the_topic_and_the_size_are_those_that_were_used() {
+    for (client, cause, text) in captured() {
+        let question = diagnosed(&text).question;
+        if let Some(found) = &question.client {
+            let expected = match client.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-') {
+                "kafka-clients" | "broker" | "broker-http" | "broker-tls" => "java",
+                "sizegate-log" => "librdkafka",
+                "mirrormaker" => "mirrormaker2",
+                name => name,
+            };
+            assert!(expected.contains(found), "{client}.{cause}: {found}");
+        } else {
+            assert!(
+                cause == "socket" || client.starts_with("broker"),
+                "{client}.{cause}"
+            );
+        }
+        if text.contains("sizegate ") {
+            assert!(
+                text.contains(&format!(" {}-0", question.topic)),
+                "{client}.{cause}: {question:?}"
+            );
+            assert_eq!(question.value_bytes, Some(100_000), "{client}.{cause}");
+        } else if cause == "client" && text.contains("20000") {
+            assert_eq!(question.value_bytes, Some(2_000_000), "{client}");
+        }
+    }
+}
+
+#[test]
+fn line_breaks_and_escapes_do_not_change_the_diagnosis() {
+    for (client, cause, text) in captured() {
+        let characters: Vec<char> = text.chars().collect();
+        let wrapped: Vec<String> = characters
+            .chunks(37)
+            .map(|line| line.iter().collect())
+            .collect();
+        for variant in [
+            wrapped.join("\r\n  "),
+            serde_json::to_string(&text).unwrap(),
+        ] {
+            assert_eq!(diagnosed(&variant), diagnosed(&text), "{client}.{cause}");
+        }
+    }
+}
+
+#[test]
+fn a_setting_is_written_for_its_framework_and_has_a_margin() {
+    for (name, paste) in [
+        (
+            "kafka-connect",
+            "producer.override.max.request.size=2359296",
+        ),
+        ("kafka-streams", "producer.max.request.size=2359296"),
+        (
+            "spring",
+            "spring.kafka.producer.properties.max.request.size=2359296",
+        ),
+        ("sarama", "config.Producer.MaxMessageBytes = 2359296"),
+    ] {
+        let errors = captured();
+        let (.., text) = errors
+            .iter()
+            .find(|(client, cause, _)| client.starts_with(name) && cause == "client")
+            .unwrap();
+        assert_eq!(
+            diagnosed(text).causes[0].change.as_ref().unwrap().paste,
+            paste
+        );
+    }
+}
+
+#[test]
+fn other_text_is_not_recognised_and_absurd_numbers_are_ignored() {
+    for text in ["", "java.lang.NullPointerException", "\0\u{feff}\\"] {
+        assert_eq!(diagnose(text, &Question::default()), None);
+    }
+    let found = diagnosed(
+        "The message is 99999999999999999999999 bytes when serialized which is larger than 1",
+    );
+    assert_eq!(
+        (found.refused_by, found.missing.contains(&"size")),
+        (Some("client"), true)
+    );
+}

@@ -1,0 +1,215 @@
+//! The advised changes are complete: after exactly those changes, a real client delivers the record.
+
+use serde_json::{Value, json};
+use sizegate_test_support::random::Random;
+use sizegate_test_support::{Kafka, Program, Sizegate, Topic, command};
+
+const CASES: usize = 20;
+
+/// Each client with its default limit, and the start of the line that raises it.
+const CLIENTS: [(&str, u64, &str); 5] = [
+    ("java", 1_048_576, "max.request.size="),
+    ("librdkafka", 1_000_000, "message.max.bytes="),
+    ("kafka-python", 1_048_576, "max_request_size="),
+    ("aiokafka", 1_048_576, "max_request_size="),
+    ("sarama", 1_048_576, "config.Producer.MaxMessageBytes = "),
+];
+
+struct Case {
+    topic: Topic,
+    config: Value,
+    client: (&'static str, u64, &'static str),
+    value_bytes: usize,
+}
+
+fn limits(random: &mut Random) -> Value {
+    let keys = [
+        "batch_bytes",
+        "uncompressed_bytes",
+        "record_bytes",
+        "estimate_bytes",
+        "value_bytes",
+    ];
+    let chosen: Vec<_> = keys.into_iter().filter(|_| random.one_in(3)).collect();
+    Value::Object(
+        chosen
+            .into_iter()
+            .map(|key| (key.to_owned(), random.between(100_000, 2_000_000).into()))
+            .collect(),
+    )
+}
+
+fn topic(kafka: &Kafka, random: &mut Random) -> Topic {
+    let bytes = random.between(200_000, 3_000_000).to_string();
+    let configs = [("max.message.bytes", &*bytes), ("segment.bytes", "1500000")];
+    let configs: Vec<_> = configs.into_iter().filter(|_| random.one_in(2)).collect();
+    kafka.topic("advised", 1, &configs)
+}
+
+fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
+    let main = topic(kafka, random);
+    let mut config = json!({"limits": limits(random), "rules": []});
+    let mut ruled = vec![main.name.clone()];
+    if random.one_in(2) {
+        let member = topic(kafka, random).name;
+        config["families"] = json!({"members": [{"main": main.name, "dead_letter": [member], "alignment": "enforce"}]});
+        ruled.push(member);
+    }
+    for name in ruled {
+        if !random.one_in(3) {
+            let mut rule =
+                json!({"name": format!("of-{name}"), "topics": [name], "limits": limits(random)});
+            if random.one_in(3) {
+                rule["topic_config"] = json!({"max_message_bytes": {"max": 3_000_000}});
+            }
+            config["rules"].as_array_mut().unwrap().push(rule);
+        }
+    }
+    config["listener"] = json!({"frame_bytes": random.of(&[2_100_000, 100_000_000])});
+    if config["listener"]["frame_bytes"] == 2_100_000 {
+        config["memory"] = json!({"budget": "4MiB"});
+    }
+    Case {
+        topic: main,
+        config,
+        client: CLIENTS[index % CLIENTS.len()],
+        value_bytes: random.between(300_000, 6_000_000),
+    }
+}
+
+/// Sets the keys of pasted YAML in `section`.
+fn merge(section: &mut Value, yaml: &str) {
+    let mut path: Vec<&str> = Vec::new();
+    for line in yaml.lines() {
+        let (key, value) = line.split_once(':').unwrap();
+        path.truncate((key.len() - key.trim_start().len()) / 2);
+        path.push(key.trim());
+        if !value.is_empty() {
+            *path.iter().fold(&mut *section, |at, key| &mut at[*key]) =
+                serde_json::from_str(value).unwrap_or_else(|_| value.trim().into());
+        }
+    }
+}
+
+fn entry<'a>(list: &'a mut Value, key: &str, name: &Value) -> &'a mut Value {
+    list.as_array_mut()
+        .unwrap()
+        .iter_mut()
+        .find(|entry| entry[key] == *name)
+        .unwrap()
+}
+
+/// Makes the changes to the configuration and the client, and returns the commands for the broker.
+fn apply(case: &mut Case, changes: &[Value]) -> String {
+    let mut commands = String::new();
+    for change in changes {
+        let (paste, name, config) = (
+            change["paste"].as_str().unwrap(),
+            &change["name"],
+            &mut case.config,
+        );
+        match change["kind"].as_str().unwrap() {
+            "topic" => commands += &format!("{paste}\n"),
+            "config" => merge(config, paste),
+            "rule" => merge(entry(&mut config["rules"], "name", name), paste),
+            "family" => merge(
+                entry(&mut config["families"]["members"], "main", name),
+                paste,
+            ),
+            "new_rule" => {
+                let mut rule = json!({});
+                merge(&mut rule, &paste[2..].replace("\n  ", "\n"));
+                config["rules"].as_array_mut().unwrap().push(rule);
+            }
+            "producer" => {
+                case.client.1 = paste.strip_prefix(case.client.2).unwrap().parse().unwrap()
+            }
+            // No dead letter is written here.
+            "member_producer" => {}
+            _ => panic!("{change}"),
+        }
+    }
+    commands
+}
+
+fn is_delivered(kafka: &Kafka, case: &Case) -> bool {
+    let mut sections = case.config.as_object().unwrap().clone();
+    let frame_bytes = sections.remove("listener").unwrap()["frame_bytes"].take();
+    let yaml: String = sections
+        .iter()
+        .map(|(key, value)| format!("{key}: {value}\n"))
+        .collect();
+    let sizegate = Sizegate::before(&kafka.bootstrap())
+        .listener(&format!("frame_bytes: {frame_bytes}"))
+        .yaml(&yaml)
+        .start();
+    let (client, limit, _) = case.client;
+    let program = match client {
+        "java" => Program::java("SendSizes", kafka.version()).arg("p.max.request.size", limit),
+        "sarama" => Program::go("sarama").arg("max", limit),
+        _ => Program::python("produce.py")
+            .arg("client", client.replace("librdkafka", "confluent"))
+            .arg("max", limit),
+    };
+    let sent = program
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &case.topic.name)
+        .arg("values", case.value_bytes)
+        .run();
+    !sent.where_is("ok", true).is_empty() && kafka.latest_offset(&case.topic.name, 0) == 1
+}
+
+#[test]
+fn a_record_is_delivered_after_exactly_the_advised_changes() {
+    let kafka = Kafka::shared("4.4.0");
+    let mut random = Random(43);
+    let explain = |case: &Case, output: &str| {
+        let mut config = case.config.clone();
+        config["cluster"] = json!({"bootstrap_servers": [kafka.bootstrap()]});
+        let (value, limit) = (case.value_bytes.to_string(), case.client.1.to_string());
+        let arguments = [
+            "explain",
+            &case.topic.name,
+            "--client",
+            case.client.0,
+            "--value-bytes",
+            &value,
+            "--max-request-size",
+            &limit,
+            "--output",
+            output,
+        ];
+        command::sizegate(&arguments, &config.to_string())
+    };
+    let mut cases: Vec<Case> = (0..CASES)
+        .map(|index| case(kafka, &mut random, index))
+        .collect();
+    let (mut commands, mut kinds) = (String::new(), std::collections::BTreeSet::new());
+    for case in &mut cases {
+        let text = explain(case, "table").out;
+        assert!(
+            text.lines().all(|line| line.chars().count() <= 80),
+            "{text}"
+        );
+        let found = explain(case, "json").json();
+        let changes = found["changes"].as_array().unwrap();
+        assert_eq!(changes.is_empty(), found["passes"] == true, "{text}");
+        kinds.extend(changes.iter().map(|change| change["kind"].to_string()));
+        commands += &apply(case, changes);
+    }
+    assert_eq!(
+        kinds.len(),
+        7,
+        "the cases need every kind of change: {kinds:?}"
+    );
+    command::kafka_tool(&commands);
+    for case in &cases {
+        assert!(
+            is_delivered(kafka, case),
+            "{} {:?}: {:?}",
+            case.config,
+            case.client,
+            explain(case, "table")
+        );
+    }
+}

@@ -1,0 +1,157 @@
+//! `explain --error` and `--proxy`, and conclusions that name what they lack.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use sizegate_test_support::sizegate::program;
+use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, command, http};
+
+/// Runs `explain` without a configuration, and returns the exit code and the output as one line.
+fn explain(arguments: &[&str], input: &str) -> (i32, String) {
+    let mut command = Command::new(program());
+    command
+        .arg("explain")
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    child
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(input.as_bytes())
+        .unwrap();
+    let output = child.wait_with_output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (
+        output.status.code().unwrap(),
+        text.split_whitespace().collect::<Vec<_>>().join(" "),
+    )
+}
+
+fn assert_says((code, text): (i32, String), expected: i32, phrases: &[&str]) {
+    assert!(
+        code == expected && phrases.iter().all(|phrase| text.contains(phrase)),
+        "{code}: {text}"
+    );
+}
+
+#[test]
+fn a_refusal_names_every_limit_and_leads_to_every_change() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("pasted", 1, &[]);
+    let rules = format!(
+        "rules: [{{name: small, topics: [{}], limits: {{record_bytes: 256KiB}}}}]",
+        topic.name
+    );
+    let sizegate = Sizegate::start(kafka, &rules);
+    let part = Part::new(&topic, batch([Record::of_random(5_000_000, 1)]).build());
+    let refusal = Connection::open(sizegate.node(1))
+        .produce(9, -1, &[part])
+        .remove(0)
+        .text
+        .unwrap();
+    assert!(
+        refusal.contains("max.message.bytes")
+            && refusal.contains("record_bytes of \"small\" (262,144)"),
+        "{refusal}"
+    );
+
+    let raise_topic = "--add-config max.message.bytes=5767168";
+    assert_says(
+        explain(&["--error", "-"], &refusal),
+        1,
+        &["sizegate refused the record", raise_topic, "--proxy"],
+    );
+    let proxy = format!("http://{}", sizegate.admin());
+    let line = sizegate.log_line(&["sizegate refused", &topic.name]);
+    for error in [&refusal, &line] {
+        assert_says(
+            explain(&["--error", error, "--proxy", &proxy], ""),
+            1,
+            &[raise_topic, "rule \"small\": limits: record_bytes: 5632KiB"],
+        );
+    }
+    let body = serde_json::json!({"error": refusal}).to_string();
+    let (status, body) =
+        http::request(sizegate.admin(), "POST", "/api/v1/diagnose", &body).unwrap();
+    assert!(
+        status == 200 && body.contains("\"value_bytes\":5000000"),
+        "{body}"
+    );
+
+    let sizes = [
+        &*topic.name,
+        "--value-bytes",
+        "300,000",
+        "--client",
+        "confluent-kafka-python",
+    ];
+    assert_says(
+        explain(&[&sizes[..], &["--proxy", &proxy]].concat(), ""),
+        1,
+        &["sizegate refuses it first"],
+    );
+    let without_rules = explain(
+        &[&sizes[..], &["--bootstrap-servers", &kafka.bootstrap()]].concat(),
+        "",
+    );
+    assert_says(
+        without_rules,
+        0,
+        &["sizegate may still refuse", "No configuration was loaded"],
+    );
+    assert_says(
+        explain(&[&topic.name, "--proxy", &sizegate.bootstrap()], ""),
+        2,
+        &["admin port"],
+    );
+    assert_says(
+        explain(&["--error", "NullPointerException"], ""),
+        2,
+        &["no known size error"],
+    );
+}
+
+#[test]
+fn a_value_that_the_broker_cannot_parse_is_refused() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("units", 1, &[]);
+    let arguments = [
+        &*topic.name,
+        "--bootstrap-servers",
+        &kafka.bootstrap(),
+        "--set",
+        "max.message.bytes=20MB",
+    ];
+    assert_says(
+        explain(&arguments, ""),
+        1,
+        &["INVALID_CONFIG (40)", "Write max.message.bytes=20000000"],
+    );
+}
+
+#[test]
+fn the_fix_for_a_rule_above_its_topic_leaves_no_finding() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("above", 1, &[]);
+    let findings = || {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}']}}\nrules: [{{name: wide, topics: [{}], limits: {{batch_bytes: 6MB}}}}]",
+            kafka.bootstrap(),
+            topic.name
+        );
+        let mut found =
+            command::sizegate(&["check", "--cluster", "--output", "json"], &yaml).json();
+        let mut findings = std::mem::take(found["findings"].as_array_mut().unwrap());
+        findings.retain(|finding| finding["topics"][0] == *topic.name);
+        findings
+    };
+    let found = findings();
+    assert_eq!(found[0]["rule"], "rule_above_topic");
+    command::kafka_tool(found[0]["fix"].as_str().unwrap());
+    sizegate_test_support::eventually(std::time::Duration::from_secs(60), "no finding", || {
+        findings().is_empty().then_some(())
+    });
+}
