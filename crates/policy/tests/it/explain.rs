@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sizegate_config::{Config, Overrides};
 use sizegate_policy::Policy;
 use sizegate_policy::explain::{
-    AdviceState, BadQuestion, ExplainInputs, Explanation, Party, Question, explain,
+    AdviceState, Answer, BadQuestion, ExplainInputs, Explanation, Party, Question, answer, explain,
 };
 use sizegate_policy::findings::{
     BrokerFacts, ClusterFacts, Comparison, Setting, SettingSource, Synonym, TopicFacts,
@@ -72,6 +72,10 @@ fn broker(socket: u64) -> BrokerFacts {
 }
 
 fn response(yaml: &str, topics: Vec<TopicFacts>, socket: u64, question: &Question) -> Explanation {
+    answered(yaml, topics, socket, question).explanation
+}
+
+fn answered(yaml: &str, topics: Vec<TopicFacts>, socket: u64, question: &Question) -> Answer {
     let config = configured(yaml);
     let mut facts = ClusterFacts {
         brokers: vec![broker(socket)],
@@ -80,7 +84,7 @@ fn response(yaml: &str, topics: Vec<TopicFacts>, socket: u64, question: &Questio
     };
     facts.topics.sort_by(|a, b| a.name.cmp(&b.name));
     let comparison = Comparison::new(&config, &facts).unwrap();
-    let facts = ExplainInputs {
+    let inputs = ExplainInputs {
         config: &config,
         policy: &comparison.policy,
         topic: facts.topic(&question.topic),
@@ -88,7 +92,7 @@ fn response(yaml: &str, topics: Vec<TopicFacts>, socket: u64, question: &Questio
         batch_limit_of: &|name| Some(facts.topic(name)?.batch_limit()?.0),
         unseen: Vec::new(),
     };
-    explain(question, &facts).unwrap()
+    answer(question, &inputs, &|name| facts.topic(name).cloned()).unwrap()
 }
 
 /// Of `orders`: value, and what else is asked.
@@ -623,10 +627,10 @@ fn each_boundary_is_passed_at_the_limit_and_refused_above_it() {
 fn the_docs_show_what_it_prints() {
     let families = "families: {members: [{main: orders, dead_letter: [orders-dlt]}]}";
     let topics = vec![own("orders", 2 * MIB), topic("orders-dlt")];
-    let found = response(families, topics, 104_857_600, &ask(2_000_000));
-    let text = found.text();
-    let (above, _) = text.split_once("\n\nCheck these in order").unwrap();
-    command::docs_show(above);
+    let question = with(ask(2_000_000), |question| {
+        question.client = Some("connect".to_owned())
+    });
+    command::docs_show(&answered(families, topics, 104_857_600, &question).summary());
 }
 
 #[test]
