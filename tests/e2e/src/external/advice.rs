@@ -1,0 +1,12 @@
+//! The commands and messages that advise, and whether their advice helps.
+
+pub(crate) mod applications;
+pub(crate) mod check_cluster;
+pub(crate) mod explain;
+pub(crate) mod explain_clients;
+pub(crate) mod frameworks;
+pub(crate) mod limits;
+pub(crate) mod probe;
+pub(crate) mod remedies;
+pub(crate) mod scan;
+pub(crate) mod suggest;

@@ -1,0 +1,231 @@
+//! The claim check never loses a record, leaks a ticket or stalls a consumer. This file has the shared set-up.
+
+mod lifecycle;
+mod ordering;
+mod progress;
+mod proof;
+mod redemption;
+mod released;
+mod share_groups;
+mod store_variants;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::FetchResponse;
+use sizegate_protocol::batch::{BatchHeader, Headers};
+use sizegate_protocol::codec::Decoders;
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually};
+use sizegate_ticket::OpenBatch;
+
+use crate::external::claim::redeem::{Ask, sha256};
+
+/// A guard against hanging.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const SECRET: &str = "a secret of thirty-two bytes, yes";
+
+/// Returns a `claim_check` section for a store's lines, with the key `k1`.
+pub(crate) fn claim_check(store: &str) -> String {
+    format!("claim_check:\n{store}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 1s\n")
+}
+
+/// Returns `rules` with one rule for a topic pattern.
+pub(crate) fn rule(topics: &str, action: &str) -> String {
+    format!(
+        "rules:\n- name: large\n  topics: ['{topics}']\n  limits: {{record_bytes: 64KiB}}\n  action: {action}\n"
+    )
+}
+
+/// Returns a configuration that offloads the topics whose names start with `claims`.
+pub(crate) fn offloading(store: &str) -> String {
+    claim_check(store) + &rule("claims*", "offload")
+}
+
+/// A proxy whose configuration can be replaced.
+pub(crate) struct Replica {
+    sizegate: Sizegate,
+    dir: PathBuf,
+}
+
+impl Replica {
+    pub(crate) fn start(kafka: &Kafka, yaml: &str) -> Self {
+        let dir = new_dir("replica");
+        let file = dir.join("sizegate.yaml");
+        fs::write(&file, yaml).unwrap();
+        let builder = Sizegate::before(&kafka.bootstrap()).file(file.to_str().unwrap());
+        Self {
+            sizegate: builder.start(),
+            dir,
+        }
+    }
+
+    pub(crate) fn write(&self, yaml: &str) {
+        let next = self.dir.join("next.yaml");
+        fs::write(&next, yaml).unwrap();
+        fs::rename(next, self.dir.join("sizegate.yaml")).unwrap();
+    }
+
+    /// Waits until a new configuration is in force. Of two reloads, at most the first can have read the old file.
+    pub(crate) fn reload(&mut self, yaml: &str) {
+        self.write(yaml);
+        for _ in 0..2 {
+            let reloads = |proxy: &Sizegate| proxy.log().matches("configuration reloaded").count();
+            let before = reloads(self);
+            self.process().signal("HUP");
+            eventually(PATIENCE, "the reload", || {
+                (reloads(self) > before).then_some(())
+            });
+        }
+    }
+
+    /// Kills the process and starts a new one at the same addresses. It shares no state with the old one.
+    pub(crate) fn replace(&mut self, yaml: &str) {
+        self.end("KILL");
+        self.write(yaml);
+        self.start_again();
+    }
+
+    pub(crate) fn count(&self, metric: &str, topic: &Topic) -> f64 {
+        self.metrics().sum(metric, &[("topic", &topic.name)])
+    }
+}
+
+impl Deref for Replica {
+    type Target = Sizegate;
+
+    fn deref(&self) -> &Sizegate {
+        &self.sizegate
+    }
+}
+
+impl DerefMut for Replica {
+    fn deref_mut(&mut self) -> &mut Sizegate {
+        &mut self.sizegate
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.dir);
+    }
+}
+
+/// Produces each value in a batch of its own, retrying as a client does, and returns the digests by offset.
+pub(crate) fn produce(
+    proxy: &Sizegate,
+    topic: &Topic,
+    partition: i32,
+    values: &[Vec<u8>],
+) -> Digests {
+    let mut connection = Connection::open(proxy.bootstrap());
+    let stored = values.iter().map(|value| {
+        let sent = batch([Record::value(value.clone()).key("k")]).build();
+        let offset = eventually(PATIENCE, "the record is stored", || {
+            let response = connection.produce(9, -1, &[Part::at(topic, partition, sent.clone())]);
+            assert!([0, 6, 19].contains(&response[0].code), "{response:?}");
+            (response[0].code == 0).then_some(response[0].base_offset)
+        });
+        (offset, sha256(value))
+    });
+    stored.collect()
+}
+
+/// The SHA-256 of each value, by offset.
+pub(crate) type Digests = BTreeMap<i64, String>;
+
+/// A record as a consumer receives it.
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub(crate) offset: i64,
+    pub(crate) key: String,
+    pub(crate) sha256: String,
+    pub(crate) headers: BTreeMap<String, String>,
+}
+
+/// Decodes the whole batches of a partition's records, and returns those from `from` on with the next offset.
+pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
+    let (mut received, mut next) = (Vec::new(), from);
+    while let Ok(header) = BatchHeader::read(&records)
+        && header.wire_bytes() <= records.len() as u64
+    {
+        let bytes = records.split_to(header.wire_bytes() as usize);
+        next = next.max(header.base_offset + i64::from(header.last_offset_delta) + 1);
+        if header.records_count == 0 {
+            continue;
+        }
+        let batch = OpenBatch::open(&bytes, u64::MAX, &mut Decoders::new()).unwrap();
+        let text = |range: Option<std::ops::Range<usize>>| {
+            String::from_utf8_lossy(&batch.records()[range.unwrap_or(0..0)]).into_owned()
+        };
+        for (_, parts) in batch.parts() {
+            let headers = Headers::of(&parts, batch.records());
+            received.push(Received {
+                offset: batch.offset(&parts).unwrap(),
+                headers: (headers.map(|of| (text(Some(of.name)), text(of.value)))).collect(),
+                key: text(parts.key),
+                sha256: sha256(&batch.records()[parts.value.unwrap()]),
+            });
+        }
+    }
+    received.retain(|record| record.offset >= from);
+    (received, next)
+}
+
+/// Returns the records of each partition in a response, in its order.
+fn records_of(response: &FetchResponse) -> Vec<Bytes> {
+    let partitions = response.responses.iter().flat_map(|of| &of.partitions);
+    partitions
+        .map(|of| of.records.clone().unwrap_or_default())
+        .collect()
+}
+
+/// Sends one Fetch for partition 0.
+pub(crate) fn fetch(connection: &mut Connection, topic: &Topic, from: i64) -> (Vec<Received>, i64) {
+    decode(Ask::at(12, from).send(connection, topic), from)
+}
+
+/// Reads partition 0 from its start up to `end`.
+pub(crate) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
+    let mut connection = Connection::open(proxy.bootstrap());
+    let (mut digests, mut next) = (Digests::new(), 0);
+    eventually(PATIENCE, "the end of the partition", || {
+        let (received, position) = fetch(&mut connection, topic, next);
+        digests.extend(received.into_iter().map(|of| (of.offset, of.sha256)));
+        next = position;
+        (next >= end as i64).then_some(())
+    });
+    digests
+}
+
+/// Asserts that partition 0 delivers nothing and skips nothing, until the log explains why with these words and for two
+/// more requests.
+pub(crate) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
+    let mut connection = Connection::open(proxy.bootstrap());
+    let mut fetch_nothing = || {
+        let (received, next) = fetch(&mut connection, topic, 0);
+        assert_eq!(next, 0, "{received:?}\n{}", proxy.log());
+    };
+    let line = eventually(PATIENCE, &format!("a log line with {words:?}"), || {
+        fetch_nothing();
+        let log = proxy.log();
+        let mut lines = log.lines().filter(|line| line.contains(&topic.name));
+        let line = lines.find(|line| words.iter().all(|word| line.contains(word)));
+        line.map(str::to_owned)
+    });
+    fetch_nothing();
+    fetch_nothing();
+    let held = [("topic", topic.name.as_str())];
+    assert_eq!(proxy.metrics().sum("claim_held_partitions", &held), 1.0);
+    line
+}
+
+/// Returns values of one size that differ from each other.
+pub(crate) fn values(count: u64, bytes: usize) -> Vec<Vec<u8>> {
+    let value = |seed| sizegate_test_support::batch::random(bytes, seed + 1);
+    (0..count).map(value).collect()
+}

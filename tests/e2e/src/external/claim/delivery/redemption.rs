@@ -1,0 +1,325 @@
+//! Tickets are redeemed whatever has happened to their rule, and no producer can write one.
+
+use std::fs;
+
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::store_link::Condition;
+use sizegate_test_support::stores::{Bucket, Server, Store};
+use sizegate_test_support::{
+    Connection, Kafka, KafkaOptions, Part, Program, Record, admin, batch, eventually,
+};
+
+use super::{
+    PATIENCE, Replica, SECRET, assert_held, claim_check, decode, fetch, offloading, produce, read,
+    records_of, rule, values,
+};
+use crate::external::claim::redeem::{Ask, seen, sha256};
+
+#[test]
+fn tickets_are_redeemed_after_their_rule_is_changed_or_removed() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    let sent = produce(&proxy, &topic, 0, &values(3, 100_000));
+    let section = claim_check(&store.yaml());
+    for rules in [
+        rule("claims*", "observe"),
+        rule("claims*", "reject"),
+        rule("claims*", "redeem"),
+        rule("elsewhere", "offload"),
+        String::new(),
+    ] {
+        proxy.reload(&format!("{section}{rules}"));
+        assert_eq!(read(&proxy, &topic, 3), sent, "{rules}");
+    }
+    proxy.replace(&section);
+    let consumer = Program::java("Originals", "4.4.0").arg("records", 3);
+    let consumer = consumer.arg("bootstrap", proxy.bootstrap());
+    let output = consumer.arg("topic", &topic.name).run();
+    assert!(seen(&output.lines).into_iter().eq(sent));
+
+    proxy.reload("");
+    proxy.log_line(&["level=error", "claim_check was removed", &topic.name]);
+}
+
+#[test]
+fn action_redeem_stops_offloading_and_keeps_the_redeem_setting() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    let sent = produce(&proxy, &topic, 0, &values(1, 100_000));
+    let redeeming = claim_check(&store.yaml()) + &rule("claims*", "redeem");
+    proxy.reload(&redeeming);
+    let mut connection = Connection::open(proxy.bootstrap());
+    let large = Part::new(&topic, batch([Record::of_a(100_000)]).build());
+    assert_eq!(connection.produce(9, -1, &[large])[0].code, 10);
+    assert_eq!(store.keys().len(), 1);
+    assert_eq!(read(&proxy, &topic, 1), sent);
+
+    proxy.reload(&format!("{redeeming}  offload: {{redeem: false}}\n"));
+    let (received, _) = fetch(&mut connection, &topic, 0);
+    assert!(received[0].headers.keys().eq(["x-claim-check"]));
+}
+
+#[test]
+fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
+    let kafka = Kafka::shared("4.4.0");
+    for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
+        let topic = kafka.topic("claims", 1, &[]);
+        // With an empty store and no rule, a replica would inspect every topic anyway.
+        let mut writer = Replica::start(kafka, &offloading(&store.yaml()));
+        produce(
+            &writer,
+            &kafka.topic("claims", 1, &[]),
+            0,
+            &values(1, 100_000),
+        );
+        writer.replace(&claim_check(&store.yaml()));
+        let other = Replica::start(kafka, &claim_check(&store.yaml()));
+        let waiting = [&writer, &other].map(|proxy| {
+            let mut connection = Connection::open(proxy.bootstrap());
+            let request = Ask::at(12, 0).request(&topic).with_max_wait_ms(100_000);
+            connection.send(&request, 12);
+            connection
+        });
+        writer.reload(&offloading(&store.yaml()));
+        let sent = produce(&writer, &topic, 0, &values(1, 100_000));
+        for mut connection in waiting {
+            let (_, response) = connection.receive(12);
+            let (mut received, _) = decode(records_of(&response).remove(0), 0);
+            // On a busy machine the value can be too late for this response.
+            while received.is_empty() {
+                (received, _) = fetch(&mut connection, &topic, 0);
+            }
+            assert_eq!(received[0].sha256, sent[&0]);
+        }
+    }
+}
+
+#[test]
+fn a_topic_whose_marker_has_expired_is_still_redeemed_and_gets_a_new_one() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    let sent = produce(&proxy, &topic, 0, &values(1, 100_000));
+    let Store::Folder(folder) = &store else {
+        unreachable!()
+    };
+    let object = folder.join(&store.keys()[0]);
+    let marker = object.ancestors().nth(2).unwrap().join("=topic");
+    proxy.end("KILL");
+    fs::remove_file(&marker).unwrap();
+    proxy.write(&claim_check(&store.yaml()));
+    proxy.start_again();
+    assert_eq!(read(&proxy, &topic, 1), sent);
+    eventually(PATIENCE, "a new marker", || marker.exists().then_some(()));
+}
+
+#[test]
+fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() {
+    let kafka = Kafka::shared("4.4.0");
+    let bucket = Bucket::new(Server::S3sFs);
+    let (link, store) = bucket.behind_link();
+    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let writer = Replica::start(kafka, &offloading(&bucket.yaml()));
+    let mut connection = Connection::open(writer.bootstrap());
+    let large = values(1, 100_000).remove(0);
+    for (topic, value) in [(&topic, large.clone()), (&ordinary, b"small".to_vec())] {
+        let part = Part::new(
+            topic,
+            batch([Record::value(value)]).codec(Codec::Lz4).build(),
+        );
+        assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
+    }
+    link.set(Condition::Stalled);
+    let reader = Replica::start(kafka, &claim_check(&store));
+    // One response has the ordinary topic's record and not the ticket.
+    let mut both = Ask::at(12, 0).request(&topic);
+    both.topics.extend(Ask::at(12, 0).request(&ordinary).topics);
+    let mut connection = Connection::open(reader.bootstrap());
+    let records = eventually(PATIENCE, "the ordinary record", || {
+        let records = records_of(&connection.ask(&both, 12));
+        assert_eq!(records[0], "");
+        (!records[1].is_empty()).then_some(records)
+    });
+    assert_eq!(decode(records[1].clone(), 0).0[0].sha256, sha256(b"small"));
+    let labels = format!("claim_forged_total{{topic=\"{}\"", ordinary.name);
+    assert!(!reader.get("/metrics").1.contains(&labels));
+
+    link.set(Condition::Up);
+    assert_eq!(read(&reader, &topic, 1)[&0], sha256(&large));
+}
+
+#[test]
+fn a_changed_or_removed_key_holds_its_tickets_until_it_is_restored() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let original = offloading(&store.yaml());
+    let mut proxy = Replica::start(kafka, &original);
+    let sent = produce(&proxy, &topic, 0, &values(1, 100_000));
+    for (changed, code, warning) in [
+        (
+            original.replace("yes", "no!"),
+            "wrong_mac",
+            "another secret",
+        ),
+        (
+            original.replace("id: k1", "id: k2"),
+            "unknown_key",
+            "no longer",
+        ),
+    ] {
+        proxy.replace(&changed);
+        proxy.log_line(&["level=error", "k1", warning]);
+        assert_held(&proxy, &topic, &[code]);
+        proxy.reload(&original);
+        assert_eq!(read(&proxy, &topic, 1), sent);
+    }
+}
+
+#[test]
+fn a_secret_is_the_same_from_a_file_and_with_a_trailing_newline() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let with_secret =
+        |secret: &str| offloading(&store.yaml()).replace(&format!("secret: '{SECRET}'"), secret);
+    let mut proxy = Replica::start(kafka, &with_secret(&format!("secret: \"{SECRET}\\n\"")));
+    let sent = produce(&proxy, &topic, 0, &values(1, 100_000));
+    let file = proxy.dir.join("secret");
+    for content in [format!("{SECRET}\n"), format!("\u{feff}{SECRET}\r\n")] {
+        fs::write(&file, content).unwrap();
+        proxy.reload(&with_secret(&format!("secret_file: {}", file.display())));
+        assert_eq!(read(&proxy, &topic, 1), sent);
+    }
+}
+
+#[test]
+fn tickets_are_signed_for_the_new_id_after_the_cluster_is_rebuilt() {
+    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default().apart([1]));
+    let store = Store::folder();
+    let topic = kafka.create_topic("claims", 1, 1, &[]);
+    let mut proxy = Replica::start(&kafka, &offloading(&store.yaml()));
+    produce(&proxy, &topic, 0, &values(1, 100_000));
+    kafka.rebuild();
+    let topic = kafka.create_topic("claims", 1, 1, &[]);
+    let sent = produce(&proxy, &topic, 0, &values(1, 200_000));
+    proxy.replace(&offloading(&store.yaml()));
+    assert_eq!(read(&proxy, &topic, 1), sent);
+}
+
+#[test]
+fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    produce(&proxy, &topic, 0, &values(1, 100_000));
+    let stored = admin::fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
+    let stored = sizegate_test_support::fixtures::tickets::values(&stored).remove(0);
+    let forged = Record::value(stored).header("x-claim-check", "1;k9;AAAAAAAAAAAAAAAAAAAAAA");
+    let section = claim_check(&store.yaml());
+    let mut refusals = 0;
+    for rules in [
+        rule("claims*", "offload"),
+        rule("claims*", "redeem"),
+        String::new(),
+    ] {
+        proxy.reload(&format!("{section}{rules}"));
+        let mut connection = Connection::open(proxy.bootstrap());
+        let mut send = |topic, records: Vec<Record>, codec| {
+            let part = Part::new(topic, batch(records).codec(codec).build());
+            connection.produce(9, -1, &[part]).remove(0)
+        };
+        // The second batch is too large to be searched on the session's thread.
+        for (codec, padding) in [(Codec::None, 1), (Codec::Zstd, 10), (Codec::Lz4, 1)] {
+            let mut records = vec![Record::of_a(60_000); padding];
+            records.push(Record::value(
+                "the words x-claim-check are allowed in a value",
+            ));
+            assert_eq!(send(&topic, records.clone(), codec).code, 0);
+            records.push(forged.clone());
+            let refused = send(&topic, records.clone(), codec);
+            assert_eq!(refused.code, 87, "{codec} {rules}");
+            assert!(refused.text.unwrap().contains("remove the header"));
+            assert_eq!(send(&ordinary, records, codec).code, 0);
+            refusals += 1;
+        }
+    }
+    assert_eq!(
+        proxy.count("claim_forged_total", &topic),
+        f64::from(refusals)
+    );
+    let listed = proxy.json("/api/v1/refusals").to_string();
+    assert!(
+        listed.contains(&topic.name) && listed.contains("x-claim-check"),
+        "{listed}"
+    );
+    let end = kafka.latest_offset(&topic.name, 0) as usize;
+    assert_eq!(read(&proxy, &topic, end).len(), end);
+}
+
+#[test]
+fn a_ticket_planted_before_the_rule_does_not_block_the_partition() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let (source, topic) = (kafka.topic("claims", 1, &[]), kafka.topic("later", 1, &[]));
+    let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    produce(&proxy, &source, 0, &values(1, 100_000));
+    let stored = admin::fetch_stored(&kafka.bootstrap(), &source.name, 0, 1 << 20);
+    let ticket =
+        String::from_utf8(sizegate_test_support::fixtures::tickets::values(&stored)[0].to_vec())
+            .unwrap();
+    let planted = [ticket.replace(&source.name, &topic.name), ticket]
+        .map(|ticket| Record::value(ticket).header("x-claim-check", "1;k9;AAAAAAAAAAAAAAAAAAAAAA"));
+    let part = Part::new(&topic, batch(planted).build());
+    assert_eq!(
+        Connection::open(proxy.bootstrap()).produce(9, -1, &[part])[0].code,
+        0
+    );
+
+    proxy.reload(&(claim_check(&store.yaml()) + &rule("later*", "offload")));
+    let mut connection = Connection::open(proxy.bootstrap());
+    let received = eventually(PATIENCE, "both records", || {
+        Some(fetch(&mut connection, &topic, 0).0).filter(|received| received.len() == 2)
+    });
+    for record in received {
+        assert_eq!(record.headers["x-claim-error"], "unverified");
+    }
+    proxy.log_line(&["level=warn", "x-claim-error", &topic.name]);
+    assert!(proxy.count("claim_forged_total", &topic) >= 2.0);
+}
+
+#[test]
+fn a_missing_fallback_topic_is_reported_until_it_is_created() {
+    let kafka = Kafka::shared("4.4.0");
+    let store = Store::folder();
+    let topic = kafka.topic("scans", 1, &[]);
+    let fallback = format!("{}.claim.missing", topic.name);
+    let yaml = claim_check(&store.yaml()) + &rule(&topic.name, "offload");
+    let proxy = Replica::start(
+        kafka,
+        &format!("cluster: {{admin: {{refresh_interval: 1s}}}}\n{yaml}"),
+    );
+    proxy.log_line(&["level=warn", "fallback topics are missing", &fallback]);
+    let page = Program::browser("replicas.mjs")
+        .arg("url", format!("http://{}", proxy.admin()))
+        .arg("phase", "fallback")
+        .arg("topic", &fallback)
+        .run();
+    assert!(
+        matches!(&page.lines[..], [check] if check.get("error").is_none()),
+        "{:?}",
+        page.lines
+    );
+
+    kafka.create_topic(&fallback, 1, 1, &[]);
+    eventually(PATIENCE, "the warning is gone", || {
+        let missing = proxy.json("/api/v1/claims")["missing_fallback_topics"].take();
+        (missing == serde_json::json!([])).then_some(())
+    });
+}

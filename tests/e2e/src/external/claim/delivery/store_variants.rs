@@ -1,0 +1,102 @@
+//! Stores without conditional writes, stores that close connections, and credentials that change.
+
+use std::fs;
+
+use sizegate_test_support::scripted_s3::{Fault, S3};
+use sizegate_test_support::stores::{Bucket, SECRET, Server};
+use sizegate_test_support::{Connection, Kafka, Part, Record, batch, eventually};
+
+use super::{PATIENCE, Replica, offloading, produce, read, values};
+
+/// Adds an entry to the `store_options` of a store's lines.
+fn with_option(store: &str, option: &str) -> String {
+    store.replace("store_options: {", &format!("store_options: {{{option}, "))
+}
+
+/// Produces a value twice, each at the first attempt, and reads both records.
+fn assert_stores_and_resends(store: &str, between: impl FnOnce()) {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("claims", 1, &[]);
+    let proxy = Replica::start(kafka, &offloading(store));
+    let mut connection = Connection::open(proxy.bootstrap());
+    let record = Record::of_random(70_000, 1);
+    let mut send = || {
+        let response =
+            connection.produce(9, -1, &[Part::new(&topic, batch([record.clone()]).build())]);
+        assert_eq!(response[0].code, 0, "{:?}", response[0].text);
+    };
+    send();
+    between();
+    send();
+    let expected = crate::external::claim::redeem::sha256(&record.value.unwrap());
+    assert!(
+        read(&proxy, &topic, 2)
+            .into_values()
+            .eq([expected.clone(), expected])
+    );
+}
+
+#[test]
+fn conditional_put_can_be_disabled() {
+    let bucket = Bucket::new(Server::S3sFs);
+    assert_stores_and_resends(
+        &with_option(&bucket.yaml(), "conditional_put: disabled"),
+        || {},
+    );
+    assert_eq!(bucket.objects().len(), 1);
+}
+
+#[test]
+fn a_store_that_does_not_implement_conditional_writes_works() {
+    let s3 = S3::start();
+    s3.reject_conditional_writes();
+    assert_stores_and_resends(&s3.yaml(), || {});
+    assert_eq!(s3.objects(), 1);
+}
+
+/// MinIO closes the connection when it rejects the conditional write of an object that it already has.
+#[test]
+fn a_resend_succeeds_when_the_store_closes_the_connection_for_an_existing_object() {
+    let s3 = S3::start();
+    assert_stores_and_resends(&s3.yaml(), || s3.always("PUT", Some(Fault::Reset)));
+}
+
+#[test]
+fn the_configured_checksum_algorithm_is_used() {
+    let s3 = S3::start();
+    assert_stores_and_resends(
+        &with_option(&s3.yaml(), "checksum_algorithm: crc64nvme"),
+        || {},
+    );
+    assert_eq!(s3.checksums(), Vec::<String>::new(), "no SHA-256 is sent");
+}
+
+#[test]
+fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
+    let kafka = Kafka::shared("4.4.0");
+    let bucket = Bucket::new(Server::S3sFs);
+    let topic = kafka.topic("claims", 1, &[]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "expired\n").unwrap();
+    let option = format!("secret_access_key_file: {}", file.path().display());
+    let store = bucket
+        .yaml()
+        .replace(&format!("secret_access_key: {SECRET}"), &option);
+    let proxy = Replica::start(kafka, &offloading(&store));
+    let part = Part::new(&topic, batch([Record::of_a(100_000)]).build());
+    assert_eq!(
+        Connection::open(proxy.bootstrap()).produce(9, -1, &[part])[0].code,
+        19
+    );
+
+    fs::write(&file, format!("{SECRET}\n")).unwrap();
+    // Large enough to be sent by the client that observes progress.
+    let sent = produce(&proxy, &topic, 0, &values(1, 500_000));
+    assert_eq!(read(&proxy, &topic, 1), sent);
+    eventually(PATIENCE, "the reload is logged", || {
+        proxy
+            .log()
+            .contains("store_options.secret_access_key")
+            .then_some(())
+    });
+}

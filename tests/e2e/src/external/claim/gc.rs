@@ -1,0 +1,254 @@
+//! `claim gc` and `claim erase` with two stores, compacted topics, trusted copies and mirrors. This file has the shared
+//! set-up.
+
+mod compaction;
+mod doubts;
+mod erasure;
+mod mirrors;
+mod procedures;
+mod released;
+mod trust;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime};
+
+use serde_json::Value;
+use sizegate_protocol::batch::{BatchHeader, Headers};
+use sizegate_test_support::command::{Ran, sizegate};
+use sizegate_test_support::fixtures::batches::batches;
+use sizegate_test_support::stores::files_below;
+use sizegate_test_support::{
+    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin, batch,
+    eventually, unique,
+};
+
+use crate::external::claim::redeem::{Ask, Folder, open, seen, sha256};
+
+/// A guard against hanging.
+const PATIENCE: Duration = Duration::from_secs(180);
+const KEYS: &str = "[{id: k1, secret: 'a secret of thirty-two bytes, yes'}]";
+
+/// A proxy with both stores. It offloads topics that start with `STEM-age` by age, and `STEM-ref` by reference.
+struct Deployment {
+    kafka: &'static Kafka,
+    stem: String,
+    age: Folder,
+    reference: Folder,
+    proxy: Sizegate,
+}
+
+impl Deployment {
+    fn start() -> Self {
+        let (kafka, stem) = (Kafka::shared("4.4.0"), unique("collect"));
+        let (age, reference) = (Folder::new(), Folder::new());
+        let proxy = Sizegate::start(kafka, &(rules(&stem) + &claim_check(&age, &reference)));
+        Self {
+            kafka,
+            stem,
+            age,
+            reference,
+            proxy,
+        }
+    }
+
+    /// Creates the topic `STEM-NAME` and its fallback topic.
+    fn topic(&self, name: &str, configs: &[(&str, &str)]) -> Topic {
+        let name = format!("{}-{name}", self.stem);
+        self.kafka
+            .create_topic(&format!("{name}.claim.missing"), 1, 1, &[]);
+        self.kafka.create_topic(&name, 1, 1, configs)
+    }
+
+    /// Returns the commands' configuration. It ends in the `claim_check` section, so callers can append to that.
+    fn yaml(&self) -> String {
+        cluster(self.kafka) + &rules(&self.stem) + &claim_check(&self.age, &self.reference)
+    }
+
+    fn produce(&self, topic: &Topic, key: &str, seed: u64) {
+        let record = Record::value(value(seed)).key(key);
+        send(&self.proxy.bootstrap(), topic, record);
+    }
+
+    /// Makes every object, including those in the trash, older than `claim_check.retention`.
+    fn age_objects(&self) {
+        let old = SystemTime::now() - Duration::from_secs(30 * 86_400);
+        for folder in [&self.age, &self.reference] {
+            for file in files_below(&folder.0) {
+                set_modified(&folder.0.join(file), old);
+            }
+        }
+    }
+
+    /// Ages the objects, runs `claim gc --apply` and returns its report.
+    fn collect(&self, yaml: &str, flags: &[&str]) -> Value {
+        self.age_objects();
+        claim(yaml, &[&["gc", "--apply"], flags].concat(), 0)
+    }
+}
+
+/// Returns the cluster that holds copies. `gc` reads all of its topics, so only these tests use it.
+fn mirror_cluster() -> &'static Kafka {
+    static MIRROR: LazyLock<Kafka> = LazyLock::new(|| {
+        Kafka::start(
+            "4.3.0",
+            KafkaOptions::default().cluster_id("bWlycm9yIG9mIHRlc3RzLg"),
+        )
+    });
+    &MIRROR
+}
+
+fn cluster(kafka: &Kafka) -> String {
+    let servers = kafka.bootstrap();
+    format!("cluster: {{bootstrap_servers: ['{servers}']}}\n")
+}
+
+fn cluster_id(kafka: &Kafka) -> String {
+    let metadata = admin::metadata(&mut Connection::open(kafka.bootstrap()), &[]);
+    metadata.cluster_id.unwrap().to_string()
+}
+
+fn rules(stem: &str) -> String {
+    format!(
+        "rules:\n\
+         - {{name: age, topics: ['{stem}-age*'], limits: {{record_bytes: 64KiB}}, action: offload}}\n\
+         - {{name: ref, topics: ['{stem}-ref*'], limits: {{record_bytes: 64KiB}}, action: offload, \
+         offload: {{lifetime: reference}}}}\n"
+    )
+}
+
+fn claim_check(age: &Folder, reference: &Folder) -> String {
+    format!(
+        "claim_check:\n  store: {}\n  reference_store: {}\n  keys: {KEYS}\n  grace: 1s\n  layout: content\n",
+        address(age),
+        address(reference)
+    )
+}
+
+fn address(folder: &Folder) -> String {
+    format!("file://{}", folder.0.display())
+}
+
+fn value(seed: u64) -> Vec<u8> {
+    sizegate_test_support::batch::random(70_000, seed)
+}
+
+fn digest(seed: u64) -> String {
+    sha256(&value(seed))
+}
+
+fn set_modified(path: &Path, time: SystemTime) {
+    File::open(path).unwrap().set_modified(time).unwrap();
+}
+
+/// Returns the path that an object has in the trash.
+fn in_trash(object: &Path) -> PathBuf {
+    let trash = object.with_file_name("trash");
+    std::fs::create_dir_all(&trash).unwrap();
+    trash.join(object.file_name().unwrap())
+}
+
+/// Asserts which values a store has at their keys and in the trash.
+#[track_caller]
+fn assert_holds(folder: &Folder, in_place: &[u64], trashed: &[u64]) {
+    let found = files_below(&folder.0).into_iter().map(|key| {
+        let name = key.rsplit('/').next().unwrap().to_owned();
+        (name, key.contains("/trash/"))
+    });
+    let in_place = in_place.iter().map(|seed| (digest(*seed), false));
+    let trashed = trashed.iter().map(|seed| (digest(*seed), true));
+    let expected: BTreeSet<_> = in_place.chain(trashed).collect();
+    assert_eq!(found.collect::<BTreeSet<_>>(), expected);
+}
+
+fn send(address: &str, topic: &Topic, record: Record) {
+    let mut connection = Connection::open(address);
+    // Segments roll by the records' timestamps.
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let records = batch([record]).base_timestamp(now).build();
+    eventually(PATIENCE, "the record is stored", || {
+        let responses = connection.produce(9, -1, &[Part::new(topic, records.clone())]);
+        assert!([0, 6, 19].contains(&responses[0].code), "{responses:?}");
+        (responses[0].code == 0).then_some(())
+    });
+}
+
+/// Reads partition 0 from an offset to its end, from a broker or through a proxy.
+fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
+    let end = admin::latest_offset(address, &topic.name, 0);
+    let mut connection = Connection::open(address);
+    let (mut records, mut next) = (Vec::new(), from);
+    eventually(PATIENCE, "the end of the partition", || {
+        if next >= end {
+            return Some(());
+        }
+        for bytes in batches(&Ask::at(12, next).send(&mut connection, topic)) {
+            let header = BatchHeader::read(&bytes).unwrap();
+            next = header.base_offset + i64::from(header.last_offset_delta) + 1;
+            if header.records_count == 0 {
+                continue;
+            }
+            let batch = open(&bytes);
+            let copied = |range: std::ops::Range<usize>| batch.records()[range].to_vec();
+            for (_, parts) in batch.parts() {
+                let headers = Headers::of(&parts, batch.records()).map(|header| {
+                    let name = String::from_utf8(copied(header.name)).unwrap();
+                    (name, header.value.map(copied))
+                });
+                let record = Record {
+                    headers: headers.collect(),
+                    key: parts.key.clone().map(copied),
+                    value: parts.value.clone().map(copied),
+                    timestamp_delta: 0,
+                };
+                records.push((batch.offset(&parts).unwrap(), record));
+            }
+        }
+        (next >= end).then_some(())
+    });
+    records
+}
+
+/// Returns a record as the broker stores it.
+fn stored(kafka: &Kafka, topic: &Topic, offset: i64) -> Record {
+    read(&kafka.bootstrap(), topic, offset).swap_remove(0).1
+}
+
+/// Reads this many records with librdkafka, and returns their offsets and digests.
+fn consume(proxy: &Sizegate, topic: &Topic, records: usize) -> Vec<(i64, String)> {
+    let consumer = Program::python("originals.py")
+        .arg("bootstrap", proxy.bootstrap())
+        .arg("topic", &topic.name)
+        .arg("records", records);
+    seen(&consumer.run().lines)
+}
+
+/// Runs a `claim` command, asserts its exit code and returns its text output.
+#[track_caller]
+fn claim_text(yaml: &str, arguments: &[&str], code: i32) -> Ran {
+    let ran = sizegate(&[&["claim"], arguments].concat(), yaml);
+    assert_eq!(ran.code, code, "{arguments:?}\n{}{}", ran.out, ran.err);
+    ran
+}
+
+/// Runs a `claim` command, asserts its exit code and returns its JSON output.
+#[track_caller]
+fn claim(yaml: &str, arguments: &[&str], code: i32) -> Value {
+    claim_text(yaml, &[arguments, &["--output", "json"]].concat(), code).json()
+}
+
+/// Returns the rows of `claim doctor` with this name.
+fn diagnosed(yaml: &str, name: &str) -> Vec<Value> {
+    let report = sizegate(&["claim", "doctor", "--output", "json"], yaml).json();
+    let checks = report["checks"].as_array().unwrap().iter();
+    let named = checks.filter(|check| check["name"] == name);
+    named.cloned().collect()
+}
+
+#[track_caller]
+fn assert_mentions(text: &impl ToString, words: &str) {
+    let text = text.to_string();
+    assert!(text.contains(words), "no `{words}` in {text}");
+}

@@ -1,0 +1,204 @@
+//! MirrorMaker 2 copies tickets to a second cluster, bypassing sizegate. They are redeemed there if their origin is
+//! trusted.
+
+use std::collections::BTreeMap;
+
+use sizegate_test_support::admin::metadata;
+use sizegate_test_support::programs::{Running, properties};
+use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, eventually, unique};
+
+use crate::external::claim::redeem::{consume, sha256, value};
+use crate::external::claim::streams::{PATIENCE, Site, WEEK, produce, rule};
+
+const VERSION: &str = "4.3.0";
+/// MirrorMaker keeps its default size limits, which these values exceed.
+const VALUE_BYTES: usize = 2_000_000;
+const SOURCE_KEY: &str = "{id: east-1, secret: 'the secret of the source cluster, 1'}";
+const TARGET_KEY: &str = "{id: west-1, secret: 'the secret of the target cluster, 1'}";
+
+/// MirrorMaker 2 in its dedicated mode, connected directly to the brokers of both clusters.
+struct MirrorMaker {
+    running: Running,
+    source: &'static Kafka,
+    target: &'static Kafka,
+    /// The source cluster's alias, which is the prefix of the copies' names.
+    east: String,
+    west: String,
+}
+
+impl MirrorMaker {
+    fn start(source: &'static Kafka, target: &'static Kafka, topics: &str) -> Self {
+        let (east, west) = (unique("east"), unique("west"));
+        let mut lines = vec![
+            format!("clusters={east},{west}"),
+            format!("{east}.bootstrap.servers={}", source.bootstrap()),
+            format!("{west}.bootstrap.servers={}", target.bootstrap()),
+            format!("{east}->{west}.enabled=true"),
+            format!("{east}->{west}.topics={topics}"),
+        ];
+        // These settings only reduce the work for two single brokers.
+        let frugal = [
+            "replication.factor=1",
+            "offset-syncs.topic.replication.factor=1",
+            "checkpoints.topic.replication.factor=1",
+            "offset.storage.replication.factor=1",
+            "status.storage.replication.factor=1",
+            "config.storage.replication.factor=1",
+            "offset.storage.partitions=1",
+            "status.storage.partitions=1",
+            "emit.heartbeats.enabled=false",
+            "emit.checkpoints.enabled=false",
+            "sync.topic.acls.enabled=false",
+            "plugin.discovery=service_load",
+        ];
+        lines.extend(frugal.map(str::to_owned));
+        let program = Program::mirror_maker(VERSION);
+        let file = properties(program.dir(), "mm2", &lines);
+        Self {
+            running: program.raw_arg(file).spawn(),
+            source,
+            target,
+            east,
+            west,
+        }
+    }
+
+    /// Returns the copy of a topic, once it has as many records as the original.
+    fn copy_of(&self, topic: &Topic) -> Topic {
+        let name = format!("{}.{}", self.east, topic.name);
+        let records = self.source.latest_offset(&topic.name, 0);
+        eventually(PATIENCE, &format!("{name} is complete"), || {
+            assert!(self.running.is_running(), "{}", self.running.last_words());
+            let mut connection = Connection::open(self.target.bootstrap());
+            let found = metadata(&mut connection, &[&name]).topics.remove(0);
+            let is_complete =
+                found.error_code == 0 && self.target.latest_offset(&name, 0) == records;
+            is_complete.then(|| Topic {
+                name: name.clone(),
+                id: found.topic_id,
+            })
+        })
+    }
+
+    /// Stops MirrorMaker and returns a function that deletes the topics it created on the shared brokers.
+    fn stop(self) -> impl FnOnce() {
+        drop(self.running);
+        move || {
+            for kafka in [self.source, self.target] {
+                let all = kafka_protocol::messages::MetadataRequest::default().with_topics(None);
+                let topics = Connection::open(kafka.bootstrap()).ask(&all, 12).topics;
+                for name in topics.into_iter().filter_map(|topic| topic.name) {
+                    if name.contains(&self.east) || name.contains(&self.west) {
+                        kafka.delete_topic(&name);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the SHA-256 of each value that a Java consumer receives.
+fn received(sizegate: &Sizegate, topic: &Topic, records: usize) -> Vec<String> {
+    let read = Program::java("Originals", VERSION)
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic.name)
+        .arg("records", records)
+        .arg("seconds", PATIENCE.as_secs())
+        .run();
+    let digests = read.lines.iter().filter_map(|line| line["sha256"].as_str());
+    digests.map(str::to_owned).collect()
+}
+
+/// Asserts that sizegate delivers none of `originals` from a topic, and that its log names the setting to change.
+fn assert_untrusted(sizegate: &Sizegate, topic: &Topic, originals: &[String]) {
+    let mut connection = Connection::open(sizegate.bootstrap());
+    let mut seen = BTreeMap::new();
+    eventually(PATIENCE, "the log names the setting", || {
+        consume(&mut connection, topic, 0, 1, &mut seen)?;
+        let names_setting =
+            |line: &str| line.contains(&topic.name) && line.contains("claim_check.trusted_origins");
+        sizegate.log().lines().any(names_setting).then_some(())
+    });
+    assert!(seen.values().all(|digest| !originals.contains(digest)));
+}
+
+#[test]
+fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
+    let mut east = Site::new(Kafka::shared(VERSION));
+    let stem = unique("mirrored");
+    let create = |name, configs| {
+        let name = format!("{stem}-{name}");
+        east.kafka.create_topic(&name, 1, 1, configs)
+    };
+    let topics = [
+        create("scans", &WEEK[..]),
+        create("table", &[("cleanup.policy", "compact")]),
+        create("undeclared", &WEEK),
+    ];
+    let [scans, table, _] = &topics;
+    east.keys = format!("[{SOURCE_KEY}]");
+    east.rules = format!(
+        "rules: [{}, {}]",
+        rule("table", &table.name, "reference"),
+        rule("others", &format!("{stem}-*"), "age")
+    );
+    let values = [value(VALUE_BYTES, 1), value(100, 2), value(100_000, 3)];
+    let originals = values.each_ref().map(|value| sha256(value));
+    let large = [originals[0].clone(), originals[2].clone()];
+    let source_proxy = east.start();
+    for topic in &topics {
+        for (key, value) in ["a", "b", "c"].into_iter().zip(&values) {
+            produce(&source_proxy, topic, key, value);
+        }
+    }
+    // The second cluster must not depend on the first one's proxy.
+    drop(source_proxy);
+
+    let mut west = Site {
+        age_store: east.age_store.clone(),
+        reference_store: east.reference_store.clone(),
+        keys: format!("[{TARGET_KEY}, {SOURCE_KEY}]"),
+        ..Site::new(Kafka::shared("4.4.0"))
+    };
+    let mirror = MirrorMaker::start(east.kafka, west.kafka, &format!("{stem}-.*"));
+    let [scans_copy, table_copy, undeclared_copy] =
+        topics.each_ref().map(|topic| mirror.copy_of(topic));
+    let prefix = mirror.east.clone();
+    let delete_topics = mirror.stop();
+
+    // The stores and the source's key are not enough.
+    let redeem =
+        |topics: &str| format!("rules: [{{name: copies, topics: ['{topics}'], action: redeem}}]");
+    west.rules = redeem(&format!("{prefix}.*"));
+    assert_untrusted(&west.start(), &scans_copy, &large);
+
+    // A declared copy needs no rule.
+    let cluster_id = metadata(&mut Connection::open(east.kafka.bootstrap()), &[]).cluster_id;
+    west.claim_check = format!(
+        "trusted_origins: [{{cluster_id: '{}', topics: [{}, {}], copied_to: '{prefix}.{{topic}}'}}]\n  \
+         fallback: {{topic: {}}}",
+        cluster_id.unwrap(),
+        scans.name,
+        table.name,
+        west.kafka.topic("lost", 1, &WEEK).name
+    );
+    west.rules = redeem(&undeclared_copy.name);
+    let sizegate = west.start();
+    assert_eq!(received(&sizegate, &scans_copy, values.len()), originals);
+    assert_eq!(received(&sizegate, &table_copy, values.len()), originals);
+    assert_untrusted(&sizegate, &undeclared_copy, &large);
+
+    // MirrorMaker has copied the topics' settings, which suit the lifetimes of their tickets.
+    for copy in [&scans_copy, &table_copy] {
+        let findings = west.findings(&copy.name);
+        assert!(findings.is_empty(), "{findings:?}");
+    }
+    // A copy that keeps tickets longer than the source cluster keeps their objects is reported.
+    let unlimited = [("retention.ms", Some("-1"))];
+    west.kafka.alter_topic_config(&scans_copy.name, &unlimited);
+    let finding = eventually(PATIENCE, "the copy is reported", || {
+        west.findings(&scans_copy.name).pop()
+    });
+    assert_eq!(finding["rule"], "claim_retention_short", "{finding}");
+    delete_topics();
+}

@@ -1,0 +1,274 @@
+//! The `config` gate, the findings and the retention checks accept any retention with `lifetime: reference`, and name
+//! it as the remedy otherwise.
+
+use serde_json::Value;
+use sizegate_test_support::admin::delete_records;
+use sizegate_test_support::{Connection, Kafka, eventually, unique};
+
+use super::{PATIENCE, Site, WEEK, produce, rule};
+use crate::external::claim::redeem::value;
+use crate::governed::{create, is_refused, set};
+
+const REMEDY: &str = "lifetime: reference";
+const YEAR_MS: &str = "31536000000";
+/// The settings that `claim_check.retention` does not cover, by a name for their topic.
+const UNCOVERED: [(&str, (&str, &str)); 3] = [
+    ("compacted", ("cleanup.policy", "compact")),
+    ("long", ("retention.ms", YEAR_MS)),
+    ("unlimited", ("retention.ms", "-1")),
+];
+
+/// Returns each finding as its rule and its topics.
+fn summary(findings: &[Value]) -> Vec<String> {
+    let line = |finding: &Value| {
+        let topics = finding["topics"].as_array().unwrap().iter();
+        let topics: Vec<_> = topics.map(|topic| topic.as_str().unwrap()).collect();
+        format!("{} {}", finding["rule"].as_str().unwrap(), topics.join(" "))
+    };
+    findings.iter().map(line).collect()
+}
+
+/// Returns a site whose topics share a fallback topic, which `claim_check.retention` covers.
+fn site_with_fallback(kafka: &'static Kafka) -> Site {
+    let mut site = Site::new(kafka);
+    site.claim_check = format!(
+        "fallback: {{topic: {}}}",
+        kafka.topic("lost", 1, &WEEK).name
+    );
+    site
+}
+
+#[test]
+fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
+    let kafka = Kafka::shared("4.4.0");
+    let stem = unique("gate");
+    let existing = kafka.create_topic(&format!("{stem}-existing"), 1, 1, &WEEK);
+    let mut site = Site::new(kafka);
+    for lifetime in ["age", "reference"] {
+        // The later rule matches too, but never applies.
+        site.rules = format!(
+            "rules: [{}, {}]",
+            rule("first", &format!("{stem}-*"), lifetime),
+            rule("later", &format!("{stem}*"), "age")
+        );
+        let sizegate = site.start();
+        let mut connection = Connection::open(sizegate.bootstrap());
+        for (name, (key, value)) in UNCOVERED {
+            let new = format!("{stem}-{name}");
+            let explained = site.run(&["explain", &new, "--set", &format!("{key}={value}")]);
+            let created = create(&mut connection, 7, &[(&new, &[(key, Some(value))])]).remove(0);
+            let changed = set(&mut connection, &existing.name, &[(0, key, Some(value))]);
+            if lifetime == "age" {
+                is_refused(&created, &[REMEDY, "rule=first"]);
+                is_refused(&changed, &[REMEDY, "applies only to new tickets"]);
+                assert!(explained.out.contains(REMEDY), "{explained:?}");
+                assert_eq!(explained.code, 1);
+            } else {
+                assert_eq!((created.0, changed.0), (0, 0), "{created:?} {changed:?}");
+                assert_eq!(explained.code, 0, "{explained:?}");
+                kafka.delete_topic(&new);
+            }
+        }
+
+        // Compaction would drop lost records from a fallback topic, whatever their lifetime.
+        let fallback = format!("{}.claim.missing", existing.name);
+        let compact = [("cleanup.policy", Some("compact"))];
+        let refused = create(&mut connection, 7, &[(&fallback, &compact)]).remove(0);
+        is_refused(&refused, &["fallback topic", "Use cleanup.policy=delete"]);
+        let unlimited = [
+            ("cleanup.policy", Some("delete")),
+            ("retention.ms", Some("-1")),
+        ];
+        let created = create(&mut connection, 7, &[(&fallback, &unlimited)]).remove(0);
+        if lifetime == "age" {
+            is_refused(&created, &[REMEDY]);
+        } else {
+            assert_eq!(created.0, 0, "{created:?}");
+            kafka.delete_topic(&fallback);
+        }
+    }
+}
+
+#[test]
+fn the_checks_accept_any_retention_after_their_advice_is_followed() {
+    let kafka = Kafka::shared("4.4.0");
+    let stem = unique("checked");
+    let [compacted, long, unlimited] = UNCOVERED.map(|(name, config)| {
+        kafka
+            .create_topic(&format!("{stem}-{name}"), 1, 1, &[config])
+            .name
+    });
+    let mut site = site_with_fallback(kafka);
+    let pattern = format!("{stem}-*");
+
+    site.rules = format!("rules: [{}]", rule("large", &pattern, "age"));
+    let findings = site.findings(&stem);
+    assert_eq!(
+        summary(&findings),
+        [
+            format!("claim_retention_short {long}"),
+            format!("claim_retention_short {unlimited}"),
+            format!("claim_compacted {compacted}"),
+            format!("claim_compacted_fallback {compacted}"),
+        ]
+    );
+    for finding in &findings {
+        assert!(finding["fix"].to_string().contains(REMEDY), "{finding}");
+    }
+    let checked = site.run(&["claim", "retention-check"]);
+    assert!(
+        checked.code == 1 && checked.out.contains(REMEDY),
+        "{checked:?}"
+    );
+
+    let aged = kafka.topic("aged", 1, &WEEK).name;
+    site.rules = format!(
+        "rules: [{}, {}]",
+        rule("large", &pattern, "reference"),
+        rule("aged", &aged, "age")
+    );
+    assert_eq!(summary(&site.findings(&stem)), [""; 0]);
+    let checked = site.run(&["claim", "retention-check", "--output", "json"]);
+    assert_eq!(checked.code, 0, "{checked:?}");
+    let report = checked.json();
+    let verdict = |topic: &str| {
+        let mut rows = report["topics"].as_array().unwrap().iter();
+        let row = rows.find(|row| row["topic"] == topic).unwrap();
+        (
+            row["verdict"].as_str().unwrap(),
+            row["margin_seconds"].as_i64(),
+        )
+    };
+    assert_eq!(verdict(&aged), ("enough", Some(86_400)));
+
+    // All margins are published together.
+    let sizegate = site.start();
+    let margin = |topic: &str| {
+        let metrics = sizegate.metrics();
+        metrics.sum("claim_retention_margin_seconds", &[("topic", topic)])
+    };
+    eventually(PATIENCE, "the margins are published", || {
+        (margin(&aged) == 86_400.0).then_some(())
+    });
+    for topic in [&compacted, &long, &unlimited] {
+        assert_eq!(verdict(topic), ("reference", None));
+        assert_eq!(margin(topic), 0.0, "{topic} has a margin");
+    }
+}
+
+#[test]
+fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("switched", 1, &[("retention.ms", "-1")]);
+    let mut site = site_with_fallback(kafka);
+    for lifetime in ["age", "reference"] {
+        site.rules = format!("rules: [{}]", rule("large", &topic.name, lifetime));
+        produce(&site.start(), &topic, "key", &value(100_000, 1));
+    }
+    let findings = site.findings(&topic.name);
+    assert_eq!(
+        summary(&findings),
+        [format!("claim_retention_short {}", topic.name)]
+    );
+    let why = findings[0]["why"].as_str().unwrap();
+    assert!(
+        why.contains("at offset 0 was issued with lifetime by age"),
+        "{why}"
+    );
+
+    delete_records(&kafka.bootstrap(), &topic.name, 1);
+    assert_eq!(summary(&site.findings(&topic.name)), [""; 0]);
+}
+
+#[test]
+fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
+    let kafka = Kafka::shared("4.4.0");
+    let stem = unique("app");
+    let [changelog, repartition] = [
+        ("changelog", ("cleanup.policy", "compact")),
+        ("repartition", ("retention.ms", "-1")),
+    ]
+    .map(|(kind, config)| {
+        kafka
+            .create_topic(&format!("{stem}-x-{kind}"), 1, 1, &[config])
+            .name
+    });
+    let both = format!("{changelog} {repartition}");
+    let mut site = Site::new(kafka);
+    let only_finding = |site: &Site, expected: String| {
+        let mut findings = site.findings(&stem);
+        assert_eq!(summary(&findings), [expected]);
+        findings.remove(0)
+    };
+    let limited = format!(
+        "name: app, topics: ['{stem}-*'], limits: {{record_bytes: 64KiB, key_bytes: 1KiB}}"
+    );
+
+    site.rules = format!("rules: [{{{limited}}}]");
+    let finding = only_finding(&site, format!("internal_topic {both}"));
+    assert!(finding["also"].to_string().contains(REMEDY), "{finding}");
+
+    // Offloading does not shrink keys, so their limit still applies.
+    site.rules = format!("rules: [{{{limited}, action: offload, offload: {{{REMEDY}}}}}]");
+    let findings = site.findings(&stem);
+    assert_eq!(
+        summary(&findings),
+        [
+            format!("claim_fallback_missing {changelog}"),
+            format!("claim_fallback_missing {repartition}"),
+            format!("internal_topic {both}"),
+        ]
+    );
+    let also = findings[0]["also"].to_string();
+    assert!(also.contains("fallback: {topic: claim.missing}"), "{also}");
+    assert_eq!(
+        findings[2]["fix"],
+        "Set key_bytes: none in the limits of rule app"
+    );
+
+    let fallback = unique("lost");
+    site.rules = site.rules.replace("1KiB", "none");
+    site.claim_check = format!("fallback: {{topic: {fallback}}}");
+    only_finding(&site, format!("claim_fallback_missing {both}"));
+    kafka.create_topic(&fallback, 1, 1, &[]);
+    assert_eq!(summary(&site.findings(&stem)), [""; 0]);
+}
+
+#[test]
+fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("proposed", 1, &WEEK).name;
+    let mut site = Site::new(kafka);
+    site.rules = format!("rules: [{}]", rule("large", &topic, "age"));
+    let findings = site.findings(&topic);
+    assert_eq!(
+        summary(&findings),
+        [format!("claim_fallback_missing {topic}")]
+    );
+
+    let arguments = findings[0]["fix"].as_str().unwrap().split(" --config ");
+    let configs: Vec<_> = arguments
+        .filter_map(|config| config.split_once('='))
+        .collect();
+    kafka.create_topic(&format!("{topic}.claim.missing"), 1, 1, &configs);
+    assert_eq!(summary(&site.findings(&topic)), [""; 0]);
+    assert_eq!(site.run(&["claim", "retention-check"]).code, 0);
+}
+
+#[test]
+fn a_removed_key_is_reported_while_a_topic_may_keep_its_tickets_indefinitely() {
+    let kafka = Kafka::shared("4.4.0");
+    let topic = kafka.topic("rotated", 1, &[("retention.ms", "-1")]);
+    let mut site = site_with_fallback(kafka);
+    site.rules = format!("rules: [{}]", rule("large", &topic.name, "reference"));
+    produce(&site.start(), &topic, "key", &value(100_000, 1));
+    // No sample proves the loss, so the finding depends on the store's key marker.
+    delete_records(&kafka.bootstrap(), &topic.name, 1);
+
+    site.keys = "[{id: k2, secret: 'another secret, of thirty-two bytes'}]".to_owned();
+    let report = site.run(&["check", "--cluster", "--output", "json"]).json();
+    let mut findings = report["findings"].as_array().unwrap().iter();
+    let missing = findings.find(|finding| finding["rule"] == "claim_key_missing");
+    let why = missing.unwrap_or_else(|| panic!("{report}"))["why"].to_string();
+    assert!(why.contains("may exist indefinitely"), "{why}");
+}

@@ -1,0 +1,9 @@
+//! Real clients, and comparisons with a direct connection.
+
+pub(crate) mod broker_errors;
+pub(crate) mod defaults;
+pub(crate) mod differential;
+pub(crate) mod example;
+pub(crate) mod libraries;
+pub(crate) mod refusals;
+pub(crate) mod transparency;

@@ -1,0 +1,10 @@
+//! The admin server, metrics, dashboards, and the detection of client problems.
+
+pub(crate) mod access;
+pub(crate) mod api;
+pub(crate) mod consumers;
+pub(crate) mod dashboards;
+pub(crate) mod lingering;
+pub(crate) mod metrics;
+pub(crate) mod refusal_topic;
+pub(crate) mod replicas;

@@ -1,0 +1,12 @@
+//! Deployment, reloading, memory, and changes of the cluster.
+
+pub(crate) mod availability;
+pub(crate) mod broker_ports;
+pub(crate) mod deploy;
+pub(crate) mod inputs;
+pub(crate) mod memory;
+pub(crate) mod older_brokers;
+pub(crate) mod own_addresses;
+pub(crate) mod reload;
+pub(crate) mod soak;
+pub(crate) mod test_support;

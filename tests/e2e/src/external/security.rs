@@ -1,0 +1,10 @@
+//! TLS, logins, principals and secrets.
+
+pub(crate) mod client_identity;
+pub(crate) mod client_rules;
+pub(crate) mod permissions;
+pub(crate) mod secrets;
+pub(crate) mod tls;
+pub(crate) mod token_login;
+pub(crate) mod trust;
+pub(crate) mod without_login;
