@@ -32,12 +32,12 @@ update-reference: ## Regenerate docs/reference and the JSON Schemas from the cod
 stress: ## Run the long randomised tests of rules, memory and the claim check
 	@scripts/setup-tests.sh
 	cargo test --locked --workspace --no-run
-	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture rules_hold::stress::
+	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture invariants::stress::
 	for workers in 0 64; do SIZEGATE_STRESS_WORKERS=$$workers SIZEGATE_STRESS_SEED=$${SIZEGATE_STRESS_SEED:-$$(date +%s)} \
 	  SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} \
 	  cargo test --locked --workspace --test e2e -- --nocapture --test-threads 1 memory::stress:: || exit; done
 	SIZEGATE_MODEL_SEED=$${SIZEGATE_MODEL_SEED:-$$(date +%s)} SIZEGATE_MODEL_ROUNDS=$${SIZEGATE_MODEL_ROUNDS:-12} \
-	  cargo test --locked --workspace --test e2e -- --nocapture claim_safety::lifecycle::
+	  cargo test --locked --workspace --test e2e -- --nocapture claim::delivery::lifecycle::
 
 soak: ## Run clients for an hour while brokers and proxies fail and limits change
 	@scripts/soak.sh

@@ -5,7 +5,7 @@
 #
 # The admin page is captured in Chromium. The dashboard panels are drawn from the results of their queries against a
 # real Prometheus, without Grafana. The traffic comes from two tests that use a real Kafka broker: see
-# tests/it/external/page.rs and tests/e2e/src/external/dashboards.rs.
+# tests/it/external/page.rs and tests/e2e/src/external/monitoring/dashboards.rs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh

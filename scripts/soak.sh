@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # soak.sh   three brokers, two sizegates and clients of five libraries for an hour, while brokers and proxies are killed and
-# stopped, limits change, topics and clients come and go (tests/e2e/src/external/soak.rs says what must hold). It ends by itself.
+# stopped, limits change, topics and clients come and go (tests/e2e/src/external/operations/soak.rs says what must hold). It ends by itself.
 #
 # Environment: SIZEGATE_SOAK_SECONDS (3600); SIZEGATE_SOAK_SEED, as a run before printed it; SIZEGATE_BIN=… tries that program
 # instead of a debug build.

@@ -1,7 +1,7 @@
 """The Python clients of `make soak`; Soak.java does the same.
 
 client=confluent|kafka-python role=produce|consume bootstrap= out=FILE. What each writes, and its other arguments:
-tests/e2e/src/external/soak.rs.
+tests/e2e/src/external/operations/soak.rs.
 """
 
 import os

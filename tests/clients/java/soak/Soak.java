@@ -21,7 +21,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 /**
  * The Java client of {@code make soak}; soak.py and tests/compatibility/go/soak do the same.
  *
- * <p>{@code role=produce|consume|read bootstrap= out=FILE p.…}. What each writes, and its other arguments: tests/e2e/src/external/soak.rs.
+ * <p>{@code role=produce|consume|read bootstrap= out=FILE p.…}. What each writes, and its other arguments: tests/e2e/src/external/operations/soak.rs.
  */
 public final class Soak {
     private final Cli cli;

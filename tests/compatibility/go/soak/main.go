@@ -1,6 +1,6 @@
 // The Go clients of `make soak`; tests/clients/java/soak/Soak.java does the same.
 //
-// client=franz|sarama role=produce|consume bootstrap= out=FILE. What each writes, and its other arguments: tests/e2e/src/external/soak.rs.
+// client=franz|sarama role=produce|consume bootstrap= out=FILE. What each writes, and its other arguments: tests/e2e/src/external/operations/soak.rs.
 package main
 
 import (
