@@ -1,5 +1,5 @@
-//! `sizegate check --cluster` against real brokers: every rule finds its misfit, says why and what mends it, and the
-//! commands it gives mend it.
+//! `sizegate check --cluster` against real brokers: each finding names a misconfiguration, its reason and its fix, and
+//! the suggested commands work.
 
 use serde_json::Value;
 use sizegate_test_support::command::{Ran, kafka_tool};
@@ -70,7 +70,7 @@ fn value<'a>(finding: &'a Value, of: &str, key: &str) -> &'a Value {
 }
 
 #[test]
-fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
+fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     let kafka = Kafka::start("4.4.0", KafkaOptions::default());
     let create = |name: &str, configs: &[(&str, &str)]| {
         kafka.create_topic(name, 1, 1, configs);
@@ -316,13 +316,13 @@ fn topics_that_do_not_fit_are_found_and_mended_by_the_commands_given() {
         EXIT_FINDINGS
     );
 
-    rules_are_compared_with_the_topics_there_are(&kafka);
-    what_others_keep_for_themselves_is_found_by_the_limits_in_force_and_lifted(&kafka);
+    check_compares_rules_with_the_existing_topics(&kafka);
+    check_finds_limits_on_internal_topics_and_its_fix_lifts_them(&kafka);
 }
 
-/// All advice that is a command, followed round by round: what was mended is not asked back, and it ends.
+/// Applies every suggested command, round by round, until none is left. No round may revert an earlier fix.
 #[test]
-fn no_advice_undoes_another() {
+fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
     // Every topic inherits less than clients batch.
     kafka.alter_broker_config("", &[("message.max.bytes", Some("600000"))]);
@@ -421,8 +421,8 @@ fn no_advice_undoes_another() {
     }
 }
 
-/// F2: whatever sets the limit, and followed: what was refused is stored.
-fn what_others_keep_for_themselves_is_found_by_the_limits_in_force_and_lifted(kafka: &Kafka) {
+/// Covers each way to set a limit. After the fix, the record that was refused is stored.
+fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
     const KEPT: [&str; 6] = [
         "_schemas",
         "connect-offsets",
@@ -514,7 +514,7 @@ fn what_others_keep_for_themselves_is_found_by_the_limits_in_force_and_lifted(ka
     }
 }
 
-fn rules_are_compared_with_the_topics_there_are(kafka: &Kafka) {
+fn check_compares_rules_with_the_existing_topics(kafka: &Kafka) {
     for internal in [
         "app-KSTREAM-STORE-0000000001-changelog",
         "connect-configs",
@@ -559,7 +559,7 @@ fn rules_are_compared_with_the_topics_there_are(kafka: &Kafka) {
 }
 
 #[test]
-fn brokers_that_do_not_fit_are_found() {
+fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
     let options = KafkaOptions::nodes(2)
         .apart([2])
         .property("socket.request.max.bytes", "1048576")

@@ -25,9 +25,9 @@ fn run(kafka: &Kafka, topic: &str, arguments: &[String]) -> Ran {
     command::sizegate(&arguments, &yaml(kafka, ""))
 }
 
-/// What a real Java producer sees through sizegate is what `explain` says, size by size.
+/// Compares the verdict of `explain` with a real Java producer's result through sizegate, for each size.
 #[test]
-fn a_real_producer_meets_what_explain_foretold() {
+fn explain_predicts_which_layer_refuses_a_java_producers_record() {
     let kafka = Kafka::shared("4.3.0");
     let sizegate = Sizegate::start(kafka, "");
     let wide = kafka.topic("foretold", 1, &[("max.message.bytes", "2097152")]);
@@ -88,7 +88,7 @@ fn a_real_producer_meets_what_explain_foretold() {
 }
 
 #[test]
-fn it_says_what_it_cannot_do() {
+fn explain_reports_an_unknown_topic_an_impossible_size_and_an_unreachable_cluster() {
     let kafka = Kafka::shared("4.3.0");
     let absent = run(kafka, "no-such-topic", &[]);
     assert_eq!((absent.code, absent.out.as_str()), (2, ""));
@@ -111,7 +111,7 @@ fn it_says_what_it_cannot_do() {
 }
 
 #[test]
-fn a_running_proxy_answers_the_same_over_http() {
+fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     let kafka = Kafka::shared("4.3.0");
     let topic = kafka.topic("http", 1, &[("max.message.bytes", "65536")]);
     let sizegate = Sizegate::start(kafka, "");
@@ -186,9 +186,9 @@ fn a_running_proxy_answers_the_same_over_http() {
     );
 }
 
-/// A dead-letter topic with the broker's default keeps its main topic below that.
+/// A dead-letter topic with the broker's default limit lowers its main topic's limit to that minus the headroom.
 #[test]
-fn a_running_proxy_and_the_command_allow_for_the_family_alike() {
+fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     let kafka = Kafka::shared("4.3.0");
     let main = kafka.topic("kept", 1, &[("max.message.bytes", "5000000")]);
     let dead = kafka.topic("kept-dead", 1, &[]);
@@ -223,10 +223,10 @@ fn a_running_proxy_and_the_command_allow_for_the_family_alike() {
     );
 }
 
-/// A record that Java's producer sent with every codec, its key and value given as files: the same codec makes what Java
-/// made of it, to within what encoders differ by on 20 KB. The next codec's size is further away.
+/// The fixtures hold one record that the Java producer sent with every codec. The tolerance covers the difference
+/// between encoders on 20 KB, and is smaller than the difference between codecs.
 #[test]
-fn a_record_in_files_is_compressed_as_its_producer_would() {
+fn explain_compresses_a_record_from_files_to_about_the_java_producers_size() {
     use kafka_protocol::records::RecordBatchDecoder;
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("explain-file", 1, &[]).name;

@@ -1,5 +1,5 @@
-//! `explain` beside real clients: what it foretells of a record, size by size at every gate and every row of its tables, is
-//! what the client then meets. Half of the cases lie at a limit, or one byte off it.
+//! `explain` compared with real clients: at every gate and limit, its prediction matches the client's result. Half of
+//! the cases are at a limit or one byte from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -426,7 +426,7 @@ fn agree(sizegate: &Sizegate, cases: &[Case]) {
 }
 
 #[test]
-fn a_java_producer_meets_what_explain_foretells_at_every_gate_and_row() {
+fn explain_predicts_the_java_producers_result_at_every_limit() {
     let ground = ground();
     let cases = cases(&ground);
     assert!(cases.len() >= 60, "{}", cases.len());
@@ -434,7 +434,7 @@ fn a_java_producer_meets_what_explain_foretells_at_every_gate_and_row() {
 }
 
 #[test]
-fn a_request_above_the_brokers_socket_limit_is_refused_as_foretold_and_not_one_byte_before() {
+fn explain_predicts_a_refusal_at_the_brokers_socket_limit_to_the_byte() {
     let ground = ground();
     let topic = ground.topic("wide");
     agree(
@@ -448,9 +448,9 @@ fn a_request_above_the_brokers_socket_limit_is_refused_as_foretold_and_not_one_b
     assert_eq!(ground.kafka.version(), "4.4.0");
 }
 
-/// Every other client at its own limit, and at the topic's: its arithmetic, its default, its words.
+/// Tests each client at its own limit and at the topic's, with its size formula, default limit and error message.
 #[test]
-fn other_clients_meet_what_explain_foretells_by_their_own_arithmetic() {
+fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() {
     let ground = ground();
     let python = |client: &str, most: usize| {
         Program::python("produce.py")
@@ -562,9 +562,9 @@ fn other_clients_meet_what_explain_foretells_by_their_own_arithmetic() {
     }
 }
 
-/// The broker alone closes on a request above its socket limit, and no client says a word of size.
+/// Without sizegate, the broker closes the connection on a request above its socket limit, and no client mentions size.
 #[test]
-fn what_clients_show_of_a_connection_that_the_broker_closes_is_what_explain_quotes() {
+fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects() {
     let ground = ground();
     let topic = ground.topic("wide");
     let yaml = format!(

@@ -1,4 +1,5 @@
-//! Where a setting goes: refusals to producers of Connect, MirrorMaker 2 and Streams, and `explain`, name it there.
+//! Refusals and `explain` say where to change a producer setting in frameworks such as Connect, MirrorMaker 2 and
+//! Streams.
 
 use sizegate_test_support::batch::Record;
 use sizegate_test_support::{Connection, Kafka, Part, Sizegate, batch, command};
@@ -6,7 +7,7 @@ use sizegate_test_support::{Connection, Kafka, Part, Sizegate, batch, command};
 const RULES: &str = "rules: [{name: small, topics: ['framework-*'], limits: {batch_bytes: 2000}}]";
 
 #[test]
-fn a_refusal_names_the_setting_at_the_place_where_the_framework_has_it() {
+fn a_refusal_says_where_to_set_batch_size_in_the_clients_framework() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, RULES);
     let topic = kafka.topic("framework", 1, &[]);
@@ -51,7 +52,7 @@ fn a_refusal_names_the_setting_at_the_place_where_the_framework_has_it() {
 }
 
 #[test]
-fn explain_places_the_clients_own_limit_for_every_framework() {
+fn explain_says_where_to_set_max_request_size_in_each_framework() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("framework-own", 1, &[]).name;
     let yaml = format!(

@@ -1,5 +1,5 @@
-//! `sizegate probe`: who refuses what, through the proxy and past it, as independent arithmetic says; with and without
-//! rights, and nothing left behind.
+//! `sizegate probe` reports which layer refuses each size, through the proxy and bypassing it. The tests compute the
+//! expected results independently, and cover missing permissions and cleanup.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ fn topics(kafka: &Kafka) -> Vec<String> {
 }
 
 #[test]
-fn each_rung_is_refused_by_whom_the_limits_say_and_the_topic_is_gone_afterwards() {
+fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic() {
     for kafka in ["3.9.1", "4.3.0", "4.4.0"].map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, RULES);
         let ran = probe(&kafka.bootstrap(), &sizegate, "", &[]);
@@ -116,7 +116,7 @@ fn each_rung_is_refused_by_whom_the_limits_say_and_the_topic_is_gone_afterwards(
 }
 
 #[test]
-fn past_the_proxy_need_not_be_reachable_and_a_proxy_that_is_not_there_is_said() {
+fn probe_tolerates_unreachable_brokers_but_fails_on_an_unreachable_proxy() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, RULES);
     let closed = sizegate_test_support::ports::free_ports(1);
@@ -141,7 +141,7 @@ fn past_the_proxy_need_not_be_reachable_and_a_proxy_that_is_not_there_is_said() 
 }
 
 #[test]
-fn who_may_not_create_a_topic_is_told_to_name_one() {
+fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
     let kafka = guarded();
     let (user, password) = GRANTED_USER;
     let sasl = format!(

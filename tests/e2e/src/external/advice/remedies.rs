@@ -1,5 +1,5 @@
-//! What a refusal says to do: it names the right part, in the words of the client's own settings, and whoever follows it has
-//! the problem no more. And what a client cannot bear to be told, it is not told.
+//! The remedy in a refusal names the cause, uses the client's own setting names, and solves the problem. Clients that
+//! cannot handle an error message safely receive none.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -47,10 +47,10 @@ fn field(text: &str, name: &str) -> Option<u64> {
     rest.split([' ', ']']).next()?.parse().ok()
 }
 
-/// Applications of librdkafka read this pointer for each record that failed: 2.16.0 and before keep it into a response that
-/// is freed, so any text but the broker's empty one becomes garbage.
+/// librdkafka applications read the error string of each failed record. Up to 2.16.0 it points into a freed response,
+/// so any message other than the broker's empty one becomes garbage.
 #[test]
-fn librdkafka_has_its_own_words_for_every_refusal() {
+fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
     let (kafka, sizegate) = pair();
     let own = |stem: &str, configs: &[(&str, &str)]| kafka.topic(stem, 1, configs);
     let topics: Vec<(Topic, usize, i64)> = vec![
@@ -116,9 +116,9 @@ fn librdkafka_has_its_own_words_for_every_refusal() {
     }
 }
 
-/// The same bytes from different software.
+/// Sends the same batch under different client software names.
 #[test]
-fn a_text_goes_to_those_that_bear_it() {
+fn the_error_message_is_sent_only_to_clients_that_handle_it_safely() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("r87", 1, &[]);
     for (software, version, has_text) in [
@@ -165,7 +165,7 @@ fn hex(bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn remedies_go_by_what_compression_did() {
+fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("codec", 1, &[]);
     // A value that shrinks by half, and still does not fit.
@@ -249,7 +249,7 @@ fn grouped(number: usize) -> String {
 }
 
 #[test]
-fn a_large_record_among_small_ones_is_named_and_what_was_not_measured_is_not_called_small() {
+fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measured() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("among", 1, &[]);
     let small = |n: usize| (0..n).map(|seed| Record::of_random(900, seed as u64));
@@ -312,7 +312,7 @@ fn a_large_record_among_small_ones_is_named_and_what_was_not_measured_is_not_cal
 }
 
 #[test]
-fn headers_are_named_where_it_would_fit_without_them() {
+fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("traced", 1, &[]);
     // Over by some 3,900 of a million, by headers of 4,000.
@@ -338,7 +338,7 @@ fn headers_are_named_where_it_would_fit_without_them() {
 }
 
 #[test]
-fn settings_are_called_as_the_client_calls_them() {
+fn a_remedy_uses_the_setting_names_of_the_clients_library() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("called", 1, &[("max.message.bytes", "5000")]);
     let many = || batch((0..10).map(|seed| Record::of_random(900, seed))).build();
@@ -360,9 +360,9 @@ fn settings_are_called_as_the_client_calls_them() {
     }
 }
 
-/// A batch that does not hold what it declares gets the broker's own response: its size is not why.
+/// A batch with a wrong record count gets the broker's response unchanged, because its size is not the cause.
 #[test]
-fn the_brokers_refusal_of_a_broken_batch_is_not_called_a_size() {
+fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
     let (kafka, sizegate) = pair();
     let plain = kafka.topic("broken", 1, &[]);
     let limited = kafka.topic("broken", 1, &[("max.decompressed.message.bytes", "2000")]);
@@ -400,9 +400,9 @@ fn java(sizegate: &Sizegate, cases: &[String]) -> sizegate_test_support::program
     program.run()
 }
 
-/// What each text says to do is done, and then it passes.
+/// Applies the remedy from each refusal and sends again.
 #[test]
-fn who_follows_a_refusals_remedy_is_not_refused_again() {
+fn following_a_refusals_remedy_gets_the_record_accepted() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("followed", 1, &[]);
     let name = &topic.name;
@@ -507,9 +507,9 @@ fn explained(sizegate: &Sizegate, question: &Value) -> Option<Value> {
     (status == 200).then(|| serde_json::from_str(&body).unwrap())
 }
 
-/// The settings that explain's commands say, taken at their word.
+/// Applies the settings from the commands of `explain` verbatim.
 #[test]
-fn who_follows_explain_is_not_refused_again() {
+fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     let (kafka, sizegate) = pair();
     let command = |step: usize, question: &Value| {
         eventually(PATIENCE, "explain knows the topic", || {
@@ -657,9 +657,9 @@ fn who_follows_explain_is_not_refused_again() {
     }
 }
 
-/// Who may not read the broker's settings is told how large the request was that the broker closed on.
+/// sizegate lacks permission to read the broker's settings here, so it does not know `socket.request.max.bytes`.
 #[test]
-fn a_broker_that_closes_on_a_large_produce_is_a_warning_with_the_size() {
+fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size() {
     let options = KafkaOptions {
         sasl: true,
         ..KafkaOptions::default()

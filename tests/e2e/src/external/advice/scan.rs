@@ -1,4 +1,4 @@
-//! `sizegate scan`: its verdicts on stored batches are those that producing the same batches through sizegate has.
+//! `sizegate scan` gives the same verdicts on stored batches as producing those batches through sizegate.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +117,7 @@ fn found(scan: &Value, verdict: &str) -> Over {
 }
 
 #[test]
-fn its_verdicts_are_those_of_producing_the_same_batches_through_sizegate() {
+fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
     for version in ["4.3.0", "4.4.0"] {
         let kafka = Kafka::shared(version);
         let sizegate = Sizegate::start(kafka, RULES);
@@ -245,7 +245,7 @@ fn tail(text: &str) -> (String, Value) {
 }
 
 #[test]
-fn what_cannot_be_read_and_what_is_asked_wrongly_is_said() {
+fn scan_reports_an_unknown_topic_and_conflicting_options() {
     let kafka = Kafka::shared("4.4.0");
     let ran = scanned(kafka, "scan-there-is-none");
     assert_eq!(ran.code, 2, "{ran:?}");
@@ -255,7 +255,7 @@ fn what_cannot_be_read_and_what_is_asked_wrongly_is_said() {
 }
 
 #[test]
-fn only_what_is_asked_for_is_read_and_a_table_names_places_but_no_content() {
+fn scan_reads_only_the_requested_range_and_prints_offsets_but_no_record_content() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("scan-wire-part", 1, &[("max.message.bytes", "10000000")]);
     let mut direct = Connection::open(kafka.bootstrap());
@@ -299,7 +299,7 @@ fn only_what_is_asked_for_is_read_and_a_table_names_places_but_no_content() {
 }
 
 #[test]
-fn a_batch_is_never_held_uncompressed() {
+fn scan_measures_a_batch_whose_uncompressed_size_exceeds_its_memory_limit() {
     const UNCOMPRESSED_BYTES: usize = 160 << 20;
     const DATA_KIB: usize = 128 << 10;
     let kafka = Kafka::shared("4.4.0");

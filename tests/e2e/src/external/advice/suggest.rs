@@ -7,7 +7,7 @@ use sizegate_test_support::{
 use crate::suggest::{check, sizegate, stdout};
 
 #[test]
-fn a_running_proxy_suggests_limits_that_would_have_refused_nothing_of_what_passed() {
+fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate_ = Sizegate::start(kafka, "inspection: {decode: always}");
     let topic = kafka.topic("suggested", 1, &[("retention.ms", "-1")]);

@@ -1,5 +1,6 @@
-//! `sizegate align` against real brokers: it plans, raises, never lowers, stops at the ceiling, reads back, and says
-//! which right is missing. And what a principal without rights sees of `check`, `explain` and the proxy itself.
+//! `sizegate align` against real brokers: it plans changes, raises limits up to the ceiling, never lowers them,
+//! verifies the result and reports missing permissions. Also covers `check`, `explain` and the proxy without
+//! permissions.
 
 use serde_json::{Value, json};
 use sizegate_test_support::command::{Ran, kafka_tool};
@@ -44,7 +45,7 @@ fn changes(ran: &Ran) -> Vec<(String, String, u64, u64)> {
 }
 
 #[test]
-fn a_family_is_planned_aligned_and_found_aligned() {
+fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     // Its own: what is detected must not be other tests' topics.
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
     let dead_letters = kafka.create_topic("orders-dlt", 1, 1, &[("segment.bytes", "2097152")]);
@@ -149,11 +150,11 @@ fn a_family_is_planned_aligned_and_found_aligned() {
         )]
     );
 
-    what_is_aligned_is_not_found_again_and_what_is_left_can_be_acknowledged(&kafka);
+    check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(&kafka);
     a_chain_of_families_is_aligned_in_one_go(&kafka);
-    families_in_a_circle_are_a_mistake_where_topics_close_it(&kafka);
+    a_cycle_of_families_is_an_error(&kafka);
     the_command_that_explain_prints_aligns(&kafka);
-    what_offloads_is_planned_for_tickets(&kafka);
+    align_plans_for_the_ticket_size_if_the_main_topic_offloads(&kafka);
 
     // The dead letter fits now: the largest that the main topic takes, with all of its headroom.
     let sizegate = Sizegate::start(&kafka, &format!("families: {families}"));
@@ -166,8 +167,8 @@ fn a_family_is_planned_aligned_and_found_aligned() {
     assert_eq!(response[0].code, 0, "{response:?}");
 }
 
-/// A ticket is small, whatever its main topic's own limit; an original has any size.
-fn what_offloads_is_planned_for_tickets(kafka: &Kafka) {
+/// A ticket is small regardless of its main topic's limit, but a redeemed original can have any size.
+fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
     kafka.create_topic("loans", 1, 1, &[("max.message.bytes", "20000000")]);
     kafka.create_topic("loans-dlt", 1, 1, &[("max.message.bytes", "100000")]);
     let yaml = |topics: &str, redeem: bool| {
@@ -240,8 +241,8 @@ fn findings(ran: &Ran) -> Vec<(String, Vec<String>)> {
         .collect()
 }
 
-/// No advice undoes another's: what `align` set, `check --cluster` does not want back.
-fn what_is_aligned_is_not_found_again_and_what_is_left_can_be_acknowledged(kafka: &Kafka) {
+/// Verifies that `check --cluster` does not flag the overrides that `align` set.
+fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Kafka) {
     let family = "{main: orders, retry: ['{main}-retry-*'], dead_letter: [orders-dlt]WRITER}";
     let yaml = |writer: &str, more: &str| {
         format!(
@@ -384,7 +385,7 @@ fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
     assert_eq!(ran.code, FINE, "{ran:?}");
 }
 
-fn families_in_a_circle_are_a_mistake_where_topics_close_it(kafka: &Kafka) {
+fn a_cycle_of_families_is_an_error(kafka: &Kafka) {
     for topic in ["circle-a1", "circle-b1"] {
         kafka.create_topic(topic, 1, 1, &[]);
     }
@@ -521,7 +522,7 @@ fn grants(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn missing_rights_are_named_with_the_acl_that_is_then_enough() {
+fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     let kafka = guarded();
     kafka.create_topic("orders", 1, 1, &[("max.message.bytes", "3000000")]);
     kafka.create_topic("orders-dlt", 1, 1, &[]);

@@ -1,5 +1,5 @@
-//! Kafka Connect as it comes, with a dead-letter topic: what its producer of dead letters would refuse by itself never
-//! enters the topic that it reads.
+//! Kafka Connect with default settings and a dead-letter topic: a record that its dead-letter producer would reject is
+//! refused at the topic that the connector reads.
 
 use std::time::Duration;
 
@@ -68,10 +68,10 @@ fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
     worker.spawn()
 }
 
-/// The topics have been aligned by `align`. Three connectors in one worker: one whose topic nobody keeps down,
-/// one whose family is enforced as it is by default, one whose producer was given what `check` says it needs.
+/// Runs three connectors in one worker, on topics aligned by `align`: one whose family only warns, one whose family is
+/// enforced by default, and one whose producer has the `max.request.size` that `check` advises.
 #[test]
-fn connect_drops_no_dead_letter_that_its_own_producer_would_refuse() {
+fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     let kafka = Kafka::shared(VERSION);
     let [watched, kept, raised] = ["watched", "kept", "raised"].map(|stem| Pair::new(kafka, stem));
     let families = format!(

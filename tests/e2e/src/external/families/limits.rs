@@ -1,5 +1,5 @@
-//! Families against real brokers: what a retry or dead-letter topic cannot take is refused at its main topic, as the
-//! limits are now and as topics come and go.
+//! Families against real brokers: a record that is too large for a retry or dead-letter topic is refused at the main
+//! topic, also while limits change and topics are created and deleted.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -99,7 +99,7 @@ fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
 }
 
 #[test]
-fn what_a_dead_letter_topic_cannot_take_is_refused_at_its_main_topic_with_both_numbers() {
+fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let Pair { main, dlt } = Pair::new(kafka, "200000");
         let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
@@ -194,9 +194,9 @@ fn what_a_dead_letter_topic_cannot_take_is_refused_at_its_main_topic_with_both_n
     }
 }
 
-/// Before, the first records of a start could pass what their family forbids.
+/// Otherwise the first records after startup could bypass their family's limit.
 #[test]
-fn ready_means_that_families_are_in_force() {
+fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
@@ -208,7 +208,7 @@ fn ready_means_that_families_are_in_force() {
 }
 
 #[test]
-fn what_only_warns_leaves_limits_alone_and_says_so() {
+fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
     // Of its own: of families found by their names twenty are told one by one, and others' tests make more.
     let kafka = &Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let Pair { main, dlt } = Pair::new(kafka, "200000");
@@ -241,7 +241,7 @@ fn what_only_warns_leaves_limits_alone_and_says_so() {
 }
 
 #[test]
-fn a_member_raised_at_the_broker_is_no_reason_to_refuse_a_second_later() {
+fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let Pair { main, dlt } = Pair::new(kafka, "100000");
         // What the proxy learns, it learns when it asks.
@@ -281,8 +281,7 @@ fn a_member_raised_at_the_broker_is_no_reason_to_refuse_a_second_later() {
 
 /// The producer that writes dead letters has a `max.request.size` of its own, which no topic's limit changes.
 #[test]
-fn what_the_writer_of_dead_letters_would_refuse_is_refused_at_the_main_topic_until_it_is_known_to_take_it()
- {
+fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     // Null key, no headers: an estimate of 87 bytes more than the value.
@@ -354,9 +353,8 @@ fn what_the_writer_of_dead_letters_would_refuse_is_refused_at_the_main_topic_unt
     }
 }
 
-/// F12: which rule keeps a member small is said where it is felt.
 #[test]
-fn a_members_own_rule_is_named_at_its_main_topic() {
+fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     let rules = format!(
@@ -437,7 +435,7 @@ fn a_members_own_rule_is_named_at_its_main_topic() {
 }
 
 #[test]
-fn members_that_come_and_go_are_followed() {
+fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let main = kafka.topic("family", 1, &[]);
     let sizegate = Sizegate::before(&kafka.bootstrap())
@@ -467,7 +465,7 @@ fn members_that_come_and_go_are_followed() {
 }
 
 #[test]
-fn members_without_a_rule_take_what_their_main_topic_takes_and_headroom() {
+fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     let sizegate = Sizegate::start(
@@ -507,7 +505,7 @@ fn members_without_a_rule_take_what_their_main_topic_takes_and_headroom() {
 }
 
 #[test]
-fn a_dead_letter_without_its_main_topics_compression_is_told_apart() {
+fn the_refusal_of_an_uncompressed_dead_letter_names_the_main_topics_codec() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "1048588");
     kafka.alter_topic_config(&dlt.name, &[("compression.type", Some("lz4"))]);
@@ -546,7 +544,7 @@ fn a_dead_letter_without_its_main_topics_compression_is_told_apart() {
 }
 
 #[test]
-fn five_stack_traces_are_one_too_many() {
+fn a_dead_letter_is_refused_once_its_stack_trace_headers_exceed_the_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "1048588");
     let sizegate = Sizegate::start(kafka, &config(&main.name, ", alignment: warn"));
@@ -605,7 +603,7 @@ fn a_value_that_grows_at_each_hop_is_refused_where_it_no_longer_fits() {
 }
 
 #[test]
-fn a_main_topic_raised_alone_leaves_its_dead_letters_behind_and_that_is_said() {
+fn raising_only_the_main_topic_reports_a_gap_and_keeps_the_family_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let main = kafka.topic("family", 1, &[("max.message.bytes", "10000000")]);
     let dlt = kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
@@ -630,7 +628,7 @@ fn a_main_topic_raised_alone_leaves_its_dead_letters_behind_and_that_is_said() {
 }
 
 #[test]
-fn a_member_that_takes_less_than_the_headroom_leaves_nothing() {
+fn a_member_limit_below_the_headroom_gives_the_main_topic_a_limit_of_zero() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "60000");
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
@@ -647,7 +645,7 @@ fn a_member_that_takes_less_than_the_headroom_leaves_nothing() {
 }
 
 #[test]
-fn where_nothing_is_refused_what_would_be_is_said_of_families_too() {
+fn observe_mode_forwards_and_reports_a_batch_above_the_family_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     let sizegate = Sizegate::start(kafka, &format!("mode: observe\n{}", config(&main.name, "")));
@@ -668,7 +666,7 @@ fn where_nothing_is_refused_what_would_be_is_said_of_families_too() {
 }
 
 #[test]
-fn a_reload_takes_families_too() {
+fn a_reload_applies_changes_to_families() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     let dir = tempfile::tempdir().unwrap();
@@ -701,7 +699,7 @@ fn a_reload_takes_families_too() {
 }
 
 #[test]
-fn a_member_of_a_topic_that_is_not_there_is_named_and_limits_nothing() {
+fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let main = kafka.topic("family", 1, &[]);
     let lost = unique("lost");
@@ -723,9 +721,9 @@ fn a_member_of_a_topic_that_is_not_there_is_named_and_limits_nothing() {
     assert_eq!(produce(&mut connection, 13, &main, 1_048_588).code, 0);
 }
 
-/// The log has a bound: of what is found by its name alone, much may stay untold, and what is configured does not.
+/// The log reports a limited number of detected families, but never omits a configured one.
 #[test]
-fn what_is_configured_is_told_however_many_families_are_found_by_their_names() {
+fn a_configured_familys_gap_is_logged_even_if_detected_families_exceed_the_log_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     // More than one look tells, and before it by name.
     for n in 0..25 {

@@ -45,7 +45,7 @@ fn record_alone(batch_bytes: usize) -> Record {
 }
 
 #[test]
-fn each_record_is_held_to_the_members_limit_and_the_batch_is_not() {
+fn a_members_limit_applies_to_each_record_and_not_to_the_whole_batch() {
     let rule = |key: &str| {
         format!("rules: [{{name: dlt, topics: [MAIN-dlt], limits: {{{key}: 200000}}}}]")
     };
@@ -130,7 +130,7 @@ fn a_member_inherits_its_main_topics_batch_limit_for_each_record() {
 }
 
 #[test]
-fn a_family_holds_for_a_transactional_batch() {
+fn a_family_limit_applies_to_a_transactional_batch() {
     let (main, sizegate) = family(&[("max.message.bytes", "200000")], "");
     let large = batch_of_bytes(LIMIT + 1)
         .producer(7, 0, 0)

@@ -141,7 +141,7 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
 }
 
 #[test]
-fn a_record_that_fits_its_main_topic_fails_five_times_and_its_dead_letter_blocks_the_partition() {
+fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligned() {
     // A broker of its own: among the families that all tests leave on a shared one, the log names only the first.
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let chain = Chain::on(&kafka);
@@ -213,7 +213,7 @@ fn at_default(family: &str) -> String {
 }
 
 #[test]
-fn a_recoverer_at_its_default_is_stuck_between_aligned_topics_until_it_is_raised() {
+fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_raised() {
     let watched = |family: &str| at_default(family).replace("}]}", ", alignment: warn}]}");
     // Nobody keeps the main topic down: its fifth failure is one that the recoverer itself refuses, for ever.
     let chain = Chain::new();
@@ -240,7 +240,7 @@ fn a_recoverer_at_its_default_is_stuck_between_aligned_topics_until_it_is_raised
 }
 
 #[test]
-fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
+fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
     // The writer's default counts: the producer is told at the first send, nothing is stuck.
     let chain = Chain::new();
     chain.align();
@@ -265,7 +265,7 @@ fn a_recoverer_at_its_default_never_gets_what_it_would_refuse() {
 }
 
 #[test]
-fn with_alignment_enforced_the_producer_is_told_at_the_first_send() {
+fn enforced_alignment_refuses_the_record_at_the_first_send() {
     let chain = Chain::new();
     let sizegate = Sizegate::start(chain.kafka, &chain.family());
     known(&sizegate, &chain);
@@ -286,7 +286,7 @@ fn with_alignment_enforced_the_producer_is_told_at_the_first_send() {
 }
 
 #[test]
-fn a_dead_letter_written_without_compression_is_the_same_trap_and_has_the_same_ways_out() {
+fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size() {
     let sent = [
         ("bytes", "1880000"),
         ("content", "json"),

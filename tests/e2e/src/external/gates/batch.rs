@@ -1,4 +1,5 @@
-//! The batch gate in front of real brokers: what is refused, with which words, and that nothing else is touched.
+//! The batch gate against real brokers: which batches it refuses, with which message, and that it forwards all others
+//! unchanged.
 
 use std::time::Duration;
 
@@ -161,7 +162,7 @@ fn assert_text(text: &str, topic: &Topic, partition: i32, bytes: usize) {
 }
 
 #[test]
-fn the_first_rule_that_matches_speaks_whatever_kind_of_pattern_it_is() {
+fn the_first_matching_rule_applies_regardless_of_pattern_type() {
     let kafka = Kafka::shared("4.4.0");
     let exact = kafka.topic("orders", 1, &[]);
     let topics = ["orders", "orders.eu", "invoices", "other"].map(|stem| kafka.topic(stem, 1, &[]));
@@ -202,7 +203,7 @@ fn the_first_rule_that_matches_speaks_whatever_kind_of_pattern_it_is() {
 }
 
 #[test]
-fn without_a_limit_the_broker_judges_and_its_refusal_is_explained() {
+fn without_a_batch_limit_the_broker_decides_and_its_refusal_is_explained() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "limits: {batch_bytes: none}");
         let topic = kafka.topic("none", 1, &[("max.message.bytes", "3000")]);
@@ -337,7 +338,7 @@ fn a_rule_chooses_its_error_code_and_its_remedy() {
 }
 
 #[test]
-fn a_refusal_leaves_the_sequence_of_an_idempotent_producer_as_a_brokers_own_refusal_does() {
+fn a_refusal_affects_idempotent_sequence_numbers_like_a_brokers_refusal() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(
             kafka,
@@ -385,7 +386,7 @@ fn a_refusal_leaves_the_sequence_of_an_idempotent_producer_as_a_brokers_own_refu
 }
 
 #[test]
-fn what_a_broker_ignores_behind_a_batch_hides_the_batch_from_no_rule() {
+fn trailing_bytes_after_a_batch_do_not_bypass_the_batch_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(
             kafka,
@@ -419,7 +420,7 @@ fn what_a_broker_ignores_behind_a_batch_hides_the_batch_from_no_rule() {
 }
 
 #[test]
-fn the_same_batch_for_the_third_time_is_a_loop_and_three_different_ones_are_not() {
+fn the_third_refusal_of_the_same_batch_is_a_loop_but_distinct_batches_are_not() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(
         kafka,

@@ -1,5 +1,5 @@
-//! Gate `codec` in front of real brokers: large batches come in one of a rule's codecs, and what would not gain by one
-//! is not punished.
+//! The `codec` gate against real brokers: large batches must use one of the rule's codecs, unless they are
+//! incompressible.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn produce(connection: &mut Connection, version: i16, topic: &Topic, batch: Batc
 }
 
 #[test]
-fn what_is_above_must_come_in_an_allowed_codec_to_the_byte() {
+fn a_batch_above_the_threshold_must_use_an_allowed_codec() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, &rule(""));
         let topic = kafka.topic("codec", 1, &[]);
@@ -119,7 +119,7 @@ fn the_neighbours_of_a_refused_batch_are_stored_and_acks_0_closes() {
 }
 
 #[test]
-fn what_would_not_gain_passes_unless_the_rule_says_otherwise() {
+fn an_incompressible_batch_passes_unless_the_rule_disables_the_exemption() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let lenient = Sizegate::start(kafka, &rule(""));
     let strict = Sizegate::start(kafka, &rule(", unless_incompressible: false"));
@@ -153,7 +153,7 @@ fn what_would_not_gain_passes_unless_the_rule_says_otherwise() {
 }
 
 #[test]
-fn lies_of_compressed_batches_do_not_pass_the_gate() {
+fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let sizegate = Sizegate::start(kafka, &rule(""));
     let topic = kafka.topic("codec", 1, &[]);
@@ -191,7 +191,7 @@ fn lies_of_compressed_batches_do_not_pass_the_gate() {
 }
 
 #[test]
-fn observing_counts_and_forwards_and_the_codes_of_a_rule_hold() {
+fn the_codec_gate_honours_observe_mode_and_a_rules_error_code_and_remedy() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let topic = kafka.topic("codec", 1, &[]);
     let large = || of_bytes(2 * ABOVE, Codec::None);
@@ -229,9 +229,9 @@ fn observing_counts_and_forwards_and_the_codes_of_a_rule_hold() {
     }
 }
 
-/// The remedy is spelt as the client's own library spells it, whether or not the library shows it.
+/// The remedy uses the library's own setting name, whether or not the library shows the message.
 #[test]
-fn real_clients_are_told_the_setting_by_its_own_name() {
+fn a_codec_refusal_names_the_compression_setting_of_each_client() {
     let version = KAFKA_VERSIONS[1];
     let kafka = Kafka::shared(version);
     // These programs send noise.

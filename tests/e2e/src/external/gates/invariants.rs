@@ -1,5 +1,5 @@
-//! A rule holds for every batch that a broker would store, at any moment: whatever the control plane knows of the topic,
-//! of its partitions, or was told by a broker that is behind the others.
+//! A rule applies to every batch that a broker would store, even if the control plane's view of the topic or its
+//! partitions is missing, stale or from a lagging broker.
 
 mod live;
 mod stress;

@@ -1,5 +1,5 @@
-//! Limits that change at the broker while producers run: in force within a second, and no refusal by a limit that
-//! is no longer true.
+//! Limits that change at the broker while producers run take effect within a second, and a stale limit never causes a
+//! refusal.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -89,7 +89,7 @@ fn is_judged_by(limit: usize, response: &Response) -> bool {
 }
 
 #[test]
-fn a_limit_raised_and_lowered_under_load_is_in_force_within_a_second_of_batches() {
+fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         // What the proxy learns, it learns because it asks.
         let sizegate = Sizegate::before(&kafka.bootstrap())
@@ -181,7 +181,7 @@ impl Drop for OverWhenDropped<'_> {
 }
 
 #[test]
-fn a_limit_just_raised_refuses_nothing() {
+fn a_raised_topic_limit_applies_to_the_next_batch() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let topic = kafka.topic("raised", 1, &[("max.message.bytes", "1000")]);
@@ -204,7 +204,7 @@ fn a_limit_just_raised_refuses_nothing() {
 }
 
 #[test]
-fn the_brokers_default_may_change_while_it_runs() {
+fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
     for version in KAFKA_VERSIONS {
         // A broker of its own: its default is everybody's.
         let kafka = Kafka::start(version, KafkaOptions::default());
@@ -249,9 +249,9 @@ fn the_brokers_default_may_change_while_it_runs() {
     }
 }
 
-/// `message.max.bytes` may be set per broker, and the leader's counts: another's smaller number refuses nothing.
+/// `message.max.bytes` can be set per broker. Another broker's smaller value must not cause a refusal.
 #[test]
-fn where_brokers_have_different_defaults_the_leaders_counts() {
+fn the_leaders_default_limit_applies_when_brokers_have_different_defaults() {
     let kafka = Kafka::start("4.4.0", KafkaOptions::nodes(2));
     let sizegate = Sizegate::start(&kafka, "");
     for (id, limit) in [("1", "3000"), ("2", "5000")] {
@@ -298,7 +298,7 @@ fn where_brokers_have_different_defaults_the_leaders_counts() {
 }
 
 #[test]
-fn a_segment_smaller_than_the_limit_is_the_limit_and_no_client_sees_code_18() {
+fn a_smaller_segment_size_is_the_limit_and_refuses_with_message_too_large() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let topic = kafka.topic(
@@ -338,7 +338,7 @@ fn a_segment_smaller_than_the_limit_is_the_limit_and_no_client_sees_code_18() {
 }
 
 #[test]
-fn a_topic_created_anew_has_its_new_limit() {
+fn a_recreated_topic_gets_its_new_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let first = kafka.topic("anew", 1, &[("max.message.bytes", "2000")]);
@@ -386,7 +386,7 @@ fn a_topic_created_anew_has_its_new_limit() {
 }
 
 #[test]
-fn a_batch_that_grows_when_the_broker_rewrites_it_is_refused_with_our_words() {
+fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let topic = kafka.topic("stored", 1, &[("compression.type", "uncompressed")]);
@@ -427,7 +427,7 @@ fn a_batch_that_grows_when_the_broker_rewrites_it_is_refused_with_our_words() {
 }
 
 #[test]
-fn a_record_too_large_after_decompression_is_refused_with_our_words() {
+fn a_brokers_refusal_of_a_record_too_large_after_decompression_is_explained() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic(
@@ -464,7 +464,7 @@ fn a_record_too_large_after_decompression_is_refused_with_our_words() {
 }
 
 #[test]
-fn a_compacted_topic_refuses_null_keys_in_the_brokers_own_words() {
+fn a_brokers_refusal_of_a_null_key_on_a_compacted_topic_is_forwarded_unchanged() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("compacted", 1, &[("cleanup.policy", "compact")]);
@@ -480,7 +480,7 @@ fn a_compacted_topic_refuses_null_keys_in_the_brokers_own_words() {
 }
 
 #[test]
-fn what_was_counted_for_the_log_is_logged_at_sigterm() {
+fn the_pending_summary_of_repeated_refusals_is_logged_on_sigterm() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("last-words", 1, &[]);
     let mut sizegate = Sizegate::start(kafka, "limits: {batch_bytes: 2000}");
@@ -525,7 +525,7 @@ fn a_broker_refusal_says_why_sizegate_knew_no_limit() {
 }
 
 #[test]
-fn without_acks_a_refusal_closes_and_a_limit_just_raised_does_not() {
+fn with_acks_0_a_refusal_closes_the_connection_but_a_stale_limit_does_not() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let topic = kafka.topic("silent", 1, &[("max.message.bytes", "2000")]);
@@ -542,6 +542,8 @@ fn without_acks_a_refusal_closes_and_a_limit_just_raised_does_not() {
         }
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", Some("3000"))]);
         applies(kafka, &topic, 3_000);
+        // Let the cached limit grow older than `MAX_LIMIT_AGE`. Waiting until the proxy has the new limit would not
+        // show that a batch with acks=0 makes it read the limit again.
         std::thread::sleep(Duration::from_millis(110));
         let before = kafka.latest_offset(&topic.name, 0);
         for version in [3, 8, 13] {

@@ -1,4 +1,4 @@
-//! Produce before version 3, in front of the last broker that takes it: what its messages are measured as, what is
+//! Produce before version 3, against the last broker that supports it: how message sets are measured, which are
 //! refused, and that the broker stores the rest.
 
 use sizegate_protocol::vocabulary::Codec;
@@ -131,7 +131,7 @@ fn sets(magic: u8) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn where_no_rule_speaks_the_broker_judges_each_message_and_then_the_batch_it_makes_of_them() {
+fn without_a_rule_message_sets_get_the_same_result_as_at_the_broker() {
     let kafka = Kafka::shared(KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let limit = LIMIT.to_string();
@@ -164,8 +164,7 @@ fn where_no_rule_speaks_the_broker_judges_each_message_and_then_the_batch_it_mak
 }
 
 #[test]
-fn a_rules_batch_limit_is_compared_with_messages_and_the_batch_they_become_and_refuses_by_code_alone()
- {
+fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
     let kafka = Kafka::shared(KAFKA);
     let yaml =
         format!("rules: [{{name: small, topics: ['gate-*'], limits: {{batch_bytes: {LIMIT}}}}}]");
@@ -210,9 +209,9 @@ fn a_rules_batch_limit_is_compared_with_messages_and_the_batch_they_become_and_r
     ]);
 }
 
-/// Sixty messages that are far from every limit, and what the broker stores of them.
+/// Sends sixty messages that are each far below every limit.
 #[test]
-fn messages_are_judged_as_the_one_batch_that_the_broker_stores_of_them() {
+fn a_message_set_is_measured_as_the_batch_that_the_broker_stores() {
     const MESSAGES: usize = 60;
     let kafka = Kafka::shared(KAFKA);
     let expected = batch((0..MESSAGES).map(|_| Record::of_a(200)))
@@ -256,7 +255,7 @@ fn messages_are_judged_as_the_one_batch_that_the_broker_stores_of_them() {
 }
 
 #[test]
-fn limits_inside_are_compared_with_messages_wrapped_or_not() {
+fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
     let kafka = Kafka::shared(KAFKA);
     let yaml = "rules:\n\
         - {name: r, topics: ['record-*'], limits: {record_bytes: 1000}}\n\
@@ -337,7 +336,7 @@ fn limits_inside_are_compared_with_messages_wrapped_or_not() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_where_a_limit_needs_it_and_a_wrong_checksum_is_the_brokers() {
+fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_broker() {
     let kafka = Kafka::shared(KAFKA);
     let sizegate = Sizegate::start(
         kafka,
@@ -367,9 +366,9 @@ fn what_cannot_be_read_is_refused_where_a_limit_needs_it_and_a_wrong_checksum_is
     assert!(on_free[0] != 0 && on_free[1] != 0, "{on_free:?}");
 }
 
-/// Kafka 4 offers Produce from version 0 on, for old librdkafka to read, and takes none below 3.
+/// Kafka 4 advertises Produce from version 0 for the sake of old librdkafka, but accepts no version below 3.
 #[test]
-fn in_front_of_kafka_4_what_a_rule_forbids_is_refused_by_code_and_all_else_ends_as_at_the_broker() {
+fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connection() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let yaml = format!(
             "rules: [{{name: small, topics: ['gate-*'], limits: {{batch_bytes: {LIMIT}}}}}]"

@@ -1,5 +1,5 @@
-//! `near_limit_total` at every gate, whatever the codec and whatever else is decoded: half of a limit, a byte more, the
-//! limit itself. The sizes are made by arithmetic on Kafka's formats.
+//! `near_limit_total` at every gate, for every codec and decode mode. The sizes are half the limit, one byte more and
+//! the limit itself, computed from Kafka's formats.
 
 use std::collections::BTreeMap;
 
@@ -82,9 +82,9 @@ fn sizes_near_a_limit_are_counted_at_every_gate_inside_a_batch() {
     }
 }
 
-/// What was found from outside: large limits, one record, codecs that hide it.
+/// Uses large limits and a single record that compresses to a small batch.
 #[test]
-fn one_large_record_is_near_its_limit_whatever_hides_it() {
+fn a_large_record_is_counted_as_near_its_limit_in_every_codec() {
     let kafka = Kafka::shared("4.4.0");
     let yaml = "rules:\n- {name: record, topics: ['record-*'], limits: {record_bytes: 64KiB}}\n\
                 - {name: large, topics: ['large-*'], limits: {record_bytes: 1MiB}}\n\
@@ -146,7 +146,7 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
 }
 
 #[test]
-fn a_codec_is_never_near() {
+fn the_codec_gate_never_counts_a_batch_as_near_its_limit() {
     let kafka = Kafka::shared("4.4.0");
     let yaml = "near_limit: 0.5\nrules:\n- {name: codec, topics: ['codec-*'], codecs: {allow: [zstd], above: 20000}}\n";
     let sizegate = Sizegate::start(kafka, yaml);

@@ -1,5 +1,5 @@
-//! Observing shows exactly what enforcing would do: the same traffic through two proxies, and their verdicts compared
-//! in the log, the metrics and the API. And nobody is shown what is inside a record.
+//! Observe mode reports exactly what enforcing would do: the same traffic passes through proxies in both modes, and
+//! their logs, metrics and APIs are compared. Record content is never exposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -206,7 +206,7 @@ fn counts(
 }
 
 #[test]
-fn observing_a_proxy_or_a_rule_gives_the_verdicts_of_enforcing() {
+fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     let kafka = Kafka::shared("4.4.0");
     // Every batch is measured: samples would differ.
     let json = "telemetry: {log: json}\ninspection: {decode: always}\n";
@@ -306,9 +306,9 @@ fn observing_a_proxy_or_a_rule_gives_the_verdicts_of_enforcing() {
     assert_eq!(of_rules(log(by_rules)), of_rules(log(enforcing)));
 }
 
-/// By arithmetic: a batch over several gates is counted at each, in the metric, the log and the API.
+/// A batch that exceeds several gates is reported at each of them, in the metric, the log and the API.
 #[test]
-fn observing_tells_of_every_gate_that_would_refuse() {
+fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
     let kafka = Kafka::shared("4.4.0");
     let mut sizegate = Sizegate::start(
         kafka,
@@ -386,9 +386,9 @@ fn observing_tells_of_every_gate_that_would_refuse() {
     assert!(sizegate.process().is_running());
 }
 
-/// The codec too: beside the header's gate, beside what is inside, and where a decode takes more than a turn.
+/// Combines the codec gate with the batch gate and the value gate, including batches too large to decode in one turn.
 #[test]
-fn observing_tells_of_the_codec_beside_a_size() {
+fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
     let kafka = Kafka::shared("4.4.0");
     let codecs = "codecs: {allow: [lz4], above: 50000, unless_incompressible: false}";
     let yaml = format!(
@@ -432,7 +432,7 @@ fn observing_tells_of_the_codec_beside_a_size() {
 const MARKER: &str = "xyzzy7marker";
 
 #[test]
-fn no_content_and_no_key_of_a_record_is_ever_shown() {
+fn record_keys_values_and_headers_never_appear_in_errors_logs_metrics_or_the_api() {
     let kafka = Kafka::shared("4.4.0");
     let yaml = format!(
         "telemetry: {{log: json, log_level: trace}}\ninspection: {{decode: always}}\n{RULES}"

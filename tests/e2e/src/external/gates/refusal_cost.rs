@@ -1,4 +1,4 @@
-//! A refusal shows and counts the good records that it takes with it, in observe mode too.
+//! A refusal reports and counts the valid records that fail with the batch, in observe mode too.
 
 use sizegate_test_support::{Kafka, Program, Sizegate};
 

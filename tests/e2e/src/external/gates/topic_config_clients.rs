@@ -1,4 +1,5 @@
-//! Gate `config` as the users of real clients meet it: each shows the text, by each request that it can send.
+//! The `config` gate with real admin clients: each shows the refusal's message for every config request that it
+//! supports.
 
 use std::process::Command;
 
@@ -69,9 +70,9 @@ fn every_client_shows_why_a_config_was_not_set() {
     }
 }
 
-/// Terraform's provider for Kafka, by the calls that it makes: an update shows the text, a creation only the code.
+/// Replays the calls that Terraform's Kafka provider makes.
 #[test]
-fn terraforms_provider_shows_the_text_where_it_shows_any() {
+fn the_terraform_provider_shows_the_refusal_on_update_but_only_the_code_on_create() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let sizegate = Sizegate::start(kafka, RULE);
     let (topic, other) = (unique("gov"), unique("gov"));
@@ -103,9 +104,9 @@ fn terraforms_provider_shows_the_text_where_it_shows_any() {
     sizegate.log_line(&["gate=config", &other, "20,971,520"]);
 }
 
-/// What brokers close on, sizegate closes on: the request says it has configs, and they are not where they should be.
+/// The request declares configs but encodes them in the wrong place.
 #[test]
-fn a_client_that_miswrites_its_request_fares_as_with_the_broker() {
+fn a_malformed_alter_configs_request_closes_the_connection_as_at_the_broker() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let sizegate = Sizegate::start(kafka, RULE);
     let topic = kafka.topic("gov", 1, &[]).name;

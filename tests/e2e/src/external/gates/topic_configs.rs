@@ -1,5 +1,5 @@
-//! Gate `config` in front of real brokers: what a rule forbids is not set, by whichever request, and what would open a
-//! gap in a family neither; everything else goes on as it came.
+//! The `config` gate against real brokers: no request can set a value that a rule forbids or that opens a gap in a
+//! family. All other changes are forwarded unchanged.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn appears(kafka: &Kafka, topic: &str) {
 }
 
 #[test]
-fn a_topic_is_not_created_against_its_rule_and_its_neighbours_are() {
+fn create_topics_refuses_only_the_topics_that_violate_their_rule() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, RULE);
         let mut connection = Connection::open(sizegate.bootstrap());
@@ -143,7 +143,7 @@ fn a_topic_is_not_created_against_its_rule_and_its_neighbours_are() {
 }
 
 #[test]
-fn the_api_shows_what_a_topics_rule_lets_requests_set() {
+fn the_api_shows_the_config_bounds_and_codecs_of_a_topics_rule() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let name = kafka.topic("gov-shown", 1, &[]).name;
     let codecs = "    codecs: {allow: [zstd, snappy], above: 100KiB}\n";
@@ -170,7 +170,7 @@ fn the_api_shows_what_a_topics_rule_lets_requests_set() {
 }
 
 #[test]
-fn a_config_is_not_altered_against_its_rule_by_any_operation() {
+fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, RULE);
         let topic = kafka
@@ -260,9 +260,9 @@ fn a_config_is_not_altered_against_its_rule_by_any_operation() {
     }
 }
 
-/// The broker's defaults are what a topic has without an override: brokers of their own, as these are changed.
+/// Uses a dedicated broker, because it changes the defaults that topics inherit.
 #[test]
-fn what_is_inherited_counts_for_deletions_and_new_topics() {
+fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     let options = KafkaOptions::default().property("message.max.bytes", "50000");
     let kafka = &Kafka::start(KAFKA_VERSIONS[1], options);
     let sizegate = Sizegate::start(kafka, RULE);
@@ -307,7 +307,7 @@ fn what_is_inherited_counts_for_deletions_and_new_topics() {
 }
 
 #[test]
-fn brokers_are_held_to_a_rule_that_says_so() {
+fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
     let kafka = &Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let free = Sizegate::start(kafka, RULE);
     let held = Sizegate::start(kafka, &format!("{RULE}      brokers: true\n"));
@@ -371,7 +371,7 @@ fn brokers_are_held_to_a_rule_that_says_so() {
 }
 
 #[test]
-fn observing_passes_and_tells() {
+fn observe_mode_forwards_and_reports_a_forbidden_config() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let rule = RULE.replace("    topics:", "    action: observe\n    topics:");
     let mode = format!("mode: observe\n{RULE}");
@@ -393,7 +393,7 @@ fn observing_passes_and_tells() {
 }
 
 #[test]
-fn requests_wait_their_turn_and_nothing_is_lost_around_a_refusal() {
+fn pipelined_create_topics_requests_are_answered_in_order_despite_refusals() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let sizegate = Sizegate::start(kafka, RULE);
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -577,7 +577,7 @@ fn a_whole_family_is_created_even_if_a_member_is_too_small() {
 }
 
 #[test]
-fn a_family_that_only_warns_lets_the_change_pass_and_tells() {
+fn a_warn_only_family_allows_and_reports_a_change_that_opens_a_gap() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka);
     let sizegate = Sizegate::start(kafka, &families(&main, "warn"));
@@ -604,7 +604,7 @@ fn a_family_that_only_warns_lets_the_change_pass_and_tells() {
 
 /// `align --apply` through the proxy itself: it raises members, which never opens a gap.
 #[test]
-fn align_passes_the_gate() {
+fn align_can_apply_its_changes_through_the_config_gate() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let Pair { main, dlt } = Pair::new(kafka);
     kafka.alter_topic_config(&dlt, &[(MAX, Some("300000"))]);
@@ -651,7 +651,7 @@ fn json_in(said: &str) -> serde_json::Value {
 }
 
 #[test]
-fn explain_tells_beforehand_what_the_proxy_would_say() {
+fn explain_set_predicts_the_verdict_of_the_config_gate() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka);
     let governed = kafka.topic("gov", 1, &[(MAX, "2000000")]).name;
@@ -733,7 +733,7 @@ fn explain_tells_beforehand_what_the_proxy_would_say() {
 }
 
 #[test]
-fn check_finds_topics_that_have_what_their_rule_forbids() {
+fn check_finds_topics_whose_configs_violate_their_rule() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let stem = unique("checked");
     let configs = [(MAX, "20000000"), ("compression.type", "gzip")];
@@ -834,7 +834,7 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
 }
 
 #[test]
-fn what_nothing_governs_is_the_brokers_alone() {
+fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let sizegate = Sizegate::start(
         kafka,

@@ -1,8 +1,8 @@
 //! The admin server of a running proxy accepts only local host names when it is bound to loopback.
 
-/// A web page whose name was made to point at this machine (DNS rebinding) is not answered.
+/// This prevents DNS rebinding.
 #[test]
-fn on_loopback_only_this_machines_names_are_answered_to() {
+fn an_admin_server_on_loopback_rejects_foreign_host_names() {
     use std::io::{Read, Write};
     let kafka = sizegate_test_support::Kafka::shared("4.4.0");
     let sizegate = sizegate_test_support::Sizegate::start(kafka, "");

@@ -1,5 +1,5 @@
-//! What consumers are served: sizes by topic, batches above a consumer's own settings, and consumers that do not get
-//! past a large one. Requests and responses pass unchanged.
+//! Fetch monitoring: batch sizes by topic, batches above a consumer's fetch limits, and consumers that are stuck at a
+//! large batch. Requests and responses are forwarded unchanged.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -87,7 +87,7 @@ fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> To
 }
 
 #[test]
-fn what_is_served_is_counted_by_size_in_every_version_and_passes_unchanged() {
+fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         // All of the second in the first response alone: what follows is a sample (`passing.rs`).
@@ -126,7 +126,7 @@ fn what_is_served_is_counted_by_size_in_every_version_and_passes_unchanged() {
 }
 
 #[test]
-fn batches_above_the_consumers_own_settings_pass_and_are_told_with_the_consumer() {
+fn batches_above_a_consumers_fetch_limits_are_forwarded_and_reported_with_its_id() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     for (version, limits, setting, bytes) in [
@@ -196,7 +196,7 @@ fn batches_above_the_consumers_own_settings_pass_and_are_told_with_the_consumer(
 }
 
 #[test]
-fn a_consumer_that_asks_for_a_large_batch_again_and_again_is_stuck() {
+fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = filled(kafka, &sizegate, "stuck", &[500, LARGE, 700]);
@@ -257,7 +257,7 @@ fn a_consumer_that_asks_for_a_large_batch_again_and_again_is_stuck() {
 }
 
 #[test]
-fn with_a_fetch_session_what_is_not_named_again_is_still_asked_for() {
+fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     for version in [7, 12, 13, 17] {
@@ -296,7 +296,7 @@ fn with_a_fetch_session_what_is_not_named_again_is_still_asked_for() {
 }
 
 #[test]
-fn several_fetches_in_flight_are_counted_and_not_judged() {
+fn pipelined_fetches_are_counted_and_never_checked_against_another_requests_limits() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = filled(kafka, &sizegate, "pipelined", &[LARGE, LARGE]);
@@ -324,7 +324,7 @@ fn several_fetches_in_flight_are_counted_and_not_judged() {
 }
 
 #[test]
-fn a_java_consumer_that_cannot_deserialise_a_large_record_is_found_after_its_third_start() {
+fn a_java_consumer_that_restarts_on_a_deserialisation_error_is_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("failing", 1, LARGE_TOPIC);
@@ -406,7 +406,7 @@ fn stuck_at(client_id: &str, offset: i64) -> (String, i64, i64) {
 }
 
 #[test]
-fn a_java_consumer_whose_process_ends_at_a_large_record_is_found() {
+fn a_java_consumer_that_keeps_crashing_on_a_large_record_is_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("halting", 1, LARGE_TOPIC);
@@ -429,7 +429,7 @@ fn a_java_consumer_whose_process_ends_at_a_large_record_is_found() {
 }
 
 #[test]
-fn java_consumers_that_come_back_to_a_large_record_are_found_whatever_brings_them_back() {
+fn java_consumers_that_seek_or_restart_at_a_large_record_are_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     for (version, protocol) in [
@@ -459,7 +459,7 @@ fn java_consumers_that_come_back_to_a_large_record_are_found_whatever_brings_the
 }
 
 #[test]
-fn a_java_consumer_that_is_thrown_out_of_its_group_over_a_large_record_is_found() {
+fn a_java_consumer_evicted_from_its_group_at_a_large_record_is_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = with_a_large_record(kafka, "slow");
@@ -473,7 +473,7 @@ fn a_java_consumer_that_is_thrown_out_of_its_group_over_a_large_record_is_found(
 }
 
 #[test]
-fn a_java_consumer_that_keeps_what_it_cannot_deserialise_asks_for_nothing_again() {
+fn a_java_consumer_that_retries_a_buffered_record_is_not_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = with_a_large_record(kafka, "keeps");
@@ -488,7 +488,7 @@ fn a_java_consumer_that_keeps_what_it_cannot_deserialise_asks_for_nothing_again(
 }
 
 #[test]
-fn java_consumers_that_read_again_for_other_reasons_are_not() {
+fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     for (version, protocol, more) in [
@@ -539,7 +539,7 @@ fn a_console_consumer_run_thrice_from_the_beginning_is_not_stuck() {
 }
 
 #[test]
-fn librdkafka_is_found_although_it_fetches_far_ahead() {
+fn a_stuck_librdkafka_consumer_is_detected_despite_prefetching() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     for mode in ["seek", "restart"] {
@@ -561,7 +561,7 @@ fn librdkafka_is_found_although_it_fetches_far_ahead() {
 }
 
 #[test]
-fn springs_error_handler_is_found_seeking_back() {
+fn a_spring_consumer_whose_error_handler_seeks_back_is_reported_as_stuck() {
     let kafka = Kafka::shared("4.3.0");
     let sizegate = Sizegate::start(kafka, "");
     for mode in ["record", "batch"] {
@@ -581,7 +581,7 @@ fn springs_error_handler_is_found_seeking_back() {
 }
 
 #[test]
-fn a_sink_task_of_connect_that_fails_and_is_restarted_or_rewinds_is_found() {
+fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck() {
     let kafka = Kafka::shared("4.3.0");
     let sizegate = Sizegate::start(kafka, "");
     let worker = Program::connect_worker("4.3.0");

@@ -1,6 +1,6 @@
-//! `deploy/prometheus` and `deploy/grafana` against a real Prometheus that scraped a real run: every alert fires
-//! when it should, every rule evaluates, and every query of every dashboard returns data. What is empty while all is
-//! well is asked while it is not.
+//! `deploy/prometheus` and `deploy/grafana` against a real Prometheus that scraped a real run: every alert fires when
+//! it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
+//! queries are empty on a healthy system.
 
 mod trouble;
 mod values;

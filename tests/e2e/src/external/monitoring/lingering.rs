@@ -1,4 +1,4 @@
-//! Records that linger in their producer (KAFKA-21068), with real producers: found where they are, and nowhere else.
+//! Records that linger in a real producer (KAFKA-21068) are detected, without false positives.
 
 use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -69,8 +69,7 @@ fn took_ms(lines: &[Value]) -> Vec<f64> {
 }
 
 #[test]
-fn a_mebibyte_above_batch_size_is_found_to_linger_for_linger_ms_whatever_its_producers_clock_says()
-{
+fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew() {
     let _alone = alone();
     let (kafka, sizegate) = pair();
     for shift_ms in [0, 300_000, -300_000] {
@@ -119,7 +118,7 @@ fn a_mebibyte_above_batch_size_is_found_to_linger_for_linger_ms_whatever_its_pro
 }
 
 #[test]
-fn without_a_linger_nothing_is_found() {
+fn a_producer_with_linger_ms_0_is_not_reported_as_lingering() {
     let _alone = alone();
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("prompt", 1, &[("max.message.bytes", "2097152")]);
@@ -139,7 +138,7 @@ fn without_a_linger_nothing_is_found() {
 }
 
 #[test]
-fn records_that_their_application_made_long_before_it_sent_them_did_not_linger() {
+fn records_with_old_application_timestamps_are_not_reported_as_lingering() {
     let _alone = alone();
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("stamped", 1, &[("max.message.bytes", "2097152")]);

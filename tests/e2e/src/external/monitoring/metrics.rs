@@ -1,5 +1,5 @@
-//! The number of series of a running proxy is bounded whatever topics and clients are called, and a deleted topic
-//! leaves none.
+//! The number of metric series is bounded regardless of topic and client names, and a deleted topic's series are
+//! removed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn topics_in(series: &HashSet<String>) -> HashSet<String> {
 }
 
 #[test]
-fn topics_clients_and_invented_names_stay_within_their_bounds_and_deleted_topics_go() {
+fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .cluster("admin: {refresh_interval: 1s}")

@@ -1,5 +1,5 @@
-//! `refusals.topic`: each refusal as a JSON record, summarised under a storm; what cannot be written is counted, and no
-//! client waits for it. `refusals.record_key`: which record it was.
+//! `refusals.topic` receives each refusal as a JSON record, and a summary during bursts. Failed writes are counted and
+//! do not delay clients. `refusals.record_key` identifies the refused record.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ fn refused_once(connection: &mut Connection, topic: &Topic, n: usize) {
 }
 
 #[test]
-fn each_refusal_is_a_record_with_the_fields_of_the_api_and_the_key_that_was_asked_for() {
+fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() {
     let kafka = Kafka::shared(KAFKA);
     for (record_key, shown) in [
         // printf %s customer-4711 | sha256sum
@@ -148,7 +148,7 @@ fn each_refusal_is_a_record_with_the_fields_of_the_api_and_the_key_that_was_aske
 }
 
 #[test]
-fn a_storm_is_summarised_and_what_was_counted_is_written_before_it_ends() {
+fn a_burst_of_refusals_is_summarised_and_the_summary_is_written_on_shutdown() {
     let kafka = Kafka::shared(KAFKA);
     let refusals = kafka.topic("refusals", 1, &[]).name;
     let sizegate = Sizegate::start(kafka, &yaml(&refusals, "none"));
@@ -197,7 +197,7 @@ fn a_storm_is_summarised_and_what_was_counted_is_written_before_it_ends() {
 }
 
 #[test]
-fn what_cannot_be_written_is_counted_and_delays_nobody() {
+fn refusal_records_that_cannot_be_written_are_counted_and_do_not_delay_clients() {
     let kafka = Kafka::shared(KAFKA);
     let absent = unique("refusals-absent");
     let sizegate = Sizegate::start(kafka, &yaml(&absent, "none"));

@@ -1,5 +1,5 @@
-//! Two sizegates before one cluster, shown together by `admin.peers`: what they count is added up, rows say whose they
-//! are, and one that is gone is named.
+//! Two replicas in front of one cluster, merged by `admin.peers`: counts are summed, each row names its replica, and an
+//! unreachable replica is reported.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ fn look(sizegate: &Sizegate, topic: &str, phase: &str, gone: &str) {
 }
 
 #[test]
-fn two_replicas_are_shown_as_one_and_one_that_is_killed_is_named() {
+fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("replicated", 1, &[]);
     let yaml = format!(

@@ -95,7 +95,7 @@ fn the_consumers_limit_is_compared_with_what_the_consumer_receives() {
 }
 
 #[test]
-fn advice_tells_the_sent_record_from_its_ticket() {
+fn explain_distinguishes_the_original_record_from_its_ticket() {
     let kafka = Kafka::shared("4.4.0");
     let (store, topic) = (Store::folder(), kafka.topic("sent", 1, &[]));
     kafka.create_topic(&format!("{}-dlt", topic.name), 1, 1, &[]);

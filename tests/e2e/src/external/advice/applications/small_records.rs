@@ -131,7 +131,7 @@ fn rsyslog_delivers_every_line_when_the_rule_offloads() {
 }
 
 #[test]
-fn other_clients_that_never_split_are_told_their_own_setting() {
+fn refusals_name_the_right_setting_for_other_clients_that_never_split_a_batch() {
     let kafka = Kafka::shared("4.4.0");
     // Each program's `max` argument sets the named setting.
     let clients: [(&str, Start); 3] = [

@@ -1,4 +1,4 @@
-//! `explain --error` and `--proxy`, and conclusions that name what they lack.
+//! `explain --error` and `--proxy`, and verdicts that say which information is missing.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -38,7 +38,7 @@ fn assert_says((code, text): (i32, String), expected: i32, phrases: &[&str]) {
 }
 
 #[test]
-fn a_refusal_names_every_limit_and_leads_to_every_change() {
+fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("pasted", 1, &[]);
     let rules = format!(

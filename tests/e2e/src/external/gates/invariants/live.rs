@@ -1,4 +1,5 @@
-//! The same against real brokers: what is stored is asked of them.
+//! Rules stay enforced against real brokers while partitions and ACLs change, for rewritten batches and in
+//! transactions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -128,9 +129,8 @@ fn holds(connection: &mut Connection, version: i16, topic: &Topic, partition: i3
     (refused.code, taken.code) == (10, 0)
 }
 
-/// W1
 #[test]
-fn partitions_that_are_added_are_under_the_rule_from_their_first_batch_on() {
+fn a_rule_applies_to_added_partitions_from_their_first_batch() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::before(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
@@ -175,9 +175,8 @@ pub fn batches(mut stored: &[u8]) -> Vec<&[u8]> {
     all
 }
 
-/// W3
 #[test]
-fn rights_taken_and_given_back_leave_the_rule_in_force_in_sessions_that_were_open() {
+fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     let kafka = guarded(1);
     let sizegate = proxy(
         &kafka,
@@ -241,9 +240,9 @@ fn odd(codec: Codec, records: usize) -> Bytes {
         .build()
 }
 
-/// W4: a topic with a `compression.type` of its own stores what its broker writes, not what came.
+/// A topic with its own `compression.type` stores the batch as the broker re-encodes it, not as it was sent.
 #[test]
-fn what_the_broker_writes_again_is_measured_as_it_writes_it() {
+fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     const RECORDS: usize = 702;
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let unique = unique("rewritten");
@@ -337,9 +336,9 @@ fn what_the_broker_writes_again_is_measured_as_it_writes_it() {
     }
 }
 
-/// W8: brokers say first whether a transaction was begun.
+/// Brokers validate the transaction before the size.
 #[test]
-fn a_transaction_that_was_never_begun_is_the_brokers_to_judge_and_a_rule_refuses_it() {
+fn a_batch_of_an_unknown_transaction_gets_the_brokers_error_unless_a_rule_refuses_it() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(
             kafka,

@@ -1,7 +1,7 @@
-//! Everything at once, at random: three brokers, topics that come, go and come again, partitions that are added, rights
-//! that are taken from the control plane and given back, brokers that stop for a moment and are behind afterwards, by name
-//! and by id, in old sessions and new. What is above the rule is never stored, and never reaches a broker; what is within it
-//! is taken as soon as a client that retries can have it taken.
+//! A randomised stress test on three brokers. Topics are created, deleted and recreated, partitions are added, the
+//! control plane's permissions are revoked and restored, and brokers pause and then lag. Producers address topics by
+//! name and by id, on old and new connections. A record above the rule's limit never reaches a broker, and one within
+//! it is accepted when the client retries.
 //!
 //! `SIZEGATE_STRESS_SECONDS` says how long (20); `make stress` runs it for two minutes.
 
@@ -90,7 +90,7 @@ fn add(counter: &AtomicU64) {
 }
 
 #[test]
-fn a_rule_holds_while_topics_partitions_rights_and_brokers_come_and_go() {
+fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause() {
     let seconds = number_from("SIZEGATE_STRESS_SECONDS", 20);
     let kafka = live::guarded(BROKERS);
     let stem = unique("stress");

@@ -1,6 +1,6 @@
-//! A real run in which everything goes wrong that a dashboard shows: refused, observed, near a limit, refused by the
-//! broker, resent without end, malformed, too large to be read, lingering, stuck, misaligned, badly configured; and all of
-//! a claim check.
+//! A real run that provokes every problem that the dashboards show: refused, observed and near-limit batches, broker
+//! refusals, retry loops, malformed and oversized requests, lingering records, stuck consumers, misaligned families,
+//! bad configuration and claim check failures.
 
 use std::time::Duration;
 
